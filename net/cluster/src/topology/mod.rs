@@ -44,6 +44,8 @@ pub struct Topology {
     branch: Option<Branch>,
     replicas_wanted: u8,
     members: Box<[Member]>,
+    /// The members' ranks, sorted by name.
+    ranks: Box<[(NodeId, usize)]>,
     table: Box<[Copies]>,
 }
 
@@ -96,13 +98,14 @@ impl Topology {
         if table.len() != usize::from(RANGES_COUNT) || replicas_wanted > REPLICAS_MAX {
             return Err(Inconsistent::Shape);
         }
-        let mut ids: Vec<NodeId> = members.iter().map(|member| member.id).collect();
-        ids.sort_unstable();
-        if ids.is_empty() || ids.len() > MEMBERS_MAX || ids.windows(2).any(|two| two[0] == two[1]) {
+        let mut ranks: Box<[_]> = members.iter().map(|member| member.id).zip(0..).collect();
+        ranks.sort_unstable();
+        let has_twins = ranks.windows(2).any(|two| two[0].0 == two[1].0);
+        if ranks.is_empty() || ranks.len() > MEMBERS_MAX || has_twins {
             return Err(Inconsistent::Members);
         }
         for (index, copies) in (0..).zip(&table) {
-            let are_members = copies.nodes().all(|node| ids.binary_search(&node).is_ok());
+            let are_members = copies.nodes().all(|node| rank_in(&ranks, node).is_some());
             if !are_members || !copies.are_distinct() {
                 return Err(Inconsistent::Copies(index));
             }
@@ -116,6 +119,7 @@ impl Topology {
             branch,
             replicas_wanted,
             members: members.into_boxed_slice(),
+            ranks,
             table: table.into_boxed_slice(),
         })
     }
@@ -173,20 +177,20 @@ impl Topology {
         &self.members
     }
 
-    /// A member by its name. O(members).
+    /// A member by its name. O(log members).
     pub fn member(&self, id: NodeId) -> Option<&Member> {
-        self.members.iter().find(|member| member.id == id)
+        self.rank(id).map(|rank| &self.members[rank])
     }
 
-    /// Whether it names this start of a node as a member. O(members).
+    /// Whether it names this start of a node as a member. O(log members).
     pub fn is_life_of(&self, id: NodeId, incarnation: Incarnation) -> bool {
         let member = self.member(id);
         member.is_some_and(|member| member.incarnation == incarnation)
     }
 
-    /// A member's place in the order of seniority, 0 for the most senior. O(members).
+    /// A member's place in the order of seniority, 0 for the most senior. O(log members).
     pub fn rank(&self, id: NodeId) -> Option<usize> {
-        self.members.iter().position(|member| member.id == id)
+        rank_in(&self.ranks, id)
     }
 
     /// Who holds a range. O(1).
@@ -211,6 +215,11 @@ impl Topology {
         let all = self.members.len();
         count * 2 > all || (count * 2 == all && nodes(self.members[0].id))
     }
+}
+
+fn rank_in(ranks: &[(NodeId, usize)], id: NodeId) -> Option<usize> {
+    let place = ranks.binary_search_by_key(&id, |&(id, _)| id).ok()?;
+    Some(ranks[place].1)
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ impl Slots {
 
 impl ClusterView {
     /// The cluster as the node `own` sees it. `own_view` has its own addresses, since it may not be a member
-    /// yet. O(ranges * members).
+    /// yet. O(ranges * log members).
     ///
     /// # Panics
     /// If the number of `members` differs from the topology's. They must be in its order.
