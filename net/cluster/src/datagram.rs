@@ -83,6 +83,7 @@ pub fn seal_datagram(
     out: &mut Vec<u8>,
 ) {
     assert!(payload.len() <= DATAGRAM_PAYLOAD_BYTES_MAX);
+    out.reserve(HEADER_BYTES + payload.len() + MAC_BYTES);
     let start = out.len();
     out.put_u8(kind.code());
     out.put_u64_le(cluster.map_or(CLUSTER_UNKNOWN, |cluster| cluster.0));

@@ -249,6 +249,11 @@ impl Coordinator {
         self.deadline.max(self.now.plus_ms(1))
     }
 
+    /// When the next heartbeats are due.
+    pub fn next_heartbeat(&self) -> Time {
+        self.heartbeat_at
+    }
+
     /// O(members).
     fn find_deadline(&self) -> Time {
         let wakes = [

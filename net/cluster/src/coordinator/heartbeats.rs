@@ -9,7 +9,7 @@ use std::iter::successors;
 
 use super::timing::{HEARTBEAT_MS, RELAYED_COUNT, RELAYED_HEARTBEAT_MS, REPORT_FANOUT};
 use super::{Coordinator, Event};
-use crate::message::{Envelope, Heartbeat, Message};
+use crate::message::{Envelope, HEARTBEAT_BYTES_MAX, Heartbeat, Message};
 use crate::{NodeId, Time, Topology};
 
 /// The members that `me` sends heartbeats to where signs of life are relayed. Neighbours are mutual. For a
@@ -136,7 +136,7 @@ impl Coordinator {
             relayed,
         };
         let envelope = self.envelope(Some(to), Message::Heartbeat(heartbeat));
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(HEARTBEAT_BYTES_MAX);
         envelope.encode(&mut bytes);
         self.outbox.push(Event::Datagram { to, bytes });
     }

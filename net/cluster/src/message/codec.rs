@@ -271,7 +271,11 @@ impl<T: Field> Field for Vec<T> {
         if count > T::COUNT_MAX {
             return Err(MessageError::OutOfRange);
         }
-        (0..count).map(|_| T::read(input)).collect()
+        let mut list = Vec::with_capacity(count.min(input.len()));
+        for _ in 0..count {
+            list.push(T::read(input)?);
+        }
+        Ok(list)
     }
 }
 

@@ -7,7 +7,7 @@ use super::sender::{FollowerSender, SyncPermit};
 use super::source::Source;
 use super::touches::Touches;
 use super::{Address, CopyPosition, Limits, Log, LogEntry, LogKind, RemoteCore, Store};
-use crate::{Epoch, HomeTable, Incarnation, NodeId, Range, Seq, ShardIndex, Term, Time};
+use crate::{Epoch, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq, ShardIndex, Term, Time};
 
 /// A write, as its range's primary numbered it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,8 @@ pub struct Replication {
     pub(super) epoch: Epoch,
     pub(super) limits: Limits,
     pub(super) copies: Copies,
+    /// Changes only with the topology.
+    pub(super) primary_ranges: RangeSet,
     pub(super) log: Log,
     pub(super) touches: Touches,
     pub(super) senders: Vec<FollowerSender>,
@@ -73,6 +75,7 @@ impl Replication {
             epoch: Epoch(0),
             limits,
             copies: Copies::new(homes, core),
+            primary_ranges: RangeSet::EMPTY,
             log: Log::new(limits.log_bytes_max, limits.log_age_ms_max),
             touches: Touches::new(),
             senders: Vec::new(),
@@ -154,8 +157,7 @@ impl Replication {
 
     /// The ranges at home on this core whose primary this node is.
     pub fn primary_ranges(&self) -> impl Iterator<Item = Range> + '_ {
-        let primaries = self.copies.iter().filter(|copy| copy.is_primary());
-        primaries.map(|copy| copy.range)
+        self.primary_ranges.iter()
     }
 
     /// The role of this node for a range at home on this core.

@@ -14,7 +14,7 @@ use super::sender::FollowerSender;
 use super::source::Source;
 use super::{Address, PrimaryTerm, RemoteCore, Replication, Store};
 use crate::topology::{Copies, Member};
-use crate::{NodeId, Range, ShardIndex, Term, Topology};
+use crate::{NodeId, Range, RangeSet, ShardIndex, Term, Topology};
 
 /// The home of `range` in a node with so many cores: ranges are dealt out to them in turn, as
 /// [`HomeTable::even`](crate::HomeTable::even) does.
@@ -60,6 +60,7 @@ impl Replication {
         let is_member = topology.is_life_of(own.core.node, own.incarnation);
         let log_head = self.log.head();
         let mut given_up = Vec::new();
+        self.primary_ranges = RangeSet::EMPTY;
         for copy in self.copies.iter_mut() {
             let copies = topology.copies(copy.range);
             let role = if is_member {
@@ -79,6 +80,7 @@ impl Replication {
             };
             let is_kept = match role {
                 Role::Primary => {
+                    self.primary_ranges.insert(copy.range);
                     let primary_term = |number| PrimaryTerm {
                         term: copies.term,
                         primary: own.core.node,

@@ -194,6 +194,10 @@ impl<'n> Control<'n> {
         self.disk.event().as_raw_fd()
     }
 
+    pub(crate) fn next_heartbeat(&self) -> Time {
+        self.coordinator.next_heartbeat()
+    }
+
     // --- what happened ---
 
     /// Handles a datagram, which may come from anyone.

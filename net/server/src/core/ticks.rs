@@ -5,6 +5,8 @@ use crate::backend::{Backend, Operation};
 use crate::balance::Guarded;
 use crate::cluster::Serving;
 
+/// A tick comes at most this much earlier than usual.
+const TICK_SHIFT_MS_MAX: u64 = 10;
 /// The time until a memory transfer is tried again whose shard was in use.
 const BALANCE_AGAIN_MS: u64 = 2;
 /// The most connections that one tick checks for being idle.
@@ -15,7 +17,7 @@ const UNPROVEN_MS_MAX: u64 = 10_000;
 impl<B: Backend> Core<'_, B> {
     pub(super) fn handle_tick(&mut self) {
         let now_ms = self.dispatcher.now().time.0;
-        self.network.timer(Operation::Tick, now_ms + TICK_MS);
+        self.network.timer(Operation::Tick, self.next_tick(now_ms));
         self.expiry_pacer.check(now_ms);
         self.dispatcher.tick();
         self.balance(true);
@@ -39,6 +41,13 @@ impl<B: Backend> Core<'_, B> {
             self.refuse_silent_operator();
             self.spread();
         }
+    }
+
+    /// Ticks move to the times of the heartbeats, so that an idle core wakes once for both.
+    fn next_tick(&self, now_ms: u64) -> u64 {
+        let heartbeat = self.control.as_ref().map(|one| one.next_heartbeat().0);
+        let offset_ms = heartbeat.map_or(0, |ms| ms.saturating_sub(now_ms) % TICK_MS);
+        now_ms + TICK_MS - ((TICK_MS - offset_ms) % TICK_MS).min(TICK_SHIFT_MS_MAX)
     }
 
     /// Moves memory between the shards. If one of them is in use, it soon tries again.
