@@ -93,7 +93,7 @@ impl Coordinator {
             && self.is_current()
             && self.is_quorum_lost(self.now)
             && !self.is_behind()
-            && !self.hears_quorum(topology)
+            && !topology.is_quorum(|id| self.is_presumed_alive(id))
     }
 
     /// The members that are heard, if they have not restarted since the topology.

@@ -128,14 +128,16 @@ impl Coordinator {
             self.receive(heartbeat);
         }
         let is_large = self.decided.as_ref().is_some_and(|one| self.is_large(one));
-        if is_large && !self.is_quiet() {
+        let deadline = self.deadline;
+        let has_news = !is_known || !self.is_quiet();
+        if is_large && has_news {
             self.deadline = self.deadline.min(now.plus_ms(GATHERED_MS));
         }
-        let is_due = now >= self.deadline || !is_known || !is_large && !self.is_quiet();
+        let is_due = now >= self.deadline || !is_large && has_news;
         if is_due {
             self.settle();
         }
-        is_due || self.outbox.has_events()
+        is_due || self.outbox.has_events() || self.deadline < deadline
     }
 
     /// Whether a heartbeat tells nothing new but that its sender lives.
@@ -340,6 +342,11 @@ impl Coordinator {
         self.liveness.extra_timeout.ms(self.now)
     }
 
+    /// How much longer than usual this node waits for answers, because it has been running late itself.
+    pub fn overload_ms(&self) -> u64 {
+        self.liveness.extra_timeout.lateness_ms(self.now)
+    }
+
     /// The attempt that this node is making, for status and tests.
     pub fn proposer(&self) -> Option<&Proposer> {
         self.proposer.as_ref()
@@ -394,6 +401,11 @@ impl Coordinator {
 
     pub(super) fn is_heard(&self, id: NodeId) -> bool {
         id == self.me || self.liveness.is_heard(id, self.now)
+    }
+
+    /// Whether a member is heard, or may only be as late as this node.
+    pub(super) fn is_presumed_alive(&self, id: NodeId) -> bool {
+        self.is_heard(id) || self.overload_ms() > 0 && !self.liveness.is_silent(id, self.now)
     }
 
     pub(super) fn begin(&mut self, now: Time) {

@@ -1,11 +1,15 @@
-//! How much longer than usual a large cluster waits before it treats a silent member as dead.
+//! How much longer than usual a member of a large cluster waits for others.
 //!
-//! A removed member that comes back alive was only late. On an overloaded machine its removal and return make
-//! work that makes other members late, too. So after each such mistake all members wait longer for a while.
+//! Removals, repeated messages and competing proposals all make work, which on an overloaded machine makes more
+//! members late. So a member waits longer after either sign of overload: its own heartbeats are late, or a
+//! removed member comes back alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::timing::{EXTRA_TIMEOUT_HALF_LIFE_MS, EXTRA_TIMEOUT_MS_MAX, EXTRA_TIMEOUT_STEP_MS};
+use super::timing::{
+    EXTRA_TIMEOUT_HALF_LIFE_MS, EXTRA_TIMEOUT_MS_MAX, EXTRA_TIMEOUT_STEP_MS, LATE_MS,
+    LATENESS_FACTOR,
+};
 use crate::{Incarnation, NodeId, Time, Topology};
 
 #[derive(Debug, Default)]
@@ -15,11 +19,28 @@ pub(super) struct ExtraTimeout {
     /// The extra time after the last mistake, and when that happened.
     ms: u64,
     mistaken: Time,
+    /// When the extra time for this node's own lateness has run down.
+    recovered_at: Time,
 }
 
 impl ExtraTimeout {
     /// By how many ms silence must now exceed the usual time.
     pub(super) fn ms(&self, now: Time) -> u64 {
+        self.mistakes_ms(now).max(self.lateness_ms(now))
+    }
+
+    /// The extra time for this node's own lateness, which also stretches the times of a decision.
+    pub(super) fn lateness_ms(&self, now: Time) -> u64 {
+        self.recovered_at.ms_since(now)
+    }
+
+    /// Heartbeats that were `due` are sent `now`.
+    pub(super) fn handle_heartbeats(&mut self, due: Time, now: Time) {
+        let ms = now.ms_since(due).saturating_sub(LATE_MS) * LATENESS_FACTOR;
+        self.recovered_at = now.plus_ms((self.lateness_ms(now) + ms).min(EXTRA_TIMEOUT_MS_MAX));
+    }
+
+    fn mistakes_ms(&self, now: Time) -> u64 {
         let halvings = now.ms_since(self.mistaken) / EXTRA_TIMEOUT_HALF_LIFE_MS;
         self.ms >> halvings.min(63)
     }
@@ -38,7 +59,7 @@ impl ExtraTimeout {
             .count();
         if returned > 0 {
             let more = EXTRA_TIMEOUT_STEP_MS.saturating_mul(returned as u64);
-            self.ms = (self.ms(now) + more).min(EXTRA_TIMEOUT_MS_MAX);
+            self.ms = (self.mistakes_ms(now) + more).min(EXTRA_TIMEOUT_MS_MAX);
             self.mistaken = now;
         }
         self.removed

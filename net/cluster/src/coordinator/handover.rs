@@ -234,13 +234,14 @@ impl Coordinator {
     /// Whether an attempt that could propose has to wait until writes are paused. The first call asks the
     /// primaries to pause them.
     pub(super) fn waits_for_write_pauses(&mut self, ballot: Ballot) -> bool {
+        let ready_by = self.now.plus_ms(READY_MS + self.overload_ms() / 16);
         let Some(plan) = &mut self.plan else {
             return false;
         };
         if let Some((_, until)) = plan.asked {
             return !plan.waiting.is_empty() && self.now < until;
         }
-        plan.asked = Some((ballot, self.now.plus_ms(READY_MS)));
+        plan.asked = Some((ballot, ready_by));
         for (primary, hand_overs) in plan.by_primary.clone() {
             self.send(primary, Message::PauseWrites { ballot, hand_overs });
         }
@@ -305,7 +306,7 @@ impl Coordinator {
         self.write_pause = Some(WritePause {
             ballot,
             ranges: hand_overs.iter().map(|hand_over| hand_over.range).collect(),
-            until: self.now.plus_ms(WRITE_PAUSE_MS),
+            until: self.now.plus_ms(WRITE_PAUSE_MS + self.overload_ms() / 8),
         });
         self.outbox.push(Event::PauseWrites { ballot, hand_overs });
     }

@@ -36,6 +36,7 @@ impl Coordinator {
             return;
         };
         let (targets, interval_ms) = if self.is_large(&topology) {
+            (self.liveness.extra_timeout).handle_heartbeats(self.heartbeat_at, self.now);
             (
                 self.next_targets(&topology, is_asking),
                 RELAYED_HEARTBEAT_MS,
@@ -93,8 +94,8 @@ impl Coordinator {
             .members()
             .iter()
             .take_while(|one| one.id != self.me);
-        !self.is_large(topology)
-            || seniors.filter(|one| self.is_heard(one.id)).count() < REPORT_FANOUT
+        let mut living = seniors.filter(|one| self.is_presumed_alive(one.id));
+        !self.is_large(topology) || living.nth(REPORT_FANOUT - 1).is_none()
     }
 
     /// When the next question is due.

@@ -226,15 +226,21 @@ impl Coordinator {
 
     /// When this node is to propose, if nobody before it does.
     fn due(&self, topology: &Topology, since: Time) -> Time {
-        if self.is_write_pause_late() {
-            // No other member knows the reason, so don't wait for them.
-            return since.max(self.schedule.not_before);
-        }
         let rank = topology.rank(self.me).unwrap_or(0);
         let seniors = topology.members()[..rank].iter();
-        let heard = seniors.filter(|member| self.is_heard(member.id)).count();
-        let at = since.plus_ms(PROPOSAL_STAGGER_MS * heard as u64);
-        at.max(self.schedule.not_before)
+        let turn = seniors.filter(|one| self.is_presumed_alive(one.id)).count() as u64;
+        let stagger_ms = match self.is_write_pause_late() {
+            // No other member knows the reason, so don't wait for them.
+            true => 0,
+            false => PROPOSAL_STAGGER_MS,
+        };
+        let at = since.plus_ms(turn * (stagger_ms + self.overload_ms() / 2));
+        at.max(self.schedule.not_before.plus_ms(self.overload_ms() / 4))
+    }
+
+    /// When to repeat a message that is sent now.
+    pub(super) fn resend_at(&self) -> Time {
+        self.now.plus_ms(RESEND_MS + self.overload_ms() / 4)
     }
 
     /// After a restart of the whole cluster a node waits for the others: a proposal without them would empty
@@ -334,7 +340,7 @@ impl Coordinator {
         };
         self.schedule.change = change;
         self.schedule.lost_ranges = 0;
-        self.schedule.resend_at = self.now.plus_ms(RESEND_MS);
+        self.schedule.resend_at = self.resend_at();
         let message = Message::Prepare {
             ballot,
             accused: accused.clone(),
@@ -358,7 +364,7 @@ impl Coordinator {
             self.abandon(RESEND_MS);
             return;
         }
-        if self.now.ms_since(attempt.started()) >= ATTEMPT_MS {
+        if self.now.ms_since(attempt.started()) >= ATTEMPT_MS + self.overload_ms() {
             self.back_off();
             return;
         }
@@ -413,7 +419,7 @@ impl Coordinator {
 
     /// Sends the message of the current phase.
     fn send_phase(&mut self, attempt: &Proposer, nodes: Vec<NodeId>) {
-        self.schedule.resend_at = self.now.plus_ms(RESEND_MS);
+        self.schedule.resend_at = self.resend_at();
         let ballot = attempt.ballot();
         let message = match attempt.value() {
             Some(topology) => Message::Accept {

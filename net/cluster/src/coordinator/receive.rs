@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::Coordinator;
-use super::timing::RESEND_MS;
 use crate::message::{Envelope, Message};
 use crate::{Epoch, NodeId, Topology};
 
@@ -173,7 +172,7 @@ impl Coordinator {
         }
         self.ahead = Some((epoch, self.now));
         if self.now >= self.fetch_at {
-            self.fetch_at = self.now.plus_ms(RESEND_MS);
+            self.fetch_at = self.resend_at();
             self.send(from, Message::FetchTopology);
         }
     }

@@ -23,6 +23,10 @@ pub const EXTRA_TIMEOUT_STEP_MS: u64 = 400;
 pub const EXTRA_TIMEOUT_MS_MAX: u64 = 4_000;
 /// See [`EXTRA_TIMEOUT_MS_MAX`].
 pub const EXTRA_TIMEOUT_HALF_LIFE_MS: u64 = 10_000;
+/// In a large cluster, a node whose heartbeats leave later than this is overloaded.
+pub const LATE_MS: u64 = 10;
+/// It waits longer for others, by this many times the excess.
+pub const LATENESS_FACTOR: u64 = 16;
 /// From one question to a quiet member to the next.
 pub const PROBE_MS: u64 = 50;
 /// A node that did not run for this long executes nothing until a quorum answers.

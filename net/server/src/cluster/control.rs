@@ -658,6 +658,7 @@ impl<'n> Control<'n> {
             self.admin_status = admin_status;
             self.shared.admin.publish_status(admin_status);
         }
+        (self.shared.overload_ms).store(self.coordinator.overload_ms(), Ordering::Relaxed);
         let mut serving_state = self.coordinator.serves(now);
         if self
             .woken_at

@@ -159,6 +159,8 @@ pub(crate) struct Links {
     checked_at: Time,
     /// The moving average of the time until a ping is answered, times 8.
     answer_ms_8: u64,
+    /// How much longer than usual to wait for answers, since this node is running late.
+    pub(crate) overload_ms: u64,
     /// The number of detours that were tried.
     detours_count: usize,
 }
@@ -294,7 +296,7 @@ impl Links {
             } else {
                 SILENT_MS_MAX
             };
-            if silent_ms >= silent_ms_max {
+            if silent_ms >= silent_ms_max + self.overload_ms {
                 self.fail(place, now, 0);
                 actions.push((id, LinkAction::Break, ended));
             } else if ended.was_open && now.ms_since(link.used_at) >= idle_ms_max && link.is_empty()

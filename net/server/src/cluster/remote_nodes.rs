@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use fulmar_cluster::coordinator::timing::PAUSE_MS;
 use fulmar_cluster::{Epoch, NodeId, ShardIndex, Time};
@@ -237,6 +238,7 @@ impl<'n> RemoteNodes<'n> {
         if let Some(copies) = &mut self.hot_copies {
             copies.expire(self.now);
         }
+        self.links.overload_ms = self.shared.overload_ms.load(Ordering::Relaxed);
         let mut actions = Vec::new();
         for (id, action, ended) in self.links.check_timeouts(self.now) {
             if action == LinkAction::Break {

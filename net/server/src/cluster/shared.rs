@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     serving: AtomicU8,
     /// A core noticed that the machine was asleep, and control does not know it yet.
     was_asleep: AtomicBool,
+    /// How much longer than usual to wait for other nodes, since this one is running late.
+    pub(crate) overload_ms: AtomicU64,
     messages: (Sender<ControlMessage>, Receiver<ControlMessage>),
     /// The newest connections for commands from other nodes.
     pub(crate) generations: ConnectionGenerations,
@@ -105,6 +107,7 @@ impl Shared {
             cluster: Mutex::default(),
             serving: AtomicU8::new(Serving::Outside as u8),
             was_asleep: AtomicBool::new(false),
+            overload_ms: AtomicU64::new(0),
             messages: bounded(MESSAGES_MAX),
             generations: ConnectionGenerations::default(),
             seeds: Seeds::default(),

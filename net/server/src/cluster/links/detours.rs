@@ -18,12 +18,17 @@ impl Links {
     /// Starts links through one of `relays` to nodes that may be unreachable only from here.
     pub(crate) fn start_detours(&mut self, now: Time, relays: impl Fn() -> Vec<NodeId>) {
         let doubt_ms = self.doubt_ms();
+        // More connections would only add to the load.
+        let is_overloaded = self.overload_ms > DOUBT_MS;
         for place in 0..self.links.len() {
             let link = &mut self.links[place];
             if link.replaced_by.is_some() {
                 // A direct link is preferred.
                 link.is_wanted = true;
-            } else if link.is_doubtful(now, doubt_ms) && !self.has_new_detour(place, now) {
+            } else if !is_overloaded
+                && link.is_doubtful(now, doubt_ms)
+                && !self.has_new_detour(place, now)
+            {
                 let Remote::Node(node) = self.links[place].name.remote else {
                     continue;
                 };
