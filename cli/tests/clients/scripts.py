@@ -740,6 +740,30 @@ def long_ones_in_a_cluster(context):
         cluster.wait_ready(40, nodes=[other, owner])
 
 
+@check(timeout=60, shards=(2,), only="fulmar")
+def a_long_one_holds_up_no_link(context):
+    """Beside a script that does not end, other nodes reach the other shard, and learn that nothing else was executed."""
+    with Cluster(context, 2, replicas=1) as cluster, contextlib.ExitStack() as stack:
+        other, owner = cluster.nodes
+        owners = cluster.slots()
+        held, free = (next(key for key in map(str, itertools.count())
+                           if owners[slot_of(key)] is owner and slot_of(key) // 8 % 2 == shard) for shard in (0, 1))
+        runner, writer, local = (stack.enter_context(node.connect()) for node in (other, other, owner))
+        local.ok("CONFIG", "SET", "busy-reply-threshold", 0)
+        local.ok("SET", held, 7)
+        writer.ok("SUBSCRIBE", "begun")
+        runner.send(encode("EVAL", "redis.call('publish', 'begun', '') while true do end", 1, held))
+        writer.reply()
+        writer.ok("UNSUBSCRIBE")
+        writer.send(encode("INCR", held) + encode("INCR", free))
+        refusal = str(writer.reply())
+        require("TRYAGAIN" in refusal and "unknown" not in refusal, refusal)
+        equal(writer.reply(), 1, "the other shard")
+        equal(local.call("WAIT", 2, 10), 0, "WAIT ends at its time-out")
+        local.ok("SCRIPT", "KILL")
+        equal(writer.call("GET", held), b"7")
+
+
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
 def watch_waits_for_a_long_one(context):
     """WATCH gets no BUSY, after which a pipelined transaction would run unguarded."""

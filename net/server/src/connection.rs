@@ -253,9 +253,13 @@ impl Connection {
         if self.is_full() || self.output.is_between_epochs(dispatcher.epoch()) {
             return Progress::Idle;
         }
-        // The rest is an incomplete frame, but a WAIT before it may be complete now.
+        // The rest is an incomplete frame, but a command before it may be able to continue.
         let is_half = self.unparsed_bytes() < self.session.needed_bytes();
-        if is_half && !self.has_remote_closed && self.wakes_at().is_none() {
+        if is_half
+            && !self.has_remote_closed
+            && self.wakes_at().is_none()
+            && !self.session.has_pending()
+        {
             self.account(dispatcher);
             return Progress::Idle;
         }

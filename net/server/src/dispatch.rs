@@ -401,7 +401,13 @@ impl<'n> Dispatcher<'n> {
 
     /// Answers a command with an error instead of executing it.
     #[cold]
-    fn refuse(&mut self, id: CommandId, error: &CommandError, form: ReplyForm, out: &mut Replies) {
+    pub(crate) fn refuse(
+        &mut self,
+        id: CommandId,
+        error: &CommandError,
+        form: ReplyForm,
+        out: &mut Replies,
+    ) {
         with_sink(form, out, |sink| sink.error(error));
         self.count(id, Executed::Failed);
     }

@@ -48,13 +48,19 @@ pub(crate) struct Output {
     more_bytes: usize,
     /// The most bytes among the unsent ones that are messages and not replies.
     pushed_bytes: usize,
+    is_unordered: bool,
 }
 
 impl Output {
+    /// Lets replies overtake each other. Those to another node name their requests, and belong to many clients.
+    pub(crate) fn set_unordered(&mut self) {
+        self.is_unordered = true;
+    }
+
     /// Where to write the next reply.
     #[inline]
     pub(crate) fn replies(&mut self) -> &mut Replies {
-        if self.pieces.is_empty() {
+        if self.pieces.is_empty() || self.is_unordered {
             &mut self.ready
         } else {
             &mut self.blocked
@@ -122,14 +128,14 @@ impl Output {
         self.pending_count -= 1;
         self.delayed.retain(|&other| other != id);
         self.cover_blocked();
-        if place > 0 {
+        if place > 0 && !self.is_unordered {
             let start = self.blocked.bytes.len();
             self.blocked.append(reply, values);
             self.blocked_covered = self.blocked.bytes.len();
             self.pieces[place] = Piece::Bytes(start..self.blocked_covered);
             return Ok(());
         }
-        self.pieces.pop_front();
+        self.pieces.remove(place);
         self.ready.append(reply, values);
         while let Some(Piece::Bytes(range)) = self.pieces.front() {
             self.ready.append_part(&mut self.blocked, range.clone());
@@ -151,21 +157,24 @@ impl Output {
 
     /// Whether commands are waiting to be tried again. Later commands must not overtake them.
     pub(crate) fn is_delayed(&self) -> bool {
-        !self.delayed.is_empty()
+        !self.delayed.is_empty() && !self.is_unordered
     }
 
     /// Whether commands are in progress that were sent by an older topology. Later commands may go to another
     /// node, and must not overtake them. `epoch` is that of the current topology.
     pub(crate) fn is_between_epochs(&mut self, epoch: Epoch) -> bool {
-        if self.pending_count == 0 {
+        if self.pending_count() == 0 {
             self.epoch = epoch;
         }
         self.epoch != epoch
     }
 
-    /// The number of pending replies.
+    /// The number of pending replies that later commands may have to wait for.
     pub(crate) fn pending_count(&self) -> usize {
-        self.pending_count
+        match self.is_unordered {
+            true => self.pending_count - self.delayed.len(),
+            false => self.pending_count,
+        }
     }
 
     /// Bytes that wait for an earlier reply, including long values.

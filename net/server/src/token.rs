@@ -11,7 +11,7 @@
 
 use std::cell::UnsafeCell;
 use std::hint;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use fulmar_cluster::ShardIndex;
 use fulmar_shard::Shard;
@@ -24,12 +24,23 @@ const SPINS_MAX: u32 = 32;
 const TRIES_MAX: u32 = 1_000;
 const WORDS_COUNT: usize = SHARDS_MAX / 64;
 
+/// For how long a token is taken.
+#[derive(Clone, Copy)]
+pub(crate) enum Hold {
+    /// For some commands at most.
+    Brief,
+    /// By a script that runs over several turns.
+    Long,
+    /// By a script that has run for so long that commands must not wait for it.
+    Blocked,
+}
+
 /// A shard with its token. The token has its own pair of cache lines, because other cores write it.
 #[repr(align(128))]
 pub(crate) struct TokenCell<T = Shard> {
     taken: AtomicBool,
-    /// A script has had it for so long that commands must not wait for it.
-    blocked: AtomicBool,
+    /// A [`Hold`]. It is read often and rarely written.
+    hold: Line<AtomicU8>,
     owned: Line<UnsafeCell<T>>,
 }
 
@@ -44,7 +55,7 @@ impl<T> TokenCell<T> {
     pub(crate) fn new(owned: T) -> Self {
         Self {
             taken: AtomicBool::new(false),
-            blocked: AtomicBool::new(false),
+            hold: Line(AtomicU8::new(Hold::Brief as u8)),
             owned: Line(UnsafeCell::new(owned)),
         }
     }
@@ -58,6 +69,10 @@ impl<T> TokenCell<T> {
             hint::spin_loop();
         }
         false
+    }
+
+    fn has(&self, hold: Hold) -> bool {
+        self.hold.0.load(Ordering::Relaxed) == hold as u8
     }
 
     fn release(&self) {
@@ -131,15 +146,27 @@ impl<'n, T> Tokens<'n, T> {
         all.filter(|&shard| self.holds(shard))
     }
 
-    /// Tells others whether to give up on the held tokens.
-    pub(crate) fn set_blocked(&self, is_blocked: bool) {
+    /// Tells others for how long the held tokens are taken.
+    pub(crate) fn set_hold(&self, hold: Hold) {
         for shard in self.held() {
-            (self.cells[shard.index()].blocked).store(is_blocked, Ordering::Relaxed);
+            (self.cells[shard.index()].hold.0).store(hold as u8, Ordering::Relaxed);
         }
     }
 
     pub(crate) fn is_blocked(&self, shard: ShardIndex) -> bool {
-        self.cells[shard.index()].blocked.load(Ordering::Relaxed)
+        self.cells[shard.index()].has(Hold::Blocked)
+    }
+
+    pub(crate) fn is_held_long(&self, shard: ShardIndex) -> bool {
+        self.cells[shard.index()].has(Hold::Long)
+    }
+
+    /// The number of shards that long scripts hold, blocked or not.
+    pub(crate) fn scripted_count(&self) -> usize {
+        self.cells
+            .iter()
+            .filter(|cell| !cell.has(Hold::Brief))
+            .count()
     }
 
     /// Moves those of the held tokens that are wanted to a new set.

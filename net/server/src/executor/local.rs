@@ -3,7 +3,7 @@
 use fulmar_engine::Database;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{Argv, DataCommand};
-use fulmar_shard::{Access, Outcome as Executed, Route, ShardMask, ValueSink, execute};
+use fulmar_shard::{Access, Outcome as Executed, Route, ShardMask, ValueSink, execute, route};
 
 use super::{Call, Context};
 use crate::dispatch::{Dispatcher, Outcome, Routed, with_sink};
@@ -15,6 +15,15 @@ impl<'a> Call<'a> {
         Argv {
             args: self.args,
             staged: &[],
+        }
+    }
+
+    /// The shards that it needs.
+    pub(crate) fn route(&self, dispatcher: &Dispatcher<'_>) -> Route<'a> {
+        let placement = dispatcher.placement();
+        match self.command {
+            DataCommand::Eval(eval) => dispatcher.process().scripts.route(eval, &placement),
+            _ => route(self.spec, &self.argv(), &placement),
         }
     }
 
@@ -54,25 +63,22 @@ impl<'a> Call<'a> {
         }
         let (tokens, dispatcher) = (&mut *context.tokens, &mut *context.dispatcher);
         let shards = route.shards(tokens.shards_count());
-        let refusal = match self.take(&shards, tokens, dispatcher) {
-            Ok(()) => None,
-            Err(Outcome::Park) if dispatcher.are_writes_paused_too_long(tokens) => {
-                Some(CommandError::TryAgain)
-            }
-            Err(_) if shards.iter().any(|shard| tokens.is_blocked(shard)) => {
-                Some(CommandError::Busy)
-            }
-            Err(why) => return why,
-        };
-        if let (None, DataCommand::Eval(eval)) = (&refusal, self.command) {
+        if let Err(why) = self.take(&shards, tokens, dispatcher) {
+            let error = match why {
+                Outcome::Park if dispatcher.are_writes_paused_too_long(tokens) => {
+                    CommandError::TryAgain
+                }
+                _ if shards.iter().any(|shard| tokens.is_blocked(shard)) => CommandError::Busy,
+                _ => return why,
+            };
+            dispatcher.refuse(self.spec.id, &error, form, context.output.replies());
+            return Outcome::Done;
+        }
+        if let DataCommand::Eval(eval) = self.command {
             return self.start_script(eval, (&shards, Database::FIRST), form, context);
         }
-        let executed = with_sink(form, context.output.replies(), |sink| match refusal {
-            None => self.execute(tokens, dispatcher, sink),
-            Some(error) => {
-                sink.error(&error);
-                Executed::Failed
-            }
+        let executed = with_sink(form, context.output.replies(), |sink| {
+            self.execute(tokens, dispatcher, sink)
         });
         dispatcher.count(self.spec.id, executed);
         Outcome::Done

@@ -18,7 +18,6 @@ mod script;
 
 use fulmar_protocol::command::DataCommand;
 use fulmar_protocol::command::table::CommandSpec;
-use fulmar_shard::route;
 use fulmar_shard::session::ClientState;
 
 use crate::backend::ConnectionId;
@@ -29,7 +28,7 @@ use crate::output::Output;
 use crate::token::Tokens;
 
 pub(crate) use admission::{Admission, admit};
-pub(crate) use queue::{execute_queue, forwarded_client, is_executable};
+pub(crate) use queue::{execute_queue, forwarded_client, take_for_queue};
 pub(crate) use remote::{
     Returned, execute_returned, forward, is_scan_local, scan_cluster, scan_local, try_again,
 };
@@ -72,6 +71,5 @@ pub(crate) fn run(call: &Call<'_>, form: ReplyForm, context: &mut Context<'_, '_
             return forward(call, node, true, form, context);
         }
     }
-    let route = route(call.spec, &call.argv(), &context.dispatcher.placement());
-    call.run(&route, form, context)
+    call.run(&call.route(context.dispatcher), form, context)
 }

@@ -12,15 +12,21 @@ use fulmar_shard::session::{ClientAddress, ClientState, execute_connection};
 use fulmar_shard::{Outcome as Executed, Replay, Transaction, ValueSink};
 
 use super::Context;
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{Dispatcher, Outcome};
 use crate::info_view::InfoView;
 use crate::token::Tokens;
 
-/// Takes the tokens that a queue needs; false if one is taken, or if keys are moving to another node.
-pub(crate) fn is_executable(transaction: &Transaction, context: &mut Context<'_, '_>) -> bool {
+/// Takes the tokens that a queue needs.
+///
+/// # Errors
+/// `Busy` if one is taken, `Park` if keys are moving to another node.
+pub(crate) fn take_for_queue(
+    transaction: &Transaction,
+    context: &mut Context<'_, '_>,
+) -> Result<(), Outcome> {
     let mask = transaction.shards_needed(context.tokens.shards_count());
     if !context.dispatcher.try_take_all(context.tokens, mask.iter()) {
-        return false;
+        return Err(Outcome::Busy);
     }
     let mut is_executable = true;
     transaction.visit_queue(|args| {
@@ -29,10 +35,10 @@ pub(crate) fn is_executable(transaction: &Transaction, context: &mut Context<'_,
             is_executable &= dispatcher.may_execute(spec, args, false, tokens);
         }
     });
-    is_executable
+    is_executable.then_some(()).ok_or(Outcome::Park)
 }
 
-/// Executes a queue after [`is_executable`] was true. The rights of `client` limit its scripts.
+/// Executes a queue after [`take_for_queue`]. The rights of `client` limit its scripts.
 pub(crate) fn execute_queue<'n>(
     mut transaction: Transaction,
     client: Option<&ClientState>,

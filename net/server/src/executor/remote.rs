@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fulmar_cluster::{NodeId, Slot, Time};
 use fulmar_protocol::command::table::{CommandId, Scope, lookup};
 use fulmar_protocol::command::{Argv, Command, DataCommand, SetCondition, SetReply};
-use fulmar_shard::{Access, Outcome as Executed, ShardMask, execute_scan, route};
+use fulmar_shard::{Access, Outcome as Executed, ShardMask, execute_scan};
 
 use super::{Call, Context, forwarded_client};
 use crate::cluster::{Destination, Forward, RemoteNodes, Target, member_at, part_of};
@@ -208,8 +208,7 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
             client: client.as_ref(),
         };
         let mut tokens = Tokens::new(&dispatcher.process().shards);
-        let route = route(spec, argv, &dispatcher.placement());
-        let shards = route.shards(tokens.shards_count());
+        let shards = call.route(dispatcher).shards(tokens.shards_count());
         if call.take(&shards, &mut tokens, dispatcher).is_err() {
             return Returned::NotNow;
         }

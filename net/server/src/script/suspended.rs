@@ -11,6 +11,7 @@ use super::interpreters::Pooled;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::held_shards::HeldShards;
 use crate::latency_monitor::clock_us;
+use crate::token::Hold;
 
 /// The time limit while the server is stopping or a failover is waiting.
 const URGENT_US_MAX: u64 = 1_000_000;
@@ -65,8 +66,11 @@ impl Suspended {
         };
         let outcome = self.interpreter.resume(&mut caller, reply);
         self.database = shards.database;
-        let is_busy = outcome.is_none() && watchdog.is_busy(elapsed_us);
-        shards.tokens.set_blocked(is_busy);
+        shards.tokens.set_hold(match outcome {
+            Some(_) => Hold::Brief,
+            None if watchdog.is_busy(elapsed_us) => Hold::Blocked,
+            None => Hold::Long,
+        });
         outcome
     }
 

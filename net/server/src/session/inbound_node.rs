@@ -3,6 +3,7 @@
 //! connection's purpose are accepted.
 
 mod commands;
+mod deferred;
 
 use std::net::SocketAddr;
 
@@ -14,6 +15,8 @@ use fulmar_protocol::command::Publication;
 use fulmar_protocol::node::{Decoded, Decoder, Encoder, Frame, Goodbye, Hello, Proof, Purpose};
 use fulmar_protocol::resp::FRAME_BYTES_MAX;
 
+use self::commands::ForwardedCommand;
+use self::deferred::Deferred;
 use super::inbound_waits::InboundWaits;
 use super::{Context, Served, Stop};
 use crate::cluster::{
@@ -65,8 +68,9 @@ pub(crate) struct InboundNodeSession {
     published: Vec<u8>,
     /// A complete command that has not been executed yet.
     complete: Option<Assembly>,
-    /// Since when the next command can't be executed.
-    busy_since: Option<Time>,
+    deferred: Deferred<ForwardedCommand>,
+    /// When they were last tried, and how many shards were running long scripts then.
+    tried: (Time, usize),
     /// Length of the incomplete frame in the input; 0 if there is none.
     pub(crate) needed_bytes: usize,
     /// All further bytes are passed on to another node.
@@ -89,7 +93,8 @@ impl InboundNodeSession {
             assemblies: Vec::new(),
             published: Vec::new(),
             complete: None,
-            busy_since: None,
+            deferred: Deferred::new(),
+            tried: (now, 0),
             needed_bytes: 0,
             is_relay: false,
         }
@@ -115,13 +120,15 @@ impl InboundNodeSession {
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.complete.is_some()
+        self.complete.is_some() || !self.deferred.is_empty()
     }
 
     /// Its memory outside of the shards.
     pub(crate) fn buffered_bytes(&self) -> usize {
         let all = self.assemblies.iter().chain(&self.complete);
-        all.map(Assembly::heap_bytes).sum::<usize>() + self.published.capacity()
+        all.map(Assembly::heap_bytes).sum::<usize>()
+            + self.published.capacity()
+            + self.deferred.heap_bytes()
     }
 
     /// Releases the memory that was reserved for incomplete commands.
@@ -142,11 +149,23 @@ impl InboundNodeSession {
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         self.heard_at = context.dispatcher.now().cluster_time();
         self.needed_bytes = 0;
-        let mut consumed = 0;
-        if !self.waits.run(context) {
-            let stop = Stop::Again;
-            return Served { consumed, stop };
+        let are_waits_checked = self.waits.run(context);
+        let mut served = match self.run_deferred(context) {
+            Some(stop) => Served { consumed: 0, stop },
+            None => self.decode(input, context),
+        };
+        if matches!(served.stop, Stop::NeedInput | Stop::Wait) {
+            if !are_waits_checked {
+                served.stop = Stop::Again;
+            } else if !self.deferred.is_empty() {
+                served.stop = commands::try_later(context);
+            }
         }
+        served
+    }
+
+    fn decode(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
+        let mut consumed = 0;
         for _ in 0..FRAMES_PER_TURN {
             if context.output.is_full() {
                 let stop = Stop::Wait;
@@ -307,6 +326,7 @@ impl InboundNodeSession {
                 });
                 self.phase = Phase::Open(proven);
                 self.decoder.open();
+                context.output.set_unordered();
                 None
             }
             Err(refusal) => self.refuse(refusal, context),

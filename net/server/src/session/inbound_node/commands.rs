@@ -1,10 +1,8 @@
 //! Commands of another node's clients: assembles them, checks whether this node may execute them, and
 //! executes them.
 //!
-//! A command that can't be executed now waits for a while, and so do later ones, which must not overtake it.
-//! It may be waiting for a token, for the end of a pause of writes, or for a topology that the other node
-//! already has. If this takes too long, or if another node should execute it, the sender gets the reason and
-//! tries again.
+//! A command that can't be executed yet waits; see `deferred`. If another node should execute it, the sender
+//! gets the reason and tries again.
 
 use fulmar_cluster::{Epoch, Range};
 use fulmar_protocol::command::table::{CommandSpec, Scope, lookup};
@@ -16,34 +14,34 @@ use fulmar_protocol::node::{
 use fulmar_protocol::resp::{RespVersion, Slices};
 use fulmar_protocol::{Command, CommandError};
 use fulmar_shard::session::ClientState;
-use fulmar_shard::{Transaction, route};
+use fulmar_shard::{Route, Transaction};
 
 use super::{Context, InboundNodeSession, Phase, Stop};
 use crate::cluster::{
-    Assembly, ConnectionGeneration, Serving, command_bytes_max, decode_transaction, take_command,
+    Assembly, ConnectionGeneration, FORWARD_MS_MAX, Serving, command_bytes_max, decode_transaction,
+    take_command,
 };
 use crate::dispatch::{Outcome, with_sink};
 use crate::executor::{
-    Call, execute_queue, forwarded_client, is_executable, is_scan_local, scan_local,
+    Call, execute_queue, forwarded_client, is_scan_local, scan_local, take_for_queue,
 };
 use crate::message::{self, Keep};
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
-/// How long a command waits here, which is longer than writes are usually paused. After that it waits on the
-/// node that sent it.
-const BUSY_MS_MAX: u64 = 120;
-/// After this time it is not tried in each turn any more.
-const SPIN_MS_MAX: u64 = 2;
+/// How long a command waits here: its sender must get the refusal before it gives up.
+const DEFERRED_MS_MAX: u64 = FORWARD_MS_MAX - 500;
+/// How often waiting commands are tried.
+const RETRY_MS: u64 = 4;
 
 /// The result of trying to execute a command.
 enum ForwardOutcome {
     /// It was answered.
     Done,
-    /// A token is taken, or this node may not answer for the keys at this moment.
-    Busy,
-    /// It waits for earlier commands.
-    Wait,
+    /// The connection stops before it, mostly for a moment: for a token, or for other cores' replies.
+    Stop(Stop),
+    /// It can't be executed for a while.
+    Later,
     /// This node does not execute it.
     Refused(ForwardStatus),
 }
@@ -52,15 +50,16 @@ impl From<Outcome> for ForwardOutcome {
     fn from(outcome: Outcome) -> Self {
         match outcome {
             Outcome::Done => Self::Done,
-            Outcome::Busy | Outcome::Park => Self::Busy,
-            Outcome::Wait | Outcome::Later => Self::Wait,
+            Outcome::Busy => Self::Stop(Stop::Again),
+            Outcome::Wait => Self::Stop(Stop::Wait),
+            Outcome::Park | Outcome::Later => Self::Later,
         }
     }
 }
 
 /// A command of another node's client, without its arguments.
 #[derive(Clone, Copy)]
-struct ForwardedCommand {
+pub(super) struct ForwardedCommand {
     request: u32,
     head: ForwardHead,
 }
@@ -231,51 +230,112 @@ impl InboundNodeSession {
         if !matches!(&self.phase, Phase::Open(proven) if proven.incarnation.0 == said) {
             return self.leave(Goodbye::Protocol, context);
         }
-        if !{ self.generation.as_ref() }.is_some_and(ConnectionGeneration::is_current) {
-            return Some(Stop::Close);
+        match self.attempt(&forwarded, args, context) {
+            Ok(true) => None,
+            Ok(false) => {
+                let now = context.dispatcher.now().cluster_time();
+                (!self.deferred.try_push(forwarded, args, now)).then(|| try_later(context))
+            }
+            Err(stop) => Some(stop),
         }
-        let outcome = match refuse_misdirected(&forwarded, context) {
-            Some(outcome) => outcome,
-            None if args.first() == Some(&&b"WAIT"[..]) => {
-                match self.waits.begin(forwarded.form(), &args[1..], context) {
-                    Some(outcome) => outcome.into(),
-                    None => return self.leave(Goodbye::Protocol, context),
-                }
-            }
-            None => run_command(&forwarded, args, context),
-        };
-        let now = context.dispatcher.now().cluster_time();
-        let refusal = match outcome {
-            ForwardOutcome::Done => {
-                self.busy_since = None;
-                return None;
-            }
-            ForwardOutcome::Wait => return Some(Stop::Wait),
-            ForwardOutcome::Refused(ForwardStatus::Moved) if is_ahead(&forwarded, context) => {
-                ForwardStatus::Moved
-            }
-            ForwardOutcome::Busy => ForwardStatus::TryAgain,
-            ForwardOutcome::Refused(status) => {
-                self.busy_since = None;
-                put_status(forwarded.request, status, context);
-                return None;
-            }
-        };
-        let busy_ms = now.ms_since(*self.busy_since.get_or_insert(now));
-        // When a script ends, the commands behind a refused one would overtake it.
-        let watchdog = &context.dispatcher.process().scripts.watchdog;
-        if busy_ms >= BUSY_MS_MAX && !watchdog.has_scripts() {
-            self.busy_since = None;
-            put_status(forwarded.request, refusal, context);
+    }
+
+    /// Tries the waiting commands, if it is time to. If this must stop, returns why.
+    pub(super) fn run_deferred(&mut self, context: &mut Context<'_, '_>) -> Option<Stop> {
+        if self.deferred.is_empty() {
             return None;
         }
-        if busy_ms < SPIN_MS_MAX && refusal == ForwardStatus::TryAgain {
-            return Some(Stop::Again);
+        let now = context.dispatcher.now().cluster_time();
+        let scripted_count = context.tokens.scripted_count();
+        if now.ms_since(self.tried.0) < RETRY_MS && scripted_count == self.tried.1 {
+            return None;
         }
-        if let Some(nodes) = context.dispatcher.nodes_mut() {
+        let mut stop = None;
+        for command in self.deferred.take() {
+            let answered = match stop {
+                _ if now.ms_since(command.since) >= DEFERRED_MS_MAX => {
+                    give_up(&command.head, context);
+                    continue;
+                }
+                Some(stop) => Err(stop),
+                None if context.output.is_full() => Err(Stop::Wait),
+                None => {
+                    (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context))
+                }
+            };
+            stop = answered.err();
+            if answered != Ok(true) {
+                self.deferred.push(command);
+            }
+        }
+        if stop.is_none() {
+            self.tried = (now, scripted_count);
+        }
+        stop
+    }
+
+    /// Executes or refuses a command; false if it has to be deferred.
+    ///
+    /// # Errors
+    /// Why the connection must stop before it.
+    fn attempt(
+        &mut self,
+        forwarded: &ForwardedCommand,
+        args: &[&[u8]],
+        context: &mut Context<'_, '_>,
+    ) -> Result<bool, Stop> {
+        if !{ self.generation.as_ref() }.is_some_and(ConnectionGeneration::is_current) {
+            return Err(Stop::Close);
+        }
+        if self.deferred.holds_back(args) {
+            return Ok(false);
+        }
+        let outcome = match refuse_misdirected(forwarded, context) {
+            Some(outcome) => outcome,
+            None if args.first() == Some(&&b"WAIT"[..]) => {
+                let Some(outcome) = self.waits.begin(forwarded.form(), &args[1..], context) else {
+                    self.leave(Goodbye::Protocol, context);
+                    return Err(Stop::Close);
+                };
+                outcome.into()
+            }
+            None => run_command(forwarded, args, context),
+        };
+        match outcome {
+            ForwardOutcome::Done => Ok(true),
+            ForwardOutcome::Stop(stop) if context.tokens.scripted_count() == 0 => Err(stop),
+            ForwardOutcome::Stop(_) | ForwardOutcome::Later => Ok(false),
+            ForwardOutcome::Refused(ForwardStatus::Moved | ForwardStatus::Down)
+                if is_ahead(forwarded, context) =>
+            {
+                Ok(false)
+            }
+            ForwardOutcome::Refused(status) => {
+                put_status(forwarded.request, status, context);
+                Ok(true)
+            }
+        }
+    }
+}
+
+/// Has the connection served again soon. Beside long scripts that is in each turn, so that it does not miss the
+/// gap between two of them.
+pub(super) fn try_later(context: &mut Context<'_, '_>) -> Stop {
+    match context.dispatcher.nodes_mut() {
+        Some(nodes) if context.tokens.scripted_count() == 0 => {
             nodes.park(context.id);
+            Stop::Wait
         }
-        Some(Stop::Wait)
+        _ => Stop::Again,
+    }
+}
+
+/// Refuses a command that has waited too long. Its sender may only repeat it if its client has nothing behind it.
+fn give_up(forwarded: &ForwardedCommand, context: &mut Context<'_, '_>) {
+    if forwarded.head.options.is_local {
+        put_status(forwarded.request, ForwardStatus::TryAgain, context);
+    } else {
+        put_error(forwarded, &CommandError::TryAgain, context);
     }
 }
 
@@ -297,9 +357,8 @@ fn refuse_misdirected(
     }
     match shared.serving() {
         Serving::Everything | Serving::Reads => None,
-        Serving::Outside | Serving::Unconfirmed => {
-            Some(ForwardOutcome::Refused(ForwardStatus::Down))
-        }
+        Serving::Unconfirmed => Some(ForwardOutcome::Later),
+        Serving::Outside => Some(ForwardOutcome::Refused(ForwardStatus::Down)),
     }
 }
 
@@ -338,7 +397,7 @@ fn run_command(
             let users = context.dispatcher.process().access.users();
             // A new user is known at all nodes within a second.
             let Some(user) = users.get(name).cloned() else {
-                return ForwardOutcome::Refused(ForwardStatus::TryAgain);
+                return ForwardOutcome::Later;
             };
             (
                 Some(Box::new(forwarded_client(user, context.dispatcher))),
@@ -397,8 +456,11 @@ fn run_command(
         allows_stale,
         client,
     };
-    let route = route(spec, &argv, &context.dispatcher.placement());
-    call.run(&route, form, context).into()
+    match call.route(context.dispatcher) {
+        // In a batch for that shard's core it could not be refused in time.
+        Route::One(shard, _) if context.tokens.is_held_long(shard) => ForwardOutcome::Later,
+        route => call.run(&route, form, context).into(),
+    }
 }
 
 /// Whether a write was sent before this node became the owner of its keys. It was meant for an earlier owner,
@@ -428,7 +490,7 @@ fn run_transaction(
     context: &mut Context<'_, '_>,
 ) -> ForwardOutcome {
     if context.output.pending_count() > 0 {
-        return ForwardOutcome::Wait;
+        return Outcome::Wait.into();
     }
     let placement = context.dispatcher.placement();
     let mut transaction = Transaction::default();
@@ -456,8 +518,8 @@ fn run_transaction(
             return put_error(forwarded, &error, context);
         }
     }
-    if !is_executable(&transaction, context) {
-        return ForwardOutcome::Busy;
+    if let Err(why) = take_for_queue(&transaction, context) {
+        return why.into();
     }
     with_sink(forwarded.form(), context.output.replies(), |sink| {
         execute_queue(

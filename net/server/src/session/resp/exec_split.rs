@@ -16,7 +16,7 @@ use crate::cluster::{
     View, decode_transaction, take_command,
 };
 use crate::dispatch::Outcome;
-use crate::executor::{execute_queue, forwarded_client, is_executable};
+use crate::executor::{execute_queue, forwarded_client, take_for_queue};
 use crate::message::ReplyForm;
 use crate::pending::Pending;
 
@@ -139,7 +139,7 @@ fn execute_part(
         }
     });
     debug_assert!(is_queued, "it was queued before");
-    if !is_executable(&transaction, context) {
+    if take_for_queue(&transaction, context).is_err() {
         return None;
     }
     let mut reply = Vec::new();

@@ -138,7 +138,15 @@ impl RespSession {
             let placement = context.dispatcher.placement();
             let shards = own.shards(&placement);
             if !context.dispatcher.try_take_all(context.tokens, shards) {
-                return WaitState::Busy;
+                let now = context.dispatcher.now().cluster_time();
+                let is_late = waiting
+                    .deadline
+                    .is_some_and(|at| now >= at.plus_ms(GRACE_MS));
+                return if is_late {
+                    WaitState::Over(waiting.count())
+                } else {
+                    WaitState::Busy
+                };
             }
             own.check(&placement, context.tokens);
         }
