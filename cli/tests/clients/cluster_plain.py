@@ -353,6 +353,25 @@ def several_keys_while_ranges_move(context):
         require(lost == 0, f"{lost} of {len(written)} confirmed keys are lost")
 
 
+@check(timeout=90, shards=(1, 2), dispatch=("borrow",), only="fulmar")
+def pipelines_keep_their_order_while_ranges_move(context):
+    """Forwarded commands that may be repeated neither overtake nor undo those that may not."""
+    with Cluster(context, 3, replicas=1) as cluster:
+        asked = cluster.nodes[0]
+        keys = [f"key:{number}" for number in range(30)]
+        pipeline = b"".join(encode("SET", key, 1) + encode("INCR", key) + encode("GET", key) for key in keys)
+        with asked.connect() as link:
+            for taker in cluster.nodes[1:] * 2:
+                with Connection(taker.replica_port) as asker:
+                    asker.send(encode("CLUSTER", "FAILOVER"))
+                    epoch = int(asked.info("cluster")["cluster_epoch"])
+                    while int(asked.info("cluster")["cluster_epoch"]) < epoch + 2:
+                        link.send(pipeline * 10)
+                        for key in keys * 10:
+                            replies = [link.reply() for _ in range(3)]
+                            require(replies == [b"OK", 2, b"2"], f"SET 1, INCR and GET of {key}: {replies}")
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_plain"))

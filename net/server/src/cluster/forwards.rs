@@ -16,7 +16,7 @@
 //! A command that may have been executed is repeated only if that makes no difference. If it does, the client
 //! is told that the outcome is unknown.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
@@ -495,27 +495,26 @@ impl Forwards {
         }
     }
 
-    /// Handles a new topology: replies from nodes that no longer own the keys are not awaited any more. An
-    /// exception are commands that must not be repeated. Only the node that got such a command knows whether
-    /// it was executed, as long as it is a member, or still answers after it has left.
-    pub(crate) fn handle_owners(
-        &mut self,
-        now: Time,
-        is_owner: impl Fn(NodeId, Range) -> bool,
-        is_member: impl Fn(NodeId) -> bool,
-    ) {
-        // A command for a certain node is returned to be split again.
-        let is_left = |forward: &Forward| match forward.range {
-            Some(range) => !forward.may_read_replica && !is_owner(forward.node, range),
-            None => !is_member(forward.node),
-        };
+    /// Handles a new topology. Only the node that got a command knows whether it was executed, so its answer is
+    /// awaited as long as it is a member. After that, commands are sent again at once if all those of their client
+    /// may be repeated. Otherwise they wait together, and so in their order, while a node that has left may answer.
+    pub(crate) fn handle_members(&mut self, now: Time, is_member: impl Fn(NodeId) -> bool) {
+        let is_orphaned = |forward: &Forward| !is_member(forward.node);
+        let sent = self
+            .places
+            .iter()
+            .filter_map(|place| place.forward.as_deref());
+        let awaited = sent.filter(|forward| !forward.is_idempotent && is_orphaned(forward));
+        let clients: BTreeSet<_> = awaited
+            .map(|forward| forward.destination.connection)
+            .collect();
         self.give_up(true, now, |forward| {
-            forward.is_idempotent && is_left(forward)
+            is_orphaned(forward) && !clients.contains(&forward.destination.connection)
         });
         let sent = self.places.iter_mut();
         for forward in sent.filter_map(|place| place.forward.as_mut()) {
-            if is_left(forward) && !is_member(forward.node) {
-                forward.answer_by = Some(now.plus_ms(LINGER_MS));
+            if is_orphaned(forward) {
+                forward.answer_by.get_or_insert(now.plus_ms(LINGER_MS));
             }
         }
     }
@@ -577,12 +576,16 @@ impl Forwards {
 
     /// Gives up the commands whose deadline is over.
     pub(crate) fn expire(&mut self, now: Time) {
+        self.give_up(true, now, |forward| {
+            forward.answer_by.is_some_and(|at| at <= now)
+        });
         for index in 0..self.places.len() {
             let place = &self.places[index];
-            let is_late = |forward: &Forward| {
-                forward.deadline <= now || forward.answer_by.is_some_and(|at| at <= now)
-            };
-            if place.forward.as_deref().is_some_and(is_late) {
+            if place
+                .forward
+                .as_ref()
+                .is_some_and(|forward| forward.deadline <= now)
+            {
                 let index = u32::try_from(index).expect("16 bits");
                 self.fail_at(RequestId(u32::from(place.generation) << 16 | index));
             }
@@ -972,21 +975,23 @@ mod tests {
     fn a_node_that_handed_its_keys_over_says_what_became_of_a_command() {
         let mut forwards = Forwards::new(1_000, 1_000_000);
         insert(&mut forwards, forward(1, true));
-        let once = insert(&mut forwards, forward(2, false));
-        let is_owner = |_, _| false;
-        forwards.handle_owners(Time(0), is_owner, |node| node == NODE);
+        forwards.handle_members(Time(0), |node| node == NODE);
+        assert!(!forwards.has_waiting(), "a member answers");
+        forwards.handle_members(Time(0), |_| false);
         assert_eq!(forwards.take_waiting().len(), 1, "the first is sent again");
-        assert_eq!(forwards.handle_reply(once, b":2\r\n", true), Ok(()));
         // One that has left lingers, and says that it was not executed, or does not say anything any more.
-        let id = insert(&mut forwards, forward(3, false));
-        insert(&mut forwards, forward(4, false));
-        forwards.handle_owners(Time(0), is_owner, |_| false);
+        let id = insert(&mut forwards, forward(2, false));
+        insert(&mut forwards, forward(3, false));
+        insert(&mut forwards, forward(4, true));
+        forwards.handle_members(Time(0), |_| false);
+        assert!(!forwards.has_waiting(), "the fourth must not overtake");
         forwards.handle_status(&status(id, ForwardStatus::Moved, 6), Epoch(6), Time(0));
-        assert_eq!(forwards.take_waiting().len(), 1, "the third is sent again");
+        assert_eq!(forwards.take_waiting().len(), 1, "the second is sent again");
         forwards.expire(Time(LINGER_MS - 1));
-        assert_eq!(filled(&mut forwards), [(2, Ok(b":2\r\n".to_vec()))]);
+        assert_eq!(filled(&mut forwards), []);
         forwards.expire(Time(LINGER_MS));
-        assert_eq!(filled(&mut forwards), [(4, Err(Failure::Unknown))]);
+        assert_eq!(filled(&mut forwards), [(3, Err(Failure::Unknown))]);
+        assert_eq!(forwards.take_waiting().len(), 1, "the fourth is sent again");
     }
 
     #[test]

@@ -145,13 +145,13 @@ impl<'n> RemoteNodes<'n> {
         }
     }
 
-    /// Stops waiting for nodes that no longer own the keys of a command.
+    /// Stops waiting for former members, and drops copies from former owners.
     fn reroute(&mut self) {
         if let Some(view) = self.view.get() {
             let topology = view.topology();
             let is_owner = |node, range| topology.copies(range).primary == node;
             let is_member = |node| topology.member(node).is_some();
-            self.forwards.handle_owners(self.now, is_owner, is_member);
+            self.forwards.handle_members(self.now, is_member);
             if let Some(copies) = &mut self.hot_copies {
                 copies.handle_owners(self.now, is_owner);
             }
