@@ -13,7 +13,6 @@ pub const SLOTS_PER_RANGE: u16 = 8;
 /// Number of ranges.
 pub const RANGES_COUNT: u16 = SLOTS_COUNT / SLOTS_PER_RANGE;
 
-/// Every command computes it, so it takes 16 bytes at a time.
 static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
 const _: () = assert!(SLOTS_COUNT.is_multiple_of(SLOTS_PER_RANGE));
@@ -28,7 +27,7 @@ impl Slot {
     /// O(length of the hashed part).
     #[inline]
     pub fn of(key: &[u8]) -> Self {
-        Self(CRC.checksum(hash_tag(key)) % SLOTS_COUNT)
+        Self(checksum(hash_tag(key)) % SLOTS_COUNT)
     }
 
     /// The slot's number, below [`SLOTS_COUNT`].
@@ -59,7 +58,7 @@ impl Range {
     /// keys with one tag are spread like others.
     #[inline]
     pub fn of_all_bytes(key: &[u8]) -> Self {
-        Slot(CRC.checksum(key) % SLOTS_COUNT).range()
+        Slot(checksum(key) % SLOTS_COUNT).range()
     }
 
     /// The range with this index, if it is below [`RANGES_COUNT`].
@@ -84,6 +83,21 @@ impl Range {
     }
 }
 
+/// Every command computes this. The crate takes 16 bytes at a time, but the rest one after the other, which is
+/// most of a usual key. So the odd bytes come first here, where their table lookups don't depend on each other.
+#[inline]
+fn checksum(bytes: &[u8]) -> u16 {
+    let (odd, blocks) = bytes.split_at(bytes.len() % 16);
+    let lookups = odd.iter().rev().zip(CRC.table());
+    let crc = lookups.fold(0, |crc, (&byte, table)| crc ^ table[usize::from(byte)]);
+    if blocks.is_empty() {
+        return crc;
+    }
+    let mut digest = CRC.digest_with_initial(crc);
+    digest.update(blocks);
+    digest.finalize()
+}
+
 /// The part of a key that is hashed: the bytes between the first `{` and the next `}` if there are any.
 fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = key.iter().position(|&byte| byte == b'{') else {
@@ -98,7 +112,15 @@ fn hash_tag(key: &[u8]) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use super::{Range, Slot};
+    use super::{CRC, Range, Slot, checksum};
+
+    #[test]
+    fn the_checksum_is_the_standard_one_at_every_length() {
+        let bytes: Vec<u8> = (1..=80_u8).map(|byte| byte.wrapping_mul(157)).collect();
+        for length in 0..=bytes.len() {
+            assert_eq!(checksum(&bytes[..length]), CRC.checksum(&bytes[..length]));
+        }
+    }
 
     #[test]
     fn slots_match_the_specification() {
