@@ -22,7 +22,7 @@ use crate::state::State;
 
 /// The number of Lua instructions between two checks of a script's running time. One of them can take long, such as a
 /// call of `string.rep`.
-const INSTRUCTIONS_PER_CHECK: u32 = 2_000;
+const INSTRUCTIONS_PER_CHECK: u32 = 250;
 /// The most bytes in the texts of compiled scripts. Beyond this all of them are dropped.
 const TEXTS_BYTES_MAX: usize = 2 << 20;
 const PROGRAM: &str = include_str!("sandbox.lua");

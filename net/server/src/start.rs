@@ -111,7 +111,7 @@ impl Server {
     /// # Errors
     /// See [`StartError`].
     pub fn start(mut config: Config) -> Result<Self, StartError> {
-        machine::allocator::map_large_buffers();
+        machine::allocator::avoid_allocator_pauses();
         config.clients_max = reserve_clients(&config, config.clients_max);
         let threads = Threads::start(config.io, &cpus_of_threads(&config))?;
         let mut listeners = Listeners::new(&config)?;

@@ -18,6 +18,8 @@ use crate::token::Tokens;
 
 /// The most long scripts of a core. Further scripts wait.
 pub(crate) const LONG_SCRIPTS_MAX: usize = 4;
+/// Less than a sleeping core needs to wake up.
+const SLICE_US_MIN: u64 = 10;
 /// How long other work goes before scripts.
 const WAIT_US_MAX: u64 = 500;
 
@@ -49,7 +51,7 @@ impl Dispatcher<'_> {
         let suspended_us = self.long_scripts.back()?.suspended_us;
         let slice_us = match clock_us().saturating_sub(suspended_us) {
             waited_us @ WAIT_US_MAX.. => SLICE_US_MAX.min(waited_us),
-            _ if is_idle => 0,
+            _ if is_idle => SLICE_US_MIN,
             _ => return None,
         };
         let mut long = self.long_scripts.pop_front()?;

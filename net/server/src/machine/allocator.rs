@@ -3,10 +3,14 @@
 /// Gives each large buffer a mapping of its own, which grows without a copy. By itself glibc stops doing that
 /// up to 32 MiB once such a buffer was freed. Copying the output of one slow client then stops its core for 10
 /// ms and more.
-pub(crate) fn map_large_buffers() {
+///
+/// Also has small blocks merged as they are freed. Otherwise glibc merges all of a script's garbage at once, which
+/// takes as long.
+pub(crate) fn avoid_allocator_pauses() {
     #[cfg(target_env = "gnu")]
     for (parameter, bytes) in [
         (libc::M_MMAP_THRESHOLD, 2 << 20),
+        (libc::M_MXFAST, 0),
         (libc::M_TRIM_THRESHOLD, 8 << 20),
     ] {
         // SAFETY: it takes no pointers, and changes only where later allocations are placed.
