@@ -693,6 +693,7 @@ impl Connection {
     pub(crate) fn close(mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
         self.session.close(self.id, dispatcher);
         dispatcher.cleanups.release(self.output.take_leases());
+        pool.discard(self.output.take_ready().bytes);
         dispatcher.memory.account(self.accounted_bytes, 0);
         self.drop_input(pool);
     }

@@ -223,6 +223,7 @@ impl<'n, B: Backend> Core<'n, B> {
                 .control
                 .as_ref()
                 .is_some_and(|control| control.has_work())
+            || self.pool.is_shrinking()
             || self.dispatcher.has_work();
         self.handle.set_in_kernel(true);
         let goes_on = busy || !self.handle.fall_asleep();
@@ -252,6 +253,7 @@ impl<'n, B: Backend> Core<'n, B> {
         self.resume_script();
         self.rearm_starved();
         self.reclaim_expired();
+        self.pool.shrink();
         self.drive_cluster();
         self.dispatcher.flush(&mut self.doorbells);
         self.note_drained();
