@@ -38,7 +38,7 @@ pub type DigestMap<T> = HashMap<Digest, T, BuildHasherDefault<FirstBytes>>;
 
 impl Hash for Digest {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        hasher.write(&self.0[..size_of::<u64>()]);
+        hasher.write_u64(u64::from_le_bytes(self.0.as_chunks().0[0]));
     }
 }
 
@@ -51,6 +51,10 @@ impl Hasher for FirstBytes {
         for &byte in bytes {
             self.0 = self.0 << 8 | u64::from(byte);
         }
+    }
+
+    fn write_u64(&mut self, first: u64) {
+        self.0 = first;
     }
 
     fn finish(&self) -> u64 {

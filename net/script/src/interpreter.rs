@@ -159,7 +159,10 @@ impl Interpreter {
         let may_write = script.may_write && compiled.writes != Some(false);
         if let Some(program) = &compiled.plain {
             let limits = (may_write, self.state.script_bytes_max);
-            return Some(finish(program.run(script, limits, host, reply), reply));
+            return Some(finish(
+                program.run(script, limits, &self.lua, host, reply),
+                reply,
+            ));
         }
         let may_reuse = !self.runs.is_multiple_of(RUNS_PER_TABLE);
         self.runs = self.runs.wrapping_add(1);

@@ -36,6 +36,8 @@ enum Expression {
         args: Vec<Operand>,
         line: usize,
     },
+    /// `tonumber`
+    Number(Box<Self>),
     Not(Box<Self>),
     And(Box<[Self; 2]>),
     Or(Box<[Self; 2]>),

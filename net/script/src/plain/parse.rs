@@ -7,7 +7,7 @@ use crate::tokens::{Token, tokens};
 const TOKENS_MAX: usize = 200;
 
 /// The global variables, which a plain script may not redefine.
-const GLOBALS: [&[u8]; 3] = [b"redis", b"KEYS", b"ARGV"];
+const GLOBALS: [&[u8]; 4] = [b"redis", b"tonumber", b"KEYS", b"ARGV"];
 
 impl Program {
     /// `None` if Lua is needed.
@@ -150,6 +150,10 @@ impl<'a> Parser<'_, 'a> {
     fn unary(&mut self) -> Option<Expression> {
         if self.consume_word(b"not") {
             return Some(Expression::Not(Box::new(self.unary()?)));
+        }
+        if self.consume(&[Token::Word(b"tonumber"), Token::Sign(b'(')]) {
+            let number = Expression::Number(Box::new(self.expression()?));
+            return self.consume_sign(b')').then_some(number);
         }
         if self.consume_sign(b'(') {
             let inner = self.expression()?;

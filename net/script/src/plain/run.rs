@@ -1,6 +1,7 @@
 //! Runs a plain script.
 
 use fulmar_protocol::{CommandError, ReplySink};
+use mlua::Lua;
 
 use super::value::Reply;
 use super::{ARGS_MAX, Block, Expression, Operand, Program, Statement, Value};
@@ -18,6 +19,7 @@ impl Program {
         &self,
         script: &Script<'_>,
         (may_write, bytes_max): (bool, usize),
+        lua: &Lua,
         host: &mut dyn Host,
         reply: &mut dyn ReplySink,
     ) -> Result<(), CommandError> {
@@ -25,6 +27,7 @@ impl Program {
             script,
             may_write,
             bytes_max,
+            lua,
             host,
             locals: Vec::new(),
         };
@@ -45,6 +48,7 @@ struct Run<'r, 'h> {
     script: &'r Script<'r>,
     may_write: bool,
     bytes_max: usize,
+    lua: &'h Lua,
     host: &'h mut dyn Host,
     locals: Vec<Value<'r>>,
 }
@@ -86,6 +90,10 @@ impl<'r> Run<'r, '_> {
         Ok(match expression {
             Expression::Operand(operand) => self.operand(operand),
             Expression::Call { args, line } => self.call(args, *line)?,
+            Expression::Number(inner) => self
+                .value(inner)?
+                .to_number(self.lua)
+                .map_or(Value::Nil, Value::Number),
             Expression::Not(inner) => Value::Boolean(!self.value(inner)?.is_true()),
             Expression::And(both) => match self.value(&both[0])? {
                 left if left.is_true() => self.value(&both[1])?,

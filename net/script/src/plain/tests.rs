@@ -90,13 +90,14 @@ impl Writer {
 
     fn expression(&mut self, depth: usize) -> String {
         let form = self.pick(&[
-            "operand", "call", "not", " and ", " or ", " == ", "~=", "()",
+            "operand", "call", "not", " and ", " or ", " == ", "~=", "()", "tonumber",
         ]);
         match form {
             _ if depth == 0 => self.operand(),
             "operand" => self.operand(),
             "call" => self.call(),
             "not" => format!("not {}", self.expression(depth - 1)),
+            "tonumber" => format!("tonumber({})", self.expression(depth - 1)),
             "()" => format!("({})", self.expression(depth - 1)),
             sign => self.expression(depth - 1) + sign + &self.expression(depth - 1),
         }
@@ -116,6 +117,7 @@ impl Writer {
     fn operand(&mut self) -> String {
         let known = [
             "KEYS[1]", "KEYS[2]", "ARGV[1]", "'a'", "\"\"", "12", "-3", "true", "false", "nil",
+            "' 0x1f '", "'2.5e30'", "'-0'", "'nan'", "'-inf'",
         ];
         match self.pick(&["local", "KEYS", "else"]) {
             "local" if self.locals_count > 0 => format!("v{}", self.locals_count),
@@ -166,6 +168,8 @@ fn what_is_not_plain_is_left_to_lua() {
         "return redis.call('get', KEYS[1] or 'a')",
         "return redis.call(unpack(KEYS))",
         "return redis.pcall('get', KEYS[1])",
+        "return tonumber('f', 16)",
+        "local tonumber = 1 return tonumber(1)",
         "return 1.5",
         "return 0x10",
         "return -0",

@@ -2,8 +2,10 @@
 
 use std::rc::Rc;
 
+use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::ValueSink;
+use mlua::Lua;
 
 use crate::answer::one_line;
 use crate::number::format_argument;
@@ -45,6 +47,20 @@ impl Value<'_> {
             Self::Owned(text) => Some(text),
             _ => None,
         }
+    }
+
+    /// The result of `tonumber`. Texts other than plain integers are left to Lua.
+    pub(super) fn to_number(&self, lua: &Lua) -> Option<f64> {
+        if let Self::Number(number) = self {
+            return Some(*number);
+        }
+        let text = self.text()?;
+        #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
+        let integer = parse_i64(text).map(|integer| integer as f64);
+        integer.or_else(|| {
+            let text = mlua::Value::String(lua.create_string(text).ok()?);
+            lua.coerce_number(text).ok()?
+        })
     }
 
     /// The text of a number.
