@@ -3,7 +3,7 @@
 //! A heartbeat counts as a sign of life only if it echoes a recent nonce of this node. Otherwise a node that
 //! can send but not receive would keep its ranges for ever, and serve nobody.
 
-use std::collections::BTreeMap;
+use rustc_hash::FxHashMap;
 
 use super::extra_timeout::ExtraTimeout;
 use super::timing::{PROBE_MS, QUIET_MS, SILENT_MS};
@@ -44,7 +44,8 @@ pub(super) struct Contact {
 /// All nodes that this one knows about.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    pub(super) contacts: BTreeMap<NodeId, Contact>,
+    /// Its hash has no random seed, so that simulations repeat.
+    pub(super) contacts: FxHashMap<NodeId, Contact>,
     /// Nobody counts as dead until `SILENT_MS` after this time, when this node started or woke up.
     grace: Time,
     /// The latest time after which something was sent that this node has received.
