@@ -76,6 +76,18 @@ mod tests {
     use crate::decision::samples::topology;
 
     #[test]
+    fn a_node_that_is_late_waits_longer_until_it_has_recovered() {
+        let mut extra_timeout = ExtraTimeout::default();
+        extra_timeout.handle_heartbeats(Time(990), Time(1_000));
+        assert_eq!(extra_timeout.ms(Time(1_000)), 0, "on time");
+        extra_timeout.handle_heartbeats(Time(1_100), Time(1_160));
+        assert_eq!(extra_timeout.ms(Time(1_160)), 800);
+        assert_eq!(extra_timeout.ms(Time(1_960)), 0);
+        extra_timeout.handle_heartbeats(Time(2_000), Time(60_000));
+        assert_eq!(extra_timeout.ms(Time(60_000)), EXTRA_TIMEOUT_MS_MAX);
+    }
+
+    #[test]
     fn who_comes_back_alive_makes_the_others_wait_longer_for_a_while() {
         let (all, fewer) = (topology(1, &[1, 2, 3]), topology(2, &[1, 2]));
         let mut extra_timeout = ExtraTimeout::default();

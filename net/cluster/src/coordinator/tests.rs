@@ -597,3 +597,21 @@ fn a_node_that_was_removed_tells_what_it_had() {
             .any(|(_, message)| matches!(message, Message::Hello { stale_copies, .. } if *stale_copies == all))
     );
 }
+
+#[test]
+fn a_late_member_of_a_large_cluster_accuses_nobody() {
+    let accuses = |interval_ms| {
+        let members: Vec<u64> = (2..=13).collect();
+        let topology = topology_of(5, &members, copies(2, &[3], &[], 4));
+        let mut coordinator = member_of(topology, Minority::Serve);
+        for ms in (0..3 * SILENT_MS).step_by(interval_ms) {
+            let now = START.plus_ms(ms);
+            (3..13).for_each(|from| hear(&mut coordinator, from, now, now));
+            coordinator.handle_timeout(now);
+        }
+        let is_accusation = |(_, message): &(u64, Message)| matches!(message, Message::Prepare { accused, .. } if !accused.is_empty());
+        sent(&events(&mut coordinator)).iter().any(is_accusation)
+    };
+    assert!(accuses(100), "on time");
+    assert!(!accuses(200));
+}
