@@ -19,7 +19,11 @@ pub use delta::Delta;
 pub use member::{Member, ZONE_BYTES_MAX, Zone, ZoneTooLong};
 
 /// Most members of a cluster.
-pub const MEMBERS_MAX: usize = 256;
+pub const MEMBERS_MAX: usize = if cfg!(feature = "many-members") {
+    1_000
+} else {
+    256
+};
 
 /// Marks a topology that one side of a partition made for itself, without a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

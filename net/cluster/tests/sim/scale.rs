@@ -5,9 +5,8 @@ use fulmar_cluster::coordinator::Serving;
 
 use crate::world::{Options, World};
 
-/// Nodes of a usual run. With `FULMAR_SIM_SCALE=1` also as many as there may be.
-const NODES: [u16; 2] = [10, 50];
-const NODES_MAX: [u16; 2] = [100, 250];
+/// Nodes of a usual run. `FULMAR_SIM_NODES` names others.
+const NODES: &str = "10,50";
 /// Time for all to be members, and for what moves then to have moved.
 const FORMED_MS_MAX: u64 = 30_000;
 const QUIET_MS: u64 = 21_000;
@@ -53,14 +52,12 @@ impl Cluster {
 
 #[test]
 fn scale() {
-    let has_all = std::env::var_os("FULMAR_SIM_SCALE").is_some();
+    let counts = std::env::var("FULMAR_SIM_NODES").unwrap_or(NODES.to_owned());
     println!(
-        "nodes, s to form, datagrams and bytes a second for each node, s to replace one and a tenth, s to heal halves"
+        "nodes, s to form, datagrams and bytes a second for each node, s to replace one and ten (a third at most), s to heal halves"
     );
-    for nodes in NODES
-        .into_iter()
-        .chain(NODES_MAX.into_iter().filter(|_| has_all))
-    {
+    for count in counts.split(',') {
+        let nodes: u16 = count.parse().expect("numbers of nodes");
         let options = Options {
             is_calm: true,
             slots: nodes,
@@ -82,18 +79,18 @@ fn scale() {
         let one_ms = cluster.kill(1);
         let now = cluster.world.now_ms();
         cluster.world.run_until(now + 5_000);
-        let tenth_ms = cluster.kill(usize::from(nodes) / 10);
+        let ten_ms = cluster.kill(usize::from(nodes / 3).min(10));
         cluster.world.halve(HALVED_MS);
         let healed_ms = cluster.settle();
         println!(
             "{nodes:4} {:6.2} {count:6.1} {bytes:7.0} {:6.2} {:6.2} {:6.2}",
             formed_ms as f64 / 1e3,
             one_ms as f64 / 1e3,
-            tenth_ms as f64 / 1e3,
+            ten_ms as f64 / 1e3,
             healed_ms as f64 / 1e3,
         );
         // Neither grows with the nodes, beside a byte for each.
         assert!(count < 50.0, "{nodes} nodes: {count}");
-        assert!(one_ms < 1_500 && tenth_ms < 2_500, "{nodes} nodes");
+        assert!(one_ms < 1_500 && ten_ms < 2_500, "{nodes} nodes");
     }
 }

@@ -25,6 +25,7 @@ mod trouble;
 
 use streams::Streams;
 
+const JOIN_TARGETS_MAX: u16 = 50;
 const TICK_MS: u64 = 50;
 const LOOK_MS: u64 = 20;
 /// Writes stop.
@@ -190,12 +191,14 @@ impl World {
     }
 
     fn set_up(&mut self, slots: u16, options: Options) {
-        let is_bootstrap = self.random.permille(300);
+        let is_bootstrap = self.random.permille(300) && slots <= JOIN_TARGETS_MAX;
         let cluster = ClusterId(self.random.next());
         for slot in 0..slots {
             let start = match slot {
                 0 if !is_bootstrap => Start::Found(cluster),
-                _ => Start::Join { targets: slots },
+                _ => Start::Join {
+                    targets: slots.min(JOIN_TARGETS_MAX),
+                },
             };
             let id = self.new_name();
             let mut node = Node::new(id, start, &mut self.random);
