@@ -87,9 +87,9 @@ impl Coordinator {
         members.map(|member| member.id).filter(|&id| id != self.me)
     }
 
-    /// Whether this node probes quiet members before they count as dead. In a large cluster only those do
-    /// that would accuse them first: when all are late, probes from everybody would make them later still.
-    fn is_prober(&self, topology: &Topology) -> bool {
+    /// Whether this node probes quiet members and plans moves. In a large cluster only those do that would propose
+    /// first: when all are late, such work by everybody would make them later still.
+    pub(super) fn is_senior(&self, topology: &Topology) -> bool {
         let seniors = topology
             .members()
             .iter()
@@ -101,12 +101,12 @@ impl Coordinator {
     /// When the next question is due.
     pub(super) fn next_probe(&self) -> Option<Time> {
         let topology = self.decided.as_ref();
-        topology.filter(|topology| self.is_prober(topology))?;
+        topology.filter(|topology| self.is_senior(topology))?;
         self.liveness.next_probe(self.others(), self.now)
     }
 
     pub(super) fn probe_quiet_members(&mut self) {
-        let Some(topology) = self.decided.clone().filter(|one| self.is_prober(one)) else {
+        let Some(topology) = self.decided.clone().filter(|one| self.is_senior(one)) else {
             return;
         };
         for member in topology.members() {

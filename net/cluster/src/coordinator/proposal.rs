@@ -278,8 +278,10 @@ impl Coordinator {
         reasons.joiners = new.cloned().collect();
         let is_idle = self.schedule.idle_in == Some(self.planned_state(topology));
         let waits = !self.requests.leaving(now).is_empty();
-        reasons.has_moves =
-            (!is_idle || waits) && now >= self.schedule.no_moves_before && self.branch.is_none();
+        reasons.has_moves = (!is_idle || waits)
+            && now >= self.schedule.no_moves_before
+            && self.branch.is_none()
+            && self.is_senior(topology);
         reasons
     }
 
