@@ -259,25 +259,32 @@ def bounded_table(context):
     with context.serve(max_memory="64MiB") as server, Connection(server.port) as link:
         def total():
             return int(re.search(rb"tracking_total_keys:(\d+)", link.ok("INFO", "stats"))[1])
+
+        def settles_at(least, most):
+            def is_settled():
+                keeper.listen(0)
+                return least <= len(keeper.values) == total() <= most
+            wait_until(is_settled, 10, f"the table and its reader have the same {least} to {most} keys")
+
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 100)
         # It drops them by its own reads, and is told all the same.
         keeper = Keeper(server.port, "NOLOOP")
         keeper.read([f"k{number}" for number in range(1000)])
-        keeper.listen(0.1)
-        require(len(keeper.values) == 100 == total(), f"{len(keeper.values)} kept, {total()} in the table")
+        require(total() <= 100, "the table is above its limit")
+        # A tick may drop one at the same time as the last read.
+        settles_at(99, 100)
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 10)
-        wait_until(lambda: total() == 10, 5, "the table is smaller")
-        keeper.listen(0.1)
-        require(len(keeper.values) == 10, f"{len(keeper.values)} kept")
+        settles_at(10, 10)
+        # Keys are dropped at random, so any number of the short ones would stay among the long ones.
+        link.ok("FLUSHALL")
+        settles_at(0, 0)
         # No limit but that of the memory: an eighth.
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 0)
         for start in range(0, 1000, 100):
             keeper.read([f"{number}{'x' * 16000}" for number in range(start, start + 100)])
-        keeper.listen(0.1)
-        require(400 < total() < 530, f"{total()} long keys in the table")
+        settles_at(400, (8 << 20) // 16000)
         link.ok("CONFIG", "SET", "maxmemory", 32 << 20)
-        # It is told of each, and must take that.
-        wait_until(lambda: keeper.listen(0) or 200 < total() < 265, 5, "half of the memory has room for half of them")
+        settles_at(200, (4 << 20) // 16000)
         keeper.link.close()
         wait_until(lambda: total() == 0, 5, "nobody tracks")
 
