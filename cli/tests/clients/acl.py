@@ -363,7 +363,7 @@ def connections(context):
     with context.serve() as server, Connection(server.port) as judge, contextlib.ExitStack() as stack:
         def connect(name, count):
             judge.ok("ACL", "SETUSER", name, "on", "nopass", "allkeys", "allcommands")
-            links = [stack.enter_context(Connection(server.port, timeout=2)) for _ in range(count)]
+            links = [stack.enter_context(Connection(server.port)) for _ in range(count)]
             for link in links:
                 link.ok("AUTH", name, "x")
                 equal(link.ok("ACL", "WHOAMI"), name.encode())
@@ -453,13 +453,13 @@ def in_a_cluster(context):
 
         def connect(node, port):
             # Within which a node hears of a change.
-            link = stack.enter_context(Connection(port, timeout=2, host=node.host))
+            link = stack.enter_context(Connection(port, timeout=context.patience(2), host=node.host))
             link.ok("AUTH", "ann", "pw")
             return link
 
         first.call("ACL", "SETUSER", "ann", "on", ">pw", "~a*", "+@all", "-append")
         second.call("ACL", "SETUSER", "bob", "on", ">pw", "~*", "+@all")
-        wait_until(lambda: known(b"ann", b"bob"), 2, "all nodes know both")
+        wait_until(lambda: known(b"ann", b"bob"), context.patience(2), "all nodes know both")
         links = [connect(node, port) for node in cluster.nodes
                  for port in (node.port, node.client_port, node.replica_port)]
         for link in links:
@@ -472,19 +472,19 @@ def in_a_cluster(context):
             equal(link.frame(), NO_KEY, "many keys")
         third.call("ACL", "DELUSER", "ann")
         require(all(map(closed, links)), "a deleted user is connected")
-        wait_until(lambda: known(b"bob"), 2, "no node knows ann")
+        wait_until(lambda: known(b"bob"), context.patience(2), "no node knows ann")
         third.terminate()
         first.call("ACL", "SETUSER", "carl", "on", ">pw")
         first.call("ACL", "DELUSER", "bob")
         third.start()
         cluster.wait_ready()
-        wait_until(lambda: known(b"carl"), 2, "a node that was away learns what has changed")
+        wait_until(lambda: known(b"carl"), context.patience(2), "a node that was away learns what has changed")
         for node in cluster.nodes:
             node.kill()
         for node in cluster.nodes:
             node.start(wait=False)
         cluster.wait_ready()
-        wait_until(lambda: known(b"carl"), 2, "all were away")
+        wait_until(lambda: known(b"carl"), context.patience(2), "all were away")
 
 
 if __name__ == "__main__":

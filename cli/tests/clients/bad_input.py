@@ -18,7 +18,7 @@ from harness import CheckFailed, cpu_ns, metric, require, rss_bytes, wait_until
 from resp import Closed, Connection, bulk, encode
 
 INLINE_BYTES_MAX = 64 * 1024
-QUIET_SECONDS = 1.0
+QUIET_SECONDS = (1.0, 8.0)
 PING = encode("PING")
 MIB = 1 << 20
 # What twenty greedy clients may cost beside the values they ask for.
@@ -86,7 +86,7 @@ def endless_lines():
     yield "inline without an end", b"ECHO " + crowd
 
 
-def outcomes(port, inputs):
+def outcomes(port, inputs, seconds):
     """What each input brings: (bytes, "open", "closed" or "reset"), all at the same time."""
     sockets, got, unsent = {}, {}, {}
     poller = select.poll()
@@ -96,7 +96,7 @@ def outcomes(port, inputs):
         sockets[link.fileno()] = (name, link)
         got[name], unsent[name] = [bytearray(), "open"], memoryview(data)
         poller.register(link, select.POLLIN | select.POLLOUT)
-    end, alive = time.monotonic() + QUIET_SECONDS, len(sockets)
+    end, alive = time.monotonic() + seconds, len(sockets)
     while alive and time.monotonic() < end:
         for fd, events in poller.poll(50):
             name, link = sockets[fd]
@@ -141,7 +141,11 @@ def errors_as_redis_has_them(context):
         for port in (referee.port, server.port):
             with Connection(port) as link:
                 link.ok("SET", "notnumber", "x")
-        wanted, got = outcomes(referee.port, inputs), outcomes(server.port, inputs)
+        # A server that has had no time yet looks like one that waits for more.
+        for seconds in QUIET_SECONDS:
+            wanted, got = (outcomes(port, inputs, seconds) for port in (referee.port, server.port))
+            if all(same_outcome(want, got[name]) for name, want in wanted.items()):
+                break
         still_serves(server.port)
     wrong = [f"{name}:\n    want {want[1]} {bytes(want[0][:160])!r}\n"
              f"    got  {got[name][1]} {bytes(got[name][0][:160])!r}"

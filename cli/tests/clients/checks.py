@@ -17,6 +17,8 @@ from harness import CheckFailed, Server, is_redis, require
 from resp import Connection
 
 REGISTRY = {}
+# What has not happened after this time hangs, however busy the machine is.
+HANG_SECONDS = 15.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -110,6 +112,10 @@ class Context:
         require(is_met or not self.long, text)
         if not is_met:
             self.note(f"missed: {text}")
+
+    def patience(self, seconds):
+        """How long to wait for what has a target of `seconds`: the short form only guards against a hang."""
+        return seconds if self.long else max(seconds, HANG_SECONDS)
 
 
 @contextlib.contextmanager

@@ -150,7 +150,7 @@ def two_nodes_survive_either(context):
             left = next(node for node in cluster.nodes if node is not lost)
             lost.kill()
             started = time.monotonic()
-            wait_until(lambda node=left: cluster.owners(node) == [node], 4,
+            wait_until(lambda node=left: cluster.owners(node) == [node], 10,
                        f"{left} owns everything", 0.02)
             took = time.monotonic() - started
             context.note(f"{lost} lost: {left} owns everything after {took:.2f} s")

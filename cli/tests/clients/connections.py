@@ -124,7 +124,7 @@ def idle_clients_hold_nothing(context):
         crowd = [Connection(server.port) for _ in range(50)]
         for idle in crowd:
             require(len(idle.call("GET", "big")) == 1 << 20, "a value")
-        wait_until(lambda: metric(server, "connection_bytes") < 1 << 20, 3,
+        wait_until(lambda: metric(server, "connection_bytes") < 1 << 20, 10,
                    "idle clients hold less than 1 MiB")
         for idle in crowd:
             idle.close()

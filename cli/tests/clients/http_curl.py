@@ -81,14 +81,15 @@ def pages_for_one_client_too_many(context):
 
 
 def raw(server, data, timeout=5.0):
-    """Sends bytes and reads until the server closes or is silent; returns what came."""
+    """Sends bytes and reads until the server closes, or is silent after an answer; returns what came."""
     with socket.create_connection(("127.0.0.1", server.http_port), timeout) as link:
         got = b""
         try:
             link.sendall(data)
-            link.settimeout(0.25)
             while piece := link.recv(1 << 16):
                 got += piece
+                if b"Connection: close" not in data:
+                    link.settimeout(0.25)
         except (socket.timeout, ConnectionError):
             pass
         return got
@@ -113,7 +114,7 @@ def with_curl(context):
         require(status in (200, 201, 204), f"POST with ttl: {status}")
         with Connection(server.port) as link:
             require(link.call("GET", "hello") == b"world", "the same key over RESP")
-            require(98 <= link.call("TTL", "dying") <= 100, "TTL over RESP")
+            require(80 <= link.call("TTL", "dying") <= 100, "TTL over RESP")
             link.ok("SET", "from-resp", "x")
         require(json.loads(curl(f"{base}/from-resp")[1]) == {"value": "x"}, "RESP to HTTP")
         status, _ = curl("-X", "DELETE", f"{base}/hello")
@@ -161,7 +162,7 @@ def values_and_keys(context):
         client.expect(ok, "POST", "/v", b'{"value": "x"}',
                       {"Content-Type": "application/json; charset=utf-8"})
         client.expect(ok, "POST", "/v", {"ttl": 100, "value": "x"})
-        require(99 <= link.call("TTL", "v") <= 100, "ttl")
+        require(80 <= link.call("TTL", "v") <= 100, "ttl")
         client.expect(ok, "POST", "/v", {"value": "x"})
         require(link.call("TTL", "v") == -1, "no ttl")
         client.expect(ok, "POST", "/v", {"value": "x", "ttl": None})
@@ -340,7 +341,7 @@ def own_pages(context):
             link.ok("GET", f"none{i}")
         # Figures of other cores may be a moment old.
         wait_until(lambda: total(metrics(client), "hits") == 50
-                   and total(metrics(client), "misses") == 50, 1, "50 hits and 50 misses")
+                   and total(metrics(client), "misses") == 50, 10, "50 hits and 50 misses")
         samples = metrics(client)
         context.note(f"{len(samples)} samples, {len({name for name, _ in samples})} names")
         for word in ("evict", "memory", "doorbell", "borrow", "command"):

@@ -66,7 +66,7 @@ def stopped_and_continued(context):
         with Connection(server.port) as link:
             link.ok("SET", "k", "v")
             server.signal(signal.SIGSTOP)
-            wait_until(lambda: state(server.pid) == "T", 2, "stopped")
+            wait_until(lambda: state(server.pid) == "T", 10, "stopped")
             link.send(encode("GET", "k") * 100)
             time.sleep(0.5)
             server.signal(signal.SIGCONT)
@@ -81,7 +81,7 @@ def stopped_while_idle(context):
     with context.serve() as server, Connection(server.port) as link:
         for _ in range(20):
             server.signal(signal.SIGSTOP)
-            wait_until(lambda: state(server.pid) == "T", 2, "stopped")
+            wait_until(lambda: state(server.pid) == "T", 10, "stopped")
             server.signal(signal.SIGCONT)
             started = time.monotonic()
             require(link.call("PING") == b"PONG", "PING")

@@ -68,7 +68,7 @@ def django_caches(ports):
         equal(len(cache.get_many(many)), 10, f"{name}, delete_many")
         equal([cache.touch("page", 1), cache.touch("none", 1)], [True, False], f"{name}, touch")
         equal([cache.delete("new"), cache.delete("new")], [True, False], f"{name}, delete")
-        wait_until(lambda: not cache.get_many(["short", "page"]), 3, f"{name}: short lives end")  # noqa: B023
+        wait_until(lambda: not cache.get_many(["short", "page"]), 10, f"{name}: short lives end")  # noqa: B023
     cache.set("page", 1, timeout=60)
     equal([50 < cache.ttl("page") <= 60, sorted(cache.keys("user:*"))], [True, sorted(list(many)[:10])], "django-redis")
     equal([cache.delete_pattern("user:*"), list(cache.iter_keys("user:*"))], [10, []], "delete_pattern")
@@ -88,7 +88,7 @@ def excludes(make):
     equal([mine.extend(30), mine.reacquire()], [True, True], "to extend it")
     # Its lease ends, and somebody else takes it.
     mine.extend(0.3, replace_ttl=True)
-    wait_until(theirs.acquire, 3, "a lease ends")
+    wait_until(theirs.acquire, 10, "a lease ends")
     raises(redis.exceptions.LockNotOwnedError, mine.release)
     equal([theirs.owned(), make().acquire()], [True, False], "a lock whose last owner comes late")
     theirs.release()

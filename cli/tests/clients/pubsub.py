@@ -10,7 +10,6 @@ import sys
 import threading
 import time
 
-from acl import closed
 from checks import check
 from cluster import Cluster, slot_of
 from harness import CheckFailed, require, rss_bytes, status_field, wait_until
@@ -82,10 +81,10 @@ def clients_library(context):
                 listener.psubscribe("b*")
                 require(listener.get_message(timeout=5) is listener.get_message(timeout=5) is None, "only confirmations")
                 equal([client.publish(channel, f"to {channel}") for channel in ("a", "bc", "none")], [1, 1, 0])
-                messages = [listener.get_message(timeout=1) for _ in range(4)]
+                messages = [listener.get_message(timeout=seconds) for seconds in (10, 10, 0.1)]
                 heard = [(one["type"], one["channel"], one["data"]) for one in messages if one]
                 equal(heard, [("message", b"a", b"to a"), ("pmessage", b"bc", b"to bc")], f"protocol {protocol}")
-                require(listener.ping() is None or listener.get_message(timeout=1) is not None, "PING")
+                require(listener.ping() is None or listener.get_message(timeout=10) is not None, "PING")
             asyncio.run(with_asyncio(server.port, protocol))
 
 
@@ -179,16 +178,16 @@ def rights(context):
         judge.ok("ACL", "SETUSER", "ann", "on", "nopass", "+@all", "resetchannels", "&a*", "&b")
         links = []
         for command, channel in (("SUBSCRIBE", "a1"), ("PSUBSCRIBE", "a*"), ("SUBSCRIBE", "b"), ("SSUBSCRIBE", "b")):
-            link = Connection(server.port, timeout=1)
+            link = Connection(server.port)
             link.ok("AUTH", "ann", "")
             refused = link.call(command, "c")
             require(isinstance(refused, ErrorReply) and refused.startswith("NOPERM"), f"{command} c: {refused}")
             link.ok(command, channel)
             links.append(link)
         judge.ok("ACL", "SETUSER", "ann", "resetchannels", "&a*", "-publish")
-        equal([closed(link) for link in links], [False, False, True, True], "without b")
+        wait_until(lambda: [link.is_closed() for link in links] == [False, False, True, True], 10, "those of b go")
         judge.ok("ACL", "SETUSER", "ann", "resetchannels", "&a1")
-        equal([closed(link) for link in links[:2]], [False, True], "without a*")
+        wait_until(lambda: [link.is_closed() for link in links[:2]] == [False, True], 10, "that of a* goes")
 
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))

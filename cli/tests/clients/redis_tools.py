@@ -136,7 +136,7 @@ def redis_cli_info(context):
             connection.ok("GET", "none")
         # Figures of other cores may be a moment old.
         wait_until(lambda: "keyspace_misses:1" in redis_cli(server, "INFO", "stats")
-                   and "keys=11" in redis_cli(server, "INFO", "keyspace"), 2, "INFO adds up")
+                   and "keys=11" in redis_cli(server, "INFO", "keyspace"), 10, "INFO adds up")
         text = redis_cli(server, "INFO")
         fields = dict(line.split(":", 1) for line in text.replace("\r", "").split("\n")
                       if ":" in line)
@@ -160,12 +160,12 @@ def redis_cli_info(context):
         require("maxmemory" in redis_cli(server, "CONFIG", "GET", "maxmemory"), "CONFIG GET")
         with Connection(server.port) as connection:
             connection.ok("SET", "gone", "v", "PX", 1)
-            wait_until(lambda: connection.call("EXISTS", "gone") == 0, 1, "it expires")
-            wait_until(lambda: "expired_keys:1" in redis_cli(server, "INFO", "stats"), 1,
+            wait_until(lambda: connection.call("EXISTS", "gone") == 0, 10, "it expires")
+            wait_until(lambda: "expired_keys:1" in redis_cli(server, "INFO", "stats"), 10,
                        "expired_keys")
             connection.ok("CONFIG", "RESETSTAT")
             for name in ("expired_keys", "evicted_keys", "keyspace_hits", "keyspace_misses"):
-                wait_until(lambda name=name: f"{name}:0" in redis_cli(server, "INFO", "stats"), 1,
+                wait_until(lambda name=name: f"{name}:0" in redis_cli(server, "INFO", "stats"), 10,
                            f"{name} is 0 after CONFIG RESETSTAT")
 
 

@@ -186,6 +186,10 @@ class Keeper:
         while self.link.buffer or select.select([self.link.socket], [], [], seconds)[0]:
             self.take(self.link.frame())
 
+    def forgets_all(self, what):
+        """Waits until it has been told of each key that it keeps."""
+        wait_until(lambda: self.listen(0) or not self.values, 10, what)
+
     def take(self, frame):
         """A reply, or a message."""
         value = decode(frame)
@@ -298,8 +302,7 @@ def evicted(context):
         keeper.read(KEYS)
         for start in range(0, 6000, 100):
             keeper.write([(f"new:{number}", "x" * 10_000) for number in range(start, start + 100)])
-        keeper.listen(0.2)
-        require(not keeper.values, f"kept though evicted: {keeper.values}")
+        keeper.forgets_all("it is told of what was evicted")
 
 
 @check(timeout=30, shards=(2,))
@@ -333,19 +336,20 @@ def in_a_cluster(context):
 
         def expect_current(keepers, value, what):
             for node, keeper in keepers.items():
-                keeper.listen(0.3)
-                stale = {key: kept for key, kept in keeper.values.items() if kept != value.encode()}
-                require(not stale, f"{what}: {node} let its client keep {stale}, now {value}")
+                wait_until(lambda one=keeper: one.listen(0) or set(one.values.values()) <= {value.encode()},
+                           context.patience(0.3), f"{what}: the client of {node} keeps nothing older than {value}")
 
         write("1")
         keepers = {node: Keeper(node.port) for node in cluster.nodes}
         for node, keeper in keepers.items():
             keeper.read(KEYS)
-            keeper.listen(0.2)
+            # Its reply comes after the messages about these reads.
+            keeper.send([None], [("PING",)])
             own = [key for key in KEYS if cluster.owner_of(key) == node]
             require(sorted(keeper.values) == sorted(own), f"{node}: {sorted(keeper.values)} kept, it owns {own}")
         write("2")
-        require(not any(keeper.listen(0.2) or keeper.values for keeper in keepers.values()), "all was written")
+        for keeper in keepers.values():
+            keeper.forgets_all("it is told of what was written")
 
         # One stands still, and the others take over.
         victim = cluster.nodes[2]

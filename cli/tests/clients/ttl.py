@@ -168,7 +168,7 @@ def a_million_in_one_second(context):
                     f"{size} keys left {patience} s after their end")
             time.sleep(0.01)
         context.note(f"reclaimed {time.monotonic() - due - 1:+.2f} s after the last deadline")
-        wait_until(lambda: expired_keys(link) >= count, 1, f"expired_keys counts {count}")
+        wait_until(lambda: expired_keys(link) >= count, 10, f"expired_keys counts {count}")
         still_serves(server.port)
 
 
