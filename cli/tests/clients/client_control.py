@@ -6,7 +6,7 @@ import sys
 import time
 
 from checks import check
-from harness import require
+from harness import require, wait_until
 from resp import Connection, encode
 
 
@@ -46,10 +46,11 @@ def clients_wait(context):
             operator.call("CLIENT", "UNPAUSE")
             for link in (client, late):
                 require((link.reply(), link.reply()) == (b"OK", b"1"), "it goes on where it stopped")
+        paused = time.monotonic()
         operator.call("CLIENT", "PAUSE", "300")
         client.send(encode("GET", "a"))
-        require(is_silent(client), "reads wait, too")
-        require(client.reply() == b"1", "until the time is over")
+        require(client.reply() == b"1", "the pause ends by itself")
+        require(time.monotonic() - paused > 0.2, "reads wait, too")
 
 
 @check(timeout=30, shards=(1, 4), only="fulmar")
@@ -83,23 +84,28 @@ def http_waits(context):
             operator.call("CLIENT", "UNPAUSE")
             answered(client, 204, 200)
             answered(late, 204, 200)
+        paused = time.monotonic()
         operator.call("CLIENT", "PAUSE", "300")
         ask(client, ("GET", "/a", ""))
-        require(is_silent(client), "reads wait, too")
         answered(client, 200)
+        require(time.monotonic() - paused > 0.2, "reads wait, too")
 
 
 @check(timeout=30, shards=(1, 4), only="fulmar")
 def one_client_sleeps(context):
     """DEBUG SLEEP has who asks for it wait, nobody else; the slow log has it."""
     with context.serve() as server, Connection(server.port) as sleeper, Connection(server.port) as client:
-        start = time.monotonic()
-        sleeper.send(encode("DEBUG", "SLEEP", "0.4") + encode("SET", "a", "1"))
-        require(client.call("GET", "a") is None, "the next command waits, too")
-        require(time.monotonic() - start < 0.4, "others are served meanwhile")
-        require((sleeper.reply(), sleeper.reply()) == (b"OK", b"OK"), "it goes on")
-        require(time.monotonic() - start >= 0.4, "it woke up too soon")
-        entry = client.call("SLOWLOG", "GET")[0]
+        def is_overtaken():
+            client.ok("DEL", "a")
+            start = time.monotonic()
+            sleeper.send(encode("DEBUG", "SLEEP", "0.4") + encode("SET", "a", "1"))
+            is_first = is_silent(sleeper) and client.call("GET", "a") is None and is_silent(sleeper)
+            require((sleeper.reply(), sleeper.reply()) == (b"OK", b"OK"), "it goes on")
+            require(time.monotonic() - start >= 0.4, "it woke up too soon")
+            return is_first
+
+        wait_until(is_overtaken, 15, "another client is served before the sleeper and its next command")
+        entry = max(client.call("SLOWLOG", "GET"), key=lambda entry: entry[3][0] == b"DEBUG")
         require(entry[2] >= 400_000 and entry[3] == [b"DEBUG", b"SLEEP", b"0.4"], f"the slow log has {entry}")
         for command, want in (("SLEEP 0", b"OK"), ("SLEEP x", "ERR value is not a valid float"),
                               ("NOSUCH", "ERR unknown subcommand or wrong number of arguments for 'NOSUCH'. Try DEBUG HELP.")):

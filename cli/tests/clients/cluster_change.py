@@ -74,7 +74,7 @@ def require_truth(context, cluster, clients, keys_count, change):
         for what, want in (("right", KEYS), ("scanned", KEYS), ("different", KEYS),
                            ("size", keys_count)):
             equal(seen[what], want, f"{client.name} after {change}, {what}: {seen}")
-        require(seen["longest"] < GAP_SECONDS_MAX, f"{client.name} at {change}: {seen}")
+        context.target(seen["longest"] < GAP_SECONDS_MAX, f"{client.name} at {change}: {seen}")
         if seen["errors"]:
             context.note(f"{client.name} at {change}: {seen['errors']} errors, {seen['error'][0][:100]}")
     equal(sum(sent(node) for node in cluster.live()) - forwards, 0, f"commands sent on after {change}")

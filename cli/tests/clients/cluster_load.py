@@ -61,6 +61,11 @@ class Result:
         return [sample for sample in self.samples if sample.failure and since <= sample.due < until
                 and (ranges is None or sample.range in ranges)]
 
+    def unserved(self, ranges, since, until=float("inf")):
+        """Those of the ranges of which no request was both due and answered within a time."""
+        return set(ranges) - {sample.range for sample in self.samples if sample.seconds is not None
+                              and since <= sample.due < until - sample.seconds}
+
     def latency(self, share, since=0.0, until=float("inf"), ranges=None):
         """A percentile of what was answered, in seconds from when it was due."""
         return percentile(sorted(

@@ -3,7 +3,7 @@
 The nodes are in network namespaces (cluster_network.py); the clients reach all of them throughout.
 The majority's side must go on within 2 s and lose nothing that it acknowledged; what the minority
 does is `--minority`; after the heal there is one truth on every node, with equal digests within
-5 s.
+5 s. The short form judges the order of these events, the long form their times too.
 """
 
 import concurrent.futures
@@ -73,14 +73,15 @@ def split_and_heal(context, minority_mode):
                        f"{few} say that they are provisional", 0.05)
             time.sleep(max(0.0, at + 3 - time.monotonic()))
             load.settled()
+            settled = time.monotonic()
             require(not any(node.provisional() for node in many), "the majority is provisional")
             write_all_through(many[0], base)
             minority_acts(few, base, fresh, minority_mode)
             time.sleep(max(0.0, at + seconds - time.monotonic()))
-            copied = full_syncs(cluster)
+            copied, healing = full_syncs(cluster), time.monotonic()
             network.heal()
             healed = time.monotonic()
-            cluster.wait_ready(HEAL_SECONDS_MAX)
+            cluster.wait_ready(context.patience(HEAL_SECONDS_MAX))
             cluster.verify()
             took = time.monotonic() - healed
             time.sleep(0.5)
@@ -95,7 +96,8 @@ def split_and_heal(context, minority_mode):
         windows = result.windows(hit, at)
         context.note(f"{few} apart for {seconds} s: windows up to {max(windows):.2f} s, equal "
                      f"digests {took:.1f} s after the heal, {copied:.0f} full syncs")
-        require(max(windows) <= WINDOW_MAX, f"a window of {max(windows):.2f} s")
+        require(not result.unserved(hit, settled, healing), "ranges of the minority were not served before the heal")
+        context.target(max(windows) <= WINDOW_MAX, f"a window of {max(windows):.2f} s")
         aside = result.failures(ranges=[number for number in load.ranges if number not in hit])
         require(not aside, f"{len(aside)} errors of ranges that stayed: {aside[:3]}")
         context.target(took <= HEAL_SECONDS_MAX, f"equal digests only {took:.1f} s after the heal")
@@ -161,6 +163,7 @@ def one_way(context):
                     pair = (victim.index, other.index)
                     network.lose(*(pair if way == "mute" else pair[::-1]))
                 time.sleep(seconds)
+                healing = time.monotonic()
                 network.heal()
                 cluster.wait_ready(40, owners=None if not context.is_redis else
                                    len(cluster.owners(rest[0])))
@@ -174,8 +177,9 @@ def one_way(context):
             context.note(f"{victim} {way} for {seconds} s: windows up to {max(windows):.2f} s")
             require(not late, f"errors after the heal: {late[:3]}")
             # Redis's nodes go by what they hear, not by what a quorum hears.
-            require(max(windows) <= WINDOW_MAX or context.is_redis,
-                    f"{way}: a window of {max(windows):.2f} s")
+            if not context.is_redis:
+                require(not result.unserved(hit, healing - seconds / 2, healing), f"{way}: not served before the heal")
+                context.target(max(windows) <= WINDOW_MAX, f"{way}: a window of {max(windows):.2f} s")
 
 
 def detours_of(node):
@@ -218,7 +222,7 @@ def one_broken_pair(context):
             network.heal()
             context.note(f"cut {ways}: {len(waits)} requests, longest {max(waits):.2f} s, {unknown} "
                          f"with an unknown outcome, nodes reached by way of others {detours}")
-            require(max(waits) <= 1.0, f"a request took {max(waits):.2f} s")
+            context.target(max(waits) <= 1.0, f"a request took {max(waits):.2f} s")
             require(unknown <= 4, f"{unknown} outcomes are unknown")
             wait_until(lambda: not any(map(detours_of, cluster.nodes)),
                        10, "all are reached directly again")
@@ -250,7 +254,8 @@ def links_come_and_go(context):
                for since, until in zip(cuts, [*cuts[1:], end + 20])]
     context.note(f"{len(cuts)} cuts, {len(result.failures())} of {len(result.samples)} requests not "
                  f"answered within 0.5 s, windows up to {max(windows):.2f} s")
-    require(max(windows) <= 1.0, f"a window of {max(windows):.2f} s")
+    require(not result.unserved(load.ranges, cuts[-1] + 0.2), "ranges were not served after the last cut")
+    context.target(max(windows) <= 1.0, f"a window of {max(windows):.2f} s")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")

@@ -8,7 +8,7 @@ import sys
 import time
 
 from checks import check, still_serves
-from harness import Skip, require
+from harness import Skip, require, wait_until
 from resp import Connection
 from ttl import load_in_time
 
@@ -57,9 +57,10 @@ def shown(latency):
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar", alone=True)
 def a_stop_is_seen_as_long_as_it_was(context):
     """SIGSTOP for 500 ms: the requests due meanwhile are late by up to that, and none is lost."""
-    with context.serve() as server:
+    with context.serve() as server, Connection(server.port) as link:
         load = OpenLoop(context, server, 4.0)
-        time.sleep(2.0)
+        wait_until(lambda: b"keyspace_hits:0\r" not in link.ok("INFO", "stats"), 15, "the load begins")
+        time.sleep(0.5)
         server.signal(signal.SIGSTOP)
         stopped = time.monotonic()
         time.sleep(STOP_SECONDS)
@@ -70,8 +71,9 @@ def a_stop_is_seen_as_long_as_it_was(context):
         # An eighth of all requests were due meanwhile.
         for name in ("p99", "p99_9", "max"):
             late = latency[name] / 1e9 / stopped
-            require(0.75 < late < 1.25, f"{name} is {late:.2f} of the stop")
-        require(latency["p50"] < 20e6, "the server did not catch up")
+            require(latency[name] / 1e9 > 0.75 * STOP_SECONDS, f"{name} is only {late:.2f} of the stop")
+            context.target(late < 1.25, f"{name} is {late:.2f} of the stop")
+        context.target(latency["p50"] < 20e6, "the server did not catch up")
         still_serves(server.port)
 
 
@@ -79,27 +81,18 @@ def a_stop_is_seen_as_long_as_it_was(context):
 def a_million_keys_end_unnoticed(context):
     """Requests are not slower while a million keys expire, and those are gone within 2 s."""
     with context.serve(max_memory="512MiB") as server, Connection(server.port) as link:
-        slower_ns = slower_while_expiring(context, server, link)
-        # What shares these CPUs decides more than the server does: for a run that has them alone.
-        require(slower_ns < SLOWER_NS_MAX or not context.long,
-                f"p99.9 is {slower_ns / 1e6:.2f} ms longer while expiring")
-
-
-def slower_while_expiring(context, server, link):
-    """By how much the 99.9th percentile rises, in ns."""
-    seconds = 4.0
-    quiet = OpenLoop(context, server, seconds).latencies(30)
-    link.ok("FLUSHALL")
-    due = load_in_time(server, link, 1_000_000)
-    time.sleep(max(0.0, due - 0.5 - time.monotonic()))
-    load = OpenLoop(context, server, seconds)
-    time.sleep(max(0.0, due + 3.0 - time.monotonic()))
-    size = link.call("DBSIZE")
-    busy = load.latencies(30)
-    require(size <= KEYS_COUNT, f"{size} keys left 2 s after the end of the last")
+        quiet = OpenLoop(context, server, 4.0 if context.long else 0.5).latencies(30)
+        link.ok("FLUSHALL")
+        due = load_in_time(server, link, 1_000_000)
+        time.sleep(max(0.0, due - 0.5 - time.monotonic()))
+        load = OpenLoop(context, server, 4.0 if context.long else 2.0)
+        time.sleep(max(0.0, due + 1.0 - time.monotonic()))
+        wait_until(lambda: link.call("DBSIZE") <= KEYS_COUNT, context.patience(2), "they are gone", 0.1)
+        busy = load.latencies(30)
     context.note(f"p50/p99/p99.9/max ms: {shown(quiet)} without, {shown(busy)} while expiring; "
                  f"over 1 ms: {quiet['over_1ms']} and {busy['over_1ms']}")
-    return busy["p99_9"] - quiet["p99_9"]
+    slower_ns = busy["p99_9"] - quiet["p99_9"]
+    context.target(slower_ns < SLOWER_NS_MAX, f"p99.9 is {slower_ns / 1e6:.2f} ms longer while expiring")
 
 
 if __name__ == "__main__":

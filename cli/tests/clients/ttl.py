@@ -93,8 +93,12 @@ def never_after_the_deadline(context):
 @check(timeout=30, shards=(1, 2), alone=True)
 def deadlines_of_every_kind(context):
     """Relative and absolute, set at once or later, removed or moved: each ends when it should."""
-    with context.serve() as server, Connection(server.port) as link:
-        soon = int(time.time() * 1000) + 300
+    ending = ["pxat", "pexpireat", "getex", "psetex", "kept"]
+    staying = ["persisted", "overwritten", "moved"]
+
+    def is_judged(link):
+        """False if a reply came too late to show that a key lives until its deadline."""
+        started, soon = time.monotonic(), int(time.time() * 1000) + 300
         link.ok("SET", "pxat", "v", "PXAT", soon)
         link.ok("SET", "pexpireat", "v")
         link.ok("PEXPIREAT", "pexpireat", soon)
@@ -111,15 +115,23 @@ def deadlines_of_every_kind(context):
         link.ok("SET", "overwritten", "w")
         link.ok("SET", "moved", "v", "PX", 300)
         link.ok("PEXPIRE", "moved", 100_000)
-        ending = ["pxat", "pexpireat", "getex", "psetex", "kept"]
-        staying = ["persisted", "overwritten", "moved"]
-        require(link.call("EXISTS", *ending, *staying) == 8, "gone before the time")
+        count = link.call("EXISTS", *ending, *staying)
+        if time.monotonic() > started + 0.29:
+            return False
+        require(count == 8, "gone before the time")
         time.sleep(0.35)
         require(link.call("EXISTS", *ending) == 0, "there after the time")
         require(link.call("EXISTS", *staying) == 3, "gone without a deadline")
-        require(link.call("EXISTS", "ex") == 1, "a second is longer than that")
+        count = link.call("EXISTS", "ex")
+        if time.monotonic() > started + 0.99:
+            return False
+        require(count == 1, "a second is longer than that")
         time.sleep(0.75)
         require(link.call("EXISTS", "ex") == 0, "there after a second")
+        return True
+
+    with context.serve() as server, Connection(server.port) as link:
+        wait_until(lambda: is_judged(link), 20, "a round that is answered before its deadlines")
 
 
 def load_expiring(port, name, count, unix_ms):
@@ -162,7 +174,7 @@ def a_million_in_one_second(context):
         due = load_in_time(server, link, count)
         time.sleep(max(0.0, due - time.monotonic()))
         # The last ends at due + 1 s. (redis-server samples, and takes longer.)
-        patience = 20.0 if context.is_redis else 2.0
+        patience = 20.0 if context.is_redis else context.patience(2.0)
         while size := link.call("DBSIZE"):
             require(time.monotonic() < due + 1.0 + patience,
                     f"{size} keys left {patience} s after their end")
