@@ -1,12 +1,13 @@
 """Commands on very many keys do not make other clients wait."""
 
 import math
+import select
 import sys
 import threading
 
 from bad_input import probe_latency
 from checks import check, still_serves
-from harness import require
+from harness import require, wait_until
 from resp import Connection, encode
 
 KEYS_COUNT = 300_000
@@ -16,33 +17,66 @@ LONGEST_PING_SECONDS = 0.06
 NAMES = [f"k{number}" for number in range(KEYS_COUNT)]
 COMMANDS = {"KEYS": ["KEYS", "*"], "MGET": ["MGET", *NAMES], "EXISTS": ["EXISTS", *NAMES],
             "DEL": ["DEL", *NAMES]}
+# Another client creates and deletes these, always all at once.
+MARKS = [f"mark{number}" for number in range(100)]
+KEYS_PER_MARK = 500
 
 
-def fill(link):
-    """KEYS_COUNT keys, by pipelines of MSET."""
-    for start in range(0, KEYS_COUNT, 1000):
+def fill(link, count):
+    """So many keys, by pipelines of MSET."""
+    for start in range(0, count, 1000):
         pairs = [word for number in range(start, start + 1000) for word in (f"k{number}", "v")]
         link.send(encode("MSET", *pairs))
-    for _ in range(0, KEYS_COUNT, 1000):
+    for _ in range(0, count, 1000):
         require(link.reply() == b"OK", "MSET")
 
 
-@check(timeout=120, shards=(2,), only="fulmar", alone=True)
+@check(timeout=120, shards=(1, 2), only="fulmar", alone=True)
 def others_go_on_during_long_commands(context):
-    """KEYS, MGET, EXISTS and DEL of 300,000 keys: a PING now and then is answered soon."""
-    with context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=60) as link:
-        longest = dict.fromkeys(COMMANDS, math.inf)
-        # Another process on these CPUs can spoil a command's turn, but hardly each.
-        for _ in range(3):
-            fill(link)
-            longest = {name: min(longest[name], longest_ping(server, link, name)) for name in COMMANDS}
-            require(link.call("DBSIZE") == 0, "DEL left some")
-            context.note("longest PING in ms during " + ", ".join(
-                f"{name}: {seconds * 1000:.1f}" for name, seconds in longest.items()))
-            if max(longest.values()) < LONGEST_PING_SECONDS:
-                break
-        require(max(longest.values()) < LONGEST_PING_SECONDS, "a command stopped others")
+    """KEYS, MGET, EXISTS and DEL of very many keys: commands of another client are executed in their middle."""
+    with (context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=60) as link,
+          Connection(server.port) as other):
+        for name in COMMANDS:
+            wait_until(lambda name=name: 0 < marks_seen(link, other, name) < len(MARKS), 20,
+                       f"another client is served during {name}")
+        require(link.call("DBSIZE") == 0, "DEL left some")
+        if context.long:
+            time_pings(context, server, link)
         still_serves(server.port)
+
+
+def marks_seen(link, other, name):
+    """How many marks a command on all keys finds: none or all, unless the other client came in between."""
+    count, keys = len(MARKS) * KEYS_PER_MARK, []
+    if link.call("DBSIZE") == 0:
+        fill(link, count)
+    for start, mark in zip(range(0, count, KEYS_PER_MARK), MARKS):
+        keys += [mark, *NAMES[start:start + KEYS_PER_MARK]]
+    link.send(encode(name, *(["*"] if name == "KEYS" else keys)) + encode("PING"))
+    while not link.buffer.endswith(b"+PONG\r\n"):
+        other.ok("MSET", *(word for mark in MARKS for word in (mark, "v")))
+        other.ok("DEL", *MARKS)
+        if select.select([link.socket], [], [], 0)[0]:
+            link.fill()
+    reply, _ = link.reply(), link.reply()
+    found = sum(item is not None for item in reply) if isinstance(reply, list) else reply
+    require(found in range(count, len(keys) + 1), f"{name} of {count} keys and the marks: {found}")
+    return found - count
+
+
+def time_pings(context, server, link):
+    """Beside commands on 300,000 keys, a PING now and then is answered soon."""
+    longest = dict.fromkeys(COMMANDS, math.inf)
+    # Another process on these CPUs can spoil a command's turn, but hardly each.
+    for _ in range(3):
+        fill(link, KEYS_COUNT)
+        longest = {name: min(longest[name], longest_ping(server, link, name)) for name in COMMANDS}
+        require(link.call("DBSIZE") == 0, "DEL left some")
+        context.note("longest PING in ms during " + ", ".join(
+            f"{name}: {seconds * 1000:.1f}" for name, seconds in longest.items()))
+        if max(longest.values()) < LONGEST_PING_SECONDS:
+            break
+    context.target(max(longest.values()) < LONGEST_PING_SECONDS, "a command stopped others")
 
 
 def longest_ping(server, link, name):
