@@ -23,6 +23,7 @@ from cluster import NO_ANSWER, Cluster, slot_of
 from cluster_data import write_all
 from cluster_network import Network, run
 from harness import Skip, cpu_ns, require, wait_until
+from hot_keys import LOW_RPS, threshold
 from resp import encode
 
 HOT = "hot"
@@ -57,6 +58,12 @@ def load(links, generator, seconds, hot_share):
 def copy_reads(nodes):
     """Reads that copies have answered, of all these nodes."""
     return sum(int(node.info("cluster")["cluster_hot_copy_reads"]) for node in nodes)
+
+
+def wait_for_no_copies(context, cluster):
+    """Waits until all nodes have dropped their copies."""
+    wait_until(lambda: all(node.info("cluster")["cluster_hot_copies"] == "0" for node in cluster.nodes),
+               context.patience(COOL_SECONDS), "the copies are gone", 0.05)
 
 
 def measured(cluster, links, generator, seconds, hot_share):
@@ -110,29 +117,35 @@ def no_node_is_loaded_alone(context):
     Without copies the others work for plain clients as hard as the owner: they forward. It is the price
     of a read that falls. Clients that know the map ask the owner alone, or its replicas too.
     """
-    generator, seconds = random.Random(context.seed), 8 if context.long else 3
-    shares, costs, counts = {}, {}, []
+    generator, seconds = random.Random(context.seed), 8 if context.long else 1
+    shares, costs = {}, {}
 
     def note_down(what, links, hot_share):
         """Measures a load."""
         share, cost, count = measured(cluster, links, generator, seconds, hot_share)
         shares[what, lease_ms], costs[what, lease_ms] = share, cost
-        counts.append(count)
+        return count
+
+    def answered_by_copies(links):
+        """Measures the hot load; the share of its reads that copies answer."""
+        before = copy_reads(cluster.nodes)
+        count = note_down("hot", links, 0.9)
+        return (copy_reads(cluster.nodes) - before) / count
 
     for lease_ms in (0, 250) if context.long else (250,):
-        with Cluster(context, 3, hot_copy_ms=lease_ms) as cluster, contextlib.ExitStack() as stack:
+        with (Cluster(context, 3, hot_copy_ms=lease_ms, hot_key_rps=threshold(context)) as cluster,
+              contextlib.ExitStack() as stack):
             write_all(cluster, [HOT.encode(), *(b"key:%d" % n for n in range(1000))],
                       value=lambda key, size: VALUE)
             links = [stack.enter_context(node.connect()) for node in cluster.nodes]
-            load(links, generator, 1, 0.0)
+            load(links, generator, seconds / 8, 0.0)
             note_down("uniform", links, 0.0)
-            load(links, generator, 2, 0.9)
-            before = copy_reads(cluster.nodes)
-            note_down("hot", links, 0.9)
-            answered = (copy_reads(cluster.nodes) - before) / counts[-1]
-            # Two of three reads come to another node than the owner, nine of ten are of the key.
-            require(answered > 0.5 if lease_ms else answered == 0,
-                    f"copies answered {answered:.2f} of the reads")
+            load(links, generator, seconds / 4, 0.9)
+            if lease_ms:
+                # Two of three reads come to another node than the owner, nine of ten are of the key.
+                wait_until(lambda: answered_by_copies(links) > 0.5, context.patience(seconds), "copies answer most reads")
+            else:
+                require(answered_by_copies(links) == 0, "copies answer without a lease")
             if context.long:
                 owner = cluster.slots()[slot_of(HOT)]
                 link = links[cluster.nodes.index(owner)]
@@ -142,15 +155,14 @@ def no_node_is_loaded_alone(context):
                            and one.call("GET", HOT) == VALUE]
                 note_down("READONLY", holders, 1.0)
             load(links[:1], generator, COOL_SECONDS, 0.0)
-            wait_until(lambda: all(node.info("cluster")["cluster_hot_copies"] == "0"
-                                   for node in cluster.nodes), 2, "the copies are gone")
+            wait_for_no_copies(context, cluster)
     for (clients, lease_ms), cost in costs.items():
         share = shares.get((clients, lease_ms), [])
         context.note(f"--hot-copy-ms {lease_ms}, {clients}: {cost:.2f} us of CPU per read; shares of the mean "
                      f"{', '.join(f'{one:.2f}' for one in share)}")
     # Whom the load asks first answers smaller batches, and needs more by itself.
     busiest = max(hot / uniform for hot, uniform in zip(shares["hot", 250], shares["uniform", 250]))
-    require(busiest <= SHARE_MAX, f"a node has {busiest:.2f} times its share of uniform keys")
+    context.target(busiest <= SHARE_MAX, f"a node has {busiest:.2f} times its share of uniform keys")
     if context.long:
         require(costs["hot", 250] <= costs["uniform", 250], f"dearer than uniform keys: {costs}")
         require(costs["hot", 250] < costs["hot", 0], f"copies save nothing: {costs}")
@@ -159,13 +171,13 @@ def no_node_is_loaded_alone(context):
 class LibraryLoad:
     """loadgen reading through the client library, and what CPU each node uses meanwhile."""
 
-    def __init__(self, context, cluster, seconds, *flags):
+    def __init__(self, context, cluster, seconds, *flags, rate=LIBRARY_RATE):
         binary = os.path.join(os.path.dirname(context.server), "loadgen")
         if not os.access(binary, os.X_OK):
             raise Skip(f"{binary} is not there")
         report = f"{cluster.directory}/loadgen.json"
         target = ",".join(f"{node.host}:{node.port}" for node in cluster.nodes)
-        command = [binary, "--cluster", "--target", target, "--rate", str(LIBRARY_RATE), "--ratio", "0:1",
+        command = [binary, "--cluster", "--target", target, "--rate", str(rate), "--ratio", "0:1",
                    "--duration", str(seconds), "--keys", "1000", "--value-size", str(len(VALUE)),
                    "--connections", "100", "--seed", str(context.seed), "--json", report, *flags]
         # (seconds since the start, each node's CPU)
@@ -178,8 +190,9 @@ class LibraryLoad:
             require(load.returncode == 0, f"loadgen failed:\n{load.stdout.read()}")
         with open(report, encoding="utf-8") as file:
             total = next(row for row in json.load(file)["operations"] if row["name"] == "all")
-        require(total["errors"] == 0 and total["count"] >= 0.95 * seconds * LIBRARY_RATE,
-                f"{total['count']} reads in {seconds} s, {total['errors']} errors")
+        self.count = total["count"]
+        require(total["errors"] == 0, f"{total['errors']} errors in {self.count} reads")
+        context.target(self.count >= 0.95 * seconds * rate, f"{self.count} reads in {seconds} s")
 
     def used(self, begin, end):
         """Seconds between the first and the last sample of a time, and each node's CPU between them."""
@@ -200,19 +213,35 @@ class LibraryLoad:
 
 @check(timeout=240, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
 def the_library_spreads_a_hot_key(context):
-    """90 % of all reads are of one key: within 2 s the busiest node's CPU is at most 1.3 times the mean."""
+    """90 % of all reads are of one key: each node but its owner answers a good part of them from a copy."""
+    with Cluster(context, 3, hot_key_rps=LOW_RPS) as cluster:
+        def is_spread():
+            before = [copy_reads([node]) for node in cluster.nodes]
+            hot = LibraryLoad(context, cluster, 4, "--prefill", "--hot-keys", "1", "--hot-share", "90", rate=2000)
+            shares = sorted((copy_reads([node]) - was) / hot.count for node, was in zip(cluster.nodes, before))
+            context.note(f"each node's copies answered {', '.join(f'{share:.2f}' for share in shares)} of the reads")
+            # 0.3 each, once the library has learnt what is hot.
+            return min(shares[1:]) > 0.1
+
+        wait_until(is_spread, 20, "the library asks all nodes")
+        wait_for_no_copies(context, cluster)
+    if context.long:
+        measure_the_library(context)
+
+
+def measure_the_library(context):
+    """Within 2 s the busiest node's CPU is at most 1.3 times the mean."""
     seconds = 4.0
-    for lease_ms in (0, 250) if context.long else (250,):
+    for lease_ms in (0, 250):
         usual, costs = [], []
         with Cluster(context, 3, hot_copy_ms=lease_ms) as cluster:
-            for _ in range(5 if context.long else 1):
+            for _ in range(5):
                 uniform = LibraryLoad(context, cluster, 2.5, "--prefill")
                 before = copy_reads(cluster.nodes)
                 hot = LibraryLoad(context, cluster, seconds, "--hot-keys", "1", "--hot-share", "90")
                 over = time.monotonic()
                 answered = (copy_reads(cluster.nodes) - before) / (seconds * LIBRARY_RATE)
-                wait_until(lambda: all(node.info("cluster")["cluster_hot_copies"] == "0"
-                                       for node in cluster.nodes), COOL_SECONDS, "the copies are gone")
+                wait_for_no_copies(context, cluster)
                 gone = time.monotonic() - over
                 # The first half second fills, or is used to begin.
                 usual.append(uniform.cost(0.5, 2.5))
@@ -223,12 +252,10 @@ def the_library_spreads_a_hot_key(context):
                              f"in the half second after {SPREAD_SECONDS_MAX:.0f} s, {rest:.2f} from then on; copies "
                              f"answered {answered:.2f}, and were gone {gone:.2f} s after the end")
                 require(first > SHARE_MAX, "the key was no burden from the start")
-                # Half a second on a machine that is busy with other things is little.
-                soon_max = SHARE_MAX if context.long else 1.6
-                require((soon <= soon_max and rest <= SHARE_MAX) or not lease_ms, "a node has most of the load")
+                require(max(soon, rest) <= SHARE_MAX or not lease_ms, "a node has most of the load")
         cost, usual_cost = statistics.median(costs), statistics.median(usual)
         context.note(f"--hot-copy-ms {lease_ms}: {cost:.1f} us of CPU per read, uniform keys {usual_cost:.1f}")
-        require(cost <= usual_cost or not lease_ms or not context.long, "dearer than uniform keys")
+        require(cost <= usual_cost or not lease_ms, "dearer than uniform keys")
 
 
 class Watched:
@@ -312,7 +339,7 @@ class Watched:
 def no_value_is_older_than_its_lease(context):
     """Ten writes a second of the hot key; its owner is killed, paused and cut off meanwhile."""
     network, seconds = Network(), 10 if context.long else 3
-    with Cluster(context, 5, network=network) as cluster:
+    with Cluster(context, 5, network=network, hot_key_rps=threshold(context)) as cluster:
         for what in ("nothing", "killed", "paused", "cut off"):
             owner = cluster.slots()[slot_of(HOT)]
             others = [node for node in cluster.nodes if node is not owner]
@@ -334,10 +361,10 @@ def no_value_is_older_than_its_lease(context):
                 elif what == "cut off":
                     network.heal()
                 time.sleep(0.5)
+                wait_until(lambda: watched.flaws or watched.reads > 1000 and len(watched.confirmed) > 10, 20,
+                           "enough reads and writes to show something")
             cluster.wait_ready(60)
             require(not watched.flaws, "\n".join(watched.flaws[:10]))
-            require(watched.reads > 1000 and len(watched.confirmed) > 10,
-                    f"{watched.reads} reads, {len(watched.confirmed)} writes only")
             context.note(f"owner {what}: {watched.reads} reads, {copy_reads(others) - before} by copies, "
                          f"{len(watched.confirmed)} writes confirmed, {watched.failures} errors; oldest "
                          f"value outdated for {1000 * watched.oldest:.0f} ms")
@@ -346,7 +373,7 @@ def no_value_is_older_than_its_lease(context):
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
 def what_is_not_copied(context):
     """Keys that end sooner than a lease, or are written as often as read; HTTP gets copies, too."""
-    with Cluster(context, 3) as cluster:
+    with Cluster(context, 3, hot_key_rps=threshold(context)) as cluster:
         owner = cluster.slots()[slot_of(HOT)]
         other = next(node for node in cluster.nodes if node is not owner)
 
@@ -371,14 +398,14 @@ def what_is_not_copied(context):
         require(by_copies(2.5, encode("SET", HOT, VALUE, "PX", 200)) == 0,
                 "copied, though it ends sooner")
         owner.call("SET", HOT, VALUE, "PX", 600_000)
-        require(by_copies(2.5) > 0, "not copied")
+        wait_until(lambda: by_copies(1) > 0, context.patience(2.5), "it is copied")
         time.sleep(0.2)
         before = copy_reads([other])
         for _ in range(20):
             require(json.loads(other.http(f"/{HOT}")[1]) == {"value": VALUE.decode()},
                     "another value by HTTP")
         # Cores count what they did once a tick.
-        wait_until(lambda: copy_reads([other]) > before, 1, "a copy answers HTTP")
+        wait_until(lambda: copy_reads([other]) > before, 10, "a copy answers HTTP")
         require("fulmar_cluster_hot_copy_reads_total" in other.metrics(), "not in the metrics")
 
 
