@@ -312,7 +312,7 @@ def clients_that_never_read(context):
 def long_values_are_sent_from_where_they_lie(context):
     """Clients that ask for long values and do not read take no memory for them; what they asked for
     is what they get, whatever became of the keys meanwhile."""
-    length, count = 24 << 20, 60
+    length, count = 24 << 20, 60 if context.long else 12
     with context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=20) as link:
         first, second = b"1" * length, b"2" * length
         keys = ["a", "b", "c"]

@@ -10,7 +10,7 @@ import time
 from checks import check, still_serves
 from harness import Skip, require, wait_until
 from resp import Connection
-from ttl import load_in_time
+from ttl import expiring_count, load_in_time
 
 RATE = 10_000
 KEYS_COUNT = 10_000
@@ -83,7 +83,7 @@ def a_million_keys_end_unnoticed(context):
     with context.serve(max_memory="512MiB") as server, Connection(server.port) as link:
         quiet = OpenLoop(context, server, 4.0 if context.long else 0.5).latencies(30)
         link.ok("FLUSHALL")
-        due = load_in_time(server, link, 1_000_000)
+        due = load_in_time(server, link, expiring_count(context))
         time.sleep(max(0.0, due - 0.5 - time.monotonic()))
         load = OpenLoop(context, server, 4.0 if context.long else 2.0)
         time.sleep(max(0.0, due + 1.0 - time.monotonic()))

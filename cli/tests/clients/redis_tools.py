@@ -42,10 +42,10 @@ def redis_benchmark(context):
     """PING, SET, GET, INCR, MSET with 1, 50 and 1000 connections, pipelines of 1, 16 and 64."""
     raise_nofile_limit(4096)
     pairs = list(itertools.product(CONNECTIONS, PIPELINES))
-    if context.configuration.shards != 2 and not context.long:
-        pairs = [(1, 16), (50, 1), (1000, 64)]
-    elif context.configuration.dispatch == "message" and not context.long:
-        pairs = [(1, 1), (50, 16)]
+    if not context.long:
+        # Each number of connections and each depth, but not each pair.
+        is_message = context.configuration.dispatch == "message"
+        pairs = [(1, 1), (50, 16)] if is_message else [(1, 64), (50, 1), (1000, 16)]
     with context.serve() as server:
         for connections, pipeline in pairs:
             requests = {1: 2000, 16: 10_000, 64: 20_000}[pipeline]

@@ -357,9 +357,11 @@ def records(context):
         for version in VERSIONS:
             trust, known = trusting(made, None, version), trusting(made, made.client, version)
             total = converse(server.tls_port, trust, few, itertools.repeat(1))
-            for cut in range(1, total):
+            # The single bytes have had a cut at each place; the short form tries some of them as the only one.
+            step = 1 if context.long else 5
+            for cut in range(chooser.randint(1, step), total, step):
                 converse(server.tls_port, trust, few, [cut])
-            for _ in range(30):
+            for _ in range(30 if context.long else 10):
                 largest = chooser.choice((1000, 20_000, 200_000))
                 converse(server.tls_port, known, long, iter(functools.partial(chooser.randint, 1, largest), None))
             context.note(f"{version.name}: cut at each of {total} bytes")

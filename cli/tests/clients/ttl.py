@@ -152,9 +152,14 @@ def expired_keys(link):
     return int(link.ok("INFO", "stats").decode().split("expired_keys:")[1].split()[0])
 
 
+def expiring_count(context):
+    """How many keys end within one second."""
+    return 1_000_000 if context.long else 200_000
+
+
 def load_in_time(server, link, count):
     """Loads keys that all end in the second after the returned (monotonic) moment."""
-    for life in (9.0, 20.0, 45.0):
+    for life in (3.0 + 6e-6 * count, 20.0, 45.0):
         first, due = int((time.time() + life) * 1000), time.monotonic() + life
         parallel(load_expiring, [(server.port, f"e{i}", count // 2, first) for i in range(2)], 60)
         if time.monotonic() < due - 1.0:
@@ -169,7 +174,7 @@ def load_in_time(server, link, count):
 @check(timeout=150, shards=(2,), dispatch=("borrow",), alone=True)
 def a_million_in_one_second(context):
     """They are reclaimed within 2 s of their end (open_loop.py tells who waits for it)."""
-    count = 1_000_000
+    count = expiring_count(context)
     with context.serve(max_memory="512MiB") as server, Connection(server.port) as link:
         due = load_in_time(server, link, count)
         time.sleep(max(0.0, due - time.monotonic()))
