@@ -32,6 +32,12 @@ class Check:
     dispatch: tuple
     only: str
     alone: bool
+    measures: bool
+
+    @property
+    def is_of_cluster(self):
+        """Whether it starts a cluster, going by its name."""
+        return "cluster" in self.name or "nodes" in self.name
 
     def wants(self, configuration, redis):
         """Whether it runs in this configuration of this server."""
@@ -53,19 +59,20 @@ class Configuration:
         return f"shards={self.shards}" + (f",{self.dispatch}" if self.shards > 1 else "")
 
 
-def check(timeout, shards=None, dispatch=None, only="any", alone=False):
+def check(timeout, shards=None, dispatch=None, only="any", alone=False, measures=False):
     """Registers a check.
 
     `timeout` in seconds; `shards` and `dispatch` narrow the configurations (None: all that are
     asked for); `only="fulmar"` leaves it out when the server under test is the referee. `alone`: others
-    at the same time would change what it measures.
+    at the same time would disturb it, or it them. `measures`: it runs alone in the long form,
+    which judges its times.
     """
 
     def register(function):
         module = os.path.splitext(os.path.basename(function.__code__.co_filename))[0]
         name = f"{module}.{function.__name__}"
         # A module run by itself is loaded twice: as the program and by the runner.
-        REGISTRY[name] = Check(name, function, timeout, shards, dispatch, only, alone)
+        REGISTRY[name] = Check(name, function, timeout, shards, dispatch, only, alone, measures)
         return function
 
     return register

@@ -22,16 +22,13 @@ import time
 import urllib.error
 import urllib.request
 
-from harness import (PLACE, PLACES, STOP_SECONDS_MAX, CheckFailed, Server, require, size_bytes, state,
-                     wait_until)
+from harness import STOP_SECONDS_MAX, CheckFailed, Server, port_blocks, require, size_bytes, state, wait_until
 from resp import Closed, Connection
 
 SLOTS = 16_384
 RANGE_SLOTS = 8
 READY_SECONDS_MAX = 25.0
-# Below the kernel's range of ephemeral ports, so that no connection takes one meanwhile.
-PORTS = range(20_000 + 10 * PLACE, 32_000, 10 * PLACES)
-# Of these, the ones that were given to a node.
+# The blocks of ports that were given to a node.
 GIVEN = set()
 NAMESPACE_PORT = 7000
 SECRET = "what-the-nodes-know"
@@ -54,7 +51,8 @@ def free_block():
 
     A node binds its own when it starts, so those given before may look free.
     """
-    for first in random.sample([first for first in PORTS if first not in GIVEN], 200):
+    left = [first for first in port_blocks() if first not in GIVEN]
+    for first in random.sample(left, len(left)):
         with contextlib.ExitStack() as probes, contextlib.suppress(OSError):
             for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
                 for port in range(first, first + 5):

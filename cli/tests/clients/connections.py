@@ -13,6 +13,7 @@ PING, PONG = encode("PING"), b"+PONG\r\n"
 TOO_MANY = b"-ERR max number of clients reached\r\n"
 
 
+# Alone, since such a crowd stalls the nodes of other checks until they suspect each other.
 @check(timeout=60, shards=(1, 4), dispatch=("borrow",), alone=True)
 def ten_thousand_at_once(context):
     """All connected, all answered, more than once; their memory comes back."""

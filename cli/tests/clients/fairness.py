@@ -31,7 +31,7 @@ def fill(link, count):
         require(link.reply() == b"OK", "MSET")
 
 
-@check(timeout=120, shards=(1, 2), only="fulmar", alone=True)
+@check(timeout=120, shards=(1, 2), only="fulmar", measures=True)
 def others_go_on_during_long_commands(context):
     """KEYS, MGET, EXISTS and DEL of very many keys: commands of another client are executed in their middle."""
     with (context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=60) as link,

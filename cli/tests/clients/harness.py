@@ -24,8 +24,6 @@ import urllib.request
 
 START_SECONDS_MAX = 15.0
 STOP_SECONDS_MAX = 15.0
-# Checks that run at the same time have different ports.
-PLACE, PLACES = map(int, os.environ.get("FULMAR_CHECKS_PLACE", "0/1").split("/"))
 
 ANSI = re.compile(r"\x1b\[[0-9;]*m")
 START_LINES = {
@@ -72,13 +70,22 @@ def metric(server, name):
     return sum(float(line.split()[-1]) for line in lines if line.startswith(f"fulmar_{name}{{"))
 
 
+def port_blocks():
+    """The first ports of the blocks of ten that this check may use; those that run at the same time have others.
+
+    Below the kernel's range of ephemeral ports, so that no connection takes one meanwhile.
+    """
+    place, places = map(int, os.environ.get("FULMAR_CHECKS_PLACE", "0/1").split("/"))
+    return range(20_000 + 10 * place, 32_000, 10 * places)
+
+
 def free_port():
     """A TCP port of 127.0.0.1 that was free a moment ago (for servers without `--port 0`).
 
-    Below the kernel's range of ephemeral ports, so that no connection takes it meanwhile, and not one of a cluster's.
+    It is not one of a cluster's.
     """
     while True:
-        port = random.randrange(20_000 + 10 * PLACE, 32_000, 10 * PLACES) + random.randrange(5, 10)
+        port = random.choice(port_blocks()) + random.randrange(5, 10)
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
             return port

@@ -29,7 +29,7 @@ def wakes_count(pid):
     return sum(status_field(task, "voluntary_ctxt_switches") for task in os.listdir(f"/proc/{pid}/task"))
 
 
-@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar", alone=True)
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def idle_costs_nothing(context):
     """After work, with 100 connections open: it wakes for little but its ticks, which take 0.5 % of a core at most."""
     seconds, shards = 30 if context.long else 2, context.configuration.shards

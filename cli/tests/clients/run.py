@@ -14,14 +14,14 @@ least one passed.
 
 import argparse
 import collections
-import concurrent.futures
+import contextlib
+import gc
 import importlib
+import multiprocessing
 import os
-import queue
 import random
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import time
@@ -39,7 +39,7 @@ MODULES = ["differential", "random_commands", "redis_py", "redis_tools", "order_
            "cluster_start", "cluster_failover", "cluster_wait", "cluster_partition", "cluster_history",
            "cluster_pause", "cluster_resync", "cluster_memory", "cluster_hot_keys", "cluster_tls"]
 SKIP_EXIT_CODE = 77
-LIVE = set()
+POLL_SECONDS = 0.02
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
 
 
@@ -58,10 +58,9 @@ def parse_options(arguments):
     parser.add_argument("--seed", type=int, default=None, help="of random checks (default: new)")
     parser.add_argument("--timeout-scale", type=float, default=1.0)
     parser.add_argument("--jobs", type=int, default=1,
-                        help="checks at a time, but for those that measure")
+                        help="checks at a time; if several, as many checks of clusters run beside them")
     parser.add_argument("--fail-fast", action="store_true")
     parser.add_argument("--list", action="store_true")
-    parser.add_argument("--one", help=argparse.SUPPRESS)
     options = parser.parse_args(arguments)
     options.server = os.path.abspath(options.server)
     if options.seed is None:
@@ -102,120 +101,104 @@ def selected(options, module):
                 yield check, configuration
 
 
-def run_here(options):
-    """The child's part: runs one check in this process; returns an exit code."""
-    name, shards, mode = options.one.split(":")
-    context = Context(options.server, options.referee, Configuration(int(shards), mode),
-                      options.long, options.seed)
-    try:
-        REGISTRY[name].function(context)
-    except Skip as reason:
-        print(f"skip: {reason}")
-        return SKIP_EXIT_CODE
-    except CheckFailed as failure:
-        print(failure)
-        return 1
-    return 0
+class Job:
+    """One check that runs, in a child with a session of its own.
 
-
-def run_apart(check, configuration, options, output, directory, place):
-    """Runs one check in a child; returns its exit code, or None after its timeout.
-
-    Its temporary files, and its servers', go to `directory`; `place` tells it from those that run at
-    the same time.
+    The child is forked, since an interpreter's start and imports cost more than most checks do; so this process
+    must have no threads. `place` tells it from those that run at the same time.
     """
-    command = [sys.executable, os.path.abspath(__file__), "--server", options.server,
-               "--seed", str(options.seed),
-               "--one", f"{check.name}:{configuration.shards}:{configuration.dispatch}"]
-    command += ["--referee", options.referee] if options.referee else []
-    command += ["--long"] if options.long else []
-    io = {"FULMAR_IO": options.io} if options.io else {}
-    child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
-                             env={**os.environ, **io, "TMPDIR": directory,
-                                  "FULMAR_CHECKS_PLACE": f"{place}/{options.jobs}"},
-                             start_new_session=True)
-    LIVE.add(child)
-    timeout = check.timeout * options.timeout_scale * (8 if options.long else 1)
-    try:
-        return child.wait(timeout)
-    except subprocess.TimeoutExpired:
-        return None
-    finally:
-        kill(child)
-        child.wait()
-        LIVE.discard(child)
 
+    def __init__(self, check, configuration, options, place):
+        self.title, self.started = title_of(check, configuration), time.monotonic()
+        self.deadline = self.started + check.timeout * options.timeout_scale * (8 if options.long else 1)
+        self.directory = tempfile.mkdtemp(prefix="fulmar-checks-")
+        self.output = tempfile.TemporaryFile()
+        self.child = multiprocessing.get_context("fork").Process(
+            target=self._run, args=(check, configuration, options, place), name=self.title)
+        self.child.start()
 
-def kill(child):
-    """Ends a check's session: the check, its workers and its servers, and nothing else."""
-    try:
-        os.killpg(child.pid, signal.SIGKILL)
-    except ProcessLookupError:
-        pass
+    def _run(self, check, configuration, options, place):
+        os.setsid()
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        # Collections would copy all inherited pages.
+        gc.freeze()
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        for stream in (1, 2):
+            os.dup2(self.output.fileno(), stream)
+        os.environ["TMPDIR"] = tempfile.tempdir = self.directory
+        os.environ["FULMAR_CHECKS_PLACE"] = place
+        if options.io:
+            os.environ["FULMAR_IO"] = options.io
+        try:
+            check.function(Context(options.server, options.referee, configuration, options.long, options.seed))
+        except Skip as reason:
+            print(f"skip: {reason}", flush=True)
+            sys.exit(SKIP_EXIT_CODE)
+        except CheckFailed as failure:
+            print(failure, flush=True)
+            sys.exit(1)
 
+    def is_over(self):
+        """Whether it has ended, or its time has."""
+        return not self.child.is_alive() or time.monotonic() > self.deadline
 
-def stop(*_):
-    """Ends all checks, where this is told to end."""
-    for child in list(LIVE):
-        kill(child)
-    raise SystemExit(128 + signal.SIGTERM)
-
-
-def judge(check, configuration, options, place):
-    """Runs one check; returns what `report` takes."""
-    started = time.monotonic()
-    with (tempfile.TemporaryDirectory(prefix="fulmar-checks-") as directory,
-          tempfile.TemporaryFile() as output):
-        code = run_apart(check, configuration, options, output, directory, place)
-        output.seek(0)
-        text = output.read().decode("utf-8", "replace")
-    if code is None:
-        text += "\ntimed out"
-    verdict = {0: "ok", SKIP_EXIT_CODE: "skip"}.get(code, "FAIL")
-    return verdict, title_of(check, configuration), time.monotonic() - started, text[-8000:]
+    def end(self):
+        """Ends its session: the check, its workers and its servers, and nothing else. Returns what `report` takes."""
+        code = self.child.exitcode
+        self.child.kill()
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.child.pid, signal.SIGKILL)
+        self.child.join()
+        shutil.rmtree(self.directory, ignore_errors=True)
+        with self.output:
+            self.output.seek(0)
+            text = self.output.read().decode("utf-8", "replace") + ("\ntimed out" if code is None else "")
+        verdict = {0: "ok", SKIP_EXIT_CODE: "skip"}.get(code, "FAIL")
+        return verdict, self.title, time.monotonic() - self.started, text[-8000:]
 
 
 def judged(pairs, options):
-    """Runs the checks, so many at a time as there are jobs; gives what came of each when it ends.
+    """Runs the checks; gives what came of each when it ends. Those that need the machine alone come last."""
+    alone, clusters, others = [], [], []
+    for check, configuration in pairs:
+        is_alone = options.jobs == 1 or check.alone or (check.measures and options.long)
+        (alone if is_alone else clusters if check.is_of_cluster else others).append((check, configuration))
+    for queue in (clusters, others):
+        # The configurations of a check apart, and the longest first, going by their timeouts.
+        random.Random(0).shuffle(queue)
+        queue.sort(key=lambda pair: -pair[0].timeout)
+    # Clusters mostly wait for their timers. With places of their own there is always a mix of both kinds.
+    yield from drain([[others, clusters], [clusters, others]] * options.jobs, options)
+    yield from drain([[alone]], options)
 
-    Those that measure come last, one at a time.
-    """
-    places = queue.SimpleQueue()
-    for place in range(options.jobs):
-        places.put(place)
 
-    def run_one(pair):
-        place = places.get()
-        try:
-            return judge(*pair, options, place)
-        finally:
-            places.put(place)
-
-    measuring = [pair for pair in pairs if pair[0].alone and options.jobs > 1]
-    others = [pair for pair in pairs if pair not in measuring]
-    if options.jobs > 1:
-        # Those that mostly wait, as clusters do, fill the gaps of those that compute.
-        random.Random(0).shuffle(others)
-    for some, jobs in (others, options.jobs), (measuring, 1):
-        with concurrent.futures.ThreadPoolExecutor(jobs) as pool:
-            try:
-                futures = [pool.submit(run_one, pair) for pair in some]
-                for future in concurrent.futures.as_completed(futures):
-                    yield future.result()
-            finally:
-                pool.shutdown(cancel_futures=True)
+def drain(places, options):
+    """Runs one check at a time in each place, which is a list of the queues that it takes from, in that order."""
+    jobs = {}
+    try:
+        while jobs or any(map(any, places)):
+            for place, queues in enumerate(places):
+                if place in jobs and jobs[place].is_over():
+                    yield jobs.pop(place).end()
+                if place not in jobs and (queue := next(filter(None, queues), None)):
+                    jobs[place] = Job(*queue.pop(0), options, f"{place}/{len(places)}")
+            time.sleep(POLL_SECONDS)
+    finally:
+        for job in jobs.values():
+            job.end()
 
 
 def run_all(pairs, options, counts):
     """Runs checks, reports and counts what comes, and returns the titles of those that failed."""
     failed = []
-    for verdict, title, seconds, text in judged(pairs, options):
-        counts[verdict] += 1
-        report(verdict, title, seconds, text)
-        if verdict == "FAIL":
-            failed.append(title)
-            if options.fail_fast:
-                break
+    with contextlib.closing(judged(pairs, options)) as results:
+        for verdict, title, seconds, text in results:
+            counts[verdict] += 1
+            report(verdict, title, seconds, text)
+            if verdict == "FAIL":
+                failed.append(title)
+                if options.fail_fast:
+                    break
     return failed
 
 
@@ -235,10 +218,7 @@ def report(verdict, title, seconds, text):
 def main(arguments=None, module=None):
     """Entry point; `module` limits it to the checks of one file."""
     options = parse_options(arguments)
-    if options.one:
-        importlib.import_module(options.one.split(".")[0])
-        return run_here(options)
-    signal.signal(signal.SIGTERM, stop)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     for name in [module] if module else MODULES:
         importlib.import_module(name)
     pairs = list(selected(options, module))
