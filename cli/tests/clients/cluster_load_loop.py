@@ -250,12 +250,14 @@ class _Loop:
 
     def warm(self):
         """Each key has a value that WAIT confirmed before the first sample counts."""
-        for key in self.keys:
-            key.sent += 1
-            request = _Request(time.monotonic(), key, key.sent, True, self.value_bytes)
-            self.forward(request, self.target(key))
         end = time.monotonic() + 10
         while not all(key.waited for key in self.keys) and time.monotonic() < end:
+            # At first, and again for those whose WAIT has timed out.
+            if not any(link.pending for link in self.open):
+                for key in (key for key in self.keys if not key.waited):
+                    key.sent += 1
+                    request = _Request(time.monotonic(), key, key.sent, True, self.value_bytes)
+                    self.forward(request, self.target(key))
             for item, events in self.selector.select(0.1):
                 if item.data is not None and item.data.is_open:
                     if events & selectors.EVENT_WRITE:
