@@ -40,6 +40,8 @@ MODULES = ["differential", "random_commands", "redis_py", "redis_tools", "order_
            "cluster_pause", "cluster_resync", "cluster_memory", "cluster_hot_keys", "cluster_tls"]
 SKIP_EXIT_CODE = 77
 POLL_SECONDS = 0.02
+# Of checks beside clusters: a third of the usual weight.
+NICENESS = 5
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
 
 
@@ -119,6 +121,8 @@ class Job:
 
     def _run(self, check, configuration, options, place):
         os.setsid()
+        if not check.is_of_cluster and not runs_alone(check, options):
+            give_way()
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         # Collections would copy all inherited pages.
         gc.freeze()
@@ -157,12 +161,25 @@ class Job:
         return verdict, self.title, time.monotonic() - self.started, text[-8000:]
 
 
+def runs_alone(check, options):
+    """Whether no other check runs at the same time."""
+    return options.jobs == 1 or check.alone or (check.measures and options.long)
+
+
+def give_way():
+    """Lets clusters go before this session: their nodes suspect each other if they wait for a core."""
+    os.nice(NICENESS)
+    # A kernel that shares the cores by session compares this one.
+    with contextlib.suppress(OSError), open("/proc/self/autogroup", "w") as file:
+        file.write(str(NICENESS))
+
+
 def judged(pairs, options):
     """Runs the checks; gives what came of each when it ends. Those that need the machine alone come last."""
     alone, clusters, others = [], [], []
     for check, configuration in pairs:
-        is_alone = options.jobs == 1 or check.alone or (check.measures and options.long)
-        (alone if is_alone else clusters if check.is_of_cluster else others).append((check, configuration))
+        queue = alone if runs_alone(check, options) else clusters if check.is_of_cluster else others
+        queue.append((check, configuration))
     for queue in (clusters, others):
         # The configurations of a check apart, and the longest first, going by their timeouts.
         random.Random(0).shuffle(queue)
