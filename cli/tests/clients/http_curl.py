@@ -278,8 +278,9 @@ def malformed_requests(context):
         got = statuses(raw(server, head + b"Content-Length: %d\r\n\r\n" % len(large) + large))
         require(got == [413] or not got, f"body over the limit, sent: {got}")
         chunk = b"10000\r\n" + b"x" * 65536 + b"\r\n"
-        got = statuses(raw(server, head + b'Transfer-Encoding: chunked\r\n\r\na\r\n{"value":"\r\n' + chunk * 18))
-        require(got == [413] or not got, f"chunked body over the limit: {got}")
+        got = statuses(raw(server, head + b'Transfer-Encoding: chunked\r\n\r\na\r\n{"value":"\r\n' + chunk * 18
+                           + b'2\r\n"}\r\n0\r\n\r\n'))
+        require(got == [413], f"chunked body over the limit: {got}")
         with Connection(server.port) as link:
             require(link.call("DBSIZE") == 0, "a refused request stored something")
         before = rss_bytes(server.pid)
