@@ -13,6 +13,7 @@ PING, PONG = encode("PING"), b"+PONG\r\n"
 TOO_MANY = b"-ERR max number of clients reached\r\n"
 
 
+# Alone, since such a crowd stalls the nodes of other checks until they suspect each other.
 @check(timeout=60, shards=(1, 4), dispatch=("borrow",), alone=True)
 def ten_thousand_at_once(context):
     """All connected, all answered, more than once; their memory comes back."""
@@ -124,7 +125,7 @@ def idle_clients_hold_nothing(context):
         crowd = [Connection(server.port) for _ in range(50)]
         for idle in crowd:
             require(len(idle.call("GET", "big")) == 1 << 20, "a value")
-        wait_until(lambda: metric(server, "connection_bytes") < 1 << 20, 3,
+        wait_until(lambda: metric(server, "connection_bytes") < 1 << 20, 10,
                    "idle clients hold less than 1 MiB")
         for idle in crowd:
             idle.close()

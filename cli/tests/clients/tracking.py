@@ -186,6 +186,10 @@ class Keeper:
         while self.link.buffer or select.select([self.link.socket], [], [], seconds)[0]:
             self.take(self.link.frame())
 
+    def forgets_all(self, what):
+        """Waits until it has been told of each key that it keeps."""
+        wait_until(lambda: self.listen(0) or not self.values, 10, what)
+
     def take(self, frame):
         """A reply, or a message."""
         value = decode(frame)
@@ -259,25 +263,32 @@ def bounded_table(context):
     with context.serve(max_memory="64MiB") as server, Connection(server.port) as link:
         def total():
             return int(re.search(rb"tracking_total_keys:(\d+)", link.ok("INFO", "stats"))[1])
+
+        def settles_at(least, most):
+            def is_settled():
+                keeper.listen(0)
+                return least <= len(keeper.values) == total() <= most
+            wait_until(is_settled, 10, f"the table and its reader have the same {least} to {most} keys")
+
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 100)
         # It drops them by its own reads, and is told all the same.
         keeper = Keeper(server.port, "NOLOOP")
         keeper.read([f"k{number}" for number in range(1000)])
-        keeper.listen(0.1)
-        require(len(keeper.values) == 100 == total(), f"{len(keeper.values)} kept, {total()} in the table")
+        require(total() <= 100, "the table is above its limit")
+        # A tick may drop one at the same time as the last read.
+        settles_at(99, 100)
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 10)
-        wait_until(lambda: total() == 10, 5, "the table is smaller")
-        keeper.listen(0.1)
-        require(len(keeper.values) == 10, f"{len(keeper.values)} kept")
+        settles_at(10, 10)
+        # Keys are dropped at random, so any number of the short ones would stay among the long ones.
+        link.ok("FLUSHALL")
+        settles_at(0, 0)
         # No limit but that of the memory: an eighth.
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 0)
         for start in range(0, 1000, 100):
             keeper.read([f"{number}{'x' * 16000}" for number in range(start, start + 100)])
-        keeper.listen(0.1)
-        require(400 < total() < 530, f"{total()} long keys in the table")
+        settles_at(400, (8 << 20) // 16000)
         link.ok("CONFIG", "SET", "maxmemory", 32 << 20)
-        # It is told of each, and must take that.
-        wait_until(lambda: keeper.listen(0) or 200 < total() < 265, 5, "half of the memory has room for half of them")
+        settles_at(200, (4 << 20) // 16000)
         keeper.link.close()
         wait_until(lambda: total() == 0, 5, "nobody tracks")
 
@@ -291,8 +302,7 @@ def evicted(context):
         keeper.read(KEYS)
         for start in range(0, 6000, 100):
             keeper.write([(f"new:{number}", "x" * 10_000) for number in range(start, start + 100)])
-        keeper.listen(0.2)
-        require(not keeper.values, f"kept though evicted: {keeper.values}")
+        keeper.forgets_all("it is told of what was evicted")
 
 
 @check(timeout=30, shards=(2,))
@@ -326,19 +336,20 @@ def in_a_cluster(context):
 
         def expect_current(keepers, value, what):
             for node, keeper in keepers.items():
-                keeper.listen(0.3)
-                stale = {key: kept for key, kept in keeper.values.items() if kept != value.encode()}
-                require(not stale, f"{what}: {node} let its client keep {stale}, now {value}")
+                wait_until(lambda one=keeper: one.listen(0) or set(one.values.values()) <= {value.encode()},
+                           context.patience(0.3), f"{what}: the client of {node} keeps nothing older than {value}")
 
         write("1")
         keepers = {node: Keeper(node.port) for node in cluster.nodes}
         for node, keeper in keepers.items():
             keeper.read(KEYS)
-            keeper.listen(0.2)
+            # Its reply comes after the messages about these reads.
+            keeper.send([None], [("PING",)])
             own = [key for key in KEYS if cluster.owner_of(key) == node]
             require(sorted(keeper.values) == sorted(own), f"{node}: {sorted(keeper.values)} kept, it owns {own}")
         write("2")
-        require(not any(keeper.listen(0.2) or keeper.values for keeper in keepers.values()), "all was written")
+        for keeper in keepers.values():
+            keeper.forgets_all("it is told of what was written")
 
         # One stands still, and the others take over.
         victim = cluster.nodes[2]

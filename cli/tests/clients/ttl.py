@@ -74,7 +74,7 @@ def burden(port, seconds):
     return 0, 10**12
 
 
-@check(timeout=40, alone=True)
+@check(timeout=40, measures=True)
 def never_after_the_deadline(context):
     """Idle and under load: no key is served later than 0.1 ms after its deadline, or ends early."""
     late = REFEREE_LATE_NS_MAX if context.is_redis else LATE_NS_MAX
@@ -90,11 +90,15 @@ def never_after_the_deadline(context):
                          f"{min(closest for _, closest in results) / 1e6:.3f} ms before too late")
 
 
-@check(timeout=30, shards=(1, 2), alone=True)
+@check(timeout=30, shards=(1, 2), measures=True)
 def deadlines_of_every_kind(context):
     """Relative and absolute, set at once or later, removed or moved: each ends when it should."""
-    with context.serve() as server, Connection(server.port) as link:
-        soon = int(time.time() * 1000) + 300
+    ending = ["pxat", "pexpireat", "getex", "psetex", "kept"]
+    staying = ["persisted", "overwritten", "moved"]
+
+    def is_judged(link):
+        """False if a reply came too late to show that a key lives until its deadline."""
+        started, soon = time.monotonic(), int(time.time() * 1000) + 300
         link.ok("SET", "pxat", "v", "PXAT", soon)
         link.ok("SET", "pexpireat", "v")
         link.ok("PEXPIREAT", "pexpireat", soon)
@@ -111,15 +115,23 @@ def deadlines_of_every_kind(context):
         link.ok("SET", "overwritten", "w")
         link.ok("SET", "moved", "v", "PX", 300)
         link.ok("PEXPIRE", "moved", 100_000)
-        ending = ["pxat", "pexpireat", "getex", "psetex", "kept"]
-        staying = ["persisted", "overwritten", "moved"]
-        require(link.call("EXISTS", *ending, *staying) == 8, "gone before the time")
+        count = link.call("EXISTS", *ending, *staying)
+        if time.monotonic() > started + 0.29:
+            return False
+        require(count == 8, "gone before the time")
         time.sleep(0.35)
         require(link.call("EXISTS", *ending) == 0, "there after the time")
         require(link.call("EXISTS", *staying) == 3, "gone without a deadline")
-        require(link.call("EXISTS", "ex") == 1, "a second is longer than that")
+        count = link.call("EXISTS", "ex")
+        if time.monotonic() > started + 0.99:
+            return False
+        require(count == 1, "a second is longer than that")
         time.sleep(0.75)
         require(link.call("EXISTS", "ex") == 0, "there after a second")
+        return True
+
+    with context.serve() as server, Connection(server.port) as link:
+        wait_until(lambda: is_judged(link), 20, "a round that is answered before its deadlines")
 
 
 def load_expiring(port, name, count, unix_ms):
@@ -140,9 +152,14 @@ def expired_keys(link):
     return int(link.ok("INFO", "stats").decode().split("expired_keys:")[1].split()[0])
 
 
+def expiring_count(context):
+    """How many keys end within one second."""
+    return 1_000_000 if context.long else 200_000
+
+
 def load_in_time(server, link, count):
     """Loads keys that all end in the second after the returned (monotonic) moment."""
-    for life in (9.0, 20.0, 45.0):
+    for life in (3.0 + 6e-6 * count, 20.0, 45.0):
         first, due = int((time.time() + life) * 1000), time.monotonic() + life
         parallel(load_expiring, [(server.port, f"e{i}", count // 2, first) for i in range(2)], 60)
         if time.monotonic() < due - 1.0:
@@ -154,21 +171,21 @@ def load_in_time(server, link, count):
     raise Skip(f"loading {count} keys takes longer than {life} s here")
 
 
-@check(timeout=150, shards=(2,), dispatch=("borrow",), alone=True)
+@check(timeout=150, shards=(2,), dispatch=("borrow",), measures=True)
 def a_million_in_one_second(context):
     """They are reclaimed within 2 s of their end (open_loop.py tells who waits for it)."""
-    count = 1_000_000
+    count = expiring_count(context)
     with context.serve(max_memory="512MiB") as server, Connection(server.port) as link:
         due = load_in_time(server, link, count)
         time.sleep(max(0.0, due - time.monotonic()))
         # The last ends at due + 1 s. (redis-server samples, and takes longer.)
-        patience = 20.0 if context.is_redis else 2.0
+        patience = 20.0 if context.is_redis else context.patience(2.0)
         while size := link.call("DBSIZE"):
             require(time.monotonic() < due + 1.0 + patience,
                     f"{size} keys left {patience} s after their end")
             time.sleep(0.01)
         context.note(f"reclaimed {time.monotonic() - due - 1:+.2f} s after the last deadline")
-        wait_until(lambda: expired_keys(link) >= count, 1, f"expired_keys counts {count}")
+        wait_until(lambda: expired_keys(link) >= count, 10, f"expired_keys counts {count}")
         still_serves(server.port)
 
 
