@@ -22,7 +22,7 @@ use fulmar_protocol::ReplySink;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Scope, lookup};
 use fulmar_protocol::command::{
-    Argv, ClusterCommand, Command, CommandError, ConnectionCommand, DataCommand,
+    Argv, ClientCommand, ClusterCommand, Command, CommandError, ConnectionCommand, DataCommand,
 };
 use fulmar_protocol::resp::{Decoded, Decoder, Encoder, Slices, WireError};
 use fulmar_shard::Outcome as Executed;
@@ -637,7 +637,7 @@ impl RespSession {
         let is_exec = spec.id == CommandId::Exec;
         let mut mask = match route {
             Route::Connection if is_exec => self.transaction.shards_needed(shards_count),
-            Route::Connection => shard_of_slot(command, context),
+            Route::Connection => shards_for_connection(command, context),
             route => route.shards(shards_count),
         };
         chains
@@ -811,8 +811,17 @@ fn current_view(dispatcher: &Dispatcher<'_>) -> Option<Arc<View>> {
     dispatcher.nodes()?.shared().views.current()
 }
 
-/// The shard that a command about a slot needs; other commands on the connection need none.
-fn shard_of_slot(command: &Command<'_>, context: &Context<'_, '_>) -> ShardMask {
+/// The shards that a command on the connection needs: that of a slot, all for a broadcast, or mostly none.
+fn shards_for_connection(command: &Command<'_>, context: &Context<'_, '_>) -> ShardMask {
+    if let Command::Connection(ConnectionCommand::Client(ClientCommand::Tracking {
+        options, ..
+    })) = command
+        && options
+            .iter()
+            .any(|option| option.eq_ignore_ascii_case(b"BCAST"))
+    {
+        return ShardMask::first(context.tokens.shards_count());
+    }
     let mut mask = ShardMask::EMPTY;
     if let Command::Connection(ConnectionCommand::Cluster(
         ClusterCommand::CountKeysInSlot { slot } | ClusterCommand::GetKeysInSlot { slot, .. },
