@@ -741,8 +741,7 @@ mod tests {
         let table: toml::Table = toml::from_str(&settings).expect("TOML");
         for flag in Settings::augment_args(Command::new("serve")).get_arguments() {
             let key = flag.get_id().as_str();
-            if key == "config" || key == "tls_replication" {
-                // The second is Redis's other switch for what `tls_cluster` does.
+            if key == "config" {
                 continue;
             }
             let value = table.get(key).expect(key);
