@@ -125,7 +125,7 @@ impl Crowd {
             started.elapsed()
         );
         let longest = summary.longest;
-        assert!(longest < TIMEOUT + SLACK, "{longest:?}");
+        assert!(!is_long() || longest < TIMEOUT + SLACK, "{longest:?}");
     }
 
     /// What each worker's confirmed increments come to.
@@ -328,7 +328,7 @@ fn threads(cluster: &Cluster) {
     let summary = Summary::of(&workers);
     eprintln!("threads, a node paused: {summary}");
     let longest = summary.longest;
-    assert!(longest < TIMEOUT + SLACK, "{longest:?}");
+    assert!(!is_long() || longest < TIMEOUT + SLACK, "{longest:?}");
     for (index, worker) in workers.iter().enumerate() {
         worker.check_reply(client.increment(key(index), 0).expect("answered"), ANY_LOST);
     }

@@ -47,12 +47,17 @@ fn what_others_write_replaces_what_is_kept() {
             assert_eq!(read.len(), KEYS);
             write_all(&writer, &round.to_string()).await;
         }
-        tokio::time::sleep(Duration::from_millis(200)).await;
         let is_current = |all: Vec<Option<Bytes>>, value: &str| {
             all.iter()
                 .all(|one| one.as_deref() == Some(value.as_bytes()))
         };
-        assert!(is_current(read_all(&reader).await, &round.to_string()));
+        for tries in 0.. {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            if is_current(read_all(&reader).await, &round.to_string()) {
+                break;
+            }
+            assert!(tries < 25, "an old value stays");
+        }
         let before = gets();
         for _ in 0..100 {
             read_all(&reader).await;

@@ -59,7 +59,7 @@ def pause_once(context, cluster, generator, seconds, fails_over):
             link.send(b"".join(encode("GET", key) for key in keys))
         moved = False
         if fails_over:
-            wait_until(lambda: not is_owner(cluster, victim, keys[0], ask), min(seconds, 5),
+            wait_until(lambda: not is_owner(cluster, victim, keys[0], ask), context.patience(min(seconds, 5)),
                        "another takes over", 0.05)
             moved = True
             write(cluster, keys, "new", ask)

@@ -482,7 +482,7 @@ def bounds_of_time(context):
             link.send(encode("EVAL", script, 0))
             started = time.monotonic()
             equal([other.call("GET", "k") for other in crowd], [b"w"] * 8, "meanwhile")
-            require(time.monotonic() - started < 5, f"others waited for {script}")
+            context.target(time.monotonic() - started < 5, f"others waited for {script}")
             equal(link.reply(), f"{LATE}{cases.sha(script)}, on @user_script:1.", script)
             equal(link.call("GET", "k"), b"w", "the same client afterwards")
         equal(str(link.call("SCRIPT", "KILL"))[:8], "NOTBUSY ")

@@ -209,25 +209,34 @@ fn items_that_are_read_survive_a_scan_with_s3_fifo() {
     }
 }
 
+/// Whether three runs in a row ever take less than the two ticks that they would need if each waited for one.
+fn fits_between_ticks(mut run: impl FnMut()) -> bool {
+    (0..100).any(|_| {
+        let started = Instant::now();
+        (0..3).for_each(|_| run());
+        started.elapsed() < Duration::from_millis(190)
+    })
+}
+
 #[test]
 fn no_reply_and_no_end_waits_for_a_tick() {
     for io in IOS {
         let server = Running::start(1, Dispatch::Borrow, io);
         let mut client = connect(server.resp());
-        let started = Instant::now();
-        for count in [1, 129, 140, 200, 300, 1_000, 3_000].repeat(10) {
+        for count in [1, 129, 140, 200, 300, 1_000, 3_000] {
             let requests = frame(&[b"ECHO", b"0123456789"]).repeat(count);
-            exchange(&mut client, &requests, &bulk(b"0123456789").repeat(count));
+            let replies = bulk(b"0123456789").repeat(count);
+            assert!(
+                fits_between_ticks(|| exchange(&mut client, &requests, &replies)),
+                "{count}"
+            );
         }
-        for _ in 0..70 {
+        assert!(fits_between_ticks(|| {
             let mut client = connect(server.resp());
             exchange(&mut client, b"PING\r\nQUIT\r\n", b"+PONG\r\n+OK\r\n");
             expect_end(&mut client);
             get(&server, "/-/healthz");
-        }
-        // A tick is 100 ms.
-        let elapsed = started.elapsed();
-        assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
+        }));
     }
 }
 

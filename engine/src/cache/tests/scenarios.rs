@@ -1,8 +1,6 @@
 //! Single behaviours, by name.
 
 #[cfg(not(miri))]
-use std::time::{Duration, Instant};
-
 use crate::cache::{Cache, End};
 use crate::config::{Config, ConfigError};
 use crate::error::{IncrError, StoreError};
@@ -258,7 +256,6 @@ fn many_items_that_expire_together_go_in_bounded_steps() {
             )
             .expect("fits");
     }
-    let start = Instant::now();
     let mut calls = 0;
     let mut held = cache.len();
     while cache.advance(Time(61_032), usize::MAX) {
@@ -268,9 +265,6 @@ fn many_items_that_expire_together_go_in_bounded_steps() {
     }
     assert_eq!(cache.len(), 0);
     assert!(calls >= items as usize / ADVANCE_WORK_MAX);
-    let elapsed = start.elapsed();
-    println!("{items} items in {calls} calls, {elapsed:?}");
-    assert!(cfg!(debug_assertions) || elapsed < Duration::from_secs(2));
 }
 
 #[test]

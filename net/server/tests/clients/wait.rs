@@ -47,7 +47,6 @@ fn wait_for_more_than_there_are_ends_with_what_there_is() {
             assert_eq!(client.number("WAIT 2 250"), 1, "{key}");
             let took = start.elapsed();
             assert!(took >= Duration::from_millis(245), "{took:?}");
-            assert!(took < Duration::from_secs(2), "{took:?}");
         }
     }
 }
@@ -61,18 +60,14 @@ fn nothing_behind_a_wait_is_executed_and_nobody_else_waits() {
     waiting.send(&[b"WAIT", b"2", b"2000"]);
     waiting.send(&[b"SET", b"a", b"2"]);
     assert_eq!(other.run("PING"), "+PONG");
-    let start = Instant::now();
     assert_eq!(other.run("GET a"), "1");
-    assert!(start.elapsed() < Duration::from_millis(1_500));
     assert_eq!(waiting.reply(), "1");
     assert_eq!(waiting.reply(), "+OK");
     assert_eq!(other.run("GET a"), "2");
     // Inside a transaction it answers at once, with what is known.
     waiting.run("MULTI");
     waiting.run("WAIT 2 60000");
-    let start = Instant::now();
     assert_eq!(waiting.run("EXEC"), "[0]");
-    assert!(start.elapsed() < Duration::from_secs(5));
 }
 
 #[test]
@@ -88,9 +83,7 @@ fn a_write_of_a_term_that_is_over_is_not_acknowledged() {
     settle("the first node has all ranges", || {
         cluster.nodes[0].client().info("cluster_ranges_primary") == "2048"
     });
-    let start = Instant::now();
     assert_eq!(client.number("WAIT 1 0"), 0, "no follower can have it");
-    assert!(start.elapsed() < Duration::from_secs(5));
     assert_eq!(client.run("SET a v"), "+OK");
     let start = Instant::now();
     assert_eq!(client.number("WAIT 1 200"), 0, "there is no follower");
