@@ -13,24 +13,24 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// All cores serve, possibly after [`reloading`]. `status` is a text for people.
 pub(crate) fn ready(status: &str) {
-    tell(&format!("READY=1\nSTATUS={status}"));
+    send_state(&format!("READY=1\nSTATUS={status}"));
 }
 
 /// The configuration is being read again, until [`ready`] is called.
 pub(crate) fn reloading() {
     let now = clock_gettime(ClockId::Monotonic);
     let now_us = now.tv_sec * 1_000_000 + now.tv_nsec / 1_000;
-    tell(&format!(
+    send_state(&format!(
         "RELOADING=1\nMONOTONIC_USEC={now_us}\nSTATUS=Reading the configuration again"
     ));
 }
 
 /// The server stops as soon as all received commands are answered.
 pub(crate) fn stopping() {
-    tell("STOPPING=1\nSTATUS=Draining");
+    send_state("STOPPING=1\nSTATUS=Draining");
 }
 
-fn tell(message: &str) {
+fn send_state(message: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else {
         return;
     };

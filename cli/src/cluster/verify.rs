@@ -71,7 +71,7 @@ pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
             let copies = copies_of(&mut nodes, ranges)?;
             for range in ranges {
                 let copies = copies.get(range).map_or(&[][..], Vec::as_slice);
-                let verdict = judge(copies);
+                let verdict = compare(copies);
                 if matches!(verdict, Verdict::Equal | Verdict::Alone) {
                     items += copies[0].items.unwrap_or(0);
                 }
@@ -126,7 +126,7 @@ fn copies_of(nodes: &mut [Node], ranges: &[u16]) -> Result<BTreeMap<u16, Vec<Cop
     Ok(copies)
 }
 
-fn judge(copies: &[Copy]) -> Verdict {
+fn compare(copies: &[Copy]) -> Verdict {
     // What is being filled, or is left from before, is no copy yet.
     let counts = |copy: &&Copy| copy.role == "primary" || copy.role == "replica";
     let copies: Vec<&Copy> = copies.iter().filter(counts).collect();
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn copies_are_compared_at_one_position() {
         let primary = copy("primary", 5, Some("x"));
-        let case = |copies: &[Copy]| judge(&[std::slice::from_ref(&primary), copies].concat());
+        let case = |copies: &[Copy]| compare(&[std::slice::from_ref(&primary), copies].concat());
         assert_eq!(case(&[]), Verdict::Alone);
         assert_eq!(case(&[copy("replica", 5, Some("x"))]), Verdict::Equal);
         assert_eq!(case(&[copy("replica", 5, Some("y"))]), Verdict::Different);
@@ -200,9 +200,9 @@ mod tests {
         assert_eq!(case(&[copy("replica", 5, None)]), Verdict::Moving);
         assert_eq!(case(&[copy("primary", 5, Some("x"))]), Verdict::Moving);
         assert_eq!(case(&[copy("learner", 1, None)]), Verdict::Alone);
-        assert_eq!(judge(&[]), Verdict::Missing);
-        assert_eq!(judge(&[copy("replica", 5, Some("x"))]), Verdict::Missing);
-        assert_eq!(judge(&[copy("primary", 5, None)]), Verdict::Moving);
+        assert_eq!(compare(&[]), Verdict::Missing);
+        assert_eq!(compare(&[copy("replica", 5, Some("x"))]), Verdict::Missing);
+        assert_eq!(compare(&[copy("primary", 5, None)]), Verdict::Moving);
         let one_of_three = [copy("replica", 5, Some("x")), copy("replica", 5, Some("z"))];
         assert_eq!(case(&one_of_three), Verdict::Different);
     }

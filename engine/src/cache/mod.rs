@@ -111,7 +111,7 @@ pub struct Cache {
 /// Why an item ended by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Its deadline is past. Told when its memory is taken back.
+    /// Its deadline is past. Reported when its memory is reclaimed.
     Expired,
     /// Others needed its memory.
     Evicted,

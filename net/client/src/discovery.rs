@@ -133,7 +133,7 @@ impl Discovery {
             let standing = timeout(self.options.reply_timeout, async {
                 let connection = self.nodes.pool(node, Role::Routed).connection().await;
                 let info = query(&connection.ok()?, "INFO").await;
-                Some(Standing::of(info))
+                Some(NodeState::of(info))
             });
             if let Ok(Some(standing)) = standing.await
                 && (standing.epoch > map.epoch() || !standing.has_quorum)
@@ -264,7 +264,7 @@ async fn ask(address: String, nodes: &Nodes) -> Answer {
         _ => ConnectError::TimedOut,
     })?;
     let (info, slots) = tokio::join!(query(&connection, "INFO"), query(&connection, "SLOTS"));
-    let Standing { epoch, has_quorum } = Standing::of(info);
+    let NodeState { epoch, has_quorum } = NodeState::of(info);
     let map = match slots.ok_or(ConnectError::TimedOut)? {
         // The server has no cluster, or the user may not ask. Any node takes any key.
         Value::Error(error) if error.code() == "ERR" || error.code() == "NOPERM" => {
@@ -281,12 +281,12 @@ async fn query(connection: &Connection, subcommand: &str) -> Option<Value> {
 }
 
 /// The state of a node, from CLUSTER INFO.
-struct Standing {
+struct NodeState {
     epoch: u64,
     has_quorum: bool,
 }
 
-impl Standing {
+impl NodeState {
     /// Also works for a server without a cluster.
     fn of(info: Option<Value>) -> Self {
         let info = info.and_then(|info| info.into_bytes().ok()?);

@@ -262,7 +262,7 @@ impl Coordinator {
     }
 
     /// A member of the branch that became this cluster may have missed it.
-    pub(super) fn tell_of_adoption(&mut self, envelope: &Envelope) {
+    pub(super) fn announce_adoption(&mut self, envelope: &Envelope) {
         let Some((adopted, topology)) = self.branches.adopted.as_ref().zip(self.decided.clone())
         else {
             return;

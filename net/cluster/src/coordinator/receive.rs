@@ -16,7 +16,7 @@ impl Coordinator {
             return;
         }
         if !self.is_of_this_cluster(&envelope) {
-            self.tell_of_adoption(&envelope);
+            self.announce_adoption(&envelope);
             return;
         }
         let (from, incarnation) = (envelope.from, envelope.from_incarnation);

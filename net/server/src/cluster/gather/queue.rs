@@ -17,7 +17,7 @@ use crate::cluster::view::{Owner, View};
 use crate::pending::Pending;
 
 /// The index in the queue of a command or of one node's share of it, and its arguments.
-type Placed<'a> = (usize, Vec<&'a [u8]>);
+type IndexedCommand<'a> = (usize, Vec<&'a [u8]>);
 
 /// The commands for one node.
 pub(crate) struct QueuePart {
@@ -80,7 +80,7 @@ impl Gather {
         places: &[usize],
         view: &View,
     ) -> Option<Vec<QueuePart>> {
-        let mut by_owner: Vec<(Owner, Vec<Placed<'_>>)> = Vec::new();
+        let mut by_owner: Vec<(Owner, Vec<IndexedCommand<'_>>)> = Vec::new();
         for (args, &place) in queue.iter().zip(places) {
             let spec = lookup(args).expect("looked up before it was queued");
             let mut add = |owner, args| match by_owner.iter_mut().find(|part| part.0 == owner) {
