@@ -229,13 +229,14 @@ impl Coordinator {
         let rank = topology.rank(self.me).unwrap_or(0);
         let seniors = topology.members()[..rank].iter();
         let turn = seniors.filter(|one| self.is_presumed_alive(one.id)).count() as u64;
-        let stagger_ms = match self.is_write_pause_late() {
-            // No other member knows the reason, so don't wait for them.
-            true => 0,
-            false => PROPOSAL_STAGGER_MS,
+        let overload_ms = self.overload_ms();
+        let wait_ms = match self.is_write_pause_late() {
+            // Only other primaries know the reason, and clients are waiting.
+            true => turn * overload_ms / 256,
+            false => turn * (PROPOSAL_STAGGER_MS + overload_ms / 2),
         };
-        let at = since.plus_ms(turn * (stagger_ms + self.overload_ms() / 2));
-        at.max(self.schedule.not_before.plus_ms(self.overload_ms() / 4))
+        let at = since.plus_ms(wait_ms);
+        at.max(self.schedule.not_before.plus_ms(overload_ms / 4))
     }
 
     /// When to repeat a message that is sent now.
