@@ -441,7 +441,8 @@ impl<'n, B: Backend> Core<'n, B> {
     }
 
     fn resume_script(&mut self) {
-        let is_idle = self.sendable.is_empty() && self.ready.is_empty();
+        // Connections that only wait for a script's shards don't count.
+        let is_idle = self.sendable.is_empty();
         let Some((origin, replies, us)) = self.dispatcher.resume_script(is_idle) else {
             return;
         };

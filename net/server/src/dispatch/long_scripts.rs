@@ -51,7 +51,7 @@ impl Dispatcher<'_> {
         let suspended_us = self.long_scripts.back()?.suspended_us;
         let slice_us = match clock_us().saturating_sub(suspended_us) {
             waited_us @ WAIT_US_MAX.. => SLICE_US_MAX.min(waited_us),
-            _ if is_idle => SLICE_US_MIN,
+            waited_us if is_idle => SLICE_US_MIN.max(waited_us),
             _ => return None,
         };
         let mut long = self.long_scripts.pop_front()?;
