@@ -760,7 +760,13 @@ def a_long_one_holds_up_no_link(context):
         require("TRYAGAIN" in refusal and "unknown" not in refusal, refusal)
         equal(writer.reply(), 1, "the other shard")
         equal(local.call("WAIT", 2, 10), 0, "WAIT ends at its time-out")
+        writer.send(encode("MULTI") + encode("INCR", held) + encode("EXEC"))
+        refusal = str([writer.reply() for _ in range(3)][2])
+        require("TRYAGAIN" in refusal, refusal)
+        writer.send(encode("EVAL", "return redis.call('incr', ARGV[1])", 1, held, free) + encode("INCR", free))
+        time.sleep(0.1)
         local.ok("SCRIPT", "KILL")
+        equal([writer.reply(), writer.reply()], [2, 3], "the order on a key that a script does not declare")
         equal(writer.call("GET", held), b"7")
 
 

@@ -15,6 +15,9 @@ impl RangeSet {
     /// None.
     pub const EMPTY: Self = Self([0; WORDS]);
 
+    /// All of them.
+    pub const ALL: Self = Self([u64::MAX; WORDS]);
+
     /// Adds a range.
     #[inline]
     pub fn insert(&mut self, range: Range) {
@@ -32,6 +35,14 @@ impl RangeSet {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|&word| word == 0)
+    }
+
+    /// Whether a range is in both.
+    pub fn intersects(&self, other: &Self) -> bool {
+        self.0
+            .iter()
+            .zip(&other.0)
+            .any(|(word, other)| word & other != 0)
     }
 
     /// Adds all that are in `other`.

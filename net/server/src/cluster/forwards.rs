@@ -38,6 +38,8 @@ pub(crate) const FORWARDS_MAX: usize = 1 << 16;
 pub(crate) const LINGER_MS: u64 = 500;
 /// How long a client waits for another node, including a failover.
 pub(crate) const FORWARD_MS_MAX: u64 = 3_000;
+/// How long a command waits at that node: the refusal must be back before its sender gives up.
+pub(crate) const DEFERRED_MS_MAX: u64 = 2_500;
 /// A command that was not executed is tried again after a random time between these two, or earlier if
 /// something changes.
 const RETRY_MS_MIN: u64 = 20;
@@ -439,7 +441,12 @@ impl Forwards {
         forward.reply.clear();
         forward.refused = Some(status.status);
         let knows = Epoch(status.epoch);
+        let waited_ms = FORWARD_MS_MAX.saturating_sub(forward.deadline.ms_since(now));
         match status.status {
+            // It has waited there, and those behind it may have been executed since.
+            ForwardStatus::TryAgain if waited_ms + RETRY_MS_MAX >= DEFERRED_MS_MAX => {
+                return self.fail(&forward, Failure::NotExecuted);
+            }
             ForwardStatus::Refused => return self.fail(&forward, Failure::TooLong),
             ForwardStatus::Moved if knows >= epoch => {
                 // It can't be sent to another node.

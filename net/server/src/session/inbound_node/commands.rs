@@ -16,10 +16,11 @@ use fulmar_protocol::{Command, CommandError};
 use fulmar_shard::session::ClientState;
 use fulmar_shard::{Route, Transaction};
 
+use super::deferred::ranges_of;
 use super::{Context, InboundNodeSession, Phase, Stop};
 use crate::cluster::{
-    Assembly, ConnectionGeneration, FORWARD_MS_MAX, Serving, command_bytes_max, decode_transaction,
-    take_command,
+    Assembly, ConnectionGeneration, DEFERRED_MS_MAX, Serving, command_bytes_max,
+    decode_transaction, take_command,
 };
 use crate::dispatch::{Outcome, with_sink};
 use crate::executor::{
@@ -29,8 +30,6 @@ use crate::message::{self, Keep};
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
-/// How long a command waits here: its sender must get the refusal before it gives up.
-const DEFERRED_MS_MAX: u64 = FORWARD_MS_MAX - 500;
 /// How often waiting commands are tried.
 const RETRY_MS: u64 = 4;
 
@@ -230,14 +229,19 @@ impl InboundNodeSession {
         if !matches!(&self.phase, Phase::Open(proven) if proven.incarnation.0 == said) {
             return self.leave(Goodbye::Protocol, context);
         }
-        match self.attempt(&forwarded, args, context) {
-            Ok(true) => None,
-            Ok(false) => {
-                let now = context.dispatcher.now().cluster_time();
-                (!self.deferred.try_push(forwarded, args, now)).then(|| try_later(context))
+        let is_next = self.deferred.is_empty()
+            || !self
+                .deferred
+                .holds_back(&ranges_of(args, context.dispatcher));
+        if is_next {
+            match self.attempt(&forwarded, args, context) {
+                Ok(false) => {}
+                answered => return answered.err(),
             }
-            Err(stop) => Some(stop),
         }
+        let now = context.dispatcher.now().cluster_time();
+        let ranges = ranges_of(args, context.dispatcher);
+        (!self.deferred.try_push(forwarded, args, ranges, now)).then(|| try_later(context))
     }
 
     /// Tries the waiting commands, if it is time to. If this must stop, returns why.
@@ -254,10 +258,11 @@ impl InboundNodeSession {
         for command in self.deferred.take() {
             let answered = match stop {
                 _ if now.ms_since(command.since) >= DEFERRED_MS_MAX => {
-                    give_up(&command.head, context);
+                    put_status(command.head.request, ForwardStatus::TryAgain, context);
                     continue;
                 }
                 Some(stop) => Err(stop),
+                None if self.deferred.holds_back(&command.ranges) => Ok(false),
                 None if context.output.is_full() => Err(Stop::Wait),
                 None => {
                     (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context))
@@ -286,9 +291,6 @@ impl InboundNodeSession {
     ) -> Result<bool, Stop> {
         if !{ self.generation.as_ref() }.is_some_and(ConnectionGeneration::is_current) {
             return Err(Stop::Close);
-        }
-        if self.deferred.holds_back(args) {
-            return Ok(false);
         }
         let outcome = match refuse_misdirected(forwarded, context) {
             Some(outcome) => outcome,
@@ -327,15 +329,6 @@ pub(super) fn try_later(context: &mut Context<'_, '_>) -> Stop {
             Stop::Wait
         }
         _ => Stop::Again,
-    }
-}
-
-/// Refuses a command that has waited too long. Its sender may only repeat it if its client has nothing behind it.
-fn give_up(forwarded: &ForwardedCommand, context: &mut Context<'_, '_>) {
-    if forwarded.head.options.is_local {
-        put_status(forwarded.request, ForwardStatus::TryAgain, context);
-    } else {
-        put_error(forwarded, &CommandError::TryAgain, context);
     }
 }
 

@@ -6,10 +6,13 @@
 use std::collections::VecDeque;
 
 use fulmar_cluster::{Range, RangeSet, Time};
-use fulmar_protocol::command::Argv;
-use fulmar_protocol::command::table::lookup;
+use fulmar_protocol::command::table::{Scope, lookup};
+use fulmar_protocol::command::{Argv, Command, DataCommand};
 use fulmar_protocol::node::AS_USER;
+use fulmar_shard::Route;
 
+use crate::cluster::{decode_transaction, take_command};
+use crate::dispatch::Dispatcher;
 use crate::pending::Pending;
 
 /// Beyond either limit the whole connection waits.
@@ -20,6 +23,7 @@ const BYTES_MAX: usize = 4 << 20;
 pub(super) struct DeferredCommand<H> {
     pub(super) head: H,
     pub(super) args: Pending,
+    pub(super) ranges: RangeSet,
     pub(super) since: Time,
 }
 
@@ -47,26 +51,35 @@ impl<H> Deferred<H> {
         self.bytes + self.commands.capacity() * size_of::<DeferredCommand<H>>()
     }
 
-    /// Whether a command has to wait behind these.
-    pub(super) fn holds_back(&self, args: &[&[u8]]) -> bool {
-        !self.is_empty() && ranges_of(args).any(|range| self.ranges.contains(range))
+    /// Whether a command on these ranges has to wait behind the others.
+    pub(super) fn holds_back(&self, ranges: &RangeSet) -> bool {
+        self.ranges.intersects(ranges)
     }
 
     /// Appends a copy of a command; false if there is no room.
-    pub(super) fn try_push(&mut self, head: H, args: &[&[u8]], since: Time) -> bool {
+    pub(super) fn try_push(
+        &mut self,
+        head: H,
+        args: &[&[u8]],
+        ranges: RangeSet,
+        since: Time,
+    ) -> bool {
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let has_room = self.commands.len() < COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX;
         if has_room {
             let args = Pending::new(&Argv { args, staged: &[] }, Vec::new());
-            self.push(DeferredCommand { head, args, since });
+            self.push(DeferredCommand {
+                head,
+                args,
+                ranges,
+                since,
+            });
         }
         has_room
     }
 
     pub(super) fn push(&mut self, command: DeferredCommand<H>) {
-        command.args.with_argv(|argv| {
-            ranges_of(argv.args).for_each(|range| self.ranges.insert(range));
-        });
+        self.ranges.insert_all(&command.ranges);
         self.bytes += command.args.heap_bytes();
         self.commands.push_back(command);
     }
@@ -76,39 +89,62 @@ impl<H> Deferred<H> {
     }
 }
 
-/// The ranges of a command's keys. A transaction needs none: its client has nothing else on its way.
-fn ranges_of<'a>(args: &'a [&'a [u8]]) -> impl Iterator<Item = Range> {
+/// The ranges in which a command or a transaction must keep its place.
+pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet {
     let args = match args {
         [AS_USER, _, args @ ..] if !args.is_empty() => args,
         _ => args,
     };
-    let specs = lookup(args).into_iter();
-    specs
-        .flat_map(move |spec| spec.keys_in(args))
-        .map(Range::of)
+    let mut ranges = RangeSet::EMPTY;
+    match decode_transaction(args) {
+        None => add_ranges(args, dispatcher, &mut ranges),
+        Some(mut queue) => {
+            while let Some(args) = take_command(&mut queue) {
+                add_ranges(args, dispatcher, &mut ranges);
+            }
+        }
+    }
+    ranges
+}
+
+fn add_ranges(args: &[&[u8]], dispatcher: &Dispatcher<'_>, ranges: &mut RangeSet) {
+    let Ok(spec) = lookup(args) else {
+        return;
+    };
+    let has_any_key = match Command::parse(spec, Argv { args, staged: &[] }) {
+        Ok(Command::Data(DataCommand::Eval(eval))) => {
+            let scripts = &dispatcher.process().scripts;
+            matches!(scripts.route(&eval, &dispatcher.placement()), Route::All)
+        }
+        // With other reads of all keys, their client has nothing else on its way.
+        Ok(Command::Data(DataCommand::Scan { .. })) => true,
+        Ok(_) => spec.scope == Scope::AllShards && spec.is_write(),
+        Err(_) => return,
+    };
+    match has_any_key {
+        true => *ranges = RangeSet::ALL,
+        false => spec
+            .keys_in(args)
+            .for_each(|key| ranges.insert(Range::of(key))),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BYTES_MAX, COMMANDS_MAX, Deferred, Time};
-
-    #[test]
-    fn only_commands_on_the_same_ranges_wait() {
-        let mut deferred = Deferred::new();
-        assert!(deferred.try_push((), &[b"AS", b"me", b"EVAL", b"", b"1", b"a"], Time(0)));
-        assert!(deferred.holds_back(&[b"MGET", b"b", b"a"]));
-        assert!(!deferred.holds_back(&[b"SET", b"b", b"a"]));
-        assert_eq!(deferred.take().len(), 1);
-        assert!(deferred.try_push((), &[b"GET", b"b"], Time(0)));
-        assert!(!deferred.holds_back(&[b"GET", b"a"]));
-    }
+    use super::{BYTES_MAX, COMMANDS_MAX, Deferred, RangeSet, Time};
 
     #[test]
     fn their_number_and_bytes_are_bounded() {
         let mut deferred = Deferred::new();
-        assert!(!deferred.try_push((), &[b"SET", b"a", &vec![0; BYTES_MAX]], Time(0)));
-        let pushed =
-            (0..2 * COMMANDS_MAX).filter(|_| deferred.try_push((), &[b"GET", b"a"], Time(0)));
-        assert_eq!(pushed.count(), COMMANDS_MAX);
+        let mut push =
+            |value: &[u8]| deferred.try_push((), &[b"SET", b"a", value], RangeSet::ALL, Time(0));
+        assert!(!push(&vec![0; BYTES_MAX]));
+        assert_eq!(
+            (0..2 * COMMANDS_MAX).filter(|_| push(b"v")).count(),
+            COMMANDS_MAX
+        );
+        assert!(deferred.holds_back(&RangeSet::ALL));
+        assert_eq!(deferred.take().len(), COMMANDS_MAX);
+        assert!(!deferred.holds_back(&RangeSet::ALL));
     }
 }
