@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! hash  63..56: tag, compared before an item is touched
-//!       55..24: which table of the range; one more table per 768 entries
+//!       55..24: which table of the range; one more table per 384 entries
 //!       23.. 8: place in the table, which picks the bucket
 //!
 //! ranges[range] -> bucket of 12 handles -> item        a cache line each

@@ -5,7 +5,6 @@
 //! memory soon. Once all memory is used, it goes from the shard whose oldest items are the oldest to the
 //! shard whose oldest items are the youngest, until their ages are about the same. Before all that, loans are
 //! repaid: a shard borrows memory for a value that is longer than all that the shard has.
-//! everywhere. What a shard was lent for a value that is longer than all that it had comes first.
 
 use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;
