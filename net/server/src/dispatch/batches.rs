@@ -23,7 +23,7 @@ use crate::replies::Replies;
 use crate::token::Tokens;
 
 /// With this many commands in batches, they are executed before the end of the turn.
-const BATCHED_MAX: usize = 32;
+const BATCHED_MAX: usize = 128;
 
 /// Batches that are neither executed nor sent yet.
 pub(super) struct Outboxes {
