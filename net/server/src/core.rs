@@ -441,9 +441,9 @@ impl<'n, B: Backend> Core<'n, B> {
     }
 
     fn resume_script(&mut self) {
-        // Connections that only wait for a script's shards don't count.
-        let is_idle = self.sendable.is_empty();
-        let Some((origin, replies, us)) = self.dispatcher.resume_script(is_idle) else {
+        let (has_replies, has_waiters) = (!self.sendable.is_empty(), !self.ready.is_empty());
+        let Some((origin, replies, us)) = self.dispatcher.resume_script(has_replies, has_waiters)
+        else {
             return;
         };
         if let Some(connection) = self.connections.get_mut(origin.connection) {

@@ -47,12 +47,17 @@ impl Dispatcher<'_> {
     ///
     /// A core without other work gives the shortest slices, so that new requests hardly wait. A busy one gives
     /// its scripts half of its time.
-    pub(crate) fn resume_script(&mut self, is_idle: bool) -> Option<(Origin, Replies, u64)> {
+    pub(crate) fn resume_script(
+        &mut self,
+        has_replies: bool,
+        has_waiters: bool,
+    ) -> Option<(Origin, Replies, u64)> {
         let suspended_us = self.long_scripts.back()?.suspended_us;
         let slice_us = match clock_us().saturating_sub(suspended_us) {
             waited_us @ WAIT_US_MAX.. => SLICE_US_MAX.min(waited_us),
-            waited_us if is_idle => SLICE_US_MIN.max(waited_us),
-            _ => return None,
+            _ if has_replies => return None,
+            waited_us if has_waiters => SLICE_US_MIN.max(waited_us),
+            _ => SLICE_US_MIN,
         };
         let mut long = self.long_scripts.pop_front()?;
         let mut shards = self.shards(&mut long.tokens, long.client.as_ref());
