@@ -437,6 +437,10 @@ impl World {
 
     /// Gives a process what waits for it, and does what it asks for.
     fn input(&mut self, slot: usize, input: Input) -> Verdict {
+        if matches!(input, Input::Wake) && self.nodes[slot].wake_ms > self.now_ms() {
+            // An earlier timer has replaced this one.
+            return Ok(());
+        }
         let now = self.nodes[slot].local(self.now_ms());
         let Some(process) = &mut self.nodes[slot].process else {
             return Ok(());
