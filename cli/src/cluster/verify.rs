@@ -176,7 +176,7 @@ fn spans(ranges: &[u16]) -> impl Iterator<Item = String> + '_ {
 
 #[cfg(test)]
 mod tests {
-    use super::{Copy, Verdict, judge, spans};
+    use super::{Copy, Verdict, compare, spans};
 
     fn copy(role: &str, seq: u64, digest: Option<&str>) -> Copy {
         Copy {

@@ -271,7 +271,7 @@ impl<T: Field> Field for Vec<T> {
         if count > T::COUNT_MAX {
             return Err(MessageError::OutOfRange);
         }
-        let mut list = Vec::with_capacity(count.min(input.len()));
+        let mut list = Self::with_capacity(count.min(input.len()));
         for _ in 0..count {
             list.push(T::read(input)?);
         }

@@ -52,7 +52,7 @@ impl Cluster {
 
 #[test]
 fn scale() {
-    let counts = std::env::var("FULMAR_SIM_NODES").unwrap_or(NODES.to_owned());
+    let counts = std::env::var("FULMAR_SIM_NODES").unwrap_or_else(|_| NODES.to_owned());
     println!(
         "nodes, s to form, datagrams and bytes a second for each node, s to replace one and ten (a third at most), s to heal halves"
     );

@@ -521,7 +521,9 @@ impl Forwards {
         let sent = self.places.iter_mut();
         for forward in sent.filter_map(|place| place.forward.as_mut()) {
             if is_orphaned(forward) {
-                forward.answer_by.get_or_insert(now.plus_ms(LINGER_MS));
+                forward
+                    .answer_by
+                    .get_or_insert_with(|| now.plus_ms(LINGER_MS));
             }
         }
     }
