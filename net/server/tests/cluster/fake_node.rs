@@ -196,20 +196,20 @@ fn keys_of_another_node_are_not_answered_and_newer_topologies_waited_for() {
     let second = Node::start(b"secret", &[&first]);
     crate::node::wait_until_shared(&[&first, &second]);
     let mut fake = FakeNode::greet(&first, b"secret", Purpose::Forward, OWN);
-    for (epoch, is_waited_for) in [(1, false), (1 << 40, true)] {
-        let head = fake.head(epoch);
-        let mut moved = 0;
-        let started = Instant::now();
-        for key in crate::node::keys().take(16) {
-            match fake.forward(&head, &[b"GET", &key]) {
-                Said::Status(ForwardStatus::Moved) => moved += 1,
-                said => assert_eq!(said, Said::Reply(b"$-1\r\n".to_vec())),
-            }
-        }
-        assert!((1..16).contains(&moved), "{moved}");
-        let waited = started.elapsed() >= Duration::from_millis(100) * moved;
-        assert_eq!(waited, is_waited_for);
+    let (older, newer) = (fake.head(1), fake.head(1 << 40));
+    let (theirs, own): (Vec<_>, Vec<_>) = crate::node::keys().take(16).partition(|key| {
+        fake.forward(&older, &[b"GET", key]) == Said::Status(ForwardStatus::Moved)
+    });
+    let mut blobs = [Blob::Whole(b"GET"), Blob::Whole(&theirs[0])].into_iter();
+    fake.say(|encoder| encoder.forward(1_000, &newer, &mut blobs));
+    // It waits for a topology that never comes, and does not hold up other keys.
+    for key in own {
+        assert_eq!(
+            fake.forward(&newer, &[b"GET", &key]),
+            Said::Reply(b"$-1\r\n".to_vec())
+        );
     }
+    assert_eq!(fake.said(), Said::Status(ForwardStatus::TryAgain));
 }
 
 #[test]
