@@ -28,7 +28,7 @@ impl Detours {
         let has = |detours: &[Detour], node| detours.iter().any(|detour| detour.1 == node);
         for &(_, node, relay) in all.iter().filter(|detour| !has(&before, detour.1)) {
             tracing::warn!(
-                "node {:016x} answers others, and not this node: what is said to it goes by way of node {:016x}",
+                "node {:016x} can't be reached directly: its traffic is relayed by node {:016x}",
                 node.0,
                 relay.0
             );
