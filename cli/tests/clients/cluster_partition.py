@@ -339,7 +339,12 @@ def replicas_when_packets_are_lost(context):
             return waits
 
         with concurrent.futures.ThreadPoolExecutor(60) as pool:
-            waits = sorted(wait for some in pool.map(write, range(60)) for wait in some)
+            writers = pool.map(write, range(60))
+            if not context.long:
+                # While packets are lost, the longest wait is a matter of luck.
+                time.sleep(seconds)
+                network.heal()
+            waits = sorted(wait for some in writers for wait in some)
         network.heal()
         cluster.wait_ready(20)
         cluster.verify()
