@@ -229,6 +229,29 @@ def one_broken_pair(context):
         cluster.verify()
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def order_when_a_detour_ends(context):
+    """Commands on the direct link don't overtake those of the same client that a slow relay still has."""
+    network = Network()
+    with Cluster(context, 3, network=network) as cluster:
+        asked, relay, owner = cluster.nodes
+        [key] = keys_of(cluster, [owner], 1, b"far")
+        with asked.connect() as link:
+            link.ok("SET", key, 0)
+            network.lose(0, 2)
+            link.ok("SET", key, 0)
+            wait_until(lambda: detours_of(asked), 10, "a detour")
+            network.heal()
+            while detours_of(asked):
+                relay.pause()
+                for _ in range(40):
+                    link.send(encode("INCR", key))
+                    time.sleep(0.002)
+                relay.resume()
+                counts = [reply for reply in (link.reply() for _ in range(40)) if not is_error(reply)]
+                require(counts == sorted(counts), f"out of order: {counts}")
+
+
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def links_come_and_go(context):
     """Single links break, either way or one way, in quick succession: nothing old comes back, which

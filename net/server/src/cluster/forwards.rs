@@ -152,6 +152,12 @@ struct Place {
     forward: Option<Box<Forward>>,
 }
 
+impl Place {
+    fn id(&self, index: usize) -> RequestId {
+        RequestId(u32::from(self.generation) << 16 | u32::try_from(index).expect("16 bits"))
+    }
+}
+
 /// Numbers of forwarded commands of a core since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ForwardCounts {
@@ -173,6 +179,8 @@ pub(crate) struct Forwards {
     filled: Vec<Filled>,
     /// The clients whose commands have begun to wait since the last call.
     delayed: Vec<Destination>,
+    /// Commands on a detour that a direct link has replaced, and their clients.
+    on_old_detours: Vec<(RequestId, ConnectionId)>,
     /// Bytes of incomplete replies, and their limit.
     replies_bytes: usize,
     replies_bytes_max: usize,
@@ -269,6 +277,7 @@ impl Forwards {
             waiting: VecDeque::new(),
             filled: Vec::new(),
             delayed: Vec::new(),
+            on_old_detours: Vec::new(),
             replies_bytes: 0,
             replies_bytes_max,
             args_bytes: 0,
@@ -322,7 +331,7 @@ impl Forwards {
         });
         let place = &mut self.places[usize::from(index)];
         place.generation = place.generation.wrapping_add(1);
-        RequestId(u32::from(place.generation) << 16 | u32::from(index))
+        place.id(index.into())
     }
 
     /// Stores a command that was sent with this reserved id, by the topology of `epoch`.
@@ -478,6 +487,33 @@ impl Forwards {
         });
     }
 
+    /// The direct link to a node has opened. Commands on it could overtake those that are still on a detour.
+    pub(crate) fn handle_direct(&mut self, node: NodeId) {
+        for (index, place) in (0..).zip(&self.places) {
+            if let Some(forward) = &place.forward
+                && forward.node == node
+                && forward.relay.is_some()
+            {
+                (self.on_old_detours).push((place.id(index), forward.destination.connection));
+            }
+        }
+    }
+
+    /// Whether the next commands of a client have to wait for such a one.
+    pub(crate) fn is_behind_detour(&self, client: ConnectionId) -> bool {
+        self.on_old_detours
+            .iter()
+            .any(|&(_, other)| other == client)
+    }
+
+    /// Forgets those that were answered. To be called at the end of a turn, when clients whose commands wait are
+    /// stopped from sending more.
+    pub(crate) fn check_old_detours(&mut self) {
+        let mut all = std::mem::take(&mut self.on_old_detours);
+        all.retain(|&(id, _)| self.get(id).is_some());
+        self.on_old_detours = all;
+    }
+
     /// Stops waiting for the replies to some commands: they are sent again, or their outcome is unknown.
     fn give_up(&mut self, was_sent: bool, now: Time, is_lost: impl Fn(&Forward) -> bool) {
         for index in 0..self.places.len() {
@@ -485,8 +521,7 @@ impl Forwards {
             if !place.forward.as_deref().is_some_and(&is_lost) {
                 continue;
             }
-            let index = u32::try_from(index).expect("16 bits");
-            let id = RequestId(u32::from(place.generation) << 16 | index);
+            let id = place.id(index);
             if let Some(mut forward) = self.take(id) {
                 forward.reply.clear();
                 if was_sent {
@@ -595,8 +630,7 @@ impl Forwards {
                 .as_ref()
                 .is_some_and(|forward| forward.deadline <= now)
             {
-                let index = u32::try_from(index).expect("16 bits");
-                self.fail_at(RequestId(u32::from(place.generation) << 16 | index));
+                self.fail_at(place.id(index));
             }
         }
         for _ in 0..self.waiting.len() {

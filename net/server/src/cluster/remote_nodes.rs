@@ -181,6 +181,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// Sends commands that were waiting for a change, or are due.
     pub(crate) fn turn(&mut self) {
+        self.forwards.check_old_detours();
         let is_time = self.has_changed || !self.is_timer_set;
         if is_time && self.forwards.has_waiting() {
             self.send_again();
@@ -341,6 +342,12 @@ impl<'n> RemoteNodes<'n> {
             self.forwards.drop_lost(forward);
             return None;
         };
+        if self
+            .forwards
+            .is_behind_detour(forward.destination.connection)
+        {
+            return Some(forward);
+        }
         if forward.user.is_some() && forward.args.count() + 2 > ARGUMENTS_MAX {
             self.forwards.fail(&forward, Failure::TooLong);
             return None;
@@ -529,7 +536,12 @@ impl<'n> RemoteNodes<'n> {
     }
 
     /// The other side of a link is authenticated.
-    pub(crate) fn link_opened(&mut self, id: ConnectionId) {
+    pub(crate) fn link_opened(&mut self, name: LinkName, id: ConnectionId) {
+        if let (Remote::Node(node), Purpose::Forward, None) =
+            (name.remote, name.purpose, name.relay)
+        {
+            self.forwards.handle_direct(node);
+        }
         if let Some((connection, ended)) = self.links.opened(id, self.now) {
             self.broken_connections.extend(connection);
             self.note_broken(ended);

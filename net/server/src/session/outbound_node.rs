@@ -180,7 +180,7 @@ impl OutboundNodeSession {
                 self.note_seed(proven.node, nodes);
                 self.decoder.open();
                 self.is_open = true;
-                nodes.link_opened(id);
+                nodes.link_opened(self.name, id);
                 None
             }
             Err(refusal) => {
