@@ -1,6 +1,5 @@
 //! Single behaviours, by name.
 
-#[cfg(not(miri))]
 use crate::cache::{Cache, End};
 use crate::config::{Config, ConfigError};
 use crate::error::{IncrError, StoreError};
