@@ -1,14 +1,13 @@
 //! The SHA-1 of a script's text, by which clients refer to it.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::hash::{BuildHasherDefault, Hash, Hasher};
 
 use fulmar_protocol::command::number::parse_hex;
+use rustc_hash::FxHashMap;
 use sha1::{Digest as _, Sha1};
 
 /// The SHA-1 of a script's text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Digest([u8; 20]);
 
 impl Digest {
@@ -34,30 +33,4 @@ impl fmt::Display for Digest {
 }
 
 /// A map whose keys are the digests of scripts.
-pub type DigestMap<T> = HashMap<Digest, T, BuildHasherDefault<FirstBytes>>;
-
-impl Hash for Digest {
-    fn hash<H: Hasher>(&self, hasher: &mut H) {
-        hasher.write_u64(u64::from_le_bytes(self.0.as_chunks().0[0]));
-    }
-}
-
-/// A hasher that returns a digest's first eight bytes, since these are uniformly distributed already.
-#[derive(Default)]
-pub struct FirstBytes(u64);
-
-impl Hasher for FirstBytes {
-    fn write(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            self.0 = self.0 << 8 | u64::from(byte);
-        }
-    }
-
-    fn write_u64(&mut self, first: u64) {
-        self.0 = first;
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
+pub type DigestMap<T> = FxHashMap<Digest, T>;

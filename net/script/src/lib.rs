@@ -32,6 +32,6 @@ mod state;
 mod tokens;
 
 pub use declared::declares_all_keys;
-pub use digest::{Digest, DigestMap, FirstBytes};
+pub use digest::{Digest, DigestMap};
 pub use host::{Host, Script};
 pub use interpreter::Interpreter;
