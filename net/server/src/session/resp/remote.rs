@@ -6,7 +6,7 @@ use fulmar_protocol::command::table::{CommandId, CommandSpec, lookup};
 use fulmar_protocol::command::{Argv, Command, CommandError, ConnectionCommand, DataCommand};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::session::Endpoint;
-use fulmar_shard::{Outcome as Executed, ShardMask, StagedChain, route};
+use fulmar_shard::{Outcome as Executed, ShardMask, StagedChain};
 
 use super::RespSession;
 use crate::cluster::{
@@ -479,7 +479,7 @@ fn execute_part(
         client: None,
     };
     let (tokens, dispatcher) = (&mut *context.tokens, &mut *context.dispatcher);
-    let shards = route(spec, &argv, &dispatcher.placement()).shards(tokens.shards_count());
+    let shards = call.route(dispatcher).shards(tokens.shards_count());
     call.take(&shards, tokens, dispatcher).ok()?;
     let mut reply = Vec::new();
     let mut sink = Encoder::new(&mut reply, RespVersion::Resp2);
