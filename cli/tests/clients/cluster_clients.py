@@ -87,7 +87,7 @@ def redis_py_cluster(context):
                 raises(redis.exceptions.RedisClusterException,
                        lambda: r.execute_command("MGET", "a", "b"))
                 equal(r.incr("n", 5), 5)
-                equal(r.set("ttl", "v", ex=100) and 80 <= r.ttl("ttl") <= 100, True, "TTL")
+                equal(r.set("ttl", "v", ex=100) and 99 <= r.ttl("ttl") <= 100, True, "TTL")
                 for size in SIZES:
                     equal(r.set(f"size:{size}", body(size)), True)
                     equal(r.get(f"size:{size}"), body(size), f"{size} B")

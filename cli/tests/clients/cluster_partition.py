@@ -249,7 +249,7 @@ def order_when_a_detour_ends(context):
                     time.sleep(0.002)
                 relay.resume()
                 counts = [reply for reply in (link.reply() for _ in range(40)) if not is_error(reply)]
-                require(counts == sorted(counts), f"out of order: {counts}")
+                require(counts and counts == sorted(counts), f"none, or out of order: {counts}")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")

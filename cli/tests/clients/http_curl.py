@@ -114,7 +114,7 @@ def with_curl(context):
         require(status in (200, 201, 204), f"POST with ttl: {status}")
         with Connection(server.port) as link:
             require(link.call("GET", "hello") == b"world", "the same key over RESP")
-            require(80 <= link.call("TTL", "dying") <= 100, "TTL over RESP")
+            require(98 <= link.call("TTL", "dying") <= 100, "TTL over RESP")
             link.ok("SET", "from-resp", "x")
         require(json.loads(curl(f"{base}/from-resp")[1]) == {"value": "x"}, "RESP to HTTP")
         status, _ = curl("-X", "DELETE", f"{base}/hello")
@@ -162,7 +162,7 @@ def values_and_keys(context):
         client.expect(ok, "POST", "/v", b'{"value": "x"}',
                       {"Content-Type": "application/json; charset=utf-8"})
         client.expect(ok, "POST", "/v", {"ttl": 100, "value": "x"})
-        require(80 <= link.call("TTL", "v") <= 100, "ttl")
+        require(99 <= link.call("TTL", "v") <= 100, "ttl")
         client.expect(ok, "POST", "/v", {"value": "x"})
         require(link.call("TTL", "v") == -1, "no ttl")
         client.expect(ok, "POST", "/v", {"value": "x", "ttl": None})

@@ -60,7 +60,7 @@ def strings(context):
             equal(r.set("k", "w", xx=True, get=True), b"v")
             equal(r.set("k", "x", ex=100), True)
             equal(r.set("k", "y", keepttl=True), True)
-            equal(80 <= r.ttl("k") <= 100, True, "ttl")
+            equal(99 <= r.ttl("k") <= 100, True, "ttl")
             equal(r.set("k", "y", px=100_000), True)
             equal(r.set("k", "y", exat=33177117420), True)
             equal(r.expiretime("k"), 33177117420)

@@ -118,22 +118,26 @@ fn a_stall_shows_in_full_in_an_open_loop_and_hides_in_a_closed_one() {
     let (run, open) = run_json(&target, "--rate 2000 --duration 2 --connections 8");
     assert_eq!(run.code, 0, "{}", run.stderr);
     assert_eq!(count(&open, "all"), 4_000);
-    assert!(latency_ms(&open, "max") >= 300.0, "{}", run.stdout);
+    assert!(
+        (300.0..600.0).contains(&latency_ms(&open, "max")),
+        "{}",
+        run.stdout
+    );
     assert!(latency_ms(&open, "p99_9") > 285.0, "{}", run.stdout);
     let slow = slower_than(&open, "over_100ms");
     assert!(
-        (395..4_000).contains(&slow),
+        (395..=800).contains(&slow),
         "{slow} above 100 ms\n{}",
         run.stdout
     );
     let slow = slower_than(&open, "over_10ms");
     assert!(
-        (575..4_000).contains(&slow),
+        (575..=1_600).contains(&slow),
         "{slow} above 10 ms\n{}",
         run.stdout
     );
     let behind = open["open_loop"]["backlog_max"].as_u64().expect("a count");
-    assert!((500..4_000).contains(&behind), "{behind} behind");
+    assert!((500..=1_200).contains(&behind), "{behind} behind");
     assert!(
         run.stdout.contains("open loop at 2,000 requests/s"),
         "{}",

@@ -200,6 +200,7 @@ fn keys_of_another_node_are_not_answered_and_newer_topologies_waited_for() {
     let (theirs, own): (Vec<_>, Vec<_>) = crate::node::keys().take(16).partition(|key| {
         fake.forward(&older, &[b"GET", key]) == Said::Status(ForwardStatus::Moved)
     });
+    assert!((1..16).contains(&theirs.len()), "{}", theirs.len());
     let mut blobs = [Blob::Whole(b"GET"), Blob::Whole(&theirs[0])].into_iter();
     fake.say(|encoder| encoder.forward(1_000, &newer, &mut blobs));
     // It waits for a topology that never comes, and does not hold up other keys.
