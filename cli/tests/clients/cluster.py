@@ -95,9 +95,14 @@ class Node:
         return (self.host, self.port)
 
     @property
-    def map_address(self):
+    def map_port(self):
         """Where the map sends cluster clients."""
-        return f"{self.host}:{self.port if self.cluster.is_redis else self.client_port}"
+        return self.port if self.cluster.is_redis else self.client_port
+
+    @property
+    def map_address(self):
+        """The same as MOVED spells it."""
+        return f"{self.host}:{self.map_port}"
 
     @property
     def join_address(self):

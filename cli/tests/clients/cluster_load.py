@@ -112,8 +112,10 @@ class Load:
         slots = cluster.slots()
         self.ranges = spread_ranges(slots, ranges)
         self.owners = {number: slots[number * RANGE_SLOTS] for number in self.ranges}
-        settings = {"addresses": [node.address for node in nodes or cluster.nodes],
-                    "table": [node.address for node in slots],
+        # MOVED names the map's port. Under two addresses a silent node would time out twice.
+        address = {node: node.address if plain else (node.host, node.map_port) for node in cluster.nodes}
+        settings = {"addresses": [address[node] for node in nodes or cluster.nodes],
+                    "table": [address[node] for node in slots],
                     "keys": keys_of_ranges(self.ranges, keys_per_range), "rate": rate,
                     "plain": plain, "waited_share": waited_share, "value_bytes": value_bytes,
                     "seed": seed}
