@@ -486,6 +486,9 @@ impl Coordinator {
             self.requests.let_go();
         }
         self.send_heartbeats(false);
+        if let Some(before) = before.filter(|_| self.is_large(&topology)) {
+            self.inform_former_primaries(&before, &topology);
+        }
     }
 
     /// Founds a cluster. It begins only when it is on disk: else a node that crashed before would found

@@ -5,6 +5,7 @@
 //! its sender knows of all members. So a sign of life reaches all of 250 members in 0.4 s, and the number of
 //! heartbeats that a node sends does not grow with the cluster.
 
+use std::collections::BTreeSet;
 use std::iter::successors;
 
 use super::timing::{HEARTBEAT_MS, RELAYED_COUNT, RELAYED_HEARTBEAT_MS, REPORT_FANOUT};
@@ -48,6 +49,20 @@ impl Coordinator {
         let has_quorum = !self.is_quorum_lost(self.now);
         for to in targets {
             self.put_heartbeat(to, is_asking, has_quorum);
+        }
+    }
+
+    /// Tells those who handed ranges to this node that it has the topology. Their clients' writes wait for
+    /// that, and relaying would take several rounds.
+    pub(super) fn inform_former_primaries(&mut self, before: &Topology, topology: &Topology) {
+        let own = topology
+            .ranges()
+            .filter(|(_, copies)| copies.primary == self.me);
+        let former: BTreeSet<NodeId> = own.map(|(range, _)| before.copies(range).primary).collect();
+        for id in former {
+            if id != self.me && topology.member(id).is_some() {
+                self.send_heartbeat(id, false);
+            }
         }
     }
 

@@ -615,3 +615,15 @@ fn a_late_member_of_a_large_cluster_accuses_nobody() {
     assert!(accuses(100), "on time");
     assert!(!accuses(200));
 }
+
+#[test]
+fn a_new_primary_of_a_large_cluster_informs_the_former_one_at_once() {
+    // 7 is no neighbour of 2.
+    let members: Vec<u64> = (2..=13).collect();
+    let before = topology_of(5, &members, copies(7, &[2], &[], 4));
+    let mut coordinator = member_of(before, Minority::Serve);
+    let after = topology_of(6, &members, copies(2, &[7], &[], 6));
+    coordinator.handle_message(START, envelope(3, Message::Commit(Arc::new(after))));
+    let is_for_former = |event: &Event| matches!(event, Event::Datagram { to: NodeId(7), .. });
+    assert!(events(&mut coordinator).iter().any(is_for_former));
+}

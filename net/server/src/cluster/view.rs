@@ -134,11 +134,6 @@ impl View {
         rank.is_some_and(|rank| self.informed[rank].load(Ordering::Relaxed) >= copies.term.0)
     }
 
-    /// Whether the present primary of `range` may have taken over without a hand-over.
-    pub(crate) fn has_failed_over(&self, range: Range) -> bool {
-        self.last_break(range) >= self.topology().copies(range).term
-    }
-
     /// The last epoch in which the primary of `range` changed without a hand-over, so that earlier writes may
     /// be lost.
     pub(crate) fn last_break(&self, range: Range) -> Epoch {

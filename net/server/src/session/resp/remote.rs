@@ -1,6 +1,6 @@
 //! Commands whose keys are not all on this node: they are forwarded, split, or redirected.
 
-use fulmar_cluster::{Range, Slot};
+use fulmar_cluster::Slot;
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::command::table::{CommandId, CommandSpec, lookup};
 use fulmar_protocol::command::{Argv, Command, CommandError, ConnectionCommand, DataCommand};
@@ -99,14 +99,9 @@ impl RespSession {
                 let error = self.moved(slot.number(), view);
                 Some(self.reject(Some(spec), &error, chains, context))
             }
-            // If this node stood still, the client may have sent the write to the new owner already, and newer
-            // ones after it. So it waits for its redirection.
-            ClusterRoute::Forward(_)
-                if mode.is_cluster_aware
-                    && spec.is_write()
-                    && (spec.keys_in(argv.args))
-                        .any(|key| view.has_failed_over(Range::of(key))) =>
-            {
+            // The client may give up on this node and send the write to the new owner, then newer ones. A
+            // forwarded copy could undo those, so the write waits for its redirection.
+            ClusterRoute::Forward(_) if mode.is_cluster_aware && spec.is_write() => {
                 Some(Outcome::Park)
             }
             ClusterRoute::CrossSlot => {
