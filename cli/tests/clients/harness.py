@@ -8,6 +8,7 @@ Not here: the RESP client (resp.py), the registry of checks and their contexts (
 the runner (run.py).
 """
 
+import collections
 import contextlib
 import ctypes
 import os
@@ -79,15 +80,21 @@ def port_blocks():
     return range(20_000 + 10 * place, 32_000, 10 * places)
 
 
+_last_ports = collections.deque(maxlen=64)
+
+
 def free_port():
     """A TCP port of 127.0.0.1 that was free a moment ago (for servers without `--port 0`).
 
-    It is not one of a cluster's.
+    It is not one of a cluster's, nor one of the last ones, which may not be in use yet.
     """
     while True:
         port = random.choice(port_blocks()) + random.randrange(5, 10)
+        if port in _last_ports:
+            continue
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
+            _last_ports.append(port)
             return port
 
 
