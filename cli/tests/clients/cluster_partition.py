@@ -182,6 +182,25 @@ def one_way(context):
                 context.target(max(windows) <= WINDOW_MAX, f"{way}: a window of {max(windows):.2f} s")
 
 
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def order_when_a_quorum_returns(context):
+    """An owner without a quorum refuses a forwarded write for good: it is not executed after the next command."""
+    network = Network()
+    with Cluster(context, 5, network=network, minority="refuse") as cluster:
+        asked, *others, owner = cluster.nodes
+        key, = keys_of(cluster, [owner], 1, b"key")
+        with asked.connect() as link, owner.connect() as direct:
+            require(link.call("SET", key, "old") == b"OK", "not stored")
+            # The node that is asked still hears it, and keeps it from being replaced.
+            network.partition([owner.index], [node.index for node in others])
+            wait_until(lambda: "CLUSTERDOWN" in str(direct.call("SET", key, "old")), 10, "the owner has no quorum")
+            link.send(encode("SET", key, "new") + encode("GET", key))
+            time.sleep(0.2)
+            network.heal()
+            written, read = link.reply(), link.reply()
+            require(read == (b"new" if written == b"OK" else b"old"), f"SET: {written}, then GET: {read}")
+
+
 def detours_of(node):
     """Whom it reaches by way of others."""
     return [name for name in node.metrics() if name.startswith("fulmar_cluster_detour{")]

@@ -424,14 +424,9 @@ fn run_command(
     if spec.scope == Scope::AllShards && !options.is_local {
         return ForwardOutcome::Refused(ForwardStatus::Refused);
     }
-    if spec.is_write() && serving(context) == Some(Serving::Reads) {
-        return ForwardOutcome::Refused(ForwardStatus::Down);
-    }
     let allows_stale = options.may_read_replica && !spec.is_write();
-    if !context.dispatcher.owns_all(spec, args, allows_stale)
-        || is_late(forwarded, spec, args, context)
-    {
-        return ForwardOutcome::Refused(ForwardStatus::Moved);
+    if let Some(refusal) = refuse_keys(forwarded, spec, args, allows_stale, context) {
+        return refusal;
     }
     let form = match command {
         // Without a quorum the value could be outdated by any amount of time.
@@ -454,6 +449,29 @@ fn run_command(
         Route::One(shard, _) if context.tokens.is_held_long(shard) => ForwardOutcome::Later,
         route => call.run(&route, form, context).into(),
     }
+}
+
+/// Why this node does not execute a command on these keys; `None` if it may.
+fn refuse_keys(
+    forwarded: &ForwardedCommand,
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    allows_stale: bool,
+    context: &mut Context<'_, '_>,
+) -> Option<ForwardOutcome> {
+    if !context.dispatcher.owns_all(spec, args, allows_stale)
+        || is_late(forwarded, spec, args, context)
+    {
+        return Some(ForwardOutcome::Refused(ForwardStatus::Moved));
+    }
+    if !spec.is_write() || serving(context) != Some(Serving::Reads) {
+        return None;
+    }
+    // The error is final. A write that was sent again would come after the client's next commands.
+    Some(match is_ahead(forwarded, context) {
+        true => ForwardOutcome::Later,
+        false => put_error(forwarded, &CommandError::ClusterDownReadsOnly, context),
+    })
 }
 
 /// Whether a write was sent before this node became the owner of its keys. It was meant for an earlier owner,
@@ -498,13 +516,8 @@ fn run_transaction(
             Ok(spec) => spec,
             Err(error) => return put_error(forwarded, &error, context),
         };
-        if spec.is_write() && serving(context) == Some(Serving::Reads) {
-            return ForwardOutcome::Refused(ForwardStatus::Down);
-        }
-        if !context.dispatcher.owns_all(spec, args, false)
-            || is_late(forwarded, spec, args, context)
-        {
-            return ForwardOutcome::Refused(ForwardStatus::Moved);
+        if let Some(refusal) = refuse_keys(forwarded, spec, args, false, context) {
+            return refusal;
         }
         let argv = Argv { args, staged: &[] };
         if let Err(error) = transaction.queue(spec, &argv, &mut [], &placement) {
