@@ -771,6 +771,23 @@ def a_long_one_holds_up_no_link(context):
 
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
+def a_killed_client_is_listed_while_its_command_runs(context):
+    """Who retries a write learns from CLIENT LIST when the first attempt can't be executed any more."""
+    with context.serve() as server, Connection(server.port) as runner, Connection(server.port) as link:
+        number = runner.call("CLIENT", "ID")
+        link.ok("SUBSCRIBE", "begun")
+        runner.send(encode("EVAL", "redis.call('publish', 'begun', '') while true do end", 0))
+        link.reply()
+        link.ok("UNSUBSCRIBE")
+        equal(link.call("CLIENT", "KILL", "ID", number), 1)
+        require(runner.is_closed(), "it is still connected")
+        for _ in range(10):
+            require(link.call("CLIENT", "LIST", "ID", number), "not listed")
+        link.ok("SCRIPT", "KILL")
+        wait_until(lambda: not link.call("CLIENT", "LIST", "ID", number), 10, "it is gone")
+
+
+@check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
 def watch_waits_for_a_long_one(context):
     """WATCH gets no BUSY, after which a pipelined transaction would run unguarded."""
     with context.serve() as server, contextlib.ExitStack() as stack:

@@ -680,6 +680,13 @@ impl Connection {
         }
     }
 
+    /// Whether the kernel, another core or another node still works for it. A client stays in CLIENT LIST until
+    /// then, so that it can tell when its last commands can't be executed any more.
+    pub(crate) fn has_work_in_flight(&self) -> bool {
+        let has_commands = self.service.is_for_clients() && self.output.pending_count() > 0;
+        self.receiving || self.is_sending() || has_commands
+    }
+
     /// Makes its operations in flight complete.
     pub(crate) fn shut_down(&mut self) {
         if !self.is_shut_down {

@@ -390,7 +390,7 @@ impl<'n, B: Backend> Core<'n, B> {
         };
         if connection.is_over() {
             connection.shut_down();
-            if !connection.receiving && !connection.is_sending() {
+            if !connection.has_work_in_flight() {
                 self.forget(id);
             }
             return;
