@@ -17,4 +17,5 @@ mod local_cache;
 mod nodes;
 mod proxy;
 mod relay;
+mod retries;
 mod workers;

@@ -139,7 +139,7 @@ async fn serve(mut stream: TcpStream, state: &State) {
             // What plain connections begin with is answered as a PING is.
             let command = words.join(" ").replace("CLUSTER PLAIN", "PING");
             let action = match command.as_str() {
-                "READONLY" | "READWRITE" => Action::reply("+OK\r\n"),
+                "READONLY" | "READWRITE" | "CLIENT INFO" => Action::reply("+OK\r\n"),
                 "PING" if !matches!((state.script)("PING"), Action::Ignore) => {
                     Action::reply("+PONG\r\n")
                 }

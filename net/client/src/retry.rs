@@ -12,8 +12,8 @@
 //! | any other error for a command with one key | fails | fails | fails |
 //! | the same with several keys or none | fails | fails, may have been applied | the same |
 //!
-//! A write that is executed late would undo newer ones. So it is repeated only after the node has closed the
-//! connection, or has been replaced as the primary of the key.
+//! A write that is executed late would undo newer ones. So it is repeated only after the node has dropped the
+//! connection, or has been replaced as the primary of the key. A write without a key is not repeated.
 //!
 //! There is a pause before a retry, and the number of retries is limited. If an idempotent write fails in the
 //! end, it may have been applied if this is so for any of its attempts.
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use crate::backoff::backoff;
 use crate::command::{Kind, Request};
-use crate::connection::{Drained, Lost};
+use crate::connection::{Fence, Lost};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Options;
 use crate::value::Value;
@@ -39,7 +39,7 @@ pub(crate) enum Outcome {
     /// No connection could be opened.
     Unreachable(Error),
     /// The connection has ended.
-    Lost(Lost, Drained),
+    Lost(Lost, Fence),
     /// It was not sent, since an earlier attempt may still be executed.
     HeldBack,
     /// The call's time-out passed.
@@ -69,7 +69,7 @@ pub(crate) struct Attempts {
     /// An attempt was sent, and its outcome is unknown.
     is_doubtful: bool,
     /// The connections that were lost with this write in them, and the addresses of their nodes.
-    lost: Vec<(Box<str>, Drained)>,
+    lost: Vec<(Box<str>, Fence)>,
     has_slot: bool,
     /// Why the last attempt failed.
     last: Option<Error>,
@@ -96,8 +96,8 @@ impl Attempts {
 
     /// Whether an earlier attempt could be executed after one that is sent to this node now.
     pub(crate) fn must_wait_for(&self, address: &str) -> bool {
-        let mut open = self.lost.iter().filter(|(_, drained)| !drained.is_set());
-        open.any(|(asked, _)| !self.has_slot || **asked == *address)
+        let mut open = self.lost.iter().filter(|(_, fence)| !fence.is_set());
+        open.any(|(asked, _)| **asked == *address)
     }
 
     /// Decides what follows an attempt at the node at `asked`.
@@ -133,17 +133,22 @@ impl Attempts {
             Outcome::Answered(value) => Decision::Done(Ok(value)),
             Outcome::Unreachable(error) => self.retry(error, options),
             Outcome::HeldBack => Decision::Retry(backoff(self.retries + 2, options)),
-            Outcome::Lost(lost, drained) => {
+            Outcome::Lost(lost, fence) => {
                 let error = Error::new(ErrorKind::Disconnected(lost.reason));
-                if lost.was_sent {
-                    if self.kind == Kind::IdempotentWrite {
-                        self.lost.push((asked.into(), drained));
-                    }
-                    self.doubt();
-                    self.retry_if_harmless(error, options)
-                } else {
-                    self.retry(error, options)
+                if !lost.was_sent {
+                    return self.retry(error, options);
                 }
+                self.doubt();
+                match self.kind {
+                    Kind::Read => {}
+                    Kind::IdempotentWrite if self.has_slot => {
+                        fence.request();
+                        self.lost.push((asked.into(), fence));
+                    }
+                    // A write without a key may be on its way to other nodes.
+                    _ => return self.fail(error),
+                }
+                self.retry(error, options)
             }
             Outcome::TimedOut { was_sent } => {
                 if was_sent {
@@ -211,7 +216,7 @@ mod tests {
 
     use super::{Attempts, Decision, Outcome, REDIRECTIONS_MAX};
     use crate::command::{Command, Kind};
-    use crate::connection::{Drained, Lost};
+    use crate::connection::{Fence, Lost};
     use crate::error::{ConnectError, Disconnect, Error, ErrorKind};
     use crate::options::Options;
     use crate::value::{ServerError, Value};
@@ -224,7 +229,7 @@ mod tests {
 
     fn lost(was_sent: bool) -> Outcome {
         let reason = Disconnect::Closed;
-        Outcome::Lost(Lost { reason, was_sent }, Drained::default())
+        Outcome::Lost(Lost { reason, was_sent }, Fence::default())
     }
 
     fn unreachable() -> Outcome {
@@ -299,6 +304,8 @@ mod tests {
         assert_eq!(decided(Kind::Read), "fails");
         assert_eq!(decided(Kind::IdempotentWrite), "doubtful");
         assert_eq!(decided(Kind::Write), "doubtful");
+        let mut keyless = attempts(Kind::IdempotentWrite, 0);
+        assert_eq!(decision(&mut keyless, lost(true)), "doubtful");
         let mut moved = attempts(Kind::Write, 2);
         assert_eq!(decision(&mut moved, error("MOVED 1 b:1")), "there");
     }

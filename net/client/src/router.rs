@@ -341,7 +341,7 @@ async fn send(
         return Err(unsent);
     }
     match timeout_at(deadline, connection.send(request.frame.clone())).await {
-        Ok(sent) => sent.map_err(|lost| Outcome::Lost(lost, connection.drained.clone())),
+        Ok(sent) => sent.map_err(|lost| Outcome::Lost(lost, connection.fence.clone())),
         Err(_) => Err(unsent),
     }
 }
@@ -349,7 +349,7 @@ async fn send(
 async fn wait(connection: &Connection, mut pending: PendingReply, deadline: Instant) -> Outcome {
     match timeout_at(deadline, pending.wait()).await {
         Ok(Ok(value)) => Outcome::Answered(value),
-        Ok(Err(lost)) => Outcome::Lost(lost, connection.drained.clone()),
+        Ok(Err(lost)) => Outcome::Lost(lost, connection.fence.clone()),
         Err(_) => Outcome::TimedOut {
             was_sent: pending.cancel(),
         },

@@ -45,15 +45,6 @@ pub(super) async fn drive(
     }
 }
 
-/// Ends the sending side, and waits until the server has closed the connection. From then on it executes
-/// nothing of what it was sent.
-pub(super) async fn drain(stream: Stream) {
-    let (mut input, mut output) = tokio::io::split(stream);
-    let mut ignored = tokio::io::sink();
-    // An error means that the server has reset the connection.
-    let _ = tokio::join!(output.shutdown(), tokio::io::copy(&mut input, &mut ignored));
-}
-
 async fn drive_halves(
     (input, output): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     queue: &mut mpsc::Receiver<Queued>,
