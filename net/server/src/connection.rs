@@ -699,10 +699,11 @@ impl Connection {
     /// Releases all its resources and closes the socket.
     pub(crate) fn close(mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
         self.session.close(self.id, dispatcher);
-        dispatcher.cleanups.release(self.output.take_leases());
-        pool.discard(self.output.take_ready().bytes);
         dispatcher.memory.account(self.accounted_bytes, 0);
         self.drop_input(pool);
+        dispatcher
+            .cleanups
+            .release(self.output.discard(pool).into_iter());
     }
 
     /// Reports its memory to the dispatcher, including bytes that are being sent.

@@ -21,6 +21,10 @@ use crate::replies::{LeasedSegment, Replies};
 /// Parsing stops at this many unsent bytes of replies, and continues below half of it.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 256 * 1_024;
 
+/// Unsent messages are kept in chunks of about this size. One growing buffer would be copied, which pauses the
+/// core.
+const CHUNK_BYTES: usize = 128 * 1_024;
+
 /// The id of a pending reply; each is greater than the last by one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReplyId(u64);
@@ -33,6 +37,9 @@ enum Piece {
 /// The replies of one connection.
 #[derive(Default)]
 pub(crate) struct Output {
+    /// What is sent before `ready`, and its length.
+    chunks: VecDeque<Replies>,
+    chunks_bytes: usize,
     ready: Replies,
     blocked: Replies,
     /// The number of bytes in `blocked` that belong to pieces.
@@ -75,6 +82,14 @@ impl Output {
 
     /// Appends a message that is not a reply.
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        // The margin is for this message.
+        if self.ready.len() >= CHUNK_BYTES - CHUNK_BYTES / 8 {
+            let next = Vec::with_capacity(CHUNK_BYTES).into();
+            let mut chunk = std::mem::replace(&mut self.ready, next);
+            chunk.bytes.shrink_to_fit();
+            self.chunks_bytes += chunk.len();
+            self.chunks.push_back(chunk);
+        }
         let out = self.writer();
         let before = out.len();
         write(out);
@@ -184,22 +199,22 @@ impl Output {
 
     /// All unsent bytes, including long values.
     pub(crate) fn bytes(&self) -> usize {
-        self.ready.len() + self.blocked.len()
+        self.chunks_bytes + self.ready.len() + self.blocked.len()
     }
 
     /// The memory that it takes, in bytes.
     pub(crate) fn capacity_bytes(&self) -> usize {
-        self.ready.bytes.capacity() + self.blocked.bytes.capacity()
+        self.chunks_bytes + self.ready.bytes.capacity() + self.blocked.bytes.capacity()
     }
 
     /// Whether there is something to send.
     pub(crate) fn is_ready(&self) -> bool {
-        !self.ready.is_empty()
+        !self.ready.is_empty() || self.chunks_bytes > 0
     }
 
     /// Whether nothing is unsent or pending.
     pub(crate) fn is_empty(&self) -> bool {
-        self.ready.is_empty() && self.pieces.is_empty()
+        !self.is_ready() && self.pieces.is_empty()
     }
 
     /// Provides a buffer to write to, and one for blocked replies if a reply was ever pending.
@@ -224,15 +239,21 @@ impl Output {
         }
     }
 
-    /// The replies that may be sent.
+    /// The next replies to send.
     pub(crate) fn take_ready(&mut self) -> Replies {
-        std::mem::take(&mut self.ready)
+        let Some(chunk) = self.chunks.pop_front() else {
+            return std::mem::take(&mut self.ready);
+        };
+        self.chunks_bytes -= chunk.len();
+        chunk
     }
 
-    /// The leases of all values, if nothing will be sent any more.
-    pub(crate) fn take_leases(&mut self) -> impl Iterator<Item = Leased> + use<> {
-        let ready = self.ready.take_leases();
-        ready.chain(self.blocked.take_leases())
+    /// Gives up all unsent replies. Returns the leases of their values.
+    pub(crate) fn discard(mut self, pool: &mut Pool) -> Vec<Leased> {
+        let all = (self.chunks.iter_mut()).chain([&mut self.ready, &mut self.blocked]);
+        let leases = all.flat_map(Replies::take_leases).collect();
+        pool.discard(self.chunks.into_iter().map(|chunk| chunk.bytes));
+        leases
     }
 
     fn cover_blocked(&mut self) {
@@ -250,7 +271,7 @@ mod tests {
     use fulmar_protocol::resp::RespVersion;
     use fulmar_shard::ValueSink;
 
-    use super::{Output, ReplyId};
+    use super::{CHUNK_BYTES, Output, Pool, ReplyId};
     use crate::replies::Replies;
     use crate::replies::tests::{Values, all_bytes};
 
@@ -260,6 +281,25 @@ mod tests {
 
     fn sendable(output: &mut Output) -> String {
         String::from_utf8(output.take_ready().bytes).expect("text")
+    }
+
+    #[test]
+    fn unsent_messages_keep_their_order_in_small_buffers() {
+        let (mut output, mut expected) = (Output::default(), Vec::new());
+        for number in 0..100_000 {
+            let message = format!("message {number}");
+            output.push(|out| out.extend_from_slice(message.as_bytes()));
+            write(&mut output, "reply");
+            expected.extend(message.bytes().chain(*b"reply"));
+        }
+        let mut sent = Vec::new();
+        while !output.is_empty() {
+            assert_eq!(output.bytes(), expected.len() - sent.len());
+            let chunk = output.take_ready().bytes;
+            assert!(chunk.capacity() <= CHUNK_BYTES);
+            sent.extend(chunk);
+        }
+        assert!(sent == expected);
     }
 
     #[test]
@@ -341,7 +381,11 @@ mod tests {
             assert_eq!(output.bytes(), expected.len());
             let mut ready = output.take_ready();
             assert!(all_bytes(&ready, 0) == expected);
-            values.release(ready.take_leases().chain(output.take_leases()));
+            values.release(
+                ready
+                    .take_leases()
+                    .chain(output.discard(&mut Pool::default())),
+            );
         }
     }
 }

@@ -6,15 +6,12 @@ const KEPT_COUNT: usize = 64;
 const KEPT_BYTES_MAX: usize = 64 * 1_024;
 /// The initial size of a new buffer.
 const FRESH_BYTES: usize = 4 * 1_024;
-/// Freeing a buffer of this size would pause the core, so it shrinks by a step in each turn.
-const LARGE_BYTES: usize = 4 << 20;
-const SHRINK_BYTES: usize = 64 * 1_024;
 
-/// The spare buffers of one core: 4 MiB at most, and one that is being freed.
+/// The spare buffers of one core: 4 MiB at most, and those of one connection that are being freed.
 #[derive(Default)]
 pub(crate) struct Pool {
     spare: Vec<Vec<u8>>,
-    shrinking: Vec<u8>,
+    discarded: Vec<Vec<u8>>,
 }
 
 impl Pool {
@@ -32,36 +29,35 @@ impl Pool {
         }
     }
 
-    /// Frees the unsent replies of a closed connection.
-    pub(crate) fn discard(&mut self, mut buffer: Vec<u8>) {
-        if buffer.len() >= LARGE_BYTES && !self.is_shrinking() {
-            buffer.shrink_to_fit();
-            buffer.clear();
-            self.shrinking = buffer;
+    /// Frees the buffers of a closed connection, one in each turn. All at once would pause the core.
+    pub(crate) fn discard(&mut self, buffers: impl Iterator<Item = Vec<u8>>) {
+        if !self.is_shrinking() {
+            self.discarded.extend(buffers);
         }
     }
 
     pub(crate) fn is_shrinking(&self) -> bool {
-        self.shrinking.capacity() > 0
+        !self.discarded.is_empty()
     }
 
     /// To be called in each turn.
     pub(crate) fn shrink(&mut self) {
-        let bytes = self.shrinking.capacity().saturating_sub(SHRINK_BYTES);
-        self.shrinking.shrink_to(bytes);
+        self.discarded.pop();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LARGE_BYTES, Pool, SHRINK_BYTES};
+    use std::iter::repeat_n;
+
+    use super::Pool;
 
     #[test]
-    fn one_large_buffer_at_a_time_is_freed_in_steps() {
+    fn the_buffers_of_one_connection_at_a_time_are_freed_in_steps() {
         let mut pool = Pool::default();
-        pool.discard(vec![0; LARGE_BYTES]);
-        pool.discard(vec![0; 2 * LARGE_BYTES]);
-        for _ in 0..LARGE_BYTES / SHRINK_BYTES {
+        pool.discard(repeat_n(vec![0], 3));
+        pool.discard(repeat_n(vec![0], 5));
+        for _ in 0..3 {
             assert!(pool.is_shrinking());
             pool.shrink();
         }
