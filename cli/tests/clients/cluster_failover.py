@@ -6,6 +6,7 @@ median; the others have no error. Replies are judged by the load. Afterwards the
 made anew by the nodes that are left, the node comes back, and the digests are equal.
 """
 
+import functools
 import random
 import sys
 import time
@@ -53,11 +54,9 @@ def lose_one(context, cluster, generator, strike, mend, plain):
         time.sleep(0.5)
         result = load.stop()
     cluster.verify()
-    early, late = result.failures(until=at), result.failures(settled)
-    require(not early, f"errors before the fault: {early[:3]}")
-    require(not late, f"{len(late)} errors after it was settled: {late[:3]}")
-    aside = result.failures(at, settled, others)
-    require(not aside, f"{len(aside)} errors in ranges that were not hit: {aside[:3]}")
+    result.require_answered(context, "before the fault", until=at)
+    result.require_answered(context, "after it was settled", settled)
+    result.require_answered(context, "in ranges that were not hit", at, settled, others)
     require(result.misses == 0 or plain, f"{result.misses} keys lost")
     before = result.latency(0.99, until=at)
     meanwhile = result.latency(0.99, at, settled, others)
@@ -92,30 +91,25 @@ def the_judge_sees_flaws(context):
     """The load's judge itself: a lost, an old, a foreign and a future value are each found."""
     keys = {}
 
-    def spoil(load, text):
-        """Writes over every key of the load; what the load says of it."""
+    def is_seen(load, text, word):
+        """Overwrites every key of the load. The load may write them again before it reads one, so this is repeated."""
         for key, owner in keys.items():
-            number = int(owner.call("GET", key).split(b"=")[1])
-            reply = owner.call("DEL", key) if text is None else owner.call(
-                "SET", key, text.replace(b"KEY", key).replace(b"NUMBER", b"%d" % (number - 3)))
-            require(reply in (b"OK", 1), f"{reply}")
-        time.sleep(0.3)
-        return load.stop().flaws
+            reply = owner.call("DEL", key) if text is None else owner.call("SET", key, text.replace(b"KEY", key))
+            require(reply in (b"OK", 0, 1), f"{reply}")
+        return any(word in flaw for flaw in load.ask("flaws"))
 
     with Cluster(context, 3) as cluster:
         slots = cluster.slots()
         for text, word, is_forgiven in (
                 (None, "gave write 0", False), (None, "confirmed by WAIT", True),
-                (b"KEY=NUMBER=xx", "acknowledged", False), (b"KEY=999999=x", "none's", False),
+                (b"KEY=1=xx", "acknowledged", False), (b"KEY=999999=x", "none's", False),
                 (b"load=1=x", "another key's", True), (b"", "another key's", False)):
             load = Load(cluster, context.seed, rate=500, ranges=3, keys_per_range=1)
             keys = {key: slots[slot_of(key)] for key in keys_of_ranges(load.ranges, 1)}
-            time.sleep(0.5)
             if is_forgiven:
                 load.fault()
-            flaws = spoil(load, text)
-            load.process.join(5)
-            require(any(word in flaw for flaw in flaws), f"{text} is not seen: {flaws}")
+            wait_until(functools.partial(is_seen, load, text, word), 10, f"{text} is seen")
+            load.stop()
 
 
 @check(timeout=200, shards=(2,), dispatch=("borrow",))

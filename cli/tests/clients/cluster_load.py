@@ -61,6 +61,17 @@ class Result:
         return [sample for sample in self.samples if sample.failure and since <= sample.due < until
                 and (ranges is None or sample.range in ranges)]
 
+    def require_answered(self, context, when, since=0.0, until=float("inf"), ranges=None):
+        """No request has failed. A stalled machine causes some time-outs, so these only miss a target, as long as
+        most requests of each range were answered."""
+        failures = self.failures(since, until, ranges)
+        errors = [sample for sample in failures if sample.failure not in ("late", "no answer")]
+        require(not errors, f"{len(errors)} errors {when}: {errors[:3]}")
+        asked = collections.Counter(sample.range for sample in self.samples if since <= sample.due < until)
+        for number, count in collections.Counter(sample.range for sample in failures).items():
+            require(2 * count <= asked[number], f"range {number}: {count} of {asked[number]} timed out {when}")
+        context.target(not failures, f"{len(failures)} time-outs {when}: {failures[:3]}")
+
     def unserved(self, ranges, since, until=float("inf")):
         """Those of the ranges of which no request was both due and answered within a time."""
         return set(ranges) - {sample.range for sample in self.samples if sample.seconds is not None

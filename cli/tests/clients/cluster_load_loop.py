@@ -242,6 +242,8 @@ class _Loop:
             for key in self.keys:
                 if key.is_forgiven:
                     key.is_forgiven, key.acknowledged = False, key.waited
+        elif message[0] == "flaws":
+            answer = self.flaws
         elif message[0] == "stop":
             self.is_over = True
             answer = dict(samples=self.samples, flaws=self.flaws, redirections=self.redirections,

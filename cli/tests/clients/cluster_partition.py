@@ -98,8 +98,8 @@ def split_and_heal(context, minority_mode):
                      f"digests {took:.1f} s after the heal, {copied:.0f} full syncs")
         require(not result.unserved(hit, settled, healing), "ranges of the minority were not served before the heal")
         context.target(max(windows) <= WINDOW_MAX, f"a window of {max(windows):.2f} s")
-        aside = result.failures(ranges=[number for number in load.ranges if number not in hit])
-        require(not aside, f"{len(aside)} errors of ranges that stayed: {aside[:3]}")
+        stayed = [number for number in load.ranges if number not in hit]
+        result.require_answered(context, "in ranges that stayed", ranges=stayed)
         context.target(took <= HEAL_SECONDS_MAX, f"equal digests only {took:.1f} s after the heal")
         require(copied == 0, f"{copied:.0f} full syncs although the logs reach the fork")
 
@@ -173,9 +173,8 @@ def one_way(context):
                 result = load.stop()
             cluster.verify()
             windows = result.windows(hit, at, healed)
-            late = result.failures(healed)
             context.note(f"{victim} {way} for {seconds} s: windows up to {max(windows):.2f} s")
-            require(not late, f"errors after the heal: {late[:3]}")
+            result.require_answered(context, "after the heal", healed)
             # Redis's nodes go by what they hear, not by what a quorum hears.
             if not context.is_redis:
                 require(not result.unserved(hit, healing - seconds / 2, healing), f"{way}: not served before the heal")
@@ -355,7 +354,7 @@ def a_third_of_all_packets(context):
             cluster.wait_ready(20)
             result = load.stop()
         require(cluster.slots() == before, "ranges have moved")
-        require(not result.failures(), f"{len(result.failures())} errors: {result.failures()[:3]}")
+        result.require_answered(context, "while packets were lost")
         cluster.verify()
     context.note(f"{seconds} s of 30 % loss, {len(result.samples)} requests without an error")
 

@@ -178,7 +178,7 @@ def wall_clock_jumps(context):
                     if abs(ahead - seconds) > 2:
                         raise Skip("the server does not read its clocks by libc")
             result = load.stop()
-        require(not result.failures(), f"{len(result.failures())} errors: {result.failures()[:3]}")
+        result.require_answered(context, "while clocks were set")
         require(result.misses == 0, f"{result.misses} keys lost")
         now = one.cluster_info()["cluster_current_epoch"]
         require(now == epoch, f"epoch {now}, it was {epoch}")

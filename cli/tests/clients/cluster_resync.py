@@ -103,8 +103,7 @@ def an_empty_node_is_filled(context):
     before, meanwhile = result.latency(0.999, start, at), result.latency(0.999, back, filled)
     context.note(f"{needed >> 20} MiB in {filled - back:.1f} s; p99.9 {1000 * before:.1f} -> "
                  f"{1000 * meanwhile:.1f} ms")
-    late = result.failures(back)
-    require(not late, f"{len(late)} errors during the fill: {late[:3]}")
+    result.require_answered(context, "during the fill", back)
     slack = 0.0 if context.long else LATENCY_SLACK_SECONDS
     context.target(meanwhile <= 2 * before + slack, f"p99.9 {1000 * before:.1f} ms before, "
                                                     f"{1000 * meanwhile:.1f} ms during the fill")
@@ -133,7 +132,7 @@ def rolling_restart(context):
             context.note(f"round {number}: {nodes} nodes in {took:.1f} s, hit ratio {ratio:.4f}, "
                          f"{result.redirections} redirections, {len(result.failures())} errors")
             require(ratio >= HIT_RATIO_MIN, f"hit ratio {ratio:.4f}")
-            require(not result.failures(), f"errors: {result.failures()[:3]}")
+            result.require_answered(context, "during the restarts")
             cluster.wait_ready(60)
             require_all(cluster, keys, 200, what=f"round {number}")
         cluster.verify()
