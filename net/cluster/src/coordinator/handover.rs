@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::timing::{REPEAT_MS, WRITE_PAUSE_MS};
+use super::timing::{OVERLOAD_PAUSE_DIVISOR, OVERLOAD_READY_DIVISOR, REPEAT_MS, WRITE_PAUSE_MS};
 use super::{Coordinator, Event};
 use crate::decision::{Ballot, Change};
 use crate::message::{HandOver, Message};
@@ -234,7 +234,9 @@ impl Coordinator {
     /// Whether an attempt that could propose has to wait until writes are paused. The first call asks the
     /// primaries to pause them.
     pub(super) fn waits_for_write_pauses(&mut self, ballot: Ballot) -> bool {
-        let ready_by = self.now.plus_ms(READY_MS + self.overload_ms() / 16);
+        let ready_by = self
+            .now
+            .plus_ms(READY_MS + self.overload_ms() / OVERLOAD_READY_DIVISOR);
         let Some(plan) = &mut self.plan else {
             return false;
         };
@@ -306,7 +308,9 @@ impl Coordinator {
         self.write_pause = Some(WritePause {
             ballot,
             ranges: hand_overs.iter().map(|hand_over| hand_over.range).collect(),
-            until: self.now.plus_ms(WRITE_PAUSE_MS + self.overload_ms() / 8),
+            until: self
+                .now
+                .plus_ms(WRITE_PAUSE_MS + self.overload_ms() / OVERLOAD_PAUSE_DIVISOR),
         });
         self.outbox.push(Event::PauseWrites { ballot, hand_overs });
     }

@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use super::Coordinator;
 use super::timing::{
-    ATTEMPT_MS, BACKOFF_MAX_MS, EPOCH_GAP_MS, JOIN_GAP_MAX_MS, JOIN_GAP_MS, PROPOSAL_STAGGER_MS,
-    RESEND_MS, RESTART_WAIT_MS,
+    ATTEMPT_MS, BACKOFF_MAX_MS, EPOCH_GAP_MS, JOIN_GAP_MAX_MS, JOIN_GAP_MS, OVERLOAD_RETRY_DIVISOR,
+    OVERLOAD_STAGGER_DIVISOR, OVERLOAD_URGENT_DIVISOR, PROPOSAL_STAGGER_MS, RESEND_MS,
+    RESTART_WAIT_MS,
 };
 use crate::decision::{Ballot, Change, HOLDERS_WAIT_MS, Proposer, successor};
 use crate::message::{Accused, Message};
@@ -232,16 +233,21 @@ impl Coordinator {
         let overload_ms = self.overload_ms();
         let wait_ms = match self.is_write_pause_late() {
             // Only other primaries know the reason, and clients are waiting.
-            true => turn * overload_ms / 256,
-            false => turn * (PROPOSAL_STAGGER_MS + overload_ms / 2),
+            true => turn * overload_ms / OVERLOAD_URGENT_DIVISOR,
+            false => turn * (PROPOSAL_STAGGER_MS + overload_ms / OVERLOAD_STAGGER_DIVISOR),
         };
         let at = since.plus_ms(wait_ms);
-        at.max(self.schedule.not_before.plus_ms(overload_ms / 4))
+        at.max(
+            self.schedule
+                .not_before
+                .plus_ms(overload_ms / OVERLOAD_RETRY_DIVISOR),
+        )
     }
 
     /// When to repeat a message that is sent now.
     pub(super) fn resend_at(&self) -> Time {
-        self.now.plus_ms(RESEND_MS + self.overload_ms() / 4)
+        self.now
+            .plus_ms(RESEND_MS + self.overload_ms() / OVERLOAD_RETRY_DIVISOR)
     }
 
     /// After a restart of the whole cluster a node waits for the others: a proposal without them would empty

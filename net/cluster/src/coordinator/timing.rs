@@ -27,6 +27,16 @@ pub const EXTRA_TIMEOUT_HALF_LIFE_MS: u64 = 10_000;
 pub const LATE_MS: u64 = 10;
 /// It waits longer for others, by this many times the excess.
 pub const LATENESS_FACTOR: u64 = 16;
+/// Under overload each wait of a decision grows, by the extra time divided by this: the stagger of proposals,
+pub const OVERLOAD_STAGGER_DIVISOR: u64 = 2;
+/// the time before an attempt or a message is repeated,
+pub const OVERLOAD_RETRY_DIVISOR: u64 = 4;
+/// a pause of writes,
+pub const OVERLOAD_PAUSE_DIVISOR: u64 = 8;
+/// the wait for primaries to be ready for a hand-over,
+pub const OVERLOAD_READY_DIVISOR: u64 = 16;
+/// and the stagger while clients wait for a late hand-over.
+pub const OVERLOAD_URGENT_DIVISOR: u64 = 256;
 /// From one question to a quiet member to the next.
 pub const PROBE_MS: u64 = 50;
 /// A node that did not run for this long executes nothing until a quorum answers.

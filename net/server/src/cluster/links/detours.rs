@@ -207,6 +207,21 @@ mod tests {
     }
 
     #[test]
+    fn an_overloaded_node_starts_no_detour() {
+        for (overload_ms, starts) in [(0, true), (1_000, false)] {
+            let mut links = Links {
+                overload_ms,
+                ..Links::default()
+            };
+            open(&mut links, DIRECT, FIRST, 900);
+            links.opened(FIRST, Time(900));
+            tick(&mut links, 900..=1_000);
+            say(&mut links, 1_000);
+            assert_eq!(!tick(&mut links, 1_100..=1_300).is_empty(), starts);
+        }
+    }
+
+    #[test]
     fn a_node_that_was_only_slow_is_left_alone() {
         let mut links = Links::default();
         open(&mut links, DIRECT, FIRST, 900);
