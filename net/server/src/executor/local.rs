@@ -2,6 +2,7 @@
 
 use fulmar_engine::Database;
 use fulmar_protocol::CommandError;
+use fulmar_protocol::command::table::CommandSpec;
 use fulmar_protocol::command::{Argv, DataCommand};
 use fulmar_shard::{Access, Outcome as Executed, Route, ShardMask, ValueSink, execute, route};
 
@@ -20,11 +21,7 @@ impl<'a> Call<'a> {
 
     /// The shards that it needs.
     pub(crate) fn route(&self, dispatcher: &Dispatcher<'_>) -> Route<'a> {
-        let placement = dispatcher.placement();
-        match self.command {
-            DataCommand::Eval(eval) => dispatcher.process().scripts.route(eval, &placement),
-            _ => route(self.spec, &self.argv(), &placement),
-        }
+        route_data(self.spec, self.command, &self.argv(), dispatcher)
     }
 
     /// Executes a command on the shards that it needs. If that is a single one, another core may execute it,
@@ -64,12 +61,8 @@ impl<'a> Call<'a> {
         let (tokens, dispatcher) = (&mut *context.tokens, &mut *context.dispatcher);
         let shards = route.shards(tokens.shards_count());
         if let Err(why) = self.take(&shards, tokens, dispatcher) {
-            let error = match why {
-                Outcome::Park if dispatcher.are_writes_paused_too_long(tokens) => {
-                    CommandError::TryAgain
-                }
-                _ if shards.iter().any(|shard| tokens.is_blocked(shard)) => CommandError::Busy,
-                _ => return why,
+            let Some(error) = refusal(why, &shards, tokens, dispatcher) else {
+                return why;
             };
             dispatcher.refuse(self.spec.id, &error, form, context.output.replies());
             return Outcome::Done;
@@ -84,24 +77,19 @@ impl<'a> Call<'a> {
         Outcome::Done
     }
 
-    /// Takes the shards that a command needs.
-    ///
-    /// # Errors
-    /// Why it can't be executed now: `Busy` if another core has a shard, `Park` if keys are moving to another
-    /// node.
+    /// [`take_shards`] for this command.
     pub(crate) fn take<'n>(
         &self,
         shards: &ShardMask,
         tokens: &mut Tokens<'n>,
         dispatcher: &mut Dispatcher<'n>,
     ) -> Result<(), Outcome> {
-        if !dispatcher.try_take_all(tokens, shards.iter()) {
-            return Err(Outcome::Busy);
-        }
-        match dispatcher.may_execute(self.spec, self.args, self.allows_stale, tokens) {
-            true => Ok(()),
-            false => Err(Outcome::Park),
-        }
+        take_shards(
+            (self.spec, self.args, self.allows_stale),
+            shards,
+            tokens,
+            dispatcher,
+        )
     }
 
     /// Executes it on shards that were taken for it.
@@ -114,4 +102,53 @@ impl<'a> Call<'a> {
         let mut shards = dispatcher.shards(tokens, self.client);
         execute(self.command, &mut shards, &mut [], dispatcher.now(), sink)
     }
+}
+
+/// The shards that a command on data needs.
+#[inline]
+pub(crate) fn route_data<'a>(
+    spec: &'static CommandSpec,
+    command: &DataCommand<'a>,
+    argv: &Argv<'a>,
+    dispatcher: &Dispatcher<'_>,
+) -> Route<'a> {
+    let placement = dispatcher.placement();
+    match command {
+        DataCommand::Eval(eval) => dispatcher.process().scripts.route(eval, &placement),
+        _ => route(spec, argv, &placement),
+    }
+}
+
+/// Takes the shards that a command needs.
+///
+/// # Errors
+/// Why it can't be executed now: `Busy` if another core has a shard, `Park` if keys are moving to another
+/// node.
+pub(crate) fn take_shards<'n>(
+    (spec, args, allows_stale): (&CommandSpec, &[&[u8]], bool),
+    shards: &ShardMask,
+    tokens: &mut Tokens<'n>,
+    dispatcher: &mut Dispatcher<'n>,
+) -> Result<(), Outcome> {
+    if !dispatcher.try_take_all(tokens, shards.iter()) {
+        return Err(Outcome::Busy);
+    }
+    match dispatcher.may_execute(spec, args, allows_stale, tokens) {
+        true => Ok(()),
+        false => Err(Outcome::Park),
+    }
+}
+
+/// The error for a command that could not take its `shards`, if it should not wait for them any longer.
+pub(crate) fn refusal<'n>(
+    why: Outcome,
+    shards: &ShardMask,
+    tokens: &mut Tokens<'n>,
+    dispatcher: &Dispatcher<'n>,
+) -> Option<CommandError> {
+    if why == Outcome::Park && dispatcher.are_writes_paused_too_long(tokens) {
+        return Some(CommandError::TryAgain);
+    }
+    let is_blocked = shards.iter().any(|shard| tokens.is_blocked(shard));
+    is_blocked.then_some(CommandError::Busy)
 }

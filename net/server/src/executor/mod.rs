@@ -28,6 +28,7 @@ use crate::output::Output;
 use crate::token::Tokens;
 
 pub(crate) use admission::{Admission, admit};
+pub(crate) use local::{refusal, route_data, take_shards};
 pub(crate) use queue::{execute_queue, forwarded_client, take_for_queue};
 pub(crate) use remote::{
     Returned, execute_returned, forward, is_scan_local, scan_cluster, scan_local, try_again,

@@ -1,5 +1,5 @@
-//! Executes queues of transactions for another node, or for a session whose queue is split over several
-//! nodes.
+//! Takes the shards for the queue of a transaction. Executes it for another node, or for a session whose queue
+//! is split over several nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,6 +27,9 @@ pub(crate) fn take_for_queue(
     let mask = transaction.shards_needed(context.tokens.shards_count());
     if !context.dispatcher.try_take_all(context.tokens, mask.iter()) {
         return Err(Outcome::Busy);
+    }
+    if context.dispatcher.nodes().is_none() || transaction.is_aborted() {
+        return Ok(());
     }
     let mut is_executable = true;
     transaction.visit_queue(|args| {

@@ -8,6 +8,8 @@ mod durations;
 mod exec_split;
 mod remote;
 mod rights;
+mod sliced;
+mod stateful;
 mod streamed;
 mod tracked;
 mod transactions;
@@ -16,22 +18,16 @@ mod wait;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
+use fulmar_cluster::{Range, ShardIndex};
 use fulmar_engine::{Database, Key, Rooms, Time};
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::number::parse_i64;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Scope, lookup};
-use fulmar_protocol::command::{
-    Argv, ClientCommand, ClusterCommand, Command, CommandError, ConnectionCommand, DataCommand,
-};
+use fulmar_protocol::command::table::{CommandSpec, Flags, Scope, lookup};
+use fulmar_protocol::command::{Argv, Command, CommandError, ConnectionCommand, DataCommand};
 use fulmar_protocol::resp::{Decoded, Decoder, Encoder, Slices, WireError};
-use fulmar_shard::Outcome as Executed;
 use fulmar_shard::session::{ClientState, Endpoint, Tracking, is_queued};
-use fulmar_shard::{Leftovers, Now, Route, ShardMask, ShardSet, SlicedCommand, StagedChain};
-use fulmar_shard::{Transaction, execute, route};
+use fulmar_shard::{Leftovers, Now, Route, SlicedCommand, StagedChain, Transaction, route};
 
 use streamed::Streamed;
-use transactions::Obstacle;
 
 use super::lookahead::Lookahead;
 use super::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
@@ -39,8 +35,7 @@ use crate::backend::ConnectionId;
 use crate::clients::Registration;
 use crate::cluster::{Gather, Owner, View, Writes};
 use crate::dispatch::{Cleanup, Dispatcher, Outcome};
-use crate::executor::{Call, Context};
-use crate::latency_monitor::clock_us;
+use crate::executor::{Call, Context, route_data};
 use crate::message::ReplyForm;
 use crate::output::Output;
 use crate::pending::Pending;
@@ -264,67 +259,6 @@ impl RespSession {
         let bytes_left = self.decoder.value_bytes_left();
         let count = self.streamed.fill(bytes_left, context, fill);
         self.decoder.skip_value(count);
-    }
-
-    /// Executes a slice of the command on many keys; `None` if there is none, or if it is complete.
-    #[inline]
-    fn run_slice(&mut self, context: &mut Context<'_, '_>) -> Option<Stop> {
-        let sliced = self.sliced.as_mut()?;
-        let dispatcher = &mut *context.dispatcher;
-        let mask = sliced.shards_needed(&dispatcher.placement());
-        if !dispatcher.try_take_all(context.tokens, mask.iter()) {
-            return Some(Stop::Again);
-        }
-        // Keys that have moved since the last slice are not deleted here, since that would only remove a
-        // copy.
-        let spec = sliced.id().spec();
-        if spec.is_write() && dispatcher.nodes().is_some() {
-            let mut nodes = dispatcher.nodes().into_iter();
-            let is_here = nodes.all(|nodes| nodes.shared().serving().executes(true))
-                && sliced
-                    .keys()
-                    .all(|key| dispatcher.may_execute(spec, &[b"", key], false, context.tokens));
-            if !is_here {
-                dispatcher.count(sliced.id(), Executed::Failed);
-                let error = match sliced.is_begun() {
-                    true => CommandError::OutcomeUnknown,
-                    false => CommandError::TryAgain,
-                };
-                self.sliced = None;
-                self.encoder(context.output).error(&error);
-                return None;
-            }
-        }
-        let since_us = clock_us();
-        let tracking = &dispatcher.process().tracking;
-        let executing = tracking.begin(&self.client, &mask, context.tokens);
-        let tracked: Vec<Vec<u8>> = match executing {
-            Some(_) => sliced.keys().map(<[u8]>::to_vec).collect(),
-            None => Vec::new(),
-        };
-        let mut shards = dispatcher.shards(context.tokens, None);
-        shards.select(self.client.database);
-        let mut reply = context.output.replies().sink(self.client.version());
-        let is_over = sliced.step(&mut shards, dispatcher.now(), &mut reply);
-        for key in &tracked {
-            tracking.note_read(spec, &[b"", key]);
-        }
-        drop(executing);
-        self.slices_us += clock_us().saturating_sub(since_us);
-        if !is_over {
-            return Some(Stop::Again);
-        }
-        dispatcher.count(sliced.id(), Executed::Done);
-        if let Some(sliced) = self.sliced.take() {
-            self.note_time(
-                sliced.id(),
-                || sliced.args(),
-                self.slices_us,
-                context.dispatcher,
-            );
-            self.end_choice(Some(sliced.id().spec()));
-        }
-        None
     }
 
     /// Executes the commands that are waiting; `None` if there are none any more.
@@ -583,16 +517,10 @@ impl RespSession {
             self.sliced = Some(Box::new(SlicedCommand::begin(spec.id, argv)));
             return Outcome::Done;
         }
-        let placement = context.dispatcher.placement();
-        let mut route = match known {
-            Some((shard, key)) if spec.keys.is_only_the_first() => Route::One(shard, key),
-            _ => match &command {
-                Command::Data(DataCommand::Eval(eval)) => {
-                    let scripts = &context.dispatcher.process().scripts;
-                    scripts.route(eval, &placement)
-                }
-                _ => route(spec, argv, &placement),
-            },
+        let mut route = match (known, &command) {
+            (Some((shard, key)), _) if spec.keys.is_only_the_first() => Route::One(shard, key),
+            (_, Command::Data(command)) => route_data(spec, command, argv, context.dispatcher),
+            _ => route(spec, argv, &context.dispatcher.placement()),
         };
         let mut is_simple = chains.is_empty() && !self.holds_shards;
         if self.client.database != Database::FIRST {
@@ -612,125 +540,28 @@ impl RespSession {
                 }
             }
             let form = ReplyForm::Resp(self.client.version());
-            let call = Call {
-                spec,
-                command,
-                args: argv.args,
-                allows_stale: self.client_mode().reads_replicas,
-                client: self.limited_client(),
-            };
-            return call.run(&route, form, context);
+            return self
+                .call(spec, command, argv.args)
+                .run(&route, form, context);
         }
-        self.run_with_shards(spec, (&command, argv.args), &route, chains, context)
+        self.run_stateful(spec, (&command, argv.args), &route, chains, context)
     }
 
-    /// Executes a command that needs the connection, or has values that were streamed to shards.
-    fn run_with_shards(
-        &mut self,
+    /// A command of this client, for the executor.
+    #[inline]
+    fn call<'a>(
+        &'a self,
         spec: &'static CommandSpec,
-        (command, args): (&Command<'_>, &[&[u8]]),
-        route: &Route<'_>,
-        chains: &mut Vec<Option<StagedChain>>,
-        context: &mut Context<'_, '_>,
-    ) -> Outcome {
-        let shards_count = context.tokens.shards_count();
-        let is_exec = spec.id == CommandId::Exec;
-        let mut mask = match route {
-            Route::Connection if is_exec => self.transaction.shards_needed(shards_count),
-            Route::Connection => shards_for_connection(command, context),
-            route => route.shards(shards_count),
-        };
-        chains
-            .iter()
-            .flatten()
-            .for_each(|staged| mask.insert(staged.shard));
-        if !mask.is_empty() {
-            if context.output.pending_count() > 0 {
-                return Outcome::Wait;
-            }
-            if !context.dispatcher.try_take_all(context.tokens, mask.iter()) {
-                return match mask.iter().any(|shard| context.tokens.is_blocked(shard)) {
-                    false => Outcome::Busy,
-                    // A pipelined transaction would run unguarded after a refusal.
-                    true if spec.id == CommandId::Watch => Outcome::Busy,
-                    true if is_exec => self.refuse_queue(&CommandError::Busy, context),
-                    true => self.reject(Some(spec), &CommandError::Busy, chains, context),
-                };
-            }
-            let allows_stale = self.client_mode().reads_replicas;
-            let dispatcher = &mut *context.dispatcher;
-            match is_exec
-                .then(|| self.obstacle(dispatcher, context.tokens))
-                .flatten()
-            {
-                None => {}
-                Some(Obstacle::Paused) if dispatcher.are_writes_paused_too_long(context.tokens) => {
-                    return self.refuse_queue(&CommandError::TryAgain, context);
-                }
-                Some(Obstacle::Paused) => return Outcome::Park,
-                Some(Obstacle::Moved) if self.follow_queue(context) => return Outcome::Park,
-                Some(Obstacle::Moved) => {
-                    return self.refuse_queue(&CommandError::TryAgain, context);
-                }
-            }
-            if !dispatcher.may_execute(spec, args, allows_stale, context.tokens) {
-                if dispatcher.are_writes_paused_too_long(context.tokens) {
-                    return self.reject(Some(spec), &CommandError::TryAgain, chains, context);
-                }
-                return Outcome::Park;
-            }
-            if (is_exec || spec.is_write()) && context.dispatcher.nodes().is_some() {
-                self.note_writes(spec, args, context);
-            }
+        command: &'a DataCommand<'a>,
+        args: &'a [&'a [u8]],
+    ) -> Call<'a> {
+        Call {
+            spec,
+            command,
+            args,
+            allows_stale: self.client_mode().reads_replicas,
+            client: self.limited_client(),
         }
-        let process = context.dispatcher.process();
-        let executing = (process.tracking).begin(&self.client, &mask, context.tokens);
-        match command {
-            Command::Data(command @ DataCommand::Eval(eval)) if !self.holds_shards => {
-                let call = Call {
-                    spec,
-                    command,
-                    args,
-                    allows_stale: self.client_mode().reads_replicas,
-                    client: self.limited_client(),
-                };
-                let form = ReplyForm::Resp(self.client.version());
-                return call.start_script(eval, (&mask, self.client.database), form, context);
-            }
-            Command::Data(command) => {
-                let (tokens, dispatcher) = (&mut *context.tokens, &*context.dispatcher);
-                let is_untouched = self.client.is_no_touch && spec.id != CommandId::Touch;
-                for shard in mask.iter().filter(|_| is_untouched) {
-                    tokens.shard(shard).cache.leave_untouched(true);
-                }
-                let mut reply = context.output.replies().sink(self.client.version());
-                let mut shards = dispatcher.shards(tokens, self.limited_client());
-                shards.select(self.client.database);
-                let executed = execute(command, &mut shards, chains, dispatcher.now(), &mut reply);
-                process.tracking.note_read(spec, args);
-                for shard in mask.iter().filter(|_| is_untouched) {
-                    tokens.shard(shard).cache.leave_untouched(false);
-                }
-                chains.clear();
-                context.dispatcher.count(spec.id, executed);
-            }
-            Command::Connection(command) => {
-                if let ConnectionCommand::Sleep { us } = *command
-                    && self.is_asleep(us, args, context)
-                {
-                    return Outcome::Later;
-                }
-                let executed = self.answer(command, context);
-                context.dispatcher.count(spec.id, executed);
-            }
-        }
-        if executing.is_some() {
-            self.end_tracked(spec, context);
-        } else if is_exec && self.client.tracking.is_on {
-            // Tracking began in the transaction, so it has missed the reads after that.
-            process.tracking.invalidate(self.client.id, None);
-        }
-        Outcome::Done
     }
 
     fn queue(
@@ -809,29 +640,6 @@ impl RespSession {
 /// The latest view of the cluster.
 fn current_view(dispatcher: &Dispatcher<'_>) -> Option<Arc<View>> {
     dispatcher.nodes()?.shared().views.current()
-}
-
-/// The shards that a command on the connection needs: that of a slot, all for a broadcast, or mostly none.
-fn shards_for_connection(command: &Command<'_>, context: &Context<'_, '_>) -> ShardMask {
-    if let Command::Connection(ConnectionCommand::Client(ClientCommand::Tracking {
-        options, ..
-    })) = command
-        && options
-            .iter()
-            .any(|option| option.eq_ignore_ascii_case(b"BCAST"))
-    {
-        return ShardMask::first(context.tokens.shards_count());
-    }
-    let mut mask = ShardMask::EMPTY;
-    if let Command::Connection(ConnectionCommand::Cluster(
-        ClusterCommand::CountKeysInSlot { slot } | ClusterCommand::GetKeysInSlot { slot, .. },
-    )) = command
-        && let Some(slot) = parse_i64(slot).and_then(|slot| u16::try_from(slot).ok())
-        && let Some(range) = Range::from_index(slot / SLOTS_PER_RANGE)
-    {
-        mask.insert(context.dispatcher.placement().homes.home(range));
-    }
-    mask
 }
 
 fn release(leftovers: Leftovers, dispatcher: &mut Dispatcher<'_>) {

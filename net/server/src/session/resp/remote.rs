@@ -64,13 +64,6 @@ impl RespSession {
         }
         let form = ReplyForm::Resp(self.client.version());
         let mode = self.client_mode();
-        let call = |client| Call {
-            spec,
-            command,
-            args: argv.args,
-            allows_stale: mode.reads_replicas,
-            client,
-        };
         let view = context.dispatcher.nodes()?.view()?;
         let route = route_in_cluster(spec, argv.args, view, mode);
         if let (DataCommand::Eval(eval), ClusterRoute::Forward(_)) = (command, route)
@@ -113,11 +106,15 @@ impl RespSession {
             {
                 self.unstage_and_run(spec, argv, chains, context)
             }
-            ClusterRoute::Sequential => Some(scan_cluster(&call(None), form, context)),
+            ClusterRoute::Sequential => Some(scan_cluster(
+                &self.call(spec, command, argv.args),
+                form,
+                context,
+            )),
             ClusterRoute::Forward(node) => {
                 self.note_writes(spec, argv.args, context);
                 let accepts_copies = !mode.is_cluster_aware && !self.client.tracking.is_on;
-                let call = call(self.limited_client());
+                let call = self.call(spec, command, argv.args);
                 Some(forward(&call, node, accepts_copies, form, context))
             }
             ClusterRoute::Split | ClusterRoute::Broadcast => {

@@ -17,16 +17,6 @@ use crate::cluster::{
 use crate::dispatch::{Dispatcher, Outcome};
 use crate::message::ReplyForm;
 use crate::pending::Pending;
-use crate::token::Tokens;
-
-/// Why a queue can't be executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Obstacle {
-    /// It is tried again later.
-    Paused,
-    /// Another node has its keys.
-    Moved,
-}
 
 impl RespSession {
     /// Whether a command can be queued together with those in the queue. Determines the node to which the
@@ -120,29 +110,13 @@ impl RespSession {
         self.queue(spec, &argv, chains, context)
     }
 
-    /// Why the shards of the queue, whose tokens are held, can't execute it: writes are paused for a moment,
-    /// or keys have moved since they were queued. In the second case the transaction has ended, and nothing
-    /// was executed.
-    pub(super) fn obstacle<'n>(
-        &self,
-        dispatcher: &mut Dispatcher<'n>,
-        tokens: &mut Tokens<'n>,
-    ) -> Option<Obstacle> {
-        if self.transaction.is_aborted() || dispatcher.nodes().is_none() {
-            return None;
-        }
-        let (mut may_execute, mut owns_all) = (true, true);
+    /// Whether another node has keys of the queue by now.
+    pub(super) fn has_queue_moved(&self, dispatcher: &Dispatcher<'_>) -> bool {
+        let mut has_moved = false;
         self.transaction.visit_queue(|args| {
-            if let Ok(spec) = lookup(args) {
-                may_execute &= dispatcher.may_execute(spec, args, false, tokens);
-                owns_all &= dispatcher.owns_all(spec, args, false);
-            }
+            has_moved |= lookup(args).is_ok_and(|spec| !dispatcher.owns_all(spec, args, false));
         });
-        match (may_execute, owns_all) {
-            (true, _) => None,
-            (false, true) => Some(Obstacle::Paused),
-            (false, false) => Some(Obstacle::Moved),
-        }
+        has_moved
     }
 
     /// The client's user, if it may not do everything and has queued a script.
