@@ -94,10 +94,11 @@ impl Attempts {
         self.retries == 0
     }
 
-    /// Whether an earlier attempt could be executed after one that is sent to this node now.
-    pub(crate) fn must_wait_for(&self, address: &str) -> bool {
+    /// Whether an earlier attempt could be executed after one that is sent to this node now. Without the
+    /// map of a cluster, another address does not mean another primary.
+    pub(crate) fn must_wait_for(&self, address: &str, has_map: bool) -> bool {
         let mut open = self.lost.iter().filter(|(_, fence)| !fence.is_set());
-        open.any(|(asked, _)| **asked == *address)
+        open.any(|(asked, _)| !has_map || **asked == *address)
     }
 
     /// Decides what follows an attempt at the node at `asked`.
@@ -308,6 +309,15 @@ mod tests {
         assert_eq!(decision(&mut keyless, lost(true)), "doubtful");
         let mut moved = attempts(Kind::Write, 2);
         assert_eq!(decision(&mut moved, error("MOVED 1 b:1")), "there");
+    }
+
+    #[test]
+    fn only_a_new_primary_spares_a_write_its_fence() {
+        let mut attempts = attempts(Kind::IdempotentWrite, 1);
+        assert_eq!(decision(&mut attempts, lost(true)), "retry");
+        assert!(attempts.must_wait_for("a:1", true));
+        assert!(!attempts.must_wait_for("b:1", true));
+        assert!(attempts.must_wait_for("b:1", false));
     }
 
     #[test]

@@ -34,6 +34,8 @@ struct Target {
     role: Role,
     /// The generation of the local cache when the map was read.
     generation: u64,
+    /// The address comes from the map of a cluster.
+    has_map: bool,
 }
 
 /// A command of a batch that is not answered yet.
@@ -69,7 +71,7 @@ impl Router {
                 break Err(attempts.end());
             }
             let target = self.target(request, &attempts, named.take(), &self.read_map());
-            let outcome = match attempts.must_wait_for(&target.address) {
+            let outcome = match attempts.must_wait_for(&target.address, target.has_map) {
                 true => Outcome::HeldBack,
                 false => self.attempt(request, &target, deadline).await,
             };
@@ -166,7 +168,7 @@ impl Router {
     async fn ask(&self, target: &Target, calls: Vec<Call>, deadline: Instant) -> Round {
         let mut round = Round::default();
         // All wait together, which keeps their order.
-        let must_wait = |call: &Call| call.attempts.must_wait_for(&target.address);
+        let must_wait = |call: &Call| call.attempts.must_wait_for(&target.address, target.has_map);
         let connection = match calls.iter().any(must_wait) {
             true => Err(Outcome::HeldBack),
             false => self.connection(target, deadline).await,
@@ -252,6 +254,7 @@ impl Router {
             address,
             role,
             generation: *generation,
+            has_map: map.epoch() > 0,
         };
         let any_node = || map.any_node().cloned().unwrap_or_else(|| "".into());
         let Some((slot, key)) = request.slot().zip(request.key.as_deref()) else {

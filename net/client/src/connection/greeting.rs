@@ -29,11 +29,12 @@ pub(super) async fn greet(
     let login =
         login.map(|Login { user, password }| Command::read("AUTH").arg(&**user).arg(&**password));
     let all: Vec<Command> = login.chain(commands.iter().copied().map(parse)).collect();
+    let login_count = all.len() - commands.len();
     let greeted = async {
         let socket = connect(name).await.map_err(|error| failed(&error))?;
         let mut stream = Stream::begin(socket, name.text(), options).await?;
-        let mut replies = exchange(&mut stream, all).await?;
-        Ok((stream, replies.split_off(replies.len() - commands.len())))
+        let mut replies = exchange(&mut stream, all, login_count).await?;
+        Ok((stream, replies.split_off(login_count)))
     };
     let greeted = timeout(options.connect_timeout, greeted).await;
     greeted.map_err(|_| ConnectError::TimedOut)?
@@ -62,7 +63,11 @@ async fn connect(name: &Name) -> io::Result<TcpStream> {
 }
 
 /// Sends commands in one write, and reads a reply to each.
-async fn exchange(stream: &mut Stream, commands: Vec<Command>) -> Result<Vec<Value>, ConnectError> {
+async fn exchange(
+    stream: &mut Stream,
+    commands: Vec<Command>,
+    login_count: usize,
+) -> Result<Vec<Value>, ConnectError> {
     let io = |error| failed(&error);
     let count = commands.len();
     let frames = commands
@@ -78,8 +83,8 @@ async fn exchange(stream: &mut Stream, commands: Vec<Command>) -> Result<Vec<Val
     let mut replies = Vec::new();
     while replies.len() < count {
         if let Some(reply) = decoder.decode(&mut input).map_err(ConnectError::NotResp)? {
-            // The first reply shows a wrong or missing password, or a full server.
-            if replies.is_empty() && is_refusal(&reply) {
+            // AUTH and the first command show a wrong or missing password, or a server that is full or busy.
+            if replies.len() <= login_count && is_refusal(&reply) {
                 return Err(ConnectError::Refused);
             }
             replies.push(reply);
