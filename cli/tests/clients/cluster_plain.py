@@ -372,6 +372,28 @@ def pipelines_keep_their_order_while_ranges_move(context):
                             require(replies == [b"OK", 2, b"2"], f"SET 1, INCR and GET of {key}: {replies}")
 
 
+@check(timeout=90, shards=(2,), only="fulmar")
+def writes_of_cluster_clients_are_never_forwarded(context):
+    """While ranges move they are executed here or redirected. A forwarded copy could undo the client's retry."""
+    with Cluster(context, 3, replicas=1) as cluster:
+        asked = cluster.nodes[0]
+        writes = [encode("SET", f"key:{number}", 1) for number in range(100)]
+        transactions = [encode("MULTI") + write + encode("EXEC") for write in writes]
+        sent = asked.info("cluster")["cluster_forwards_sent"]
+        with Connection(asked.client_port) as plain, Connection(asked.client_port) as queued:
+            for taker in cluster.nodes[1:] * 2:
+                with Connection(taker.replica_port) as asker:
+                    asker.send(encode("CLUSTER", "FAILOVER"))
+                    epoch = int(asked.info("cluster")["cluster_epoch"])
+                    while int(asked.info("cluster")["cluster_epoch"]) < epoch + 2:
+                        plain.send(b"".join(writes * 3))
+                        queued.send(b"".join(transactions))
+                        for _ in writes * 3:
+                            reply, _ = plain.reply(), queued.reply()
+                            require(reply == b"OK" or reply.startswith("MOVED"), f"SET: {reply}")
+        equal(asked.info("cluster")["cluster_forwards_sent"], sent, "forwarded commands")
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_plain"))

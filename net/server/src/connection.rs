@@ -23,7 +23,7 @@ use rustix::net::{SendFlags, Shutdown, send, shutdown};
 pub(crate) use self::encrypted::Encryption;
 use crate::backend::ConnectionId;
 use crate::clients::address_of;
-use crate::cluster::{Failure, Reply, acknowledged_bytes};
+use crate::cluster::{Failure, Redirection, Reply, acknowledged_bytes};
 use crate::dispatch::{Dispatcher, Origin, with_sink};
 use crate::message::ReplyForm;
 use crate::output::{OUTPUT_BYTES_MAX, Output, ReplyId};
@@ -579,6 +579,14 @@ impl Connection {
         unwanted.into_iter().map(|segment| segment.leased)
     }
 
+    /// How its client is redirected; `None` if its commands are forwarded.
+    pub(crate) fn redirection(&self) -> Option<Redirection> {
+        match &self.session {
+            Session::Resp(session) => session.redirection(),
+            _ => None,
+        }
+    }
+
     /// Records the time that a long script took.
     pub(crate) fn note_time(&self, origin: &Origin, us: u64, dispatcher: &Dispatcher<'_>) {
         if let Session::Resp(session) = &self.session {
@@ -684,7 +692,8 @@ impl Connection {
     /// then, so that it can tell when its last commands can't be executed any more.
     pub(crate) fn has_work_in_flight(&self) -> bool {
         let has_commands = self.service.is_for_clients() && self.output.pending_count() > 0;
-        self.receiving || self.is_sending() || has_commands
+        let has_parts = matches!(&self.session, Session::Resp(one) if one.has_parts_in_flight());
+        self.receiving || self.is_sending() || has_commands || has_parts
     }
 
     /// Makes its operations in flight complete.

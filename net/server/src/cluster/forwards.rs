@@ -20,10 +20,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
-use fulmar_protocol::CommandError;
 use fulmar_protocol::acl::User;
 use fulmar_protocol::command::table::CommandId;
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
+use fulmar_protocol::resp::{Encoder, RespVersion};
+use fulmar_protocol::{CommandError, ReplySink};
 
 use super::links::Ended;
 use crate::backend::ConnectionId;
@@ -90,6 +91,13 @@ impl From<Failure> for CommandError {
     }
 }
 
+/// How a client that knows the map is sent to another node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Redirection {
+    /// It needs the port for TLS.
+    pub(crate) is_encrypted: bool,
+}
+
 /// A forwarded command.
 #[derive(Debug)]
 pub(crate) struct Forward {
@@ -107,6 +115,8 @@ pub(crate) struct Forward {
     pub(crate) may_read_replica: bool,
     /// The user whose rights limit the commands of its scripts; `None`: they are not limited.
     pub(crate) user: Option<Arc<User>>,
+    /// It is never sent: if another node gets its keys, its client is redirected.
+    pub(crate) redirection: Option<Redirection>,
     hops: u8,
     deadline: Time,
     /// How long the node to which it was sent may still answer, if it has left since.
@@ -209,6 +219,7 @@ impl Forward {
             range,
             may_read_replica: false,
             user: None,
+            redirection: None,
             hops: 1,
             deadline: now.plus_ms(FORWARD_MS_MAX),
             answer_by: None,
@@ -598,6 +609,13 @@ impl Forwards {
             (destination.connection, destination.target)
         });
         again
+    }
+
+    /// Answers a command with an error instead of sending it.
+    pub(crate) fn refuse(&mut self, forward: &Forward, error: &CommandError) {
+        let mut reply = Vec::new();
+        Encoder::new(&mut reply, RespVersion::Resp2).error(error);
+        self.leave(forward, Reply::Bytes(reply));
     }
 
     /// Returns a command whose keys this node owns by now, to be executed here.

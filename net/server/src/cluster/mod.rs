@@ -60,7 +60,7 @@ pub(crate) use control::{Control, Parts as ControlParts};
 pub(crate) use delivery::acknowledged_bytes;
 pub(crate) use disk::Disk;
 pub(crate) use forwards::{
-    DEFERRED_MS_MAX, Destination, FORWARD_MS_MAX, Failure, Forward, Reply, Target,
+    DEFERRED_MS_MAX, Destination, FORWARD_MS_MAX, Failure, Forward, Redirection, Reply, Target,
 };
 pub(crate) use gather::{Gather, LAST_TRY_MS, MergedReply, QueuePart, SubCommand};
 pub(crate) use greeting::{AuthenticatedNode, Greeter, Refusal, Welcome};

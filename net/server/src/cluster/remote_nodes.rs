@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fulmar_cluster::coordinator::timing::PAUSE_MS;
-use fulmar_cluster::{Epoch, NodeId, ShardIndex, Time};
+use fulmar_cluster::{Epoch, NodeId, ShardIndex, Slot, Time};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     ARGUMENTS_MAX, AS_USER, Fence, ForwardHead, ForwardOptions, HOPS_MAX, OutOfStep, Part, Purpose,
     Reply, ReplyForm, Status,
@@ -335,6 +336,18 @@ impl<'n> RemoteNodes<'n> {
         let Some(view) = self.view.get() else {
             return Some(forward);
         };
+        if let Some(redirection) = forward.redirection {
+            let first_slot =
+                |argv: &Argv<'_>| forward.id.spec().keys_in(argv.args).map(Slot::of).next();
+            let slot = forward.args.with_argv(first_slot);
+            let Some(slot) = slot.filter(|slot| view.is_owner_informed(slot.range())) else {
+                return Some(forward);
+            };
+            let cluster = view.cluster_for(redirection.is_encrypted);
+            self.forwards
+                .refuse(&forward, &cluster.moved(slot.number()));
+            return None;
+        }
         let Some(target) = view.topology().member(forward.node) else {
             if forward.range.is_some() {
                 return Some(forward);

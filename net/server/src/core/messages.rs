@@ -60,7 +60,8 @@ impl<B: Backend> Core<'_, B> {
                 Answer::NotExecuted(args, access) => {
                     if let Some(connection) = self.connections.get_mut(id) {
                         connection.output.note_delayed(request.reply_id);
-                        try_again(request, args, access, &mut self.dispatcher);
+                        let redirection = connection.redirection();
+                        try_again(request, args, access, redirection, &mut self.dispatcher);
                     }
                     return;
                 }

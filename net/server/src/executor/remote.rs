@@ -8,7 +8,7 @@ use fulmar_protocol::command::{Argv, Command, DataCommand, SetCondition, SetRepl
 use fulmar_shard::{Access, Outcome as Executed, ShardMask, execute_scan};
 
 use super::{Call, Context, forwarded_client};
-use crate::cluster::{Destination, Forward, RemoteNodes, Target, member_at, part_of};
+use crate::cluster::{Destination, Forward, Redirection, RemoteNodes, Target, member_at, part_of};
 use crate::dispatch::{Dispatcher, Outcome, PENDING_REPLIES_MAX, with_sink};
 use crate::message::{ReplyForm, Request};
 use crate::pending::Pending;
@@ -65,12 +65,13 @@ fn answer_from_copy(
     true
 }
 
-/// Keeps a command that another core did not execute because its keys were moving. It is executed here or
-/// forwarded once they have moved.
+/// Keeps a command that another core did not execute because its keys were moving. It is executed here,
+/// forwarded or redirected once they have moved.
 pub(crate) fn try_again(
     request: &Request,
     args: &[&[u8]],
     access: Access,
+    redirection: Option<Redirection>,
     dispatcher: &mut Dispatcher<'_>,
 ) {
     let argv = Argv { args, staged: &[] };
@@ -95,7 +96,8 @@ pub(crate) fn try_again(
         allows_stale: access == Access::ReadStale,
         client: None,
     };
-    let forward = forward_of(&call, nodes.shared().own, destination, now);
+    let mut forward = forward_of(&call, nodes.shared().own, destination, now);
+    forward.redirection = redirection.filter(|_| !call.allows_stale);
     nodes.keep(Box::new(forward));
 }
 

@@ -65,8 +65,10 @@ pub(crate) struct RespSession {
     queue_owner: Option<Owner>,
     /// The keys of the queue are on several nodes.
     is_queue_split: bool,
-    /// Since when its EXEC or WATCH has been waiting for keys that are moving.
+    /// Since when its EXEC has been waiting for keys that are moving.
     exec_since: Option<fulmar_cluster::Time>,
+    /// Since when the pending command has been waiting for its redirection.
+    redirection_since: Option<fulmar_cluster::Time>,
     /// Since when its client has been waiting for the end of DEBUG SLEEP.
     asleep_since_us: Option<u64>,
     is_quitting: bool,
@@ -123,6 +125,7 @@ impl RespSession {
             queue_owner: None,
             is_queue_split: false,
             exec_since: None,
+            redirection_since: None,
             asleep_since_us: None,
             is_quitting: false,
             is_operator,
@@ -267,6 +270,7 @@ impl RespSession {
         let mut chains = std::mem::take(&mut pending.chains);
         let outcome = pending.with_argv(|argv| self.run(argv, None, &mut chains, context));
         let Some(stop) = stop_for(outcome, context) else {
+            self.redirection_since = None;
             return self.stop_after_command();
         };
         if self.pending.is_none() {
@@ -480,8 +484,12 @@ impl RespSession {
         let is_in_cluster = context.dispatcher.nodes().is_some();
         if self.transaction.is_open() && is_queued(spec.id) {
             if is_in_cluster {
-                if let Err(error) = self.place_queued(spec, argv.args, context) {
-                    return self.reject(Some(spec), &error, chains, context);
+                match self.place_queued(spec, argv.args, context) {
+                    Ok(()) => {}
+                    Err(CommandError::TryAgain) => {
+                        return self.await_redirection(spec, chains, context);
+                    }
+                    Err(error) => return self.reject(Some(spec), &error, chains, context),
                 }
                 // If another node may execute the queue, values that are in a shard of this one must be taken out.
                 // Clients that do not know the map may still queue keys of other nodes.

@@ -11,7 +11,7 @@ use fulmar_shard::{Outcome as Executed, ShardMask, StagedChain};
 use super::RespSession;
 use crate::cluster::{
     ClientMode, ClusterRoute, Destination, FORWARD_MS_MAX, Forward, Gather, MergedReply, Owner,
-    Reply, Serving, SubCommand, Target, View, route_in_cluster, route_keys_in_cluster,
+    Redirection, Reply, Serving, SubCommand, Target, View, route_in_cluster, route_keys_in_cluster,
 };
 use crate::dispatch::Outcome;
 use crate::executor::{Admission, Call, Context, admit, forward, scan_cluster};
@@ -92,10 +92,8 @@ impl RespSession {
                 let error = self.moved(slot.number(), view);
                 Some(self.reject(Some(spec), &error, chains, context))
             }
-            // The client may give up on this node and send the write to the new owner, then newer ones. A
-            // forwarded copy could undo those, so the write waits for its redirection.
             ClusterRoute::Forward(_) if mode.is_cluster_aware && spec.is_write() => {
-                Some(Outcome::Park)
+                Some(self.await_redirection(spec, chains, context))
             }
             ClusterRoute::CrossSlot => {
                 let error = CommandError::CrossSlot;
@@ -150,6 +148,35 @@ impl RespSession {
         (!is_here && view.is_owner_informed(range)).then(|| self.moved(first.number(), view))
     }
 
+    /// Lets a cluster client's command wait until the new owner has the topology, and would not send the client
+    /// back. A write is not forwarded meanwhile: the client may give up on this node and send the write to the new
+    /// owner, then newer ones, which a forwarded copy could undo.
+    pub(super) fn await_redirection(
+        &mut self,
+        spec: &'static CommandSpec,
+        chains: &mut Vec<Option<StagedChain>>,
+        context: &mut Context<'_, '_>,
+    ) -> Outcome {
+        let now = context.dispatcher.now().cluster_time();
+        if now.ms_since(*self.redirection_since.get_or_insert(now)) < FORWARD_MS_MAX {
+            return Outcome::Park;
+        }
+        self.reject(Some(spec), &CommandError::TryAgain, chains, context)
+    }
+
+    /// How its client is redirected; `None` if its commands are forwarded.
+    pub(crate) fn redirection(&self) -> Option<Redirection> {
+        let is_encrypted = self.client.is_encrypted;
+        self.client_mode()
+            .is_cluster_aware
+            .then_some(Redirection { is_encrypted })
+    }
+
+    /// Whether other nodes still have to answer parts of a command.
+    pub(crate) fn has_parts_in_flight(&self) -> bool {
+        self.gather.as_ref().is_some_and(|one| !one.is_complete())
+    }
+
     /// The redirection to the node that has a slot.
     pub(super) fn moved(&self, slot: u16, view: &View) -> CommandError {
         view.cluster_for(self.client.is_encrypted).moved(slot)
@@ -163,8 +190,6 @@ impl RespSession {
         chains: &mut Vec<Option<StagedChain>>,
         context: &mut Context<'_, '_>,
     ) -> Option<Outcome> {
-        let now = context.dispatcher.now().cluster_time();
-        let since = self.exec_since.take().unwrap_or(now);
         let view = context.dispatcher.nodes()?.view()?;
         let mode = ClientMode {
             reads_replicas: false,
@@ -174,13 +199,8 @@ impl RespSession {
             ClusterRoute::Local => return None,
             ClusterRoute::Moved(slot, _) => self.moved(slot.number(), view),
             ClusterRoute::CrossSlot if mode.is_cluster_aware => CommandError::CrossSlot,
-            _ if mode.is_cluster_aware && now.ms_since(since) >= FORWARD_MS_MAX => {
-                CommandError::TryAgain
-            }
-            // The new owner does not have the topology yet, and would send the client back.
             _ if mode.is_cluster_aware => {
-                self.exec_since = Some(since);
-                return Some(Outcome::Park);
+                return Some(self.await_redirection(spec, chains, context));
             }
             ClusterRoute::Forward(_) => {
                 let first = spec

@@ -20,7 +20,7 @@ use crate::pending::Pending;
 
 impl RespSession {
     /// Whether a command can be queued together with those in the queue. Determines the node to which the
-    /// queue belongs, or returns the error to reply.
+    /// queue belongs, or returns the error to reply. `TryAgain`: the client can't be redirected yet.
     #[cold]
     pub(super) fn place_queued(
         &mut self,
@@ -37,6 +37,9 @@ impl RespSession {
         let owner = match route_in_cluster(spec, args, view, self.client_mode()) {
             ClusterRoute::Local if spec.keys_in(args).next().is_none() => return Ok(()),
             ClusterRoute::Local => Owner::Own,
+            ClusterRoute::Forward(_) if self.client_mode().is_cluster_aware && spec.is_write() => {
+                return Err(CommandError::TryAgain);
+            }
             ClusterRoute::Forward(node) => Owner::Node(node),
             ClusterRoute::Moved(slot, _) => return Err(self.moved(slot.number(), view)),
             ClusterRoute::Split => match owner_of_all(spec, args, view) {
