@@ -1,4 +1,4 @@
-"""Users and their rights (ACL), as in Redis 7: every rule, what it lets through, files, the log, HTTP and a cluster."""
+"""Users and permissions (ACL), as in Redis 7: every rule and its effect, ACL files, the log, HTTP and a cluster."""
 
 import contextlib
 import itertools
@@ -20,16 +20,16 @@ from redis_py import equal
 from resp import Closed, Connection, encode
 
 ROUNDS = 30
-# Who may give no command may give these.
+# Commands that need no permission.
 FREE = {"auth", "hello", "quit", "reset"}
-# What users of the checks run: redis-server has others, which wait, or end the server.
+# The commands that test users run; some of redis-server's others block or stop the server.
 RUN = {*" ".join(COMMANDS).lower().split(), "acl", "latency", "memory", "object", "slowlog", "substr"} - FREE
 NO_KEY = b"-NOPERM this user has no permissions to access one of the keys used as arguments\r\n"
 ABORTED = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 
 
 def no_command(name):
-    """How the refusal of a command ends; that of EXEC begins with EXECABORT."""
+    """The end of the error for a denied command; for EXEC the error begins with EXECABORT."""
     return f"NOPERM this user has no permissions to run the '{name}' command\r\n".encode()
 
 
@@ -44,12 +44,12 @@ def closed(link):
     return False
 
 
-# ---- rules, and what they let through
+# ---- rules, and what they allow
 
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def random_rules(context):
-    """Rules of every kind, wrong ones too: the same replies, and the same users."""
+    """Rules of every kind, invalid ones too, give the same replies and the same users as in redis-server."""
     with context.serve_referee() as referee, context.serve() as server:
         both = Both(referee, server)
         both.agree(ROUNDS * (20 if context.long else 1), Generator(context.seed, commands(both.links[0])).changes)
@@ -57,7 +57,7 @@ def random_rules(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def random_rights(context):
-    """Random users give random commands: ACL DRYRUN says the same, and the same is refused, in MULTI too."""
+    """Random users run random commands: ACL DRYRUN and the denials match redis-server's, in MULTI too."""
     with context.serve_referee() as referee, context.serve() as server:
         both = Both(referee, server)
         theirs, ours = map(commands, both.links)
@@ -68,7 +68,7 @@ def random_rights(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def dialogues(context):
-    """Who gets in how, and what they are told: redis-server's replies, byte by byte, but for HELLO's."""
+    """Scripted logins and commands get redis-server's replies byte for byte, except for HELLO."""
     with context.serve_referee() as referee, context.serve() as server:
         both = Both(referee, server)
         for user in ("default resetpass >main", *USERS):
@@ -83,7 +83,7 @@ def dialogues(context):
 
 @check(timeout=30, shards=(1, 2))
 def another_user_by_a_transaction(context):
-    """Who becomes another user in MULTI has that user's rights from then on; who needs no password any more has all."""
+    """A login inside MULTI applies the new user's permissions; removing the password unlocks open connections."""
     with context.serve(requirepass="old") as server, Connection(server.port) as judge:
         judge.ok("AUTH", "old")
         judge.ok("ACL", "SETUSER", "lim", "on", ">p", "~a:*", "+get", "+ping", "+multi", "+exec")
@@ -102,7 +102,7 @@ def another_user_by_a_transaction(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def configured_passwords(context):
-    """Nodes tell each other of users, and each keeps the password of its own configuration, also when that changes."""
+    """Nodes share users, but each keeps the password from its own configuration, even when that changes."""
     with Cluster(context, 2) as cluster:
         one, other = cluster.nodes
         one.flags, other.flags = {"requirepass": "first"}, {"requirepass": "second"}
@@ -118,7 +118,7 @@ def configured_passwords(context):
         with one.connect() as link:
             link.ok("AUTH", "first")
             link.ok("ACL", "SETUSER", "eve", "on", ">old", "+@all", "~*")
-            # The last change: who knows it knows the one before.
+            # A node that has this last change also has the previous one.
             link.ok("ACL", "SETUSER", "default", "-flushall", ">both")
         wait_until(lambda: enters(other, "both"), 5, "the other hears of it")
         equal([enters(other, word) for word in ("first", "second")], [False, True], "the other's passwords")
@@ -144,7 +144,7 @@ def configured_passwords(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def file_of_a_node(context):
-    """What was changed in a node's file while it was down counts; what was not is as the cluster has it."""
+    """Edits to a node's ACL file while it is down take effect; unedited users stay as the cluster has them."""
     with Cluster(context, 1) as cluster:
         node = cluster.nodes[0]
         path = cluster.file("users.acl", "user default on nopass ~* &* +@all\nuser ann on >old ~* +@all\n")
@@ -175,15 +175,15 @@ def file_of_a_node(context):
 
 @check(timeout=60, shards=(1, 2))
 def nothing_escapes(context):
-    """Each command is refused to who lacks it or its keys: alone, inline and in a transaction."""
+    """Each command is denied to a user without permission for it or its keys: alone, inline and in a transaction."""
     with context.serve() as server, Connection(server.port) as judge:
         for name, entry in commands(judge).items():
             words = name.upper().split("|")
             if context.is_redis and words[0].lower() not in RUN | FREE:
-                continue  # redis-server refuses some of these to all
+                continue  # redis-server denies some of these to every user
             command = [*words, *["k"] * max(abs(entry[1]) - len(words), entry[3] - len(words) + 1, 0)]
             has_keys = entry[3] and not {b"movablekeys", b"pubsub"} & set(entry[2])
-            # Who lacks CONFIG lacks CONFIG GET.
+            # Denying CONFIG also denies CONFIG GET.
             refusals = [(f"-{lacked}", no_command(name)) for lacked in {name, name.split("|")[0]}]
             for rule, refusal in refusals + [("resetkeys", NO_KEY)] * bool(has_keys):
                 judge.ok("ACL", "SETUSER", "ann", "reset", "on", "nopass", "allkeys", "allcommands", rule)
@@ -203,7 +203,7 @@ def nothing_escapes(context):
 
 @check(timeout=60)
 def at_once(context):
-    """A right that is given or taken counts for all who are connected as soon as SETUSER is answered."""
+    """A granted or revoked permission applies to all open connections as soon as SETUSER has replied."""
     with context.serve() as server, Connection(server.port) as judge, contextlib.ExitStack() as stack:
         judge.ok("ACL", "SETUSER", "ann", "on", "nopass", "allkeys")
         links = [stack.enter_context(Connection(server.port)) for _ in range(12)]
@@ -219,7 +219,7 @@ def at_once(context):
 
 @check(timeout=60, shards=(1, 2))
 def long_commands(context):
-    """Long values, many keys and long pipelines are judged as short ones are, and what is refused changes nothing."""
+    """Permissions also apply to large values, many keys and long pipelines; a denied command changes nothing."""
     value = b"x" * 5_000_000
     many = [b"a%d" % number for number in range(3000)]
     pairs = [part for key in many for part in (key, b"v")]
@@ -242,7 +242,7 @@ def long_commands(context):
 
 @check(timeout=60, shards=(2, 4), dispatch=("borrow",), only="fulmar")
 def hot_keys(context):
-    """What each core has a copy of is refused, too."""
+    """Permissions also apply to hot keys, of which each core has a copy."""
     with context.serve(hot_key_rps=5) as server, Connection(server.port) as judge, contextlib.ExitStack() as stack:
         judge.ok("SET", "color", "red")
         judge.ok("ACL", "SETUSER", "ann", "on", "nopass", "allcommands", "~cold")
@@ -267,7 +267,7 @@ def hot_keys(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def files(context):
-    """A file of users is read, refused and written as by redis-server, and each reads what the other wrote."""
+    """ACL files are loaded, rejected and saved as in redis-server, and each server loads the other's file."""
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         paths = [os.path.join(directory, name, "users.acl") for name in ("theirs", "ours")]
 
@@ -313,7 +313,7 @@ def files(context):
 
 @check(timeout=30, shards=(1,))
 def broken_at_start(context):
-    """A file that is wrong: no start, and the place is named."""
+    """With an invalid ACL file the server does not start, and names the file and line."""
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "users.acl")
         for text, line in (("user ann on\n\nuser bob bogus\n", 3), ("nobody\n", 1)):
@@ -333,7 +333,7 @@ def broken_at_start(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def log(context):
-    """ACL LOG: what was refused, to whom, how often."""
+    """ACL LOG shows what was denied, to which user, and how often."""
     attempts = """AUTH ann pw; GET b; get b; MGET a b; CONFIG GET x; DEL a; PING; MULTI; GET b; del b; EXEC; GET;
         AUTH ann no; HELLO 2 AUTH nobody x; MULTI; AUTH ann no; EXEC; GET b;
         EVAL return(redis.call('get','b')) 0; EVAL return(redis.pcall('set','a','b')) 0;
@@ -359,7 +359,7 @@ def log(context):
 
 @check(timeout=30)
 def connections(context):
-    """CLIENT LIST names the user; who is turned off stays, but can't come again; who is deleted is disconnected."""
+    """CLIENT LIST names the user; a disabled user stays connected but can't log in; a deleted one is disconnected."""
     with context.serve() as server, Connection(server.port) as judge, contextlib.ExitStack() as stack:
         def connect(name, count):
             judge.ok("ACL", "SETUSER", name, "on", "nopass", "allkeys", "allcommands")
@@ -386,7 +386,7 @@ def connections(context):
 
 @check(timeout=30, shards=(1,))
 def categories_and_passwords(context):
-    """Of the commands that both servers have ACL CAT names the same; ACL GENPASS gives as much as it is asked for."""
+    """ACL CAT agrees on the commands that both servers have; ACL GENPASS returns the requested length."""
     with context.serve_referee() as referee, context.serve() as server:
         both = Both(referee, server)
         known = [{bytes(name) for entry in link.ok("COMMAND") for name in [entry[0], *(sub[0] for sub in entry[9])]}
@@ -400,12 +400,12 @@ def categories_and_passwords(context):
             require(len(words) == 3 or length < 3, f"GENPASS {bits} repeats itself")
 
 
-# ---- elsewhere
+# ---- HTTP and cluster
 
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def over_http(context):
-    """GET, POST and DELETE need the rights to GET, SET and DEL; health and readiness are open."""
+    """GET, POST and DELETE need permission for GET, SET and DEL; the health and readiness pages need none."""
     json = ("-H", "Content-Type: application/json", "-d", '{"value":"new"}')
     methods = {"GET": (), "HEAD": ("-I",), "POST": json, "PUT": ("-X", "PUT", *json), "DELETE": ("-X", "DELETE")}
     users = {"reader": ("+get %R~k*", "GET HEAD"), "writer": ("+set %W~k*", "POST PUT"),
@@ -442,7 +442,7 @@ def over_http(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def in_a_cluster(context):
-    """Users are the cluster's: known at all nodes within 2 s, judged wherever a key is, and there after a restart."""
+    """Users are cluster-wide: they reach all nodes within 2 s, apply wherever a key lives, and survive a restart."""
     with Cluster(context, 3) as cluster, contextlib.ExitStack() as stack:
         first, second, third = cluster.nodes
 
@@ -452,7 +452,7 @@ def in_a_cluster(context):
                        for node in cluster.live())
 
         def connect(node, port):
-            # Within which a node hears of a change.
+            # A change must reach the node within this timeout.
             link = stack.enter_context(Connection(port, timeout=context.patience(2), host=node.host))
             link.ok("AUTH", "ann", "pw")
             return link

@@ -1,4 +1,4 @@
-"""Users, rules and commands for acl.py, given ones and random ones, and how two servers are asked alike."""
+"""Fixed and random users, rules and commands for acl.py, and the code that compares two servers."""
 
 import collections
 import hashlib
@@ -10,7 +10,7 @@ from resp import Connection, decode, encode
 
 NAMES = ["ann", "Ann", "bob", "default", "-x", "", "a b"]
 KEYS = ["a", "b", "ab", "b:1", "c", "[a]"]
-# What options of commands are called; without numbers no command waits, and no key expires.
+# Names of command options. There are no numbers, so no command blocks and no key expires.
 OPTIONS = ["GET", "get", "EX", "NX", "XX", "KEEPTTL", "PERSIST"]
 PATTERNS = ["a", "b", "*b", "a*", "b:*", "?", "[ab]", "[^a]*", "\\[a]", "é", "", "**"]
 PASSWORDS = ["", "one", "two words", "(", "é"]
@@ -19,7 +19,7 @@ WRONG = ["bogus", "+nosuch", "-nosuch", "+@nosuch", "+@", "+", "-", "~a b", "&a\
          "on off", " on", "(on)", "(>one)", "((+get))", ")", "(+get", "~a)", "(+get '~a)", "()",
          "a\r\nb", "x" * 300, "~\x01"]
 
-# Of dialogues(): the users, beside `default` with the password `main`, and what is said on one connection each.
+# For dialogues(): the users besides `default` (password `main`), and the dialogues, one per connection.
 USERS = (
     "ann on >pw >other +@read +@write +@transaction +config|get +client +acl|whoami -@dangerous ~a* %R~r* %W~w*",
     "off >pw allkeys allcommands",
@@ -54,7 +54,7 @@ AUTH main; CONFIG SET requirepass new; ACL GETUSER default; AUTH main; AUTH new;
     ACL GETUSER default
 """
 
-# Of files().
+# For files().
 FILE = f"""
 user default on nopass ~* &* +@all
 
@@ -66,17 +66,17 @@ BROKEN_FILES = (
     "\nuser ann +nosuch bogus\n\nuser bob >x ~* ~y\nuser\n", 'user "ann" "on"\n', "user  ann on\n", "ann on\n",
     "user ann (+get ~a\n", "user ann <pw\n", "user ann ~*\tallcommands\n", "user ann +config|get|x +config|nosuch")
 
-# Single commands of a user: a random seed, new at each start of redis-server, decides their order.
+# A user's per-command rules. Their order in redis-server depends on a random seed chosen at each start.
 SINGLE_COMMANDS = re.compile(rb"(?: [+-][^\s@()][^\s()]*)+")
 
 
 def in_order(frame):
-    """A reply with single commands in alphabetical order."""
+    """A reply with its per-command rules in alphabetical order."""
     return SINGLE_COMMANDS.sub(lambda found: b" ".join(sorted(found[0].split(b" "))), frame)
 
 
 def commands(link):
-    """Name -> entry of all that COMMAND tells, with subcommands (`config|get`) in the place of what contains them."""
+    """Name -> entry of COMMAND's reply, with subcommands (`config|get`) in place of their container."""
     table = {}
     for entry in link.ok("COMMAND"):
         table.update({sub[0].decode(): sub for sub in entry[9] or [entry]})
@@ -84,7 +84,7 @@ def commands(link):
 
 
 class Both:
-    """The referee and the server under test, asked by a user whom nobody changes, or else by the default user."""
+    """Connections to the referee and the server under test, as the fixed user `judge` or as the default user."""
 
     def __init__(self, *servers, judge=True):
         self.ports = [server.port for server in servers]
@@ -96,14 +96,14 @@ class Both:
             link.ok("AUTH", "judge", "")
 
     def ask(self, *command, links=None):
-        """Both replies."""
+        """Sends a command to both servers; returns both replies."""
         links = links or self.links
         for link in links:
             link.send(encode(*command))
         return [in_order(link.frame()) for link in links]
 
     def difference(self, step):
-        """What the servers disagree in, or None: the reply and the user that it leaves, or what `ann:` may."""
+        """How the servers differ on a step, or None: in the reply, the resulting user, or what `ann:` may run."""
         if step[0] == "ann:":
             if not self.anns:
                 self.anns = [Connection(port) for port in self.ports]
@@ -118,7 +118,7 @@ class Both:
         return None if want == got else f"{step}:\n  want {want!r}\n  got  {got!r}"
 
     def clear(self):
-        """Only the default user is left, who may nothing."""
+        """Deletes all users except `judge` and `default`, and revokes all permissions of `default`."""
         for link in self.anns:
             link.close()
         self.anns = []
@@ -128,7 +128,7 @@ class Both:
             link.ok("ACL", "SETUSER", "default", "reset")
 
     def agree(self, rounds, make_steps):
-        """Fails with the shortest way to a difference, if there is one in so many rounds of new steps."""
+        """Runs `rounds` rounds of new steps; on a difference, fails with a minimal reproduction."""
         def differ(steps):
             self.clear()
             return any(self.difference(step) for step in steps)
@@ -143,7 +143,7 @@ class Both:
 
 
 class Generator:
-    """Rules and commands from one seed: rules are about those of `table`, and those of `run` can be run."""
+    """Seeded random rules and commands: rules cover the commands in `table`; only those in `run` are executed."""
 
     def __init__(self, seed, table, run=()):
         self.random = random.Random(seed)
@@ -154,11 +154,11 @@ class Generator:
         self.categories = sorted({category.decode() for entry in table.values() for category in entry[6]})
 
     def chance(self, percent):
-        """True so often."""
+        """True with a probability of `percent` %."""
         return self.random.random() * 100 < percent
 
     def right(self):
-        """A valid rule of those that a selector may have, too: about commands, keys or channels."""
+        """A valid rule that a selector may also contain: about commands, keys or channels."""
         one = self.one
         return self.random.choices([
             lambda: one("+-") + one(self.names),
@@ -180,7 +180,7 @@ class Generator:
         return text.split(" ") if self.chance(30) else [text]
 
     def rule(self):
-        """The arguments of any rule; a few are wrong, or spelled oddly."""
+        """The arguments of a random rule; a few are invalid or have their case swapped."""
         one, password = self.one, self.one(PASSWORDS)
         digest = hashlib.sha256(password.encode()).hexdigest()
         rule = self.random.choices([
@@ -205,7 +205,7 @@ class Generator:
         yield ("ACL", "USERS")
 
     def attempts(self):
-        """A user, and what that user tries; rights that change meanwhile count in a transaction, too."""
+        """Creates a user and tries commands as that user; permission changes also apply within a transaction."""
         yield ("ACL", "SETUSER", "ann", "on", "nopass", self.one(("+@all", "-@all")), self.one(("~*", "~a*")))
         for _ in range(6):
             yield ("ACL", "SETUSER", "ann", *(self.selector() if self.chance(20) else [self.right()]))
@@ -218,7 +218,7 @@ class Generator:
                 yield ("ACL", "SETUSER", "ann", self.right())
 
     def command(self, names):
-        """One of these commands with as many words as it takes, or, seldom, one less; most words may be keys."""
+        """One of `names` with a valid argument count, or rarely one fewer; most arguments are key names."""
         name = self.one(names)
         words, arity = name.split("|"), self.table[name][1]
         count = abs(arity) - len(words) + (self.random.randint(0, 4) if arity < 0 else 0) - self.chance(2)
@@ -226,7 +226,7 @@ class Generator:
 
 
 def verdict(command, frame):
-    """What a reply says about rights, word by word; what a command did that was let through is not compared."""
+    """Reduces a reply to its exact permission error, QUEUED or "ran"; results of allowed commands aren't compared."""
     def of(reply):
         refused = isinstance(reply, str) and reply.startswith(("NOPERM", "EXECABORT", "NOAUTH"))
         return reply if refused or reply == b"QUEUED" else "ran"
@@ -236,7 +236,7 @@ def verdict(command, frame):
 
 
 def without(parts, fails):
-    """As few of the parts as still fail: long and short pieces are left out wherever that is possible."""
+    """Shrinks `parts` to a minimal failing sequence by removing ever smaller chunks."""
     size = len(parts)
     while size:
         start = 0
@@ -251,7 +251,7 @@ def without(parts, fails):
 
 
 def shortest(steps, fails):
-    """The commands without those, and without those of their rules, that a failure does not need."""
+    """Shrinks `steps` to the commands, and the rules within them, that the failure needs."""
     steps = without(steps, fails)
     for place, step in enumerate(steps):
         if step[1] == "SETUSER":

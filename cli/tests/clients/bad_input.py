@@ -1,8 +1,8 @@
 """Malformed and hostile input on the RESP port: Redis's errors, bounded memory, others unaffected.
 
-Whatever has an answer in Redis is compared with redis-server's: all cases are sent to both at
-once, each on a connection of its own, and what came back is compared, and whether the connection
-was closed. Bad HTTP is in http_curl.py, bad starts in bad_start.py.
+Where Redis defines the behaviour, all cases are sent to both servers at once, each on its own connection. The
+replies are compared, and so is whether the connection was closed. Bad HTTP is in http_curl.py, failing starts
+in bad_start.py.
 """
 
 import os
@@ -21,7 +21,6 @@ INLINE_BYTES_MAX = 64 * 1024
 QUIET_SECONDS = (1.0, 8.0)
 PING = encode("PING")
 MIB = 1 << 20
-# What twenty greedy clients may cost beside the values they ask for.
 
 
 def cases():
@@ -31,7 +30,7 @@ def cases():
                  "9223372036854775808", "18446744073709551616", "9" * 60):
         yield f"array length {text}", b"*%b\r\n" % text.encode()
         if text not in ("0", "+1"):
-            # Redis waits for the bytes of lawful lengths; those have a case of their own.
+            # After a valid length Redis waits for the payload; these two have their own cases below.
             yield f"bulk length {text}", b"*2\r\n$4\r\nECHO\r\n$%b\r\n" % text.encode()
         yield f"length {text} of the name", b"*1\r\n$%b\r\n" % text.encode()
     yield "bulk length 0", b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n"
@@ -79,7 +78,7 @@ def cases():
 
 
 def endless_lines():
-    """Lines that are too long before they end, whatever the sizes of the reads."""
+    """Unterminated lines that exceed the length limit, however the reads are split."""
     crowd = b"1" * (4 * INLINE_BYTES_MAX)
     yield "array line without an end", b"*" + crowd
     yield "bulk line without an end", b"*1\r\n$" + crowd
@@ -87,7 +86,7 @@ def endless_lines():
 
 
 def outcomes(port, inputs, seconds):
-    """What each input brings: (bytes, "open", "closed" or "reset"), all at the same time."""
+    """Sends all inputs concurrently; returns name -> (bytes received, "open", "closed" or "reset")."""
     sockets, got, unsent = {}, {}, {}
     poller = select.poll()
     for name, data in inputs:
@@ -121,9 +120,9 @@ def outcomes(port, inputs, seconds):
 
 
 def same_outcome(want, got):
-    """Equal, but an end may have swallowed what was sent before it.
+    """Whether two outcomes match, allowing for replies lost when the connection ended.
 
-    That is so for a reset, and for Redis when it closes at a line of HTTP.
+    That happens on a reset, and when Redis closes the connection on seeing an HTTP line.
     """
     (want_data, want_end), (got_data, got_end) = want, got
     if not want_data and want_end == "closed":
@@ -135,13 +134,13 @@ def same_outcome(want, got):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def errors_as_redis_has_them(context):
-    """Each malformed input: Redis's reply, and closed exactly if Redis closes."""
+    """Each malformed input gets Redis's reply, and the connection is closed only where Redis closes it."""
     inputs = [(name, data + PING) for name, data in cases()] + list(endless_lines())
     with context.serve_referee() as referee, context.serve() as server:
         for port in (referee.port, server.port):
             with Connection(port) as link:
                 link.ok("SET", "notnumber", "x")
-        # A server that has had no time yet looks like one that waits for more.
+        # A server that has not run yet looks like one that waits for more input.
         for seconds in QUIET_SECONDS:
             wanted, got = (outcomes(port, inputs, seconds) for port in (referee.port, server.port))
             if all(same_outcome(want, got[name]) for name, want in wanted.items()):
@@ -157,7 +156,7 @@ def errors_as_redis_has_them(context):
 
 @check(timeout=40, shards=(1, 2))
 def cut_at_every_byte(context):
-    """Commands cut at each byte: closed there, they leave nothing; continued, they are answered."""
+    """Commands split at every byte: closing there does no harm; sending the rest gets the replies."""
     stream = (encode("SET", "cut", "value") + encode("GET", "cut") + b"PING\r\n"
               + encode("MGET", "cut", "none") + encode("SET", "big", b"x" * 20))
     replies = b"+OK\r\n$5\r\nvalue\r\n+PONG\r\n*2\r\n$5\r\nvalue\r\n$-1\r\n+OK\r\n"
@@ -185,7 +184,7 @@ def cut_at_every_byte(context):
 
 @check(timeout=40, shards=(1, 2))
 def cut_large_values(context):
-    """A long value abandoned half-way leaves the old one, and its memory comes back."""
+    """Abandoning a large SET halfway keeps the old value and frees the memory."""
     size = 4 * MIB
     head = b"*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$%d\r\n" % size
     with context.serve(max_memory="64MiB") as server:
@@ -240,7 +239,7 @@ def values_over_the_limit(context):
 
 
 def probe_latency(port, seconds):
-    """The longest PING of a well-behaved client during that time."""
+    """The worst PING latency that a well-behaved client sees over `seconds`."""
     worst, end = 0.0, time.monotonic() + seconds
     with Connection(port, timeout=5) as link:
         while time.monotonic() < end:
@@ -252,7 +251,7 @@ def probe_latency(port, seconds):
 
 
 def push(links, payload, seconds):
-    """Sends as much as the sockets take, never reading; bytes sent."""
+    """Sends as much as the sockets accept, without reading; returns the bytes sent."""
     poller, total, end = select.poll(), 0, time.monotonic() + seconds
     by_fd = {link.socket.fileno(): link for link in links}
     offsets = dict.fromkeys(by_fd, 0)
@@ -262,10 +261,10 @@ def push(links, payload, seconds):
     while time.monotonic() < end:
         for fd, _ in poller.poll(50):
             try:
-                # One by one, each whole in the end: a stream cut short would be a protocol error.
+                # Resume where the last send stopped: a truncated command would be a protocol error.
                 sent = by_fd[fd].socket.send(payload[offsets[fd]:])
             except ConnectionError:
-                poller.unregister(fd)  # the server gave up on it, which is its right
+                poller.unregister(fd)  # the server may drop such a client
                 continue
             offsets[fd] = (offsets[fd] + sent) % len(payload)
             total += sent
@@ -310,8 +309,7 @@ def clients_that_never_read(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def long_values_are_sent_from_where_they_lie(context):
-    """Clients that ask for long values and do not read take no memory for them; what they asked for
-    is what they get, whatever became of the keys meanwhile."""
+    """Unread replies with large values take no extra memory, and arrive intact even if their keys change."""
     length, count = 24 << 20, 60 if context.long else 12
     with context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=20) as link:
         first, second = b"1" * length, b"2" * length
@@ -344,7 +342,7 @@ def long_values_are_sent_from_where_they_lie(context):
 
 @check(timeout=40, shards=(1, 2))
 def long_values_come_in_pieces(context):
-    """They are taken from the socket piece by piece, short commands around them, and each byte counts once."""
+    """Large values arrive in pieces, between short commands, and each received byte is counted once."""
     generator = random.Random(context.seed)
     with (context.serve(max_memory="128MiB") as server,
           Connection(server.port, timeout=20) as link):
@@ -364,9 +362,9 @@ def long_values_come_in_pieces(context):
             require(replies == [b"OK", a, b"OK", b"PONG", c, b], "a reply is wrong")
             sent += len(commands)
         received = metric(server, "received_bytes_total") - before
-        # The question itself, and no more.
+        # The only extra bytes are those of the metrics request.
         require(0 <= received - sent < 500, f"{sent} bytes were sent, {received} are counted")
-        # Whoever leaves within a value leaves nothing behind.
+        # A client that disconnects in the middle of a value leaks nothing.
         for _ in range(200):
             with Connection(server.port) as other:
                 other.send(encode("SET", "d", b"d" * MIB)[:-1000])
@@ -375,7 +373,7 @@ def long_values_come_in_pieces(context):
 
 @check(timeout=40, shards=(1, 2))
 def slow_reader_gets_everything(context):
-    """A client that sends all first and reads late gets each reply, right and in order."""
+    """A client that sends all its requests first and reads late gets every reply, correct and in order."""
     with context.serve() as server, Connection(server.port, timeout=20) as link:
         values = {f"k{i}": bytes([65 + i]) * (50_000 * i + 1) for i in range(20)}
         for key, value in values.items():
@@ -384,7 +382,7 @@ def slow_reader_gets_everything(context):
             slow.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
             slow.send(b"".join(encode("GET", key) for key in values) + PING)
             time.sleep(0.3)
-            # Sent from where they lie, or not: what was asked for before is what comes.
+            # Zero-copy or not, a reply carries the value from before these changes.
             for key in list(values)[::3]:
                 link.ok("SET", key, "changed") if key == "k0" else link.ok("EXPIRE", key, 100)
             for number, (key, value) in enumerate(values.items()):
@@ -420,7 +418,7 @@ def a_byte_at_a_time(context):
 
 @check(timeout=30, shards=(1, 2))
 def half_closed_sockets(context):
-    """Requests, then shutdown of the sending side: the replies still come, then the end."""
+    """A client that shuts down its sending side still gets its replies, then EOF."""
     with context.serve() as server:
         with Connection(server.port) as link:
             link.ok("SET", "k", "v")
@@ -433,7 +431,7 @@ def half_closed_sockets(context):
                 require(link.take(len(want)) == want, f"{count} replies")
                 expect_end(link)
         if not context.is_redis:
-            # Redis drops what it has not sent when it sees the end; nothing is gained by that.
+            # Redis drops unsent replies on EOF; there is no benefit in copying that.
             with Connection(server.port) as link:
                 link.send(encode("GET", "big") * 8 + encode("MGET", "k", "k"))
                 link.socket.shutdown(socket.SHUT_WR)
@@ -449,7 +447,7 @@ def half_closed_sockets(context):
 
 
 def expect_end(link):
-    """The server closes in order, with nothing before it."""
+    """Fails unless the server closes the connection cleanly, without more data."""
     try:
         link.fill()
         require(False, f"more came: {bytes(link.buffer[:80])!r}")
@@ -478,7 +476,7 @@ def garbage_from_many(context):
 
 @check(timeout=40, shards=(1, 2), dispatch=("borrow",))
 def file_descriptors_exhausted(context):
-    """With no descriptor left the server waits without spinning, and goes on when some return."""
+    """With no file descriptor left the server waits without spinning, and resumes when some are freed."""
     with context.serve() as server:
         kept = Connection(server.port)
         kept.ok("PING")
@@ -495,7 +493,7 @@ def file_descriptors_exhausted(context):
         time.sleep(1)
         used = (cpu_ns(server.pid) - used) / 1e9
         context.note(f"{used:.1%} of a core while descriptors are exhausted")
-        # redis-server polls a listener that stays ready, so it is no model here.
+        # redis-server spins on a listener that stays ready, so it is exempt.
         require(context.is_redis or used < 0.25, f"spins: {used:.0%} of a core")
         require(kept.call("SET", "k", "v") == b"OK", "an old connection is not served")
         for link in crowd[:30]:
@@ -509,7 +507,7 @@ def file_descriptors_exhausted(context):
 
 
 def answered(links):
-    """How many have an answer waiting."""
+    """How many of the connections have a reply waiting."""
     return len(select.select([link.socket for link in links], [], [], 0)[0])
 
 

@@ -25,7 +25,7 @@ SECCOMP_MODE_FILTER = 2
 SECCOMP_RET_ALLOW = 0x7FFF0000
 SECCOMP_RET_ERRNO = 0x00050000
 AUDIT_ARCH = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
-# The same number on both: the newer system calls share one table.
+# The same number on both architectures: newer system calls share one table.
 SYS_IO_URING_SETUP = 425
 BPF_LOAD_WORD, BPF_JUMP_IF_EQUAL, BPF_RETURN = 0x20, 0x15, 0x06
 SECCOMP_DATA_NUMBER, SECCOMP_DATA_ARCH = 0, 4
@@ -57,7 +57,7 @@ def forbid_io_uring(error):
 
 
 def refuses(context, *words, preexec=None, command=None, **options):
-    """The server ends at once with one line on stderr that holds one of `words`."""
+    """Fails unless the server exits at once with one line on stderr that contains one of `words`."""
     server = Server.spawn(command or fulmar_command(context.server, dict(options)),
                           preexec=preexec)
     try:
@@ -75,7 +75,7 @@ def refuses(context, *words, preexec=None, command=None, **options):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def port_in_use(context):
-    """RESP or HTTP port taken by somebody else, or by another fulmar."""
+    """The RESP or HTTP port is taken by another program, or by another fulmar."""
     shards = context.configuration.shards
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -100,7 +100,7 @@ def memory_limits(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def locked_memory_too_low(context):
-    """RLIMIT_MEMLOCK of 16 KiB, and no other back end is wanted."""
+    """RLIMIT_MEMLOCK is 16 KiB, and `--io uring` allows no fallback."""
     def limit():
         resource.setrlimit(resource.RLIMIT_MEMLOCK, (16384, 16384))
     refuses(context, "memlock", "locked", preexec=limit, io="uring")
@@ -108,8 +108,8 @@ def locked_memory_too_low(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def io_uring_forbidden(context):
-    """io_uring_setup answers EPERM (container profiles, sysctl) or ENOSYS (old kernels), and no other back
-    end is wanted."""
+    """io_uring_setup fails with EPERM (container profiles, sysctl) or ENOSYS (old kernels), and `--io uring`
+    allows no fallback."""
     if platform.machine() not in AUDIT_ARCH:
         raise Skip(f"no seccomp filter for {platform.machine()}")
     for error in (errno.EPERM, errno.ENOSYS):
@@ -119,7 +119,7 @@ def io_uring_forbidden(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def bad_flags(context):
-    """Values that make no sense; the usage error may take more lines, but never a panic."""
+    """Invalid flags give a usage error, which may span several lines, and never a panic."""
     for arguments in (["--shards", "0"], ["--databases", "0"], ["--shards", "abc"], ["--port", "70000"],
                       ["--dispatch", "bogus"], ["--eviction", "lfu"], ["--max-memory", "12parsecs"],
                       ["--bind", "nowhere"], ["--cpus", "9999"], ["--no-such-flag"],
@@ -137,7 +137,7 @@ def bad_flags(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def configuration_file_and_environment(context):
-    """Flags beat the environment, the environment beats the file; bad files are one line."""
+    """Flags override the environment, which overrides the file; a bad file gives a one-line error."""
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "fulmar.toml")
         with open(path, "w", encoding="ascii") as file:

@@ -1,7 +1,8 @@
 """A cluster client at work while its cluster changes: change_client.py redis-py|redis-py-asyncio|glide HOST PORT.
 
-It writes keys and reads them all the time. For each line on stdin it says, as a line of JSON, what it sees then and
-what has happened since the last one (`look`). cluster_change.py reads that, and that of change_client.cjs.
+It writes its keys, then reads them in a loop. For each line on stdin it prints a line of JSON with what it
+sees now (`look`) and what has happened since the last one. cluster_change.py reads this output and
+change_client.cjs's.
 """
 
 import asyncio
@@ -14,7 +15,7 @@ WATCHED = 20
 
 
 class RedisPy:
-    """redis-py's client, behind the calls of the others."""
+    """redis-py's synchronous client, with the same async interface as the others."""
 
     def __init__(self, host, port):
         from redis.cluster import ClusterNode, RedisCluster
@@ -34,7 +35,7 @@ class RedisPy:
         return self.client.dbsize(target_nodes=self.primaries)
 
     async def watch(self, key):
-        """Sets a key to what it is, in a transaction that watches it."""
+        """Sets a key to its current value, in a transaction that watches it."""
         self.client.transaction(lambda pipe: self._same(pipe, key), key)
 
     @staticmethod
@@ -45,7 +46,7 @@ class RedisPy:
 
 
 class RedisPyAsyncio:
-    """redis-py's asyncio client, which watches nothing."""
+    """redis-py's asyncio client; WATCH is not tested with it."""
 
     watch = None
 
@@ -94,7 +95,7 @@ class Glide:
 
 
 async def look(client, keys):
-    """What the client sees of the cluster; the values of its keys first, which tells it of changes."""
+    """The client's view of the cluster. It reads its keys first, so that it learns of topology changes."""
     right = 0
     for key in keys:
         right += await client.get(key) == key.encode()
@@ -121,7 +122,7 @@ async def work(name, host, port):
                 require(await client.get(key) == key.encode(), f"a wrong value of {key}")
                 now = time.monotonic()
                 longest, last = max(longest, now - last), now
-            except Exception as error:  # noqa: BLE001 - whatever the client raises is to be told
+            except Exception as error:  # noqa: BLE001 - every client error is reported
                 errors.append(repr(error)[:200])
             await asyncio.sleep(0.001)
             if asked.done():
@@ -137,7 +138,7 @@ async def work(name, host, port):
 
 
 def require(condition, text):
-    """Raises unless it holds."""
+    """Raises ValueError unless `condition` holds."""
     if not condition:
         raise ValueError(text)
 

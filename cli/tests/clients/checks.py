@@ -17,7 +17,7 @@ from harness import CheckFailed, Server, is_redis, require
 from resp import Connection
 
 REGISTRY = {}
-# What has not happened after this time hangs, however busy the machine is.
+# A wait longer than this is a hang, however busy the machine is.
 HANG_SECONDS = 15.0
 
 
@@ -63,9 +63,9 @@ def check(timeout, shards=None, dispatch=None, only="any", alone=False, measures
     """Registers a check.
 
     `timeout` in seconds; `shards` and `dispatch` narrow the configurations (None: all that are
-    asked for); `only="fulmar"` leaves it out when the server under test is the referee. `alone`: others
-    at the same time would disturb it, or it them. `measures`: it runs alone in the long form,
-    which judges its times.
+    requested); `only="fulmar"` leaves it out when the server under test is the referee. `alone`: it would
+    disturb concurrent checks, or be disturbed by them. `measures`: it runs alone in the long form, which
+    enforces its timing targets.
     """
 
     def register(function):
@@ -79,7 +79,7 @@ def check(timeout, shards=None, dispatch=None, only="any", alone=False, measures
 
 
 class Context:
-    """What a check may know: the server under test, the referee, and the run's options."""
+    """A check's inputs: the server under test, the referee, and the run's options."""
 
     def __init__(self, server, referee, configuration, long, seed):
         self.server = server
@@ -99,7 +99,7 @@ class Context:
         defaults = {"shards": self.configuration.shards, "max_memory": "256MiB"}
         if self.configuration.shards > 1:
             defaults["dispatch"] = self.configuration.dispatch
-            # Else the first core serves a light load alone.
+            # Otherwise the first core would serve a light load alone.
             defaults["cpus"] = ",".join(map(str, sorted(os.sched_getaffinity(0))))
         with running(Server.start(self.server, **{**defaults, **options})) as server:
             yield server
@@ -111,23 +111,23 @@ class Context:
             yield server
 
     def note(self, text):
-        """A measured figure, shown by the runner also when the check passes."""
+        """Reports a measurement; the runner shows it even if the check passes."""
         print(f"note: {text}", flush=True)
 
     def target(self, is_met, text):
-        """A bound on time or CPU. It depends on the machine, so only the long form, a benchmark, fails by it."""
+        """A bound on time or CPU. It depends on the machine, so only the long form, a benchmark, enforces it."""
         require(is_met or not self.long, text)
         if not is_met:
             self.note(f"missed: {text}")
 
     def patience(self, seconds):
-        """How long to wait for what has a target of `seconds`: the short form only guards against a hang."""
+        """The timeout for an event with a target of `seconds`: the short form only guards against a hang."""
         return seconds if self.long else max(seconds, HANG_SECONDS)
 
 
 @contextlib.contextmanager
 def running(server):
-    """Stops a server in order at the end, or kills it if the check failed."""
+    """Stops a server gracefully at the end, or kills it if the check failed."""
     try:
         yield server
     except BaseException:

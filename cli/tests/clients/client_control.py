@@ -1,4 +1,4 @@
-"""What an operator does with clients: ends them, has them wait, reads without making a key look used."""
+"""Operator commands on clients: killing them, pausing them, and reading a key without marking it as used."""
 
 import re
 import socket
@@ -12,7 +12,7 @@ from resp import Connection, encode
 
 @check(timeout=30, shards=(1, 4))
 def kills_whom_it_means(context):
-    """By id, address and user; who means itself still gets its reply."""
+    """CLIENT KILL by id, address and user; a client that kills itself still gets its reply."""
     with context.serve() as server, Connection(server.port) as operator:
         operator.call("ACL", "SETUSER", "app", "on", ">secret", "+@all", "~*")
         links = [Connection(server.port) for _ in range(8)]
@@ -33,7 +33,7 @@ def kills_whom_it_means(context):
 
 @check(timeout=30, shards=(1, 4))
 def clients_wait(context):
-    """Writes or all commands wait, in order, until the pause is over or ended; a client that comes meanwhile too."""
+    """CLIENT PAUSE holds writes or all commands, in order, until it expires or is lifted; for new clients too."""
     with context.serve() as server, Connection(server.port) as operator, Connection(server.port) as client:
         operator.call("CLIENT", "PAUSE", "60000", "WRITE")
         require(client.call("GET", "a") is None, "reads go on")
@@ -55,7 +55,7 @@ def clients_wait(context):
 
 @check(timeout=30, shards=(1, 4), only="fulmar")
 def http_waits(context):
-    """So do requests on keys by HTTP, on connections old and new; whether the server lives is told at once."""
+    """CLIENT PAUSE also holds HTTP key requests, on old and new connections; health checks are answered at once."""
     with context.serve() as server, Connection(server.port) as operator, Connection(server.http_port) as client:
         def ask(link, *requests):
             for method, path, body in requests:
@@ -93,7 +93,7 @@ def http_waits(context):
 
 @check(timeout=30, shards=(1, 4), only="fulmar")
 def one_client_sleeps(context):
-    """DEBUG SLEEP has who asks for it wait, nobody else; the slow log has it."""
+    """DEBUG SLEEP blocks only the calling client, and appears in the slow log."""
     with context.serve() as server, Connection(server.port) as sleeper, Connection(server.port) as client:
         def is_overtaken():
             client.ok("DEL", "a")
@@ -113,7 +113,7 @@ def one_client_sleeps(context):
 
 
 def is_silent(link):
-    """Whether nothing comes for a moment."""
+    """Whether no data arrives for 0.1 s."""
     link.socket.settimeout(0.1)
     try:
         return link.socket.recv(1, socket.MSG_PEEK) is None
@@ -125,7 +125,7 @@ def is_silent(link):
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def reads_without_touching(context):
-    """A key that only such a client reads is evicted like one that nobody reads."""
+    """A key that only a NO-TOUCH client reads is evicted like an unread key."""
     lru = context.serve(eviction="lru", max_memory="32MiB")
     with lru as server, Connection(server.port) as reader, Connection(server.port) as writer:
         for mode, stays in (("OFF", True), ("ON", False)):

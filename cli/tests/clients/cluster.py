@@ -1,9 +1,9 @@
-"""A cluster under test: nodes as processes, started, killed, paused and asked from here.
+"""A cluster under test: starts, kills, pauses and queries node processes.
 
 `Cluster` starts fulmar's nodes, or, when the server under test is redis-server, a Redis Cluster of
 as many primaries and their replicas (which is how the checks are developed and shown to fail).
 Nodes listen on loopback, or each in a network namespace of its own (cluster_network.py). All die
-with this process; call everything from the main thread, whose end would be theirs.
+with the thread that started them, so call everything from the main thread.
 
 What the nodes print and report is read here and nowhere else: `Node.is_ready`, `Cluster.map`,
 `Node.lag_ms`, `Node.provisional`.
@@ -47,9 +47,9 @@ def slot_of(key):
 
 
 def free_block():
-    """Ten ports of loopback, of which the first five are free, for UDP too; never the same twice.
+    """The first of ten loopback ports, of which the first five are free for TCP and UDP.
 
-    A node binds its own when it starts, so those given before may look free.
+    No block is returned twice: a node binds its ports only when it starts, so an earlier block may look free.
     """
     left = [first for first in port_blocks() if first not in GIVEN]
     for first in random.sample(left, len(left)):
@@ -64,7 +64,7 @@ def free_block():
 
 
 def fields(text):
-    """`name:value` lines."""
+    """Parses `name:value` lines into a dict."""
     require(isinstance(text, bytes), f"no lines but {text!r}")
     lines = text.decode("latin-1").splitlines()
     return dict(line.split(":", 1) for line in lines if ":" in line and line[0] != "#")
@@ -96,12 +96,12 @@ class Node:
 
     @property
     def map_port(self):
-        """Where the map sends cluster clients."""
+        """The port that the slot map advertises to cluster clients."""
         return self.port if self.cluster.is_redis else self.client_port
 
     @property
     def map_address(self):
-        """The same as MOVED spells it."""
+        """The advertised address, as it appears in MOVED."""
         return f"{self.host}:{self.map_port}"
 
     @property
@@ -111,7 +111,7 @@ class Node:
 
     @property
     def pid(self):
-        """Of its process; `ip netns exec` becomes the server, so it is the server's."""
+        """The server's pid, also under `ip netns exec`, which execs the server."""
         return self.server.pid
 
     @property
@@ -149,7 +149,7 @@ class Node:
         return command
 
     def start(self, wait=True):
-        """Starts its process; by default until clients can connect."""
+        """Starts its process; by default waits until clients can connect."""
         require(not self.is_running, f"{self} runs already")
         os.makedirs(self.directory, exist_ok=True)
         if self.server is not None:
@@ -176,7 +176,7 @@ class Node:
         self.server.process.wait(10)
 
     def pause(self):
-        """SIGSTOP; returns when all its threads stand still."""
+        """SIGSTOP; returns when the process has stopped."""
         self.signal(signal.SIGSTOP)
         wait_until(lambda: state(self.pid) == "T", 5, f"{self} stands still", 0.001)
 
@@ -190,7 +190,7 @@ class Node:
         code = self.server.wait(STOP_SECONDS_MAX)
         require(code == 0, f"{self}: exit code {code} after SIGTERM:\n{self.server.log_tail()}")
 
-    # ---- what it says
+    # ---- queries
 
     def connect(self, timeout=10.0):
         """A connection to it."""
@@ -225,7 +225,7 @@ class Node:
         return {name: float(value) for name, value in pairs}
 
     def is_ready(self):
-        """Whether it serves its part and its copies are synced."""
+        """Whether it serves its ranges and its replicas are in sync."""
         return self.lacks() is None
 
     def lacks(self):
@@ -247,10 +247,10 @@ class Node:
             return f"{self}: {error!r:.300}"
 
     def lag_ms(self):
-        """What a failover of it now would lose, as INFO replication publishes it.
+        """The replication lag from INFO replication: how many ms of writes a failover would lose now.
 
         The worst replica of `slave0:ip=...,state=online,offset=...,lag=...`: `lag_ms` where it is
-        given, else Redis's `lag` in seconds, of which up to one more may have passed.
+        reported, otherwise Redis's `lag` in whole seconds, plus one for rounding.
         """
         lags = [0.0]
         for name, value in self.info("replication").items():
@@ -262,7 +262,7 @@ class Node:
         return max(lags)
 
     def provisional(self):
-        """Whether it says that it acts without a quorum."""
+        """Whether it reports that it is running without a quorum."""
         info = {**self.info("cluster"), **self.cluster_info()}
         return any("provisional" in name and value.strip() not in ("0", "no")
                    for name, value in info.items())
@@ -271,8 +271,8 @@ class Node:
 class Cluster:
     """Nodes that know each other; use it as a context manager.
 
-    `count` is of nodes that own ranges. Redis has as many replica processes besides: `nodes` holds
-    all, `owners()` those that own something now. `flags` are fulmar's.
+    `count` is the number of nodes that own ranges. Redis runs its replicas as extra processes: `nodes` lists
+    all nodes, `owners()` those that own slots now. `flags` are fulmar's.
     """
 
     def __init__(self, context, count, network=None, replicas=1, start=True, **flags):
@@ -293,7 +293,7 @@ class Cluster:
         self.flags.setdefault("cluster_secret_file", self.file("secret", SECRET))
 
     def file(self, name, text):
-        """A file of the cluster's directory."""
+        """Writes a file in the cluster's directory; returns its path."""
         path = f"{self.directory}/{name}"
         with open(path, "w", encoding="utf-8") as file:
             file.write(text)
@@ -331,7 +331,7 @@ class Cluster:
             self._create_redis_cluster()
         self.wait_ready()
         if not self.is_redis:
-            # Copies are complete before the last primaries are where they should be.
+            # Replicas are in sync before the last primaries have moved to their final nodes.
             self.wait_still(self.nodes[0], 0.3)
 
     def _create_redis_cluster(self):
@@ -362,21 +362,21 @@ class Cluster:
                     node.server.kill()
             shutil.rmtree(self.directory, ignore_errors=True)
 
-    # ---- who owns what
+    # ---- slot ownership
 
     def live(self):
         """Nodes that run and are not paused."""
         return [node for node in self.nodes if node.is_running and not node.is_paused]
 
     def node_at(self, host, port):
-        """The node with that address, of any endpoint."""
+        """The node with this address, on any of its RESP ports."""
         for node in self.nodes:
             if node.host == host and port in (node.port, node.replica_port, node.client_port):
                 return node
         raise CheckFailed(f"{host}:{port} is no node of this cluster")
 
     def map(self, ask=None):
-        """What CLUSTER SLOTS of a node says: [(first slot, last slot, primary, [replicas])]."""
+        """A node's slot map, from CLUSTER SLOTS: [(first slot, last slot, primary, [replicas])]."""
         entries = (ask or self.live()[0]).call("CLUSTER", "SLOTS")
         require(isinstance(entries, list), f"CLUSTER SLOTS: {entries}")
         return [(first, last, *self._places(places)) for first, last, *places in entries]
@@ -386,14 +386,14 @@ class Cluster:
         return nodes[0], nodes[1:]
 
     def slots(self, ask=None):
-        """The primary of each slot, None for those without."""
+        """The primary of each slot; None for an unassigned slot."""
         table = [None] * SLOTS
         for first, last, primary, _ in self.map(ask):
             table[first:last + 1] = [primary] * (last + 1 - first)
         return table
 
     def owners(self, ask=None):
-        """The nodes that own something."""
+        """The nodes that own slots."""
         return sorted(set(self.slots(ask)) - {None}, key=lambda node: node.index)
 
     def owner_of(self, key, ask=None):
@@ -401,9 +401,9 @@ class Cluster:
         return self.slots(ask)[slot_of(key)]
 
     def lacks(self, owners=None, copies=None, nodes=None):
-        """Why not all live nodes (or `nodes`) are ready, say the same and lack no copy; or None.
+        """None if all live nodes (or `nodes`) are ready, agree on the map and lack no replica; else the reason.
 
-        `owners` and `copies` of each slot: as many as there can be, unless given.
+        `owners` is the expected number of primaries, `copies` of replicas per slot; by default, the most possible.
         """
         live = nodes or self.live()
         for node in live:
@@ -427,7 +427,7 @@ class Cluster:
         return f"{len(bare)} entries of the map lack a copy, as {bare[0]}" if bare else None
 
     def wait_ready(self, seconds=READY_SECONDS_MAX, **how):
-        """Waits until nothing is lacking; returns the seconds that it took."""
+        """Waits until `lacks` finds no problem; returns the seconds that it took."""
         started = time.monotonic()
         while reason := self.lacks(**how):
             require(time.monotonic() < started + seconds, f"after {seconds} s: {reason}")
@@ -435,7 +435,7 @@ class Cluster:
         return time.monotonic() - started
 
     def wait_still(self, node, seconds=0.5):
-        """Waits until nothing has been decided for so long: no range moves any more."""
+        """Waits until the epoch has not changed for `seconds`: ranges have stopped moving."""
         end = time.monotonic() + READY_SECONDS_MAX
         epoch, since = None, time.monotonic()
         while time.monotonic() < since + seconds:
@@ -469,7 +469,7 @@ class Cluster:
 
 
 def _canonical(entries):
-    """Entries of a map, neighbours of the same nodes joined, replicas in no order."""
+    """Normalises a slot map: merges adjacent entries with the same nodes, and sorts the replicas."""
     joined = []
     for first, last, primary, replicas in sorted(entries, key=lambda entry: entry[0]):
         nodes = (primary.index, sorted(node.index for node in replicas))

@@ -18,12 +18,12 @@ from redis_py import equal
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 KEYS = 300
-# Longest time in which a client got no answer: a failover, and a time-out of its own.
+# The longest a client may go without a reply: a failover plus its own timeout.
 GAP_SECONDS_MAX = 10.0
 
 
 class Client:
-    """One of the programs that this module's client programs run."""
+    """A running client program: change_client.py or change_client.cjs."""
 
     def __init__(self, name, command):
         self.name = name
@@ -31,13 +31,13 @@ class Client:
                                         preexec_fn=die_with_parent)  # noqa: PLW1509
 
     def answer(self):
-        """The next line of what it saw. Some libraries log to stdout, too."""
+        """Its next JSON report. Some libraries also log to stdout."""
         line = next((line for line in self.process.stdout if line.startswith("{")), None)
         require(line, f"{self.name} has ended")
         return json.loads(line)
 
     def look(self):
-        """Has it look at the cluster."""
+        """Asks it for a report on the cluster."""
         self.process.stdin.write("look\n")
         self.process.stdin.flush()
         return self.answer()
@@ -67,7 +67,7 @@ def commands(node):
 
 
 def require_truth(context, cluster, clients, keys_count, change):
-    """Each client reads its keys and counts all of them once, and no command takes a detour."""
+    """Each client reads its keys and counts each once, and no command is forwarded."""
     forwards = sum(sent(node) for node in cluster.live())
     for client in clients:
         seen = client.look()
@@ -81,7 +81,7 @@ def require_truth(context, cluster, clients, keys_count, change):
 
 
 def sent(node):
-    """Commands that a node has sent on to others."""
+    """The number of commands that a node has forwarded."""
     return int(node.info("cluster")["cluster_forwards_sent"])
 
 
@@ -101,7 +101,7 @@ def clients_count_right(context):
 
         second.kill()
         cluster.wait_ready()
-        # node-redis waits for a dead node to come back, unless another one sends it to the new owner.
+        # node-redis waits for a dead node to come back, unless another node redirects it to the new owner.
         others = [client for client in clients if client.name != "redis"]
         require_truth(context, cluster, others, keys_count, "a kill")
         second.start()
@@ -114,7 +114,7 @@ def clients_count_right(context):
         settle(cluster)
         require_truth(context, cluster, clients, keys_count, "a join")
 
-        # It has never asked for a map.
+        # redis-cli never asks for the slot map.
         keys = [f"{clients[0].name}:{i}" for i in range(50)]
         lines = "".join(f"WATCH {key}\nMULTI\nGET {key}\nEXEC\n" for key in keys)
         text = run_tool("redis-cli", "-c", "-h", second.host, "-p", second.port, stdin=lines.encode())
@@ -122,7 +122,7 @@ def clients_count_right(context):
 
 
 def settle(cluster):
-    """Waits until all is where it should be."""
+    """Waits until the cluster is ready and ranges have stopped moving."""
     cluster.wait_ready()
     cluster.wait_still(cluster.live()[0])
 

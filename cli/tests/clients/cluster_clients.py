@@ -1,7 +1,7 @@
 """Cluster clients that follow the map: redis-py, ioredis, node-redis, redis-cli, redis-benchmark.
 
-All unmodified, from their packages. What they need of a cluster is what a Redis Cluster gives, so
-these checks run against one too.
+All are unmodified, from their packages. They need only what Redis Cluster provides, so these checks also run
+against it.
 """
 
 import fcntl
@@ -39,7 +39,7 @@ def body(size):
 
 
 def cluster_client(cluster, **options):
-    """redis-py's cluster client, told of one node only."""
+    """redis-py's cluster client, with a single startup node."""
     if redis is None:
         raise Skip("redis-py is not installed for this Python (pip install redis)")
     node = cluster.nodes[0]
@@ -48,7 +48,7 @@ def cluster_client(cluster, **options):
 
 
 def replicated(cluster):
-    """Waits until the replicas have what the primaries had a moment ago."""
+    """Waits until the replicas have caught up with all earlier writes."""
     for node in cluster.owners():
         with node.connect() as link:
             link.ok("SET", key_of(cluster, node), "x")
@@ -107,7 +107,7 @@ def redis_py_cluster(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def redis_py_reads_replicas(context):
-    """redis-py with read_from_replicas: replicas of other addresses answer, with the values."""
+    """redis-py with read_from_replicas: replicas have their own addresses and return the right values."""
     with Cluster(context, 3) as cluster, cluster_client(cluster, read_from_replicas=True) as r:
         keys = [f"key:{i}" for i in range(300)]
         for key in keys:
@@ -125,7 +125,7 @@ def redis_py_reads_replicas(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def redirections(context):
-    """MOVED and CROSSSLOT as a cluster client must get them; its DBSIZE is its node's."""
+    """A cluster client gets MOVED and CROSSSLOT; its DBSIZE counts only the keys of the node it asks."""
     with Cluster(context, 3) as cluster:
         slots = cluster.slots()
         keys = [b"key:%d" % i for i in range(300)]
@@ -158,7 +158,7 @@ def redirections(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def maps_agree(context):
-    """CLUSTER SLOTS, SHARDS and NODES say the same on every node; the rest of CLUSTER."""
+    """CLUSTER SLOTS, SHARDS and NODES agree on every node; other CLUSTER subcommands are checked too."""
     with Cluster(context, 3) as cluster:
         want = cluster.slots()
         for node in cluster.nodes:
@@ -201,7 +201,7 @@ def maps_agree(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def map_comes_before_moved(context):
-    """While a node hands its ranges over: who sends MOVED has the new owner in CLUSTER SLOTS."""
+    """During a handover, a node that replies MOVED already lists the new owner in CLUSTER SLOTS."""
     with Cluster(context, 3) as cluster:
         node = cluster.owners()[1]
         slots = cluster.slots()
@@ -221,7 +221,7 @@ def map_comes_before_moved(context):
 
 
 def follow_moves(cluster, node, link, keys):
-    """Writes keys that a node hands over until all are redirected, or it is gone; those that were."""
+    """Writes `keys` during a handover until all are redirected or the node is gone; returns the redirected keys."""
     redirected, end = set(), time.monotonic() + 20
     while len(redirected) < len(keys) and time.monotonic() < end:
         for key in keys:
@@ -243,7 +243,7 @@ def follow_moves(cluster, node, link, keys):
 
 
 def start_hand_over(cluster, node):
-    """Begins to move all ranges off a node; a function that waits for its end."""
+    """Starts moving all ranges off a node; returns a function that waits for the move to finish."""
     if cluster.is_redis:
         replica = next(replicas[0] for _, _, primary, replicas in cluster.map()
                        if primary is node)
@@ -271,7 +271,7 @@ def run_tool(*command, stdin=None, timeout=60):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def redis_cli_cluster(context):
-    """redis-cli -c follows redirections; --cluster check and info find a whole cluster."""
+    """redis-cli -c follows redirections; --cluster check and info report a healthy cluster."""
     with Cluster(context, 3) as cluster:
         node = cluster.owners()[0]
         place = ("-h", node.host, "-p", node.port)
@@ -345,7 +345,7 @@ def node_clients(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def clients_outlive_a_failover(context):
-    """redis-py's cluster client goes on by itself after a primary has died."""
+    """redis-py's cluster client recovers by itself after a primary has died."""
     with Cluster(context, 3) as cluster, cluster_client(cluster) as r:
         keys = [f"key:{i}" for i in range(200)]
         for key in keys:

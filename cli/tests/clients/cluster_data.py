@@ -29,7 +29,7 @@ def write_all(cluster, keys, size=0, wait=0, value=value_of):
 
 
 def read_all(cluster, keys, node=None):
-    """The values of keys, each asked of its owner, or all of one node (as a plain client)."""
+    """Reads each key from its owner, or all of them through `node` as a plain client."""
     found = {}
     groups = {node: keys} if node else by_owner(cluster, keys)
     for owner, mine in groups.items():

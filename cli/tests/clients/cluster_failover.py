@@ -1,9 +1,9 @@
-"""A node is lost under load: for how long its ranges answer errors, and what is lost.
+"""A node is lost under load: how long its ranges return errors, and what data is lost.
 
-The load (cluster_load.py) is 2,000 requests/s on 40 ranges over all nodes, 80 % GET. Of the ranges
-that the lost node owned the window of errors is measured, at most 2 s at p99 and 1.2 s at the
-median; the others have no error. Replies are judged by the load. Afterwards the lost copies are
-made anew by the nodes that are left, the node comes back, and the digests are equal.
+The load (cluster_load.py) is 2,000 requests/s on 40 ranges over all nodes, 80 % GET, and validates every
+reply. The error window of the lost node's ranges must be at most 2 s at p99 and 1.2 s at the median; other
+ranges must have no errors. Afterwards the remaining nodes rebuild the lost copies, the node comes back, and
+the digests must be equal.
 """
 
 import functools
@@ -20,16 +20,16 @@ from harness import require, wait_until
 
 WINDOW_P99_MAX, WINDOW_MEDIAN_MAX = 2.0, 1.2
 RESTART_SECONDS_MAX = 0.1
-# The windows of one round are one event's. With fewer rounds than this there is no median.
+# All windows of a round come from one event, so the median needs at least this many rounds.
 MEDIAN_ROUNDS_MIN = 10
-# The short form runs on shared cores, where a pause of the scheduler is longer than what is measured.
+# The short form runs on shared cores, where a scheduler stall is longer than the latency being measured.
 LATENCY_SLACK_SECONDS = 0.25
 
 
 def lose_one(context, cluster, generator, strike, mend, plain):
-    """One round: steady, strike, settled, whole without it, mend, whole again.
+    """One round: steady load, the fault (`strike`), failover, rebuild, the repair (`mend`), full recovery.
 
-    The windows of errors, and how many times longer the other ranges' p99 was meanwhile.
+    Returns the error windows, and the factor by which the other ranges' p99 grew during the fault.
     """
     steady, struck = (4, 4) if context.long else (1.5, 2.5)
     victim = generator.choice(cluster.owners())
@@ -37,10 +37,10 @@ def lose_one(context, cluster, generator, strike, mend, plain):
     started = time.monotonic()
     with Load(cluster, generator.random(), plain=plain, nodes=rest if plain else None) as load:
         time.sleep(steady)
-        # Ranges may have moved back to it until now.
+        # Ranges may have been moving back to the victim until now.
         hit = load.ranges_of([victim], cluster.slots(rest[0]))
         others = [number for number in load.ranges if number not in hit]
-        # What is under way at that moment was due before.
+        # Requests in flight at the fault were due slightly earlier.
         at = load.fault(hit) - 0.1
         strike(victim)
         time.sleep(struck)
@@ -71,7 +71,7 @@ def lose_one(context, cluster, generator, strike, mend, plain):
 
 
 def judge(context, rounds):
-    """All rounds together."""
+    """Checks the targets over all rounds."""
     ratio = percentile(sorted(ratio for _, ratio in rounds), 0.5)
     context.note(f"other ranges' p99 was {ratio:.2f} times that of before (median of the rounds)")
     context.target(ratio <= 2, f"other ranges' p99 was {ratio:.2f} times as long")
@@ -88,7 +88,7 @@ def judge(context, rounds):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def the_judge_sees_flaws(context):
-    """The load's judge itself: a lost, an old, a foreign and a future value are each found."""
+    """Tests the load's validator: it detects a lost value, a stale one, another key's, and one not yet written."""
     keys = {}
 
     def is_seen(load, text, word):
@@ -127,7 +127,7 @@ def killed_under_load(context):
 
 @check(timeout=200, shards=(2,), dispatch=("borrow",))
 def cut_off_under_load(context):
-    """The same by cutting the node off from everybody; it wakes up to a cluster without it."""
+    """Like killed_under_load, but the node is isolated; it returns to a cluster that has moved on without it."""
     rounds, generator = 50 if context.long else 1, random.Random(context.seed)
     network = Network()
     with Cluster(context, 5, network=network) as cluster:
@@ -142,10 +142,10 @@ def cut_off_under_load(context):
 
 @check(timeout=100, shards=(2,), dispatch=("borrow",))
 def killed_and_back_at_once(context):
-    """kill -9 and start again within 100 ms, before anybody missed it: no replicated key lost.
+    """kill -9 and a restart within 100 ms, before the failure is detected: no replicated key is lost.
 
-    The node comes back empty. Who takes it for the old one makes its replicas empty too, as a
-    Redis Cluster without persistence does.
+    The node comes back empty. Mistaking it for the old process would empty its replicas too, as happens in a
+    Redis Cluster without persistence.
     """
     rounds, generator = 50 if context.long else 3, random.Random(context.seed)
     keys = [b"key:%d" % i for i in range(20_000 if context.long else 3000)]
@@ -168,7 +168,7 @@ def killed_and_back_at_once(context):
                 other = generator.choice(cluster.nodes)
                 require_all(cluster, keys, size=100, node=other, what=f"round {number}, by {other}")
                 with other.connect() as link:
-                    # A range that changes hands meanwhile is counted twice, or not at all.
+                    # A range that moves during DBSIZE is counted twice, or not at all.
                     wait_until(lambda: link.call("DBSIZE") == len(keys), 5, "the right DBSIZE")
         cluster.verify()
     context.note(f"{rounds} times, {len(keys)} keys, back after {slowest:.3f} s at most")

@@ -1,12 +1,13 @@
-"""Five nodes under random faults: clients record a history (history_clients.py), and history_rules.py judges it.
+"""Five nodes under random faults: clients record a history (history_clients.py), and history_rules.py checks it.
 
-A round is some faults, their repair, and reading all keys through all nodes once they have settled. A seed decides a
-cluster's flags and the schedules of its rounds; the next cluster has the next seed. Which nodes failed is read from
-the nodes' logs, not from the schedule, so a failover that a busy machine causes is one like any other.
+A round injects faults, repairs them, and reads all keys through all nodes once they have settled. A seed
+determines a cluster's flags and the schedules of its rounds; the next cluster uses the next seed. Node
+failures are read from the logs, not from the schedule, so a failover caused by a busy machine counts like any
+other.
 
     FULMAR_HISTORY_MINUTES=60 FULMAR_HISTORY_DIR=findings run.py --long cluster_history.random_faults
 
-FULMAR_HISTORY_MINUTES  how long the long form begins new clusters (default 2)
+FULMAR_HISTORY_MINUTES  how long the long form keeps starting new clusters (default 2)
 FULMAR_HISTORY_DIR      gets a line for each round as it ends, and the history and the logs of those with findings
 FULMAR_HISTORY_STEPS    one schedule for all rounds, as findings print it: "drop 0123 4; wait 2.5"
 
@@ -37,7 +38,7 @@ MINUTES = float(os.environ.get("FULMAR_HISTORY_MINUTES", "2"))
 DIRECTORY = os.environ.get("FULMAR_HISTORY_DIR")
 STEPS = os.environ.get("FULMAR_HISTORY_STEPS")
 SETTLE_SECONDS_MAX = 60
-# The longest silence of a node that was not stopped is added to it.
+# The longest response gap of any node that was not stopped is added to this slack.
 TTL_SLACK_SECONDS = 0.05
 GONE = re.compile(r"node (\w{16}) .*(taken for dead|no member any more|started again)")
 # A fault and its repair; a to e are the nodes in a random order.
@@ -56,7 +57,7 @@ FAULTS = {
     "term": ("term {a}", "heal; start {a}"),
     "pause": ("pause {a}", "resume {a}"),
 }
-# The short form's rounds: each has one of its faults.
+# The short form's rounds: each picks one fault from its tuple.
 SHORT_ROUNDS = {"serve": [("link", "one way"), ("deaf", "mute", "1|4", "2|3")], "refuse": [("kill", "pause", "1|4")]}
 
 
@@ -85,7 +86,7 @@ def settled_epoch(cluster):
 
 
 def settle(cluster):
-    """Waits until the nodes agree; their epoch."""
+    """Waits until the nodes agree; returns their epoch."""
     return wait_until(lambda: settled_epoch(cluster), SETTLE_SECONDS_MAX, "the nodes settle", 0.1)
 
 
@@ -109,7 +110,7 @@ class Round:
             network.shake(int(args[0]) / 100)
         elif verb == "heal":
             network.heal()
-            network.losses.clear()  # the next one has nothing to do
+            network.losses.clear()  # makes the next heal a no-op
         elif verb == "cut":
             network.partition(*([int(digit) for digit in side] for side in args))
         elif verb == "drop":
@@ -140,7 +141,7 @@ class Round:
         return self.old_logs + [(node.index, node.server.output("stderr")) for node in self.cluster.nodes]
 
     def failures(self):
-        """What the logs tell of this round. Leaving is no failure, unless there are others."""
+        """This round's node failures, from the logs. A graceful leave counts only if there is also a real failure."""
         failures, leaves = set(), set()
         for writer, log in self.logs():
             epoch = 0
@@ -157,7 +158,7 @@ class Round:
         return failures | leaves if failures else failures
 
     def last_reads(self):
-        """All keys through all nodes, with equal copies; None if the cluster changed meanwhile."""
+        """Reads all keys through all nodes; None if a read fails, copies differ or the cluster changed meanwhile."""
         epoch = settle(self.cluster)
         reads = self.recorder.read_all(epoch)
         try:
@@ -180,7 +181,7 @@ class Round:
                        TTL_SLACK_SECONDS + silence)
 
     def judge(self, steps, linger, totals):
-        """Plays the round and counts; returns lines that say what is wrong."""
+        """Plays the round and updates `totals`; returns lines that describe the findings."""
         try:
             history = self.play(steps, linger)
         except NO_ANSWER as error:
@@ -221,7 +222,7 @@ def rounds_of(context, network, seed, totals, faults):
         plans = [[generator.choice(names)] for names in SHORT_ROUNDS[flags["minority"]]]
     network.heal()
     network.count = 0  # the namespaces are used again
-    # Copies of hot keys may be old by design.
+    # Copies of hot keys may be stale by design.
     with Cluster(context, 5, network=network, start=False, log_format="json", hot_copy_ms=0, **flags) as cluster:
         # Without --join the first node founds the cluster at once.
         first = cluster.nodes[0]
@@ -277,14 +278,14 @@ def random_faults(context):
 
 @check(timeout=10, shards=(1,), only="fulmar")
 def made_up_histories(_):
-    """Each rule finds its violation, and lets pass what the docs allow."""
+    """Each rule detects its violation, and accepts what the docs allow."""
 
     def op(command, value=None, **more):
         return {"command": command, "value": value, **more}
 
     a, b, get_a, get_b, nil = op("SET", "a"), op("SET", "b"), op("GET", "a"), op("GET", "b"), op("GET")
     one, unknown, later, last = op("INCR", 1), {"outcome": UNKNOWN}, {"epoch": 1}, {"is_last": True}
-    # The rule, the operations (one a second, at node 0), and who fails in epoch 0. The primary is node 1.
+    # The rule, the operations (one a second, at node 0), and the nodes that fail in epoch 0. The primary is node 1.
     cases = [
         (None, [nil, a, get_a, b, get_b, op("DEL"), nil]),
         ("invented", [a, get_b]),

@@ -1,9 +1,9 @@
-"""One key that takes nearly all reads of a cluster: its copies, who pays, and how old they may be.
+"""One key gets nearly all of a cluster's reads: its copies, their staleness, and each node's CPU use.
 
-Plain clients are spread over the nodes. The key's owner lets the others answer reads of it for 250 ms
-(`--hot-copy-ms`), and no reply may be older: the last write that was confirmed before a read was sent,
-less that time, is the oldest that it may give. The client library asks the owner until it learns what is
-hot, and any node then.
+Plain clients are spread over the nodes. The key's owner gives the other nodes a 250 ms lease
+(`--hot-copy-ms`) to answer reads of it. No reply may be staler: a read must see every write confirmed at
+least that long before it was sent. The client library reads from the owner until it learns that the key is
+hot, and then from any node.
 """
 
 import bisect
@@ -40,7 +40,7 @@ LIBRARY_RATE = 15_000
 
 
 def load(links, generator, seconds, hot_share):
-    """Batches of GETs of values of one length at a fixed pace, by these connections; how many GETs."""
+    """Sends batches of GETs for equal-sized values over `links` at a fixed rate; returns the number of GETs."""
     reply_bytes = BATCH * len(b"$%d\r\n%b\r\n" % (len(VALUE), VALUE))
     count, started = 0, time.monotonic()
     while time.monotonic() < started + seconds:
@@ -56,7 +56,7 @@ def load(links, generator, seconds, hot_share):
 
 
 def copy_reads(nodes):
-    """Reads that copies have answered, of all these nodes."""
+    """The number of reads answered from hot-key copies, summed over `nodes`."""
     return sum(int(node.info("cluster")["cluster_hot_copy_reads"]) for node in nodes)
 
 
@@ -67,7 +67,7 @@ def wait_for_no_copies(context, cluster):
 
 
 def measured(cluster, links, generator, seconds, hot_share):
-    """Of a load: each node's CPU in parts of the mean, microseconds of all per read, and the reads."""
+    """Runs a load; returns each node's CPU relative to the mean, total CPU microseconds per read, and the reads."""
     before = [cpu_ns(node.pid) for node in cluster.nodes]
     count = load(links, generator, seconds, hot_share)
     used = [cpu_ns(node.pid) - was for node, was in zip(cluster.nodes, before)]
@@ -75,7 +75,7 @@ def measured(cluster, links, generator, seconds, hot_share):
 
 
 def bytes_and_segments_sent(pid, port):
-    """What a process has sent on its connections to a port: bytes, and segments that carried some."""
+    """The bytes and TCP data segments that a process has sent on its connections to a port."""
     listed = run("ss", "-tinpH", "state", "established", "dport", "=", str(port)).splitlines()
     bytes_sent = segments = 0
     for about, details in zip(listed[::2], listed[1::2]):
@@ -88,7 +88,7 @@ def bytes_and_segments_sent(pid, port):
 
 @check(timeout=60, shards=(1,), only="fulmar", measures=True)
 def what_a_turn_forwards_is_one_message(context):
-    """Increments of one key of another node, many at once: few messages carry them, and each counts."""
+    """Concurrent INCRs of another node's key are forwarded in few messages, and each is applied once."""
     clients, rounds = 20, 20
     with Cluster(context, 2) as cluster, contextlib.ExitStack() as stack:
         owner = cluster.slots()[slot_of(HOT)]
@@ -112,10 +112,10 @@ def what_a_turn_forwards_is_one_message(context):
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def no_node_is_loaded_alone(context):
-    """90 % of all reads are of one key: no node's share of the CPU is above 1.3 times that which uniform keys give it.
+    """90 % of reads go to one key: no node's CPU share exceeds 1.3 times its share with uniform keys.
 
-    Without copies the others work for plain clients as hard as the owner: they forward. It is the price
-    of a read that falls. Clients that know the map ask the owner alone, or its replicas too.
+    Without copies, forwarding for plain clients keeps the other nodes as busy as the owner; copies lower the
+    cost per read. Cluster clients read from the owner only, or also from its replicas.
     """
     generator, seconds = random.Random(context.seed), 8 if context.long else 1
     shares, costs = {}, {}
@@ -127,7 +127,7 @@ def no_node_is_loaded_alone(context):
         return count
 
     def answered_by_copies(links):
-        """Measures the hot load; the share of its reads that copies answer."""
+        """Measures the hot-key load; returns the share of its reads answered from copies."""
         before = copy_reads(cluster.nodes)
         count = note_down("hot", links, 0.9)
         return (copy_reads(cluster.nodes) - before) / count
@@ -142,7 +142,7 @@ def no_node_is_loaded_alone(context):
             note_down("uniform", links, 0.0)
             load(links, generator, seconds / 4, 0.9)
             if lease_ms:
-                # Two of three reads come to another node than the owner, nine of ten are of the key.
+                # Two reads in three reach a node other than the owner, and nine in ten are for the hot key.
                 wait_until(lambda: answered_by_copies(links) > 0.5, context.patience(seconds), "copies answer most reads")
             else:
                 require(answered_by_copies(links) == 0, "copies answer without a lease")
@@ -160,7 +160,7 @@ def no_node_is_loaded_alone(context):
         share = shares.get((clients, lease_ms), [])
         context.note(f"--hot-copy-ms {lease_ms}, {clients}: {cost:.2f} us of CPU per read; shares of the mean "
                      f"{', '.join(f'{one:.2f}' for one in share)}")
-    # Whom the load asks first answers smaller batches, and needs more by itself.
+    # The node that the load asks first answers smaller batches, so it always uses more CPU.
     busiest = max(hot / uniform for hot, uniform in zip(shares["hot", 250], shares["uniform", 250]))
     context.target(busiest <= SHARE_MAX, f"a node has {busiest:.2f} times its share of uniform keys")
     if context.long:
@@ -169,7 +169,7 @@ def no_node_is_loaded_alone(context):
 
 
 class LibraryLoad:
-    """loadgen reading through the client library, and what CPU each node uses meanwhile."""
+    """Runs loadgen's reads through the client library, and samples each node's CPU meanwhile."""
 
     def __init__(self, context, cluster, seconds, *flags, rate=LIBRARY_RATE):
         binary = os.path.join(os.path.dirname(context.server), "loadgen")
@@ -195,32 +195,32 @@ class LibraryLoad:
         context.target(self.count >= 0.95 * seconds * rate, f"{self.count} reads in {seconds} s")
 
     def used(self, begin, end):
-        """Seconds between the first and the last sample of a time, and each node's CPU between them."""
+        """The seconds between the first and last sample of an interval, and each node's CPU time between them."""
         within = [sample for sample in self.samples if begin <= sample[0] <= end]
         (first, before), (last, after) = within[0], within[-1]
         return last - first, [now - was for was, now in zip(before, after)]
 
     def cost(self, begin, end):
-        """Microseconds of all nodes' CPU per read, at the pace that was kept."""
+        """CPU microseconds of all nodes per read, at a rate of LIBRARY_RATE."""
         seconds, used = self.used(begin, end)
         return sum(used) / (seconds * LIBRARY_RATE) / 1000
 
     def busiest(self, begin, end):
-        """The busiest node's CPU in parts of the mean."""
+        """The busiest node's CPU relative to the mean."""
         _, used = self.used(begin, end)
         return max(used) / sum(used) * len(used)
 
 
 @check(timeout=240, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def the_library_spreads_a_hot_key(context):
-    """90 % of all reads are of one key: each node but its owner answers a good part of them from a copy."""
+    """90 % of reads go to one key: every node except its owner answers a sizeable share from a copy."""
     with Cluster(context, 3, hot_key_rps=LOW_RPS) as cluster:
         def is_spread():
             before = [copy_reads([node]) for node in cluster.nodes]
             hot = LibraryLoad(context, cluster, 4, "--prefill", "--hot-keys", "1", "--hot-share", "90", rate=2000)
             shares = sorted((copy_reads([node]) - was) / hot.count for node, was in zip(cluster.nodes, before))
             context.note(f"each node's copies answered {', '.join(f'{share:.2f}' for share in shares)} of the reads")
-            # 0.3 each, once the library has learnt what is hot.
+            # About 0.3 each, once the library has learnt that the key is hot.
             return min(shares[1:]) > 0.1
 
         wait_until(is_spread, 20, "the library asks all nodes")
@@ -243,7 +243,7 @@ def measure_the_library(context):
                 answered = (copy_reads(cluster.nodes) - before) / (seconds * LIBRARY_RATE)
                 wait_for_no_copies(context, cluster)
                 gone = time.monotonic() - over
-                # The first half second fills, or is used to begin.
+                # The first half second is prefill or start-up.
                 usual.append(uniform.cost(0.5, 2.5))
                 costs.append(hot.cost(SPREAD_SECONDS_MAX, seconds))
                 first, soon = hot.busiest(0, 0.5), hot.busiest(SPREAD_SECONDS_MAX, SPREAD_SECONDS_MAX + 0.5)
@@ -259,7 +259,7 @@ def measure_the_library(context):
 
 
 class Watched:
-    """The hot key, written ten times a second, and what its readers may still see."""
+    """Writes the hot key ten times a second, and checks how stale its readers' values are."""
 
     def __init__(self, reader_nodes, writer_node):
         self.number = 0
@@ -282,7 +282,7 @@ class Watched:
             job.join(5)
 
     def go_on(self, do, node):
-        """Does something with connections to a node, again and again; a node may be lost meanwhile."""
+        """Calls `do` in a loop on a connection to `node`, reconnecting if the node is lost."""
         while not self.is_over:
             try:
                 with node.connect(1.0) as link:
@@ -296,7 +296,7 @@ class Watched:
                 return
 
     def write(self, link):
-        """Writes the next number, reads it behind that on the same connection, has it confirmed."""
+        """Writes the next number, reads it back on the same connection, and confirms it with WAIT."""
         self.number += 1
         link.send(encode("SET", HOT, "%0100d" % self.number) + encode("GET", HOT)
                   + encode("WAIT", 1, 300))
@@ -308,7 +308,7 @@ class Watched:
         time.sleep(0.1)
 
     def read(self, link):
-        """Reads it a few times at once: no value older than the lease, nor than the one before."""
+        """Pipelines reads of the key: no value may be staler than the lease allows, or older than the previous one."""
         sent, last = time.monotonic(), 0
         link.send(encode("GET", HOT) * 20)
         for _ in range(20):
@@ -322,7 +322,7 @@ class Watched:
         time.sleep(0.004)
 
     def judge(self, sent, number, last):
-        """A reply to what was sent then."""
+        """Validates the reply `number` to a read sent at `sent`; `last` is the previous reply."""
         confirmed = list(self.confirmed)
         place = bisect.bisect_left(confirmed, (sent - LEASE_SECONDS - CLOCK_SECONDS, 0))
         floor = confirmed[place - 1][1] if place else 0
@@ -372,13 +372,13 @@ def no_value_is_older_than_its_lease(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def what_is_not_copied(context):
-    """Keys that end sooner than a lease, or are written as often as read; HTTP gets copies, too."""
+    """Keys that expire within a lease, or are written often, are not copied; HTTP reads use copies too."""
     with Cluster(context, 3, hot_key_rps=threshold(context)) as cluster:
         owner = cluster.slots()[slot_of(HOT)]
         other = next(node for node in cluster.nodes if node is not owner)
 
         def by_copies(seconds, writing=None):
-            """What copies answer while the key is read through another node."""
+            """Reads the key through a node other than its owner; returns how many reads a copy answered."""
             before, end = copy_reads([other]), time.monotonic() + seconds
             with other.connect() as reader, owner.connect() as writer:
                 while time.monotonic() < end:
@@ -404,7 +404,7 @@ def what_is_not_copied(context):
         for _ in range(20):
             require(json.loads(other.http(f"/{HOT}")[1]) == {"value": VALUE.decode()},
                     "another value by HTTP")
-        # Cores count what they did once a tick.
+        # Cores update their counters once per tick.
         wait_until(lambda: copy_reads([other]) > before, 10, "a copy answers HTTP")
         require("fulmar_cluster_hot_copy_reads_total" in other.metrics(), "not in the metrics")
 

@@ -1,9 +1,8 @@
-"""An open-loop load on a cluster that knows what each reply must be.
+"""An open-loop cluster load that validates every reply.
 
-`Load` is a process of its own (cluster_load_loop.py): so many requests a second, at times fixed
-beforehand, whatever the cluster does; 80 % GET, 20 % SET, a part of the SETs followed by WAIT 1.
-Every value names its key and carries a counter, and each key is written by this process only, so a
-reply is judged when it comes:
+`Load` is a separate process (cluster_load_loop.py) that sends requests at a fixed rate, whatever the cluster
+does: 80 % GET, 20 % SET, some of the SETs followed by WAIT 1. Every value names its key and carries a
+counter, and only this process writes the keys, so each reply is validated on arrival:
 
 - never another key's value, nor a counter that was not sent yet;
 - never older than the last write of the key that WAIT confirmed before the read was sent;
@@ -12,8 +11,8 @@ reply is judged when it comes:
 
 It is a cluster client (it follows MOVED, and asks any other node when one does not answer) or a
 plain one that sends each request to any node (`plain=True`). Nothing is retried but redirections:
-the next request is the next sample. Keys are those of a few ranges, so that each range is asked
-often enough to measure its own window of errors.
+the next request is the next sample. The keys belong to only a few ranges, so each range gets enough requests
+to measure its own error window.
 """
 
 import collections
@@ -37,9 +36,9 @@ class Result:
     misses: int
 
     def windows(self, ranges, since, until=float("inf")):
-        """Seconds of errors of each range: from its first failure to its next lasting success.
+        """Each range's error window in seconds: from its first failure to its next lasting success.
 
-        A range that was asked again too seldom to tell counts until its last failure.
+        If no request followed a range's last failure, its window ends at that failure.
         """
         by_range = collections.defaultdict(list)
         for sample in self.samples:
@@ -57,13 +56,13 @@ class Result:
         return sorted(windows)
 
     def failures(self, since=0.0, until=float("inf"), ranges=None):
-        """The failed samples of a time, of those ranges only."""
+        """The failed samples of an interval, optionally only those of `ranges`."""
         return [sample for sample in self.samples if sample.failure and since <= sample.due < until
                 and (ranges is None or sample.range in ranges)]
 
     def require_answered(self, context, when, since=0.0, until=float("inf"), ranges=None):
-        """No request has failed. A stalled machine causes some time-outs, so these only miss a target, as long as
-        most requests of each range were answered."""
+        """Requires that no request failed. A stalled machine causes some timeouts, so they count only as a
+        missed target, as long as most requests of each range were answered."""
         failures = self.failures(since, until, ranges)
         errors = [sample for sample in failures if sample.failure not in ("late", "no answer")]
         require(not errors, f"{len(errors)} errors {when}: {errors[:3]}")
@@ -73,12 +72,12 @@ class Result:
         context.target(not failures, f"{len(failures)} time-outs {when}: {failures[:3]}")
 
     def unserved(self, ranges, since, until=float("inf")):
-        """Those of the ranges of which no request was both due and answered within a time."""
+        """The `ranges` in which no request was both due and answered within the interval."""
         return set(ranges) - {sample.range for sample in self.samples if sample.seconds is not None
                               and since <= sample.due < until - sample.seconds}
 
     def latency(self, share, since=0.0, until=float("inf"), ranges=None):
-        """A percentile of what was answered, in seconds from when it was due."""
+        """A latency percentile of the answered requests, in seconds from when each was due."""
         return percentile(sorted(
             sample.seconds for sample in self.samples
             if sample.seconds is not None and since <= sample.due < until
@@ -86,12 +85,12 @@ class Result:
 
 
 def percentile(ordered, share):
-    """Of values in order; 0 of none."""
+    """A percentile of sorted values; 0 if there are none."""
     return ordered[min(len(ordered) - 1, int(len(ordered) * share))] if ordered else 0.0
 
 
 def spread_ranges(slots, count):
-    """So many ranges, as evenly over the owners of the slots as there are."""
+    """Picks `count` ranges, spread as evenly as possible over the slot owners."""
     by_owner = collections.defaultdict(list)
     for number in range(SLOTS // RANGE_SLOTS):
         by_owner[slots[number * RANGE_SLOTS]].append(number)
@@ -123,7 +122,7 @@ class Load:
         slots = cluster.slots()
         self.ranges = spread_ranges(slots, ranges)
         self.owners = {number: slots[number * RANGE_SLOTS] for number in self.ranges}
-        # MOVED names the map's port. Under two addresses a silent node would time out twice.
+        # MOVED uses the advertised port. Known by two addresses, an unresponsive node would time out twice.
         address = {node: node.address if plain else (node.host, node.map_port) for node in cluster.nodes}
         settings = {"addresses": [address[node] for node in nodes or cluster.nodes],
                     "table": [address[node] for node in slots],
@@ -140,7 +139,7 @@ class Load:
         self.ask("hello")
 
     def ask(self, *message):
-        """Tells the load something; returns its answer."""
+        """Sends a message to the load process; returns its answer."""
         require(self.process.is_alive() or self.pipe.poll(), "the load has died")
         self.pipe.send(message)
         require(self.pipe.poll(30), f"the load does not answer to {message[0]}")
@@ -158,8 +157,7 @@ class Load:
         return [number for number in self.ranges if owner[number] in nodes]
 
     def fault(self, ranges=None):
-        """A fault is about to hit these ranges (default: all): they may lose what nobody waited
-        for."""
+        """Announces a fault in `ranges` (default: all): they may lose writes that WAIT did not confirm."""
         self.ask("fault", self.ranges if ranges is None else ranges)
         return time.monotonic()
 
@@ -168,7 +166,7 @@ class Load:
         self.ask("settled")
 
     def stop(self):
-        """Ends it; its result. Its flaws fail the check at the end of the context."""
+        """Stops the load; returns its result. Invalid replies fail the check when the context exits."""
         if self.result is None:
             self.result = Result(**self.ask("stop"))
             self.process.join(5)

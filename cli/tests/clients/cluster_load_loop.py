@@ -1,8 +1,7 @@
-"""The process of a cluster load: one loop over nonblocking sockets, and the judge of its replies.
+"""The cluster load's process: an event loop over nonblocking sockets that validates the replies.
 
-cluster_load.py says what it does; it is steered by messages through a pipe. A key has at most one
-write on its way at a time, and a write that failed may still come true later, or not: reading it is
-right at any time.
+See cluster_load.py for its behaviour; it is controlled through a pipe. A key has at most one write in flight.
+A failed write may still take effect later, so reading its value is valid at any time.
 """
 
 import collections
@@ -25,13 +24,13 @@ TIMEOUT_SECONDS = 0.5
 WRITE_SHARE = 0.2
 REDIRECTIONS_MAX = 5
 FLAWS_MAX = 20
-# A node that did not answer is not asked until it answers a probe; this often there is one.
+# The probe interval. An unresponsive node gets no requests until it answers a probe.
 PROBE_SECONDS = 0.1
 
 
 @dataclasses.dataclass
 class Sample:
-    """One request: when it was due, of which range, its latency or its failure."""
+    """One request: when it was due, its range, and its latency or failure."""
 
     due: float
     range: int
@@ -40,10 +39,10 @@ class Sample:
 
 
 def run_load(settings, pipe):
-    """The process's whole life."""
+    """The process's entry point."""
     die_with_parent()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    # A collection would stop the load for as long as it takes to look at all samples.
+    # Garbage collection would stall the load while it scans all samples.
     gc.disable()
     try:
         _Loop(pipe, **settings).run()
@@ -60,12 +59,12 @@ class _Key:
         self.range = slot_of(name) // RANGE_SLOTS
         self.sent = self.acknowledged = self.waited = 0
         self.is_forgiven = self.is_being_written = False
-        # Writes of which nobody knows whether, or when, they were executed.
+        # Writes with an unknown outcome: they may be executed at any time, or never.
         self.unknown = set()
 
 
 class _Request:
-    """One request on its way."""
+    """One request in flight."""
 
     __slots__ = ("sample", "key", "payload", "count", "floor", "waited_floor", "counter", "hops",
                  "is_waited", "was_forgiven")
@@ -90,17 +89,17 @@ class _Link:
     def __init__(self, loop, address):
         self.loop, self.address = loop, address
         self.pending = collections.deque()
-        # Whether the first pending request's WAIT is all that it lacks, and counts.
+        # Whether the first pending request only awaits its WAIT reply, and whether that reply counts.
         self.is_waiting = self.wait_counts = False
         self.received = bytearray()
-        # Who asks for the map is a cluster client from then on.
+        # A client that asks for the slot map becomes a cluster client.
         self.unsent = bytearray(encode("PING") if loop.plain else encode("CLUSTER", "NODES"))
         self.has_answered = False
         self.socket = socket.socket()
         self.socket.setblocking(False)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # What a cut network held up must not come to a node, from the kernel, when nobody knows of it
-        # any more: the next load counts from 1 again.
+        # After a close the kernel must not deliver data that a partition held up: the next load's counters
+        # start from 1 again.
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.is_open = True
         loop.open.add(self)
@@ -109,20 +108,20 @@ class _Link:
         loop.selector.register(self.socket, self.interest, self)
 
     def send(self, request):
-        """Puts a request on its way."""
+        """Sends a request."""
         self.pending.append(request)
         self.unsent += request.payload
         self.flush()
 
     def flush(self):
-        """Sends what the socket takes."""
+        """Sends as much as the socket accepts."""
         try:
             if self.unsent:
                 del self.unsent[:self.socket.send(self.unsent)]
         except (BlockingIOError, InterruptedError):
             pass
         except OSError as error:
-            # A connection that is still being made says ENOTCONN or EAGAIN.
+            # A socket that is still connecting returns ENOTCONN or EAGAIN.
             if error.errno != errno.ENOTCONN:
                 return self.close(error.strerror)
         interest = selectors.EVENT_READ | (selectors.EVENT_WRITE if self.unsent else 0)
@@ -132,7 +131,7 @@ class _Link:
         return None
 
     def receive(self):
-        """Takes what has come."""
+        """Reads and handles the replies that have arrived."""
         try:
             data = self.socket.recv(1 << 16)
         except (BlockingIOError, InterruptedError):
@@ -172,14 +171,14 @@ class _Link:
             self.loop.idle[self.address].append(self)
 
     def close(self, why):
-        """Ends it; what was on its way has failed."""
+        """Closes the connection and fails its requests in flight."""
         if not self.is_open:
             return
         self.is_open = False
         self.loop.open.discard(self)
         self.loop.selector.unregister(self.socket)
         self.socket.close()
-        # A plain client's node may have waited for another, which is not its fault.
+        # A plain client's node may have been waiting for another node, so a timeout does not count against it.
         if why != "no answer" or not self.loop.plain or not self.has_answered:
             self.loop.lost(self)
         for index, request in enumerate(self.pending):
@@ -200,15 +199,15 @@ class _Loop:
         self.selector = selectors.DefaultSelector()
         self.selector.register(pipe, selectors.EVENT_READ, None)
         self.links, self.avoided, self.open = {}, {}, set()
-        # A plain client's connections without a request on its way; it has one for each request, so
-        # that none waits for another's forwarding.
+        # A plain client's idle connections. It uses one per request in flight, so that no request waits
+        # behind a forwarded one.
         self.idle = collections.defaultdict(list)
         self.samples, self.flaws = [], []
         self.redirections = self.hits = self.misses = 0
         self.is_over = False
 
     def run(self):
-        """Until told to stop."""
+        """Runs until told to stop."""
         self.warm()
         interval, self.next_due = 1.0 / self.rate, time.monotonic()
         next_sweep = 0.0
@@ -220,7 +219,7 @@ class _Loop:
             if now >= next_sweep:
                 self.sweep(now)
                 next_sweep = now + 0.02
-            # Not below a millisecond: what is due within it is sent at its end.
+            # Wait at least a millisecond; requests that fall due meanwhile are sent afterwards.
             wait = max(0.001, self.next_due - time.monotonic())
             for item, events in self.selector.select(wait):
                 if item.data is None:
@@ -232,7 +231,7 @@ class _Loop:
                     item.data.flush()
 
     def hear(self, message):
-        """A word from the check."""
+        """Handles a message from the check."""
         answer = None
         if message[0] == "fault":
             hit = set(message[1])
@@ -251,10 +250,10 @@ class _Loop:
         self.pipe.send((True, answer))
 
     def warm(self):
-        """Each key has a value that WAIT confirmed before the first sample counts."""
+        """Gives each key a value confirmed by WAIT before sampling starts."""
         end = time.monotonic() + 10
         while not all(key.waited for key in self.keys) and time.monotonic() < end:
-            # At first, and again for those whose WAIT has timed out.
+            # Write all keys at first, then retry those whose WAIT timed out.
             if not any(link.pending for link in self.open):
                 for key in (key for key in self.keys if not key.waited):
                     key.sent += 1
@@ -272,35 +271,35 @@ class _Loop:
         self.next_due = time.monotonic()
 
     def issue(self, due):
-        """One request at its time."""
+        """Sends the request scheduled for `due`."""
         key = self.random.choice(self.keys)
         counter, is_waited = 0, False
-        # One write of a key at a time: else their order would be anybody's guess.
+        # One write per key at a time; otherwise their order would be unknown.
         if self.random.random() < WRITE_SHARE and not key.is_being_written:
             key.is_being_written = True
             key.sent += 1
             counter, is_waited = key.sent, self.random.random() < self.waited_share
         address = self.target(key)
         if is_waited and not self.plain:
-            # Behind a WAIT that nobody can confirm a write would only be late.
+            # A write queued behind a WAIT that no replica can confirm would only be late.
             link = self.links.get((address, True))
             is_waited = link is None or not link.pending
         self.forward(_Request(due, key, counter, is_waited, self.value_bytes), address)
 
     def target(self, key):
-        """Whom to ask."""
+        """The address to send a request for `key` to."""
         if self.plain:
             return self.somebody()
         address = self.table[slot_of(key.name)]
         return self.somebody() if address in self.avoided else address
 
     def somebody(self):
-        """Any node that is not known to be silent."""
+        """A random node that is not known to be unresponsive."""
         known = [address for address in self.addresses if address not in self.avoided]
         return self.random.choice(known or self.addresses)
 
     def forward(self, request, address):
-        """Sends it there; what waits for WAIT goes by a connection of its own."""
+        """Sends a request to `address`; requests with WAIT use a separate connection."""
         if self.plain:
             idle = self.idle[address]
             while idle and not idle[-1].is_open:
@@ -331,11 +330,11 @@ class _Loop:
                 self.links[(address, "probe")] = _Link(self, address)
 
     def lost(self, link):
-        """A connection has ended."""
+        """Avoids the node of a lost connection until it answers again."""
         self.avoided.setdefault(link.address, 0.0)
 
     def failed(self, request, why):
-        """A request that will not be answered."""
+        """Records a failed request."""
         request.sample.failure = why
         self.samples.append(request.sample)
         if request.counter:
@@ -343,7 +342,7 @@ class _Loop:
             request.key.is_being_written = False
 
     def answered(self, link, request, reply):
-        """A request's reply; whether it was its last, and good."""
+        """Handles a reply; returns whether it is final and not an error."""
         now = time.monotonic()
         if isinstance(reply, ErrorReply):
             words = reply.split()
@@ -352,7 +351,7 @@ class _Loop:
                 request.hops += 1
                 host, _, port = words[2].rpartition(":")
                 address = (host or link.address[0], int(port))
-                # The whole map takes Python a tenth of a second, in which it measures itself.
+                # Update one range only: the whole map takes Python 0.1 s, which would distort the latencies.
                 first = int(words[1]) // RANGE_SLOTS * RANGE_SLOTS
                 self.table[first:first + RANGE_SLOTS] = [address] * RANGE_SLOTS
                 self.forward(request, address)
@@ -374,7 +373,7 @@ class _Loop:
         return True
 
     def judge(self, request, reply):
-        """Whether the value of a GET may be."""
+        """Validates the value that a GET returned."""
         key, counter = request.key, 0
         if reply is None:
             self.misses += 1
@@ -396,6 +395,6 @@ class _Loop:
             key.acknowledged = max(key.acknowledged, counter)
 
     def flaw(self, text):
-        """A reply that must not be."""
+        """Records an invalid reply."""
         if len(self.flaws) < FLAWS_MAX:
             self.flaws.append(text)

@@ -1,4 +1,4 @@
-"""A cluster that is full: what is read stays, at its primary and at its copies."""
+"""A cluster at its memory limit: keys that are read survive eviction, on their primary and their replicas."""
 
 import random
 import sys
@@ -14,7 +14,7 @@ HIT_RATIO_MIN = 0.98
 
 
 def hits(replies):
-    """How many are values."""
+    """The number of non-nil replies."""
     return sum(reply is not None for reply in replies)
 
 
@@ -53,7 +53,7 @@ def what_is_read_outlives_its_primary(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def locks_outlive_their_primary(context):
-    """With volatile-lru copies of keys without a TTL are not evicted, either."""
+    """With volatile-lru, keys without a TTL are not evicted from replicas either."""
     locks = [b"lock:%d" % i for i in range(5000)]
     with Cluster(context, 3, max_memory="32MiB", eviction="volatile-lru") as cluster:
         links = {node: node.connect(timeout=60) for node in cluster.nodes}
@@ -75,7 +75,7 @@ def locks_outlive_their_primary(context):
 
 @check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
 def one_tag_has_the_memory_of_all_shards(context):
-    """Keys with one tag are one shard's: it gets what the others do not need, at once what is free."""
+    """Keys with one hash tag share a shard, which gets the memory the others do not need, free memory at once."""
     count, value = 147_000, bytes(1000)
     with Cluster(context, 1, replicas=0, max_memory="256MiB") as cluster, cluster.nodes[0].connect() as link:
         for tag, share in ((b"app", 0.9), (b"shop", 0.7)):
@@ -85,7 +85,7 @@ def one_tag_has_the_memory_of_all_shards(context):
             found = sum(pipeline(link, [("EXISTS", *keys[start:start + 700]) for start in range(0, count, 700)]))
             context.note(f"{found} of the newest {count} are there")
             require(found >= share * count, f"{found} of {count} keys of the tag {tag} are there")
-        # The other shards have little left, and a value of the greatest length finds room in each.
+        # The other shards have little memory left, yet a value of the maximum size fits in each.
         long = bytes(63 << 20)
         for i in range(8):
             require(link.call("SET", b"long:%d" % i, long) == b"OK", "a long value finds no room")

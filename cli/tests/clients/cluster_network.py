@@ -1,9 +1,9 @@
 """Network faults: nodes in network namespaces of their own, and rules that drop packets.
 
-`Network` moves this process into a fresh network and mount namespace, so that nothing of it is
-seen from outside and all of it is gone with the last process inside, however that ends. In there
-is a bridge, with this process (and the clients it starts) on it, and one namespace for each node,
-joined by a veth pair. The addresses exist in these namespaces only.
+`Network` moves this process into a fresh network and mount namespace, which is invisible from outside and
+disappears with its last process, however that exits. It contains a bridge, used by this process and the
+clients it starts, and one namespace per node, attached by a veth pair. The addresses exist in these
+namespaces only.
 
     this process, 10.213.0.254 --- bridge --- veth --- [node 0, 10.213.0.1]
                                          \\-- veth --- [node 1, 10.213.0.2] ...
@@ -26,7 +26,7 @@ NODES_MAX = 64
 
 
 def run(*command, stdin=None):
-    """A command that must succeed."""
+    """Runs a command that must succeed; returns its stdout."""
     done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=20)
     require(done.returncode == 0, f"{' '.join(command)}: {done.stderr.strip()}\n{stdin or ''}")
     return done.stdout
@@ -44,7 +44,7 @@ class Network:
         if LIBC.unshare(CLONE_NEWNET | CLONE_NEWNS) != 0:
             raise Skip("network namespaces are not permitted here")
         self.count = 0
-        # Whom each node does not hear: node -> {sender: chance of a packet's loss}.
+        # Active faults: receiver -> {sender: probability of packet loss}.
         self.losses = {}
         try:
             require(LIBC.mount(b"none", b"/", None, MS_REC | MS_PRIVATE, None) == 0, "mount /")
@@ -62,7 +62,7 @@ class Network:
         self.count = 0
 
     def add(self):
-        """A namespace for one more node; its number."""
+        """Adds a namespace for one more node; returns its number."""
         number, self.count = self.count, self.count + 1
         require(number < NODES_MAX, "too many nodes")
         name = f"node{number}"
@@ -83,13 +83,13 @@ class Network:
 
     @staticmethod
     def wrapper(number):
-        """What goes before a command that runs in the node's namespace (it execs: same pid)."""
+        """The prefix that runs a command in the node's namespace (it execs, so the pid stays the same)."""
         return ["ip", "netns", "exec", f"node{number}"]
 
     def lose(self, sender, receiver, chance=1.0):
-        """Packets from one node to another are lost, all or by chance; 0 mends it.
+        """Drops packets from `sender` to `receiver` with probability `chance`; 0 repairs the link.
 
-        `sender` None is everybody, clients included.
+        A `sender` of None means all senders, clients included.
         """
         losses = self.losses.setdefault(receiver, {})
         losses.pop(sender, None)
@@ -99,7 +99,7 @@ class Network:
                                for number, chance in losses.items()})
 
     def _apply(self, receiver, losses):
-        """Replaces the rules in the receiver's namespace, at once."""
+        """Atomically replaces the rules in the receiver's namespace."""
         rules = ["table inet faults", "delete table inet faults", "table inet faults {",
                  "chain input {", "type filter hook input priority 0"]
         for address, chance in losses.items():
@@ -109,14 +109,14 @@ class Network:
         run(*self.wrapper(receiver), "nft", "-f", "-", stdin="\n".join([*rules, "}", "}", ""]))
 
     def cut_off(self, number):
-        """Nothing reaches the node, and nothing of it the other nodes or the clients."""
+        """Isolates a node: drops all packets to it, and its packets to the other nodes."""
         self.lose(None, number)
         for other in range(self.count):
             if other != number:
                 self.lose(number, other)
 
     def partition(self, *sides):
-        """Nodes of different sides don't hear each other; this process hears all."""
+        """Drops all packets between different sides; this process still reaches every node."""
         for side in sides:
             for other in sides:
                 if side is not other:
@@ -132,7 +132,7 @@ class Network:
                     self.lose(sender, receiver, chance)
 
     def heal(self):
-        """No faults any more."""
+        """Removes all faults."""
         for receiver in list(self.losses):
             self.losses[receiver] = {}
             self._apply(receiver, {})

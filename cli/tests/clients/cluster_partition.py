@@ -1,9 +1,9 @@
-"""The network between the nodes fails: in two, one way, or a third of all packets.
+"""Network faults between nodes: partitions, one-way failures, and 30 % packet loss.
 
 The nodes are in network namespaces (cluster_network.py); the clients reach all of them throughout.
-The majority's side must go on within 2 s and lose nothing that it acknowledged; what the minority
-does is `--minority`; after the heal there is one truth on every node, with equal digests within
-5 s. The short form judges the order of these events, the long form their times too.
+The majority side must resume within 2 s and lose no acknowledged write; `--minority` sets the minority's
+behaviour. After the heal all nodes must converge, with equal digests within 5 s. The short form checks the
+order of these events, the long form also their timing.
 """
 
 import concurrent.futures
@@ -24,7 +24,7 @@ HEAL_SECONDS_MAX = 5.0
 
 
 def keys_of(cluster, nodes, count, name):
-    """So many keys that these nodes own."""
+    """`count` keys that `nodes` own."""
     slots, keys, number = cluster.slots(), [], 0
     while len(keys) < count:
         key, number = b"%b:%d" % (name, number), number + 1
@@ -39,13 +39,13 @@ def majority_value(key, _):
 
 
 def tell_all(node, commands):
-    """The replies of commands, each sent alone to one node as a plain client."""
+    """Sends commands one by one to a node as a plain client; returns the replies."""
     with node.connect(timeout=5) as link:
         return [link.call(*command) for command in commands]
 
 
 def full_syncs(cluster):
-    """How many ranges were copied whole, over all nodes."""
+    """The number of full syncs of ranges, summed over all nodes."""
     figures = [value for node in cluster.live() for name, value in node.metrics().items()
                if "full_sync" in name]
     require(figures, "the metrics page counts no full syncs")
@@ -53,10 +53,10 @@ def full_syncs(cluster):
 
 
 def split_and_heal(context, minority_mode):
-    """2|3 for a while, then heal."""
+    """Partitions five nodes 2|3 for a while, then heals the network."""
     seconds, generator = 30 if context.long else 5, random.Random(context.seed)
     network = Network()
-    # With three copies two nodes never have all of a range: what returns needs no full sync.
+    # Two nodes never hold all three copies of a range, so returning nodes need no full sync.
     with Cluster(context, 5, network=network, minority=minority_mode, rebuild_delay=60,
                  replicas=2) as cluster:
         few = generator.sample(cluster.nodes, 2)
@@ -111,7 +111,7 @@ def write_all_through(node, keys):
 
 
 def minority_acts(few, base, fresh, mode):
-    """What the smaller side does with reads and writes."""
+    """Checks how the minority side handles reads and writes."""
     for node in few:
         reads = tell_all(node, [("GET", key) for key in base])
         old = sum(reply == value_of(key) for key, reply in zip(base, reads))
@@ -135,19 +135,19 @@ def minority_acts(few, base, fresh, mode):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def two_of_five_serve(context):
-    """2|3 with `--minority serve`: both sides serve; the minority's writes are void afterwards."""
+    """2|3 with `--minority serve`: both sides serve; the minority's writes are discarded afterwards."""
     split_and_heal(context, "serve")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def two_of_five_refuse(context):
-    """2|3 with `--minority refuse`: the minority reads what it holds and writes nothing."""
+    """2|3 with `--minority refuse`: the minority serves reads of its data and refuses writes."""
     split_and_heal(context, "refuse")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def one_way(context):
-    """A node that nobody hears, and one that hears nobody: its ranges go on, then one truth."""
+    """A node loses its outgoing, or its incoming, cluster traffic: its ranges stay served, and copies converge."""
     seconds, generator = 20 if context.long else 4, random.Random(context.seed)
     network = Network()
     with Cluster(context, 5, network=network, minority="refuse") as cluster:
@@ -175,7 +175,7 @@ def one_way(context):
             windows = result.windows(hit, at, healed)
             context.note(f"{victim} {way} for {seconds} s: windows up to {max(windows):.2f} s")
             result.require_answered(context, "after the heal", healed)
-            # Redis's nodes go by what they hear, not by what a quorum hears.
+            # A Redis node acts on the messages it receives itself, not on a quorum's view.
             if not context.is_redis:
                 require(not result.unserved(hit, healing - seconds / 2, healing), f"{way}: not served before the heal")
                 context.target(max(windows) <= WINDOW_MAX, f"{way}: a window of {max(windows):.2f} s")
@@ -190,7 +190,7 @@ def order_when_a_quorum_returns(context):
         key, = keys_of(cluster, [owner], 1, b"key")
         with asked.connect() as link, owner.connect() as direct:
             require(link.call("SET", key, "old") == b"OK", "not stored")
-            # The node that is asked still hears it, and keeps it from being replaced.
+            # `asked` still reaches the owner, which prevents a failover.
             network.partition([owner.index], [node.index for node in others])
             wait_until(lambda: "CLUSTERDOWN" in str(direct.call("SET", key, "old")), 10, "the owner has no quorum")
             link.send(encode("SET", key, "new") + encode("GET", key))
@@ -201,14 +201,14 @@ def order_when_a_quorum_returns(context):
 
 
 def detours_of(node):
-    """Whom it reaches by way of others."""
+    """The metrics of the nodes that `node` reaches through a relay."""
     return [name for name in node.metrics() if name.startswith("fulmar_cluster_detour{")]
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def one_broken_pair(context):
-    """Two nodes can't reach each other, all others reach both: what is asked at one for the other's keys is
-    answered by way of a third, after half a second, with the same guarantees."""
+    """Two nodes can't reach each other, but all others reach both: after half a second, requests to one for
+    the other's keys are relayed through a third node, with the same guarantees."""
     seconds = 10 if context.long else 2.5
     network = Network()
     with Cluster(context, 4, network=network) as cluster:
@@ -249,7 +249,7 @@ def one_broken_pair(context):
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def order_when_a_detour_ends(context):
-    """Commands on the direct link don't overtake those of the same client that a slow relay still has."""
+    """Commands on the direct link don't overtake the same client's commands still queued at a slow relay."""
     network = Network()
     with Cluster(context, 3, network=network) as cluster:
         asked, relay, owner = cluster.nodes
@@ -272,8 +272,8 @@ def order_when_a_detour_ends(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def links_come_and_go(context):
-    """Single links break, either way or one way, in quick succession: nothing old comes back, which
-    the load judges, and no range is without an answer for longer than a second."""
+    """Single links fail in quick succession, in one or both directions: the load sees no stale value, and no
+    range is unavailable for more than a second."""
     generator, network = random.Random(context.seed), Network()
     with Cluster(context, 5, network=network) as cluster:
         with Load(cluster, generator.random(), rate=1000, plain=True, waited_share=0.05) as load:
@@ -301,8 +301,8 @@ def links_come_and_go(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def what_a_deaf_node_asked_for(context):
-    """A node that hears nobody executes alone what it could not pass on. When it hears again, none of that
-    arrives where newer values are."""
+    """A node that receives nothing from the others executes locally the writes it could not forward. After
+    the heal, none of them overwrites a newer value."""
     network, rounds = Network(), 20 if context.long else 5
     with Cluster(context, 5, network=network) as cluster:
         deaf, other = cluster.nodes[2], cluster.nodes[0]
@@ -368,7 +368,7 @@ def replicas_when_packets_are_lost(context):
         end = time.monotonic() + seconds
 
         def write(number):
-            """How long the replicas of one node's keys took, one write after the other."""
+            """Writes one node's keys in sequence; returns how long each WAIT took."""
             node = cluster.nodes[number % 5]
             keys, waits = keys_of(cluster, [node], 100, b"lossy:%d" % number), []
             with node.connect(timeout=30) as link:
@@ -396,7 +396,7 @@ def replicas_when_packets_are_lost(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def an_address_changes(context):
-    """A node comes back with another address, its directory with it: the same member."""
+    """A node that restarts with a new address and its old directory is the same member."""
     network = Network()
     with Cluster(context, 3, network=network) as cluster:
         node = cluster.nodes[2]
@@ -404,7 +404,7 @@ def an_address_changes(context):
         write_all(cluster, keys, wait=1)
         name = node.call("CLUSTER", "MYID")
         node.terminate()
-        # The name of an unused node's namespace and address, but the old node's directory.
+        # A new namespace and address, but the old directory.
         number = network.add()
         node.host, node.wrapper = network.address(number), network.wrapper(number)
         node.start()
@@ -421,7 +421,7 @@ def an_address_changes(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def started_while_cut(context):
-    """All nodes start at once while the network is cut: each side hears of its own alone, and of the other later."""
+    """All nodes start at once during a partition: each side finds its own nodes first, and the others later."""
     network = Network()
     with Cluster(context, 5, network=network) as cluster:
         for node in cluster.nodes:

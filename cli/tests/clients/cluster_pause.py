@@ -1,7 +1,7 @@
-"""A node stands still (SIGSTOP), is taken for dead or not, and wakes up.
+"""A node is paused (SIGSTOP), may be declared dead, and resumes.
 
-It must not answer from what it remembers: another may have been the primary meanwhile. That holds
-above all for commands that already waited in its sockets when it woke.
+It must not answer from its old state: another node may have been the primary meanwhile. This matters most for
+commands that were already queued in its sockets when it resumed.
 """
 
 import glob
@@ -28,12 +28,12 @@ def keys_of(cluster, node):
 
 
 def is_owner(cluster, node, key, ask):
-    """Whether another node takes that node for the key's primary."""
+    """Whether the node `ask` considers `node` the key's primary."""
     return cluster.owner_of(key, ask) is node
 
 
 def write(cluster, keys, text, ask):
-    """Sets all keys, as the map of a node says, and lets one replica confirm where there is one."""
+    """Sets each key at its owner according to `ask`, and waits for one replica if there is one."""
     for key in keys:
         with cluster.owner_of(key, ask).connect() as link:
             require(link.call("SET", key, text) == b"OK", f"SET {key!r}")
@@ -41,7 +41,7 @@ def write(cluster, keys, text, ask):
 
 
 def pause_once(context, cluster, generator, seconds, fails_over):
-    """Stands still for so long; `fails_over`: True, False, or None for either."""
+    """Pauses a node for `seconds`; `fails_over` is True, False, or None for either."""
     victim = generator.choice(cluster.owners())
     ask = next(node for node in cluster.nodes if node is not victim)
     cluster.wait_still(ask)
@@ -71,7 +71,7 @@ def pause_once(context, cluster, generator, seconds, fails_over):
                 try:
                     reply = link.reply()
                 except (Closed, ConnectionError):
-                    break  # it may as well close what it can't answer
+                    break  # closing the connection instead of answering is allowed
                 allowed = (b"new",) if moved else (b"old",) if fails_over is False else (
                     b"old", None)
                 if reply not in allowed and not is_error(
@@ -104,7 +104,7 @@ def pause_once(context, cluster, generator, seconds, fails_over):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def short_pauses(context):
-    """0.5 s: no failover; 1 s: either; nothing is lost by the first."""
+    """A pause of 0.5 s causes no failover and loses nothing; a pause of 1 s may cause one."""
     generator = random.Random(context.seed)
     with Cluster(context, 5) as cluster:
         for _ in range(10 if context.long else 1):
@@ -114,7 +114,7 @@ def short_pauses(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def copies_keep_deadlines(context):
-    """What was written while a copy's node stood still ends there when it ends at its primary."""
+    """A key written while its replica was paused expires there at the same time as on its primary."""
     with Cluster(context, 3) as cluster:
         victim, ask = cluster.nodes[:2]
         cluster.wait_still(ask)
@@ -148,9 +148,9 @@ def long_pauses(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def wall_clock_jumps(context):
-    """The wall clock of one node, then of all, is set by an hour and by ten years: nothing happens.
+    """The wall clock of one node, then of all, jumps by an hour and by ten years, without any effect.
 
-    With `--long`. Needs Debian's `faketime`, and a server that reads its clocks by libc: one that was
+    Only with `--long`. Needs Debian's `faketime`, and a server that reads its clocks through libc: one
     built with RUSTFLAGS=--cfg=rustix_use_libc.
     """
     if not context.long:
@@ -190,7 +190,7 @@ def wall_clock_jumps(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def writes_in_its_sockets(context):
-    """What cluster clients sent to a paused primary is redirected when it wakes, and replaces no newer value."""
+    """Cluster clients' writes to a paused primary are redirected when it resumes, and overwrite no newer value."""
     with Cluster(context, 3) as cluster:
         paused, other = cluster.nodes[2], cluster.nodes[0]
         slots = cluster.slots()

@@ -1,8 +1,7 @@
-"""Clients that know nothing of a cluster, through any of its nodes: redis-py, curl, raw pipelines.
+"""Clients that are not cluster-aware, connected to any node: redis-py, curl, raw pipelines.
 
-A key set here is read there; commands on many keys gather them from many nodes; FLUSHALL, DBSIZE,
-SCAN and KEYS mean the whole cluster. One redis-server that is no cluster serves as the referee, in
-the part of all three nodes.
+A key set through one node is read through another; multi-key commands span nodes; FLUSHALL, DBSIZE, SCAN and
+KEYS cover the whole cluster. As the referee, one standalone redis-server stands in for all three nodes.
 """
 
 import concurrent.futures
@@ -78,7 +77,7 @@ def set_here_read_there(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def many_keys_of_many_nodes(context):
-    """MSET, MGET, DEL, UNLINK, EXISTS and TOUCH gather; the whole keyspace from any node."""
+    """MSET, MGET, DEL, UNLINK, EXISTS and TOUCH span nodes; every node shows the whole keyspace."""
     with places(context) as nodes:
         clients = [connect(*node) for node in nodes]
         pairs = {f"key:{i}": b"%d" % i for i in range(2000)}
@@ -108,7 +107,7 @@ def many_keys_of_many_nodes(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def bits_and_dumps(context):
-    """Commands on parts of values and on several keys go to the node that has these; copies follow."""
+    """Commands on parts of values and on several keys are forwarded to the keys' owner, and replicated."""
     with Cluster(context, 3) as cluster:
         clients = [connect(*node.address) for node in cluster.nodes]
         for number, (r, other) in enumerate(itertools.permutations(clients, 2)):
@@ -127,7 +126,7 @@ def bits_and_dumps(context):
                 equal(r.execute_command("SET", two, "x", "IFEQ", r.get(one)), True)
                 equal(other.set(three, "fox"), True)
                 equal(r.execute_command("LCS", two, three), b"x")
-        # They are of several nodes.
+        # These keys belong to several nodes.
         raises(redis.ResponseError, lambda: clients[0].bitop("OR", *(f"key:{i}" for i in range(20))))
 
 
@@ -179,7 +178,7 @@ def pipelines_and_transactions(context):
 
 
 def watches(client, key):
-    """Whether a client's node has the key; WATCH of another node's says where it is."""
+    """Whether the client's node owns the key; WATCH of another node's key returns MOVED."""
     with client.pipeline() as pipe:
         try:
             pipe.watch(key)
@@ -207,7 +206,7 @@ class OneNodeTransactions(Model):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def replies_in_order(context):
-    """Random pipelines of three clients, each at another node: every reply byte is as foreseen.
+    """Random pipelines from three clients, each at a different node: every reply byte matches the model.
 
     Local and forwarded commands are mixed in every pipeline, cut at random places.
     """
@@ -219,7 +218,7 @@ def replies_in_order(context):
 
 
 def many_keys(number, host, port, stop):
-    """Commands on many keys, and transactions, until told to stop; how many."""
+    """Runs multi-key commands and transactions until told to stop; returns the number of rounds."""
     link, rounds = connect(host, port), 0
     keys = [f"many:{number}:{i}" for i in range(20)]
     while not stop.is_set():
@@ -244,7 +243,7 @@ def many_keys(number, host, port, stop):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def many_keys_while_ranges_move(context):
-    """MGET, MSET, DEL and EXEC by nodes that stay, while another one comes and goes: no error."""
+    """MGET, MSET, DEL and EXEC through the permanent nodes never fail while another node joins and leaves."""
     with Cluster(context, 3) as cluster:
         nodes = cluster.nodes[:]
         stop = threading.Event()
@@ -269,7 +268,7 @@ def many_keys_while_ranges_move(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_transaction_too_large_for_another_node(context):
-    """More arguments than one command may have: an error, and the node goes on."""
+    """A forwarded transaction over the argument limit of one command gets an error, and the node keeps serving."""
     with Cluster(context, 3) as cluster:
         slots, node = cluster.slots(), cluster.nodes[0]
         key = next(b"k%d" % i for i in range(1000) if slots[slot_of(b"k%d" % i)] is not node)
@@ -312,7 +311,7 @@ def curl_by_any_node(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def becomes_a_cluster_client(context):
-    """The same connection is plain until it asks for the map or for READONLY; others stay plain."""
+    """A connection is plain until it asks for the slot map or sends READONLY; other connections stay plain."""
     with Cluster(context, 3) as cluster:
         slots = cluster.slots()
         node, other = cluster.owners()[:2]
@@ -328,7 +327,7 @@ def becomes_a_cluster_client(context):
                 link.ok(*question)
                 reply = link.call("GET", foreign)
                 moved = f"MOVED {slot_of(foreign)} {other.map_address}"
-                # READONLY lets a copy answer, where the node has one.
+                # After READONLY the node answers from its replica, if it has one.
                 is_copy = question == ("READONLY",) and reply == b"v"
                 equal(is_copy or str(reply) == moved, True, f"after {question}: {reply!s}")
                 equal(plain.call("GET", foreign), b"v", "another connection")
@@ -355,7 +354,7 @@ def several_keys_while_ranges_move(context):
 
 @check(timeout=90, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def pipelines_keep_their_order_while_ranges_move(context):
-    """Forwarded commands that may be repeated neither overtake nor undo those that may not."""
+    """Forwarded commands that are safe to retry neither overtake nor undo those that are not."""
     with Cluster(context, 3, replicas=1) as cluster:
         asked = cluster.nodes[0]
         keys = [f"key:{number}" for number in range(30)]

@@ -1,8 +1,8 @@
-"""A node that comes back empty is filled while the others serve; all restart one after another.
+"""Resyncing a node that comes back empty while the others serve, and rolling restarts.
 
-The fill must not be felt: the p99.9 of the primaries at most doubles, and no node uses more memory
-than it may. A rolling restart that waits for `/-/readyz` loses nothing: the hit ratio stays at 95 %
-of before or above, and a cluster client sees no error but redirections.
+Clients must barely notice the resync: the primaries' p99.9 at most doubles, and no node exceeds its memory
+limit. A rolling restart that waits for `/-/readyz` loses nothing: the hit ratio stays at 95 % or more of its
+earlier value, and a cluster client sees no errors except redirections.
 """
 
 import os
@@ -19,8 +19,7 @@ from harness import START_LINES, UNITS, require, rss_bytes, size_bytes, wait_unt
 
 VALUE_BYTES = 8000
 HIT_RATIO_MIN = 0.95
-# The short form runs on shared cores, where a pause of the scheduler is longer than what is
-# measured.
+# The short form runs on shared cores, where a scheduler stall is longer than the latency being measured.
 LATENCY_SLACK_SECONDS = 0.25
 
 
@@ -61,9 +60,9 @@ class Memory:
 
 @check(timeout=120, shards=(1,))
 def an_empty_node_is_filled(context):
-    """A node comes back without its data and its name while 1,000 requests/s go on.
+    """A node restarts without its data under a load of 1,000 requests/s.
 
-    Those that serve have a CPU and the one that is filled another: it would be a machine of its own.
+    The serving nodes share one CPU; the resyncing node gets another, as if it were a separate machine.
     """
     needed = 1 << 30 if context.long else 64 << 20
     generator = random.Random(context.seed)
@@ -81,7 +80,7 @@ def an_empty_node_is_filled(context):
         write_all(cluster, keys, VALUE_BYTES, wait=1)
         with Load(cluster, generator.random(), rate=1000) as load:
             start = time.monotonic()
-            # What is asked during the fill is asked before it, too.
+            # Poll the nodes for the baseline just as during the resync.
             while time.monotonic() < start + (30 if context.long else 2):
                 cluster.lacks()
                 time.sleep(0.1)
@@ -111,7 +110,7 @@ def an_empty_node_is_filled(context):
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar")
 def rolling_restart(context):
-    """SIGTERM, start, wait for readyz, the next; all nodes, under load."""
+    """Restarts each node in turn under load: SIGTERM, start, wait for readyz."""
     rounds, nodes = (5, 5) if context.long else (1, 3)
     keys = [b"key:%d" % i for i in range(50_000 if context.long else 5000)]
     generator = random.Random(context.seed)
@@ -157,7 +156,7 @@ def joins_and_leaves(context):
         after = cluster.slots()
         moved = sum(old is not new for old, new in zip(before, after)) // 8
         context.note(f"{moved} ranges moved for a fourth node")
-        # A few more may change hands between the others, to even out what these have.
+        # A few more ranges may move between the old nodes, to balance them.
         require(moved <= SLOTS // 8 // 4 * 1.1, f"{moved} ranges moved, a quarter would do")
         stray = {slot for slot in range(SLOTS) if before[slot] is not after[slot]
                  and after[slot] is not node}
@@ -174,12 +173,12 @@ def joins_and_leaves(context):
 
 
 def balanced(cluster):
-    """Primaries and copies of the nodes are within one range of each other."""
+    """Fails unless the nodes' counts of primaries, and of copies, are within one range of each other."""
     require(not uneven(cluster), f"uneven: {uneven(cluster)}")
 
 
 def uneven(cluster):
-    """Counts of ranges that are further apart."""
+    """The per-node counts of primaries or copies that differ by more than one range."""
     primaries = {node: 0 for node in cluster.live()}
     copies = dict(primaries)
     for first, last, primary, replicas in cluster.map():

@@ -1,6 +1,6 @@
-"""How a cluster begins, and what must not become one; wrong flags and directories.
+"""Cluster bootstrap, nodes that must not join, and invalid flags and directories.
 
-Fulmar only. What a node says when it refuses to start is one clear line.
+Fulmar only. A node that refuses to start prints one clear line.
 """
 
 import os
@@ -13,7 +13,7 @@ from cluster import Cluster, free_block
 from cluster_data import require_all, write_all
 from harness import require, wait_until
 
-# How long a thing that must not happen is given to happen.
+# How long to watch for an event that must not happen.
 PATIENCE_SECONDS = 2.0
 
 
@@ -46,7 +46,7 @@ def three_commands(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def who_names_the_others_founds(context):
-    """--join without the node itself: one that expects the others founds, and of several exactly one."""
+    """When --join omits the node itself, exactly one of the nodes with --bootstrap-expect founds the cluster."""
     for expecting in (1, 3):
         with Cluster(context, 3, start=False) as cluster:
             for place, node in enumerate(cluster.nodes):
@@ -68,7 +68,7 @@ def who_names_the_others_founds(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def founded_once(context):
-    """The founder, back without its directory, joins what it founded and founds nothing."""
+    """A founder that restarts without its directory rejoins its cluster instead of founding another."""
     with Cluster(context, 3) as cluster:
         keys = [b"key:%d" % i for i in range(500)]
         write_all(cluster, keys, wait=1)
@@ -104,7 +104,7 @@ def two_clusters_stay_two(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def another_secret(context):
-    """Who does not know the secret does not get in, with a wrong one or with none."""
+    """A node with a wrong cluster secret, or none, cannot join."""
     with Cluster(context, 2) as cluster:
         cluster.nodes[0].call("SET", "k", "v")
         for secret in (cluster.file("wrong", "guessed"), None):
@@ -134,7 +134,7 @@ def a_directory_in_use(context):
         twin.directory = cluster.nodes[0].directory
         refuses(context, twin.directory.lower(), command=twin.command())
         cluster.wait_ready(owners=2)
-        # Free again as soon as the process is gone, however it went.
+        # The directory is free again as soon as the process is gone, however it ended.
         cluster.nodes[0].kill()
         cluster.nodes[0].start()
         cluster.wait_ready()
@@ -142,7 +142,7 @@ def a_directory_in_use(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def two_nodes_survive_either(context):
-    """Two nodes: the loss of either is answered within 2 s, and nothing replicated is lost."""
+    """Two nodes: if either is lost, the other takes over within 2 s, and no replicated key is lost."""
     with Cluster(context, 2) as cluster:
         keys = [b"key:%d" % i for i in range(500)]
         write_all(cluster, keys, wait=1)
@@ -165,7 +165,7 @@ def two_nodes_survive_either(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def all_restart(context):
-    """All end and start again with their directories: the same cluster, empty, soon."""
+    """All nodes are killed and restart with their directories: they soon form the same cluster, empty."""
     with Cluster(context, 3) as cluster:
         names = {node.call("CLUSTER", "MYID") for node in cluster.nodes}
         before = cluster.slots()
@@ -199,7 +199,7 @@ BAD_FLAGS = [
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def bad_flags(context):
-    """Flags that make no sense, and places that cannot be used, end in a line that names them."""
+    """Invalid flags and unusable paths give a one-line error that names them."""
     for word, flags in BAD_FLAGS:
         first = free_block()
         refuses(context, word, command=[
@@ -209,7 +209,7 @@ def bad_flags(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def taken_ports(context):
-    """A port that somebody else has, the cluster's or the replica reads': the line names it."""
+    """If the cluster port or the replica-read port is in use, the error names the port."""
     with Cluster(context, 2) as cluster:
         for name in ("cluster_port", "replica_port"):
             node, other = cluster.make_node(), cluster.nodes[0]

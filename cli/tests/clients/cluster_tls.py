@@ -1,4 +1,4 @@
-"""Clusters with TLS: one that runs is moved there; common clients, the operator's commands and loadgen reach its nodes."""
+"""Clusters with TLS: migrating a running cluster, and access by common clients, operator commands and loadgen."""
 
 import json
 import os
@@ -51,9 +51,9 @@ def moved_from_plain(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def operator(context):
-    """`fulmar cluster --tls` reaches all nodes: those that have a plain port, too, and one that has none."""
+    """`fulmar cluster --tls` reaches all nodes, with or without a plaintext port."""
     with (Certificates() as made,
-          # Without a port for cluster clients, which understands both.
+          # Turn off the cluster-client port, which accepts both TLS and plaintext.
           Cluster(context, 3, start=False, tls_cluster="yes", cluster_client_port=0, **files(made)) as cluster):
         options = ("--tls", "--tls-ca-cert-file", made.authority,
                    "--tls-cert-file", made.client.certificate, "--tls-key-file", made.client.key)
@@ -81,7 +81,7 @@ def operator(context):
 
 
 def start_with_tls_ports(cluster):
-    """Starts the nodes with ports for TLS beside the plain ones."""
+    """Starts the nodes with both TLS and plaintext ports."""
     for node in cluster.nodes:
         node.flags = {"tls_port": node.port + 5, "tls_http_port": node.port + 6}
     cluster.start()
@@ -106,7 +106,7 @@ def clients(context):
 
 
 def redis_py_is_served(port, made, pair):
-    """Whether its cluster client is let in; fails if that gets a wrong reply."""
+    """Whether redis-py's cluster client is accepted; fails the check on a wrong reply."""
     shown = {"ssl_certfile": pair.certificate, "ssl_keyfile": pair.key} if pair else {}
     try:
         client = redis.RedisCluster.from_url(f"rediss://127.0.0.1:{port}", ssl_ca_certs=made.authority, **shown)
@@ -118,10 +118,10 @@ def redis_py_is_served(port, made, pair):
 
 
 def tools(node, made, pair, is_let_in):
-    """One key, whoever has it, through this node."""
+    """Runs openssl, redis-cli and curl against this node, on a key that any node may own."""
     s_client(node.flags["tls_port"], made, pair, "-tls1_3", is_let_in)
     shown = ["--cacert", made.authority, *(["--cert", pair.certificate, "--key", pair.key] if pair else [])]
-    # After READONLY it is redirected.
+    # After READONLY, redis-cli gets redirections.
     for port in (node.flags["tls_port"], node.client_port):
         _, got, errors = output_of("redis-cli", "-c", "--tls", *shown, "-p", port,
                                    stdin=b"READONLY\nSET k at-%d\nGET k\n" % port)
@@ -132,7 +132,7 @@ def tools(node, made, pair, is_let_in):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def logins_of_tools(context):
-    """`fulmar cluster`, loadgen and by that the client library, as the user of a URL, of flags or of the environment."""
+    """`fulmar cluster` and loadgen (and so the client library) take credentials from a URL, flags or environment."""
     loadgen = [os.path.join(os.path.dirname(context.server), "loadgen"), "-n", 300, "-c", 2, "--timeout", 3]
     if not os.access(loadgen[0], os.X_OK):
         raise Skip("there is no loadgen beside the server")

@@ -1,4 +1,4 @@
-"""WAIT: what a replica confirmed survives its primary; the rest loses no more than the lag says.
+"""WAIT: writes confirmed by a replica survive their primary; other losses stay within the reported lag.
 
 Writers set keys of their own, each key once, every other one followed by WAIT 1, while primaries
 are killed at random. Afterwards each write that WAIT confirmed must be there. Of the others, one
@@ -20,7 +20,7 @@ from harness import die_with_parent, require, wait_until
 
 WAIT_MS = 500
 LAG_POLL_SECONDS = 0.02
-# Between an acknowledgement and its clock reading here, or a reading of the lag and its.
+# Allows for the delay between an acknowledgement, or a lag reading, and its timestamp here.
 LAG_SLACK_SECONDS = 0.15
 
 
@@ -99,7 +99,7 @@ class Writer:
 
 
 def published_lag(node, seconds):
-    """The greatest lag in ms that the node publishes over that time, its last reading not less."""
+    """The highest lag in ms that the node reports over `seconds`."""
     end, lags = time.monotonic() + seconds, []
     while time.monotonic() < end:
         lags.append(node.lag_ms())
@@ -137,7 +137,7 @@ def confirmed_writes_survive(context):
 
 
 def judge(context, writes, found, kills):
-    """What is lost, and whether it may be."""
+    """Checks that every lost write was allowed to be lost."""
     confirmed = [write for write in writes if write[2]]
     wrong = [key for key, *_ in writes if found[key] not in (None, value_of(key))]
     lost = [write for write in writes if found[write[0]] is None]
@@ -156,7 +156,7 @@ def judge(context, writes, found, kills):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def counts_acknowledgements(context):
-    """WAIT's number, its time-out, and what the lag of a replica that stands still says."""
+    """WAIT's reply and timeout, and the lag reported for a paused replica."""
     with Cluster(context, 3) as cluster:
         primary = cluster.owner_of("k")
         replica = next(replicas[0] for first, last, _, replicas in cluster.map()

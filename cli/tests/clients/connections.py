@@ -13,10 +13,10 @@ PING, PONG = encode("PING"), b"+PONG\r\n"
 TOO_MANY = b"-ERR max number of clients reached\r\n"
 
 
-# Alone, since such a crowd stalls the nodes of other checks until they suspect each other.
+# Runs alone: this many connections stall the nodes of other checks until they suspect each other.
 @check(timeout=60, shards=(1, 4), dispatch=("borrow",), alone=True)
 def ten_thousand_at_once(context):
-    """All connected, all answered, more than once; their memory comes back."""
+    """10,000 connections are all accepted and answered twice; each holds less than 16 KiB when idle."""
     if not raise_nofile_limit(CROWD + 200):
         raise Skip(f"the hard limit of open files is below {CROWD + 200}")
     with context.serve(maxclients=CROWD + 100) as server:
@@ -44,7 +44,7 @@ def ten_thousand_at_once(context):
 
 
 def connected_clients(server):
-    """As INFO counts them; the asking one included."""
+    """`connected_clients` from INFO, including the connection that asks."""
     with Connection(server.port) as link:
         for line in link.ok("INFO", "clients").decode().splitlines():
             if line.startswith("connected_clients:"):
@@ -54,7 +54,7 @@ def connected_clients(server):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def limit_on_clients(context):
-    """--maxclients: Redis's error for each one above, a place again for each that leaves."""
+    """--maxclients: each client over the limit gets Redis's error; each client that leaves frees a place."""
     limit = 50
     with context.serve(maxclients=limit) as server:
         crowd = [Connection(server.port) for _ in range(limit)]
@@ -62,7 +62,7 @@ def limit_on_clients(context):
             require(link.call("PING") == b"PONG", "a client within the limit")
         for number in range(20):
             with Connection(server.port) as extra:
-                # Some speak first, some only listen: both are told, then closed.
+                # Some send first, some only read: both get the error and are disconnected.
                 if number % 2:
                     try:
                         extra.send(PING)
@@ -74,7 +74,7 @@ def limit_on_clients(context):
                     require(False, f"then {extra.frame()!r}")
                 except Closed as end:
                     require(not end.partial, f"then {end.partial!r}")
-        # One on this machine may still look after the server; for others, and all else, it is full.
+        # One local client may still run admin commands; other clients and other commands are refused.
         wait_until(lambda: b"connected_clients:%d\r" % limit in crowd[0].ok("INFO", "clients"), 5, "they are gone")
         with Connection(server.port) as operator:
             require(b"connected_clients" in operator.ok("INFO", "clients"), "INFO when it is full")
@@ -96,7 +96,7 @@ def limit_on_clients(context):
 
 
 def sees_clients(server):
-    """Whether a new client of this machine is told who is there."""
+    """Whether a new local client can run INFO clients."""
     with Connection(server.port) as link:
         try:
             return b"connected_clients" in link.call("INFO", "clients")
@@ -105,7 +105,7 @@ def sees_clients(server):
 
 
 def count_served(server, count):
-    """How many of so many new clients, all open at once, are served."""
+    """Opens `count` connections at once; returns how many are served."""
     links, served = [Connection(server.port) for _ in range(count)], 0
     for link in links:
         try:
@@ -119,7 +119,7 @@ def count_served(server, count):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def idle_clients_hold_nothing(context):
-    """What a client's last reply took is given back, and is not missing from the cache."""
+    """The memory for an idle client's last reply is released, so the cache can use it."""
     with context.serve() as server, Connection(server.port) as link:
         link.ok("SET", "big", b"x" * (1 << 20))
         crowd = [Connection(server.port) for _ in range(50)]
@@ -133,7 +133,7 @@ def idle_clients_hold_nothing(context):
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",))
 def timeout_spares_slow_readers(context):
-    """CONFIG SET timeout: who takes a long reply slowly is not idle; who does nothing is."""
+    """CONFIG SET timeout closes an idle client, but not one that is slowly reading a large reply."""
     with context.serve() as server, Connection(server.port) as link:
         link.ok("SET", "big", b"x" * (20 << 20))
         with Connection(server.port, timeout=10) as slow, Connection(server.port) as idle:

@@ -1,4 +1,4 @@
-"""Several databases: what changes of one is seen by all clients at once, and the others keep what they have."""
+"""Multiple databases: all clients see a change to one at once, and the other databases are unaffected."""
 
 import itertools
 import sys
@@ -17,7 +17,7 @@ MANY = 150_000
 
 
 def fill(link: Connection, index: int, count: int, *options: object) -> None:
-    """Gives a database so many keys, and leaves its client there."""
+    """Writes `count` keys to a database, and leaves it selected."""
     link.ok("SELECT", index)
     for first in range(0, count, 10_000):
         numbers = range(first, min(first + 10_000, count))
@@ -26,14 +26,14 @@ def fill(link: Connection, index: int, count: int, *options: object) -> None:
 
 
 def keyspace(link: Connection) -> dict[str, tuple[int, int]]:
-    """Keys and deadlines by database, as INFO has them."""
+    """The counts of keys and of keys with a TTL in each database, from INFO."""
     lines = [line.split(":") for line in link.ok("INFO", "keyspace").decode().splitlines()[1:]]
     fields = {name: dict(field.split("=") for field in text.split(",")) for name, text in lines}
     return {name: (int(counts["keys"]), int(counts["expires"])) for name, counts in fields.items()}
 
 
 def read_colours(port: int, seconds: float) -> int:
-    """Reads all keys at a time, and one after the other; returns how often both colours were seen."""
+    """Reads all keys with MGET in a loop; returns the number of distinct colours seen."""
     seen, end = set(), time.monotonic() + seconds
     with Connection(port) as link:
         while time.monotonic() < end:
@@ -45,7 +45,7 @@ def read_colours(port: int, seconds: float) -> int:
 
 @check(timeout=60)
 def swaps_are_seen_by_all(context: Context) -> None:
-    """Whoever asks after SWAPDB was answered sees it, on whatever core; and nobody ever sees a part of it."""
+    """Once SWAPDB has replied, clients on every core see the swap; no client ever sees a partial swap."""
     with context.serve() as server, Connection(server.port) as swapper:
         links = [Connection(server.port) for _ in range(12)]
         for index, colour in enumerate(("blue", "green")):
@@ -66,12 +66,12 @@ def swaps_are_seen_by_all(context: Context) -> None:
 
 
 def apply(function: Callable[[int, float], int], arguments: tuple[int, float]) -> int:
-    """For `parallel`, which runs one function."""
+    """Lets `parallel`, which takes one function, run different ones."""
     return function(*arguments)
 
 
 def swap(port: int, seconds: float) -> int:
-    """Lets two databases change places all the time."""
+    """Swaps two databases in a loop; returns the number of swaps."""
     count, end = 0, time.monotonic() + seconds
     with Connection(port) as link:
         while time.monotonic() < end:
@@ -82,7 +82,7 @@ def swap(port: int, seconds: float) -> int:
 
 @check(timeout=60, shards=(1, 2), only="fulmar")
 def one_is_flushed(context: Context) -> None:
-    """It is empty at once, however much was in it; the others stay, and the memory comes back by and by."""
+    """FLUSHDB empties a database of any size at once and leaves the others; its memory is freed gradually."""
     with context.serve(return_memory_after=0) as server, Connection(server.port) as link:
         fill(link, 0, 1_000, "EX", 1_000)
         fill(link, 2, MANY)
@@ -96,7 +96,7 @@ def one_is_flushed(context: Context) -> None:
         fill(link, 2, 10)
         equal(keyspace(link), {"db0": (1_000, 1_000), "db1": (500, 0), "db2": (10, 0)})
         wait_until(lambda: metric(server, "items") == 1_510, 20, "what was flushed is removed")
-        # What is executed in slices, and what leaves keys untouched, goes another way.
+        # Commands executed in chunks, and NO-TOUCH reads, take different code paths.
         equal(link.call("EXISTS", *range(1_500)), 10)
         link.ok("CLIENT", "NO-TOUCH", "ON")
         equal(link.call("MGET", 9, 10), [b"2", None])
@@ -109,7 +109,7 @@ def one_is_flushed(context: Context) -> None:
 
 @check(timeout=60, shards=(1, 4), only="fulmar")
 def all_fit_into_little_memory(context: Context) -> None:
-    """Where memory is short items of all databases go, and none is refused."""
+    """When memory is short, items are evicted from all databases, and no write is refused."""
     megabytes = 4 * context.configuration.shards
     with context.serve(max_memory=f"{megabytes}MiB") as server, Connection(server.port) as link:
         for turn, index in itertools.product(range(2), range(16)):
@@ -124,7 +124,7 @@ def all_fit_into_little_memory(context: Context) -> None:
 
 @check(timeout=30)
 def clients_of_frameworks(context: Context) -> None:
-    """Laravel keeps its cache in database 1, Magento its pages: each is cleared without the other's sessions."""
+    """Laravel's cache and Magento's pages have their own databases: flushing one keeps the other and the sessions."""
     if redis is None:
         return
     with context.serve() as server:
@@ -153,7 +153,7 @@ def clients_of_frameworks(context: Context) -> None:
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def a_cluster_has_one(context: Context) -> None:
-    """What is about another database is refused as Redis Cluster does."""
+    """Commands that involve another database are refused, as in Redis Cluster."""
     with Cluster(context, 1) as cluster, Connection(cluster.nodes[0].port) as link:
         link.ok("SELECT", 0)
         link.ok("SET", "a", "1")

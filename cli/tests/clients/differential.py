@@ -1,12 +1,12 @@
 """Every command, option and error, sent to redis-server and to the server under test alike.
 
-The cases stand in cases/*.txt and in generated_cases.py; replies are compared byte for byte. Each
+The cases are in cases/*.txt and in generated_cases.py; replies are compared byte for byte. Each
 case runs on a fresh keyspace with fresh connections: step by step in RESP2, step by step in RESP3,
-and, where one connection does it all, as one RESP2 pipeline cut at random places.
+and, if it uses only one connection, as one RESP2 pipeline split at random places.
 
 A case file holds cases (`== name`) of steps, one a line. Tokens are separated by blanks; `"..."`
 takes \\xHH, \\r, \\n, \\t, \\" and \\\\; `rep(x,N)` is x N times; `script(NAME)` is one of script_cases.py's,
-`sha(NAME)` its SHA-1. Before the command may stand
+`sha(NAME)` its SHA-1. The command may be prefixed with
 `b:` or `c:` (another connection), and then one of
 
     ~N      integers in the reply may differ by N
@@ -15,7 +15,7 @@ takes \\xHH, \\r, \\n, \\t, \\" and \\\\; `rep(x,N)` is x N times; `script(NAME)
     hello   compares the field names of HELLO, and the fields that are not about the product
     kind    compares the type of the reply alone
 
-A deadline that steps are to come before is at least 500 ms away: the machine may be busy.
+If steps must run before a key expires, its TTL is at least 500 ms: the machine may be busy.
 
 Other steps: `sleep MS`; `raw N "bytes"`, which are sent as they are and have N replies; `closed`,
 which waits for the server to close the connection.
@@ -123,13 +123,13 @@ def tolerant(value, tolerance):
 
 
 class Near:
-    """An integer that equals its neighbours."""
+    """An integer that compares equal within a tolerance."""
 
     def __init__(self, value, tolerance):
         self.value, self.tolerance = value, tolerance
 
     def __eq__(self, other):
-        # Negative answers of TTL (-1, -2) mean something else and have no neighbours.
+        # Negative TTL replies (-1, -2) are status codes and must match exactly.
         if self.value < 0 or other.value < 0:
             return self.value == other.value
         return abs(self.value - other.value) <= self.tolerance
@@ -139,7 +139,7 @@ class Near:
 
 
 def normalise(mode, frame):
-    """What is compared of one reply."""
+    """Reduces a reply to the parts that `mode` compares."""
     if not mode or isinstance(frame, tuple):
         return frame
     if mode == "kind":
@@ -196,7 +196,7 @@ class Side:
 
     @staticmethod
     def _scan(connection, words):
-        """What a whole iteration finds: keys in order, or the error."""
+        """The sorted keys of a full SCAN iteration, or its error."""
         cursor, found = b"0", set()
         for _ in range(100_000):
             reply = connection.call(words[0], cursor, *words[1:])
@@ -216,13 +216,13 @@ class Side:
 
 
 def excerpt(replies):
-    """Replies for a message."""
+    """Shortens replies for a failure message."""
     return ", ".join(text if len(text) < 300 else text[:200] + "..." + text[-60:]
                      for text in map(repr, replies))
 
 
 def is_broken(replies):
-    """Whether a connection is of no more use."""
+    """Whether the replies show that the connection is unusable."""
     return any(isinstance(reply, tuple) and reply[0] in ("closed", "no reply", "not closed but")
                for reply in replies)
 
@@ -247,7 +247,7 @@ def run_stepwise(case, referee, subject, protocol):
 
 
 def run_pipelined(case, referee, subject, generator):
-    """The same in one pipeline, cut at random places."""
+    """The differences of one case, sent as one pipeline split at random places."""
     if any(step.connection != "a" or step.mode for step in case.steps):
         return []
     payload = b"".join(step.data for step in case.steps)
@@ -270,7 +270,7 @@ def same_as_redis(context):
     """All cases, in all three ways."""
     generator = random.Random(context.seed)
     cases = all_cases()
-    # The referee has the same limit, since CONFIG GET shows what policy follows from it.
+    # The referee gets the same memory limit, because CONFIG GET shows the eviction policy that comes with it.
     with (context.serve_referee(max_memory="256MiB") as referee_server,
           context.serve() as server):
         referee, subject = Side(referee_server.port), Side(server.port)
@@ -327,7 +327,7 @@ def other_commands_are_unknown(context):
 
 @check(timeout=20, shards=(1,), only="fulmar")
 def client_setinfo(context):
-    """CLIENT SETINFO came with Redis 7.2, so that the packaged referee does not know it."""
+    """CLIENT SETINFO was added in Redis 7.2, so the packaged referee lacks it."""
     with context.serve() as server, Connection(server.port) as connection:
         for arguments in (("LIB-NAME", "redis-py"), ("lib-ver", "1.2.3"), ("LIB-NAME", "")):
             require(connection.call("CLIENT", "SETINFO", *arguments) == b"OK", str(arguments))
@@ -342,7 +342,7 @@ def client_setinfo(context):
 
 @check(timeout=20, only="fulmar")
 def dumps_are_restored(context):
-    """What one server dumps the other restores: numbers of all widths, lengths of all forms, compressed strings."""
+    """Each server restores the other's dumps: all integer widths, all length encodings, compressed strings."""
     values = ["", "0", "-1", "127", "128", "-129", "32768", "-2147483648", "2147483648", "007", "x" * 20, "x" * 63,
               "ab" * 32, "abc" * 5_000, "".join(map(str, range(3_000))), os.urandom(100), os.urandom(70_000)]
     with context.serve_referee() as referee_server, context.serve() as server:
@@ -365,7 +365,7 @@ def dumps_are_restored(context):
 
 @check(timeout=20, only="fulmar")
 def stores_and_deletes_if_equal(context):
-    """SET IFEQ and DELIFEQ are Valkey's, so that the packaged referee does not know them."""
+    """SET IFEQ and DELIFEQ come from Valkey, so the packaged referee lacks them."""
     long = "v" * 40_000
     with context.serve() as server, Connection(server.port) as connection:
         for command, want in (

@@ -1,4 +1,4 @@
-"""What each policy of eviction promises, and a memory limit that changes while clients write."""
+"""The guarantees of each eviction policy, and changing the memory limit while clients write."""
 
 import contextlib
 import sys
@@ -16,7 +16,7 @@ MIB = 1 << 20
 
 
 def flood(link: Connection, count: int, *options: object) -> int:
-    """Sets new keys of three sizes; how many were refused, for want of memory."""
+    """Sets new keys with values of three sizes; returns how many were refused with OOM."""
     refused = 0
     for start in range(0, count, 1000):
         link.send(b"".join(encode("SET", f"page:{start + i}", b"x" * (40, 500, 3000)[i % 3], *options)
@@ -30,7 +30,7 @@ def flood(link: Connection, count: int, *options: object) -> int:
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def locks_survive(context: Context) -> None:
-    """With volatile-*, told by flag or while running, a key without a TTL is never evicted, and writes of others succeed."""
+    """With volatile-*, set by flag or at run time, keys without a TTL are never evicted, and other writes succeed."""
     locks = [f"lock:{i}" for i in range(2000)]
     for policy, is_flag in (("volatile-lru", True), ("volatile-ttl", False), ("volatile-lfu", False)):
         with (context.serve(max_memory="16MiB", eviction=policy if is_flag else "lru") as server,
@@ -40,7 +40,7 @@ def locks_survive(context: Context) -> None:
             if not is_flag:
                 link.ok("CONFIG", "SET", "maxmemory-policy", policy)
             told = "volatile-lru" if policy == "volatile-lfu" else policy
-            # What caches ask for that keep tags in keys of their own.
+            # Cache libraries that store tags in separate keys check this field.
             lines = link.ok("INFO", "memory").decode().splitlines()
             require(f"maxmemory_policy:{told}" in lines, f"{policy}: {lines}")
             refused = flood(link, 60_000, "EX", 600)
@@ -52,7 +52,7 @@ def locks_survive(context: Context) -> None:
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def writes_are_refused(context: Context) -> None:
-    """With noeviction all that is held stays. What needs memory gets Redis's error, and all else goes on."""
+    """With noeviction no key is lost. Commands that need memory get Redis's error; all others still work."""
     with (context.serve(max_memory="16MiB", eviction="noeviction") as server,
           context.serve_referee() as referee, Connection(server.port, timeout=30) as link,
           Connection(referee.port) as theirs):
@@ -71,14 +71,14 @@ def writes_are_refused(context: Context) -> None:
         gone = sum(link.ok("DEL", *keys[start:start + 1000]) for start in range(0, len(keys), 1000))
         require(gone > 1000, f"{gone} were deleted")
         wait_until(lambda: link.call("SET", "new", long) == b"OK", 5, "there is room again")
-        # Everything can go from now on.
+        # From now on any key can be evicted.
         link.ok("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         wait_until(lambda: flood(link, 20_000) == 0, 10, "nothing is refused any more")
 
 
 @check(timeout=60, shards=(1, 2, 4), dispatch=("borrow",), only="fulmar")
 def limit_changes(context: Context) -> None:
-    """Down and up while clients write: memory follows, no write fails, and nobody waits for it."""
+    """The limit goes down and up while clients write: memory use follows, and no write fails."""
     with (context.serve(max_memory="128MiB", return_memory_after=1) as server, contextlib.ExitStack() as stack,
           Connection(server.port) as link):
         base = server.base_bytes or BASE_BYTES_DEFAULT

@@ -11,8 +11,8 @@ from harness import require, wait_until
 from resp import Connection, encode
 
 KEYS_COUNT = 300_000
-# One command at a time took some hundred milliseconds for each of these; one of many keys is now
-# dealt with between others. What is left is mostly this check itself, which shares the machine.
+# Run in one go, each of these commands blocked others for hundreds of milliseconds; they are now interleaved
+# with other commands. The remaining latency is mostly this check's, which shares the machine.
 LONGEST_PING_SECONDS = 0.06
 NAMES = [f"k{number}" for number in range(KEYS_COUNT)]
 COMMANDS = {"KEYS": ["KEYS", "*"], "MGET": ["MGET", *NAMES], "EXISTS": ["EXISTS", *NAMES],
@@ -23,7 +23,7 @@ KEYS_PER_MARK = 500
 
 
 def fill(link, count):
-    """So many keys, by pipelines of MSET."""
+    """Writes `count` keys with pipelined MSETs."""
     for start in range(0, count, 1000):
         pairs = [word for number in range(start, start + 1000) for word in (f"k{number}", "v")]
         link.send(encode("MSET", *pairs))
@@ -33,7 +33,7 @@ def fill(link, count):
 
 @check(timeout=120, shards=(1, 2), only="fulmar", measures=True)
 def others_go_on_during_long_commands(context):
-    """KEYS, MGET, EXISTS and DEL of very many keys: commands of another client are executed in their middle."""
+    """KEYS, MGET, EXISTS and DEL of very many keys are interleaved with another client's commands."""
     with (context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=60) as link,
           Connection(server.port) as other):
         for name in COMMANDS:
@@ -46,7 +46,7 @@ def others_go_on_during_long_commands(context):
 
 
 def marks_seen(link, other, name):
-    """How many marks a command on all keys finds: none or all, unless the other client came in between."""
+    """How many marks a command on all keys finds: none or all, unless the other client was interleaved with it."""
     count, keys = len(MARKS) * KEYS_PER_MARK, []
     if link.call("DBSIZE") == 0:
         fill(link, count)
@@ -65,9 +65,9 @@ def marks_seen(link, other, name):
 
 
 def time_pings(context, server, link):
-    """Beside commands on 300,000 keys, a PING now and then is answered soon."""
+    """Occasional PINGs are answered quickly during commands on 300,000 keys."""
     longest = dict.fromkeys(COMMANDS, math.inf)
-    # Another process on these CPUs can spoil a command's turn, but hardly each.
+    # Another process on these CPUs can spoil one measurement, but hardly all three.
     for _ in range(3):
         fill(link, KEYS_COUNT)
         longest = {name: min(longest[name], longest_ping(server, link, name)) for name in COMMANDS}
@@ -80,7 +80,7 @@ def time_pings(context, server, link):
 
 
 def longest_ping(server, link, name):
-    """The longest PING beside one command on all keys."""
+    """The worst PING latency during one command on all keys."""
     data, worst = encode(*COMMANDS[name]), []
     prober = threading.Thread(target=lambda: worst.append(probe_latency(server.port, 1.0)))
     prober.start()

@@ -10,15 +10,15 @@ INCR DECR INCRBY DECRBY INCRBYFLOAT DEL UNLINK EXISTS TOUCH TYPE EXPIRE PEXPIRE 
 TTL PTTL EXPIRETIME PEXPIRETIME PERSIST DUMP RESTORE RANDOMKEY SCAN KEYS MULTI EXEC DISCARD WATCH
 UNWATCH CLUSTER READONLY READWRITE ASKING WAIT PUBLISH SPUBLISH PUBSUB""".split()
 
-# They may have several replies.
+# These commands may send several replies.
 SUBSCRIPTIONS = "SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUNSUBSCRIBE".split()
 
-# Some that Redis has and a cache of strings has not.
+# Some Redis commands that a string cache does not have.
 ABSENT_COMMANDS = """LPUSH RPUSH LPOP LRANGE SADD SMEMBERS HSET HGET HGETALL ZADD ZRANGE XADD FCALL
 PFADD GEOADD SORT MIGRATE BGSAVE SAVE SLAVEOF
 SHUTDOWN""".split()
 
-# Their replies with free arguments are about the product or the moment, or they are tested apart.
+# With arbitrary arguments, their replies depend on the product or the time, or they are tested separately.
 NOT_SWEPT = {"COMMAND", "INFO", "TIME", "HELLO", "RANDOMKEY", "CLIENT", "CONFIG"}
 
 
@@ -42,7 +42,7 @@ def arities():
 
 
 def set_options():
-    """SET with every choice of up to three options, on an absent, a present and a dying key."""
+    """SET with every choice of up to three options, on an absent, a persistent and an expiring key."""
     options = ["NX", "XX", "GET", "EX 100", "PX 100000", "EXAT 33177117420", "KEEPTTL", "EX 0",
                "PXAT 1", "EX"]
     for before in ("DEL k", "SET k old", "SET k old EX 1000"):
@@ -50,7 +50,7 @@ def set_options():
         for count in range(4):
             for choice in itertools.permutations(options, count):
                 if count == 3 and choice[0] > choice[1]:
-                    continue  # two orders of three say enough
+                    continue  # half of the orders of three options are enough
                 yield before
                 yield "SET k new " + " ".join(choice) if choice else "SET k new"
                 yield "GET k"
@@ -170,7 +170,7 @@ def subcommands():
 
 
 def many_keys():
-    """Commands on more keys than are dealt with at a time, also queued and pipelined."""
+    """Commands on more keys than fit in one chunk, also queued and pipelined."""
     def keys(count, step=1):
         return " ".join(f"k{number * step}" for number in range(count))
     pairs = " ".join(f"k{number} v{number}" for number in range(0, 2600, 2))

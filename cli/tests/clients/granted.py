@@ -1,8 +1,8 @@
-"""What control groups allow: the defaults follow it, and a full cache is not killed for its memory. And where
-the machine has several sockets, each shard's memory is made resident on its own.
+"""Cgroup limits: the defaults follow them, and a full cache is not OOM-killed. On a machine with several CPU
+sockets, each shard's memory is made resident on the shard's socket.
 
-The system's files are mocked in a mount namespace of the server's own. The one real group is made inside
-this process's, so that what limits the checks limits the server too, and is removed at the end.
+System files are mocked in a private mount namespace of the server. The one real cgroup is nested in this
+process's cgroup, so the checks' limits also apply to the server; it is removed at the end.
 """
 
 import binascii
@@ -26,7 +26,7 @@ PERIOD_US = 100_000
 
 
 def mocking(files, folder="/sys/fs/cgroup"):
-    """What goes before a command that is to see only these files in the folder."""
+    """A command prefix under which `folder` holds only the files that the script `files` creates."""
     if subprocess.run(["unshare", "-m", "true"], capture_output=True, check=False).returncode:
         raise Skip("no mount namespace to be had here; run the checks as root")
     script = f'set -e; mount -t tmpfs none {folder}; cd {folder}; {files}; exec "$@"'
@@ -35,7 +35,7 @@ def mocking(files, folder="/sys/fs/cgroup"):
 
 @contextlib.contextmanager
 def real_group():
-    """Folders to put a process into: around them are GROUP_BYTES of memory and half a CPU."""
+    """Yields cgroup folders for a process to join; their parents allow GROUP_BYTES of memory and half a CPU."""
     own = {}
     with open("/proc/self/cgroup", encoding="utf-8") as file:
         for line in file:
@@ -66,21 +66,21 @@ def real_group():
 
 
 def is_removed(folder):
-    """Removes a group; not as long as the kernel still ends a process of it."""
+    """Tries to remove a cgroup, which fails while one of its processes is still exiting."""
     with contextlib.suppress(OSError):
         os.rmdir(folder)
     return not os.path.exists(folder)
 
 
 def by_default(server):
-    """The line of the greeting that explains the defaults."""
+    """The line of the start-up banner that explains the defaults."""
     lines = server.output("stdout").splitlines()
     return next((line for line in lines if line.startswith("by default: ")), None)
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def defaults_follow_the_control_group(context):
-    """512 MiB and half a CPU, in the files of either version."""
+    """Limits of 512 MiB and half a CPU, in cgroup v1 and v2 files."""
     for version, files in MOCKED.items():
         wrapper = mocking(files)
         with (context.serve(wrapper=wrapper, shards=None, max_memory=None) as server,
@@ -125,7 +125,7 @@ def outlives_twice_its_memory(context, server):
 
 @check(timeout=120, shards=(1,), only="fulmar")
 def a_full_cache_outlives_its_control_group_s_limit(context):
-    """As the user that runs the checks, with io_uring where it is to be had."""
+    """The server runs as the same user as the checks, with io_uring if available."""
     with (real_group() as folders,
           context.serve(preexec=joining(folders), shards=None, max_memory=None) as server):
         outlives_twice_its_memory(context, server)
@@ -152,7 +152,7 @@ def memory_is_made_resident_on_the_socket_of_its_shard(context):
           Connection(server.port) as link):
         thread = thread_named(server, "populate")
         for shard, cpu in enumerate(cpus):
-            # The slot of a key, its range of 8 slots, the core of that.
+            # Key -> slot -> range of 8 slots -> core.
             names = (name for name in map(str, itertools.count())
                      if binascii.crc_hqx(name.encode(), 0) % 16384 // 8 % 2 == shard)
             for name in itertools.islice(names, 16):

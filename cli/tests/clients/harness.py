@@ -40,7 +40,7 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 class CheckFailed(AssertionError):
-    """A check found what must not be."""
+    """A check has failed."""
 
 
 class Skip(Exception):
@@ -65,14 +65,14 @@ def wait_until(condition, seconds, what, interval=0.01):
 
 
 def metric(server, name):
-    """The sum of a figure over the shards, from the metrics page."""
+    """The sum of a metric over all shards, from the metrics page."""
     with urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/metrics") as page:
         lines = page.read().decode().splitlines()
     return sum(float(line.split()[-1]) for line in lines if line.startswith(f"fulmar_{name}{{"))
 
 
 def port_blocks():
-    """The first ports of the blocks of ten that this check may use; those that run at the same time have others.
+    """The first port of each block of ten that this check may use; concurrent checks get other blocks.
 
     Below the kernel's range of ephemeral ports, so that no connection takes one meanwhile.
     """
@@ -86,7 +86,7 @@ _last_ports = collections.deque(maxlen=64)
 def free_port():
     """A TCP port of 127.0.0.1 that was free a moment ago (for servers without `--port 0`).
 
-    It is not one of a cluster's, nor one of the last ones, which may not be in use yet.
+    It is never a cluster node's port, nor a recently returned one, which may not be bound yet.
     """
     while True:
         port = random.choice(port_blocks()) + random.randrange(5, 10)
@@ -136,7 +136,7 @@ def cpu_ticks_ns(pid):
 
 
 def status_field(pid, name):
-    """A number of /proc/PID/status: `Threads`, or `VmRSS` and `VmHWM` in bytes."""
+    """A numeric field of /proc/PID/status: `Threads`, or `VmRSS` and `VmHWM` in bytes."""
     with open(f"/proc/{pid}/status") as file:
         for line in file:
             if line.startswith(name + ":"):
@@ -183,7 +183,7 @@ def is_redis(binary):
 
 def fulmar_command(binary, options):
     """The command line of a fulmar; ports are chosen by the kernel unless given."""
-    # Beside a port for TLS, 0 means that there is no other.
+    # With a TLS port, `--port 0` turns the plaintext port off.
     port = options.pop("port", None) or (free_port() if options.get("tls_port") else 0)
     command = [binary, "serve", "--bind", "127.0.0.1", "--port", str(port)]
     # A port of 0 turns HTTP off, so the kernel cannot be asked to choose this one.
@@ -196,7 +196,7 @@ def fulmar_command(binary, options):
 
 
 def redis_command(binary, options):
-    """The command line of a referee with what corresponds to `options`."""
+    """The command line and port of a referee, with the Redis equivalents of `options`."""
     port = options.pop("port", None) or free_port()
     command = [binary, "--bind", "127.0.0.1", "--port", str(port), "--save", "",
                "--appendonly", "no", "--daemonize", "no", "--tcp-backlog", "511"]
@@ -264,7 +264,7 @@ class Server:
             if preexec:
                 preexec()
 
-        # What the runner was told of the network counts for all servers.
+        # The runner's choice of I/O backend applies to all servers.
         environment = {name: value for name, value in os.environ.items()
                        if name == "FULMAR_IO" or not name.startswith("FULMAR_")}
         with open(f"{directory}/stdout", "wb") as out, open(f"{directory}/stderr", "wb") as err:

@@ -1,4 +1,4 @@
-"""Clients that record what they ask of a cluster, and watchers that record its epochs and maps."""
+"""Clients that record their operations on a cluster, and watchers that record its epochs and slot maps."""
 
 import concurrent.futures
 import itertools
@@ -14,10 +14,10 @@ from resp import Connection
 
 PLAIN_CLIENTS_PER_NODE, CLUSTER_CLIENTS = 4, 6
 THINK_SECONDS = 0.03
-# Longer than the 3 s for which nodes try.
+# Longer than the 3 s for which nodes retry.
 REPLY_SECONDS_MAX = 6
 TAGS = range(40)
-# Keys that are overwritten, also deleted, written once, written once with a TTL, and counted; their shares.
+# The weight of each kind of key: overwritten, also deleted, written once, written once with a TTL, counter.
 KINDS = {"set": 8, "del": 2, "once": 1, "ttl": 4, "incr": 3}
 
 
@@ -63,11 +63,11 @@ class Recorder:
         return time.monotonic() - self.began
 
     def primary(self, key, epoch):
-        """The number of a key's primary in a decided topology; None if nobody saw it."""
+        """The index of a key's primary in a committed topology; None if no watcher saw that epoch's map."""
         return self.maps.get(epoch, {}).get(slot_of(key))
 
     def watch(self, node):
-        """Follows a node's epoch, and notes its longest silence."""
+        """Tracks a node's epoch, and records its longest response gap."""
         while not self.stopped.is_set():
             try:
                 with node.connect(REPLY_SECONDS_MAX) as link:
@@ -77,12 +77,12 @@ class Recorder:
                         time.sleep(0.04)
                         self.slowest[node.index] = max(self.slowest[node.index], self.now() - began)
             except NO_ANSWER:
-                # Its next start may know less.
+                # After a restart the node may have an older epoch.
                 self.epochs[node.index] = self.first_epoch
                 time.sleep(0.04)
 
     def look(self, node, link):
-        """Notes a node's epoch, and the map if that is new."""
+        """Records a node's epoch, and the slot map if the epoch is new."""
         info = link.call("CLUSTER", "INFO")
         epoch = int(fields(info).get("cluster_current_epoch", 0))
         self.epochs[node.index] = max(epoch, self.first_epoch)
@@ -111,7 +111,7 @@ class Recorder:
 
 
 class Client:
-    """A plain client of the node `home`, or without one a cluster client. It repeats only what was MOVED."""
+    """A plain client of the node `home`, or a cluster client if that is None. It retries only after MOVED."""
 
     def __init__(self, recorder, number, home):
         self.recorder, self.cluster, self.home = recorder, recorder.cluster, home
@@ -119,7 +119,7 @@ class Client:
         self.links, self.owners = {}, {}
 
     def run(self):
-        """Asks until the round is over."""
+        """Sends random operations until the round is over."""
         while not self.recorder.stopped.is_set():
             self.choose()
             time.sleep(self.random.uniform(0, 2 * THINK_SECONDS))

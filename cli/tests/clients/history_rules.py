@@ -1,4 +1,4 @@
-"""Holds what clients saw of a cluster against what the docs promise. Pure: no socket, no clock.
+"""Checks a client history against the documented guarantees. Pure: no socket, no clock.
 
 Where data may be lost is decided by epochs, not by seconds, so a busy machine changes no verdict. An operation is
 *safe* if neither the node that was asked nor the key's primary failed in its epoch or later. A write is *durable* if it
@@ -7,9 +7,9 @@ is safe, or if WAIT confirmed all replicas and no more nodes failed afterwards t
 | rule      | holds for  | says                                                                                  |
 |-----------|------------|---------------------------------------------------------------------------------------|
 | invented  | all reads  | the value was sent for this key before, and was not refused                           |
-| ttl       | all reads  | the value's time was not over                                                         |
+| ttl       | all reads  | the value had not expired                                                             |
 | old       | safe reads | no durable write or safe read of another value lies between the value's write and it  |
-| lost      | safe reads | the same for nil, which comes of the start, of DEL, or of a time that may be over     |
+| lost      | safe reads | the same for nil, which comes from the initial state, a DEL, or a possible expiry     |
 | wait      | safe reads | `old` or `lost`, where it was WAIT that made the write durable                        |
 | twice     | counters   | a counter rises by no more than the increments that were sent                         |
 | uncounted | counters   | nor by less than the safe ones, of which no two have the same reply                   |
@@ -25,7 +25,7 @@ import dataclasses
 import math
 
 OK, REFUSED, UNKNOWN, UNEXPECTED = "ok", "refused", "unknown", "unexpected"
-# The node was removed, replaced by a new start, or in a branch, and this epoch is the first after that.
+# The node was removed, restarted, or in a branch; `epoch` is the first epoch after that.
 Failure = collections.namedtuple("Failure", "node epoch")
 Finding = collections.namedtuple("Finding", "rule operations")
 
@@ -36,20 +36,20 @@ class Operation:
 
     command: str
     key: str
-    value: object  # written, or answered to GET and INCR
+    value: object  # the value written, or the reply to GET or INCR
     start: float
     end: float
     node: int = 0
-    epoch: int = 0  # the node had at least this one at the start
+    epoch: int = 0  # a lower bound on the node's epoch at the start
     outcome: str = OK
     ttl: float = math.inf
-    copies: int = 0  # what WAIT answered
-    is_last: bool = False  # read when all had settled
+    copies: int = 0  # WAIT's reply
+    is_last: bool = False  # read after the cluster had settled
     note: str = ""
 
     @property
     def latest(self):
-        """After this time it is not executed any more."""
+        """The latest time at which it can have been executed."""
         return self.end if self.outcome == OK else math.inf
 
     def __str__(self):
@@ -69,13 +69,13 @@ class History:
     ttl_slack: float = 0.0
 
     def is_safe(self, op):
-        """Whether it succeeded, and no failure can have touched it."""
+        """Whether `op` succeeded, and no failure can have affected it."""
         return op.outcome == OK and not any(
             node == op.node or self.primary(op.key, epoch) in (node, None)
             for node, until in self.failures for epoch in range(op.epoch, until))
 
     def is_confirmed(self, op):
-        """Whether WAIT's promise holds for it."""
+        """Whether WAIT's guarantee covers `op`."""
         return op.copies >= self.replicas >= len({node for node, until in self.failures if until > op.epoch})
 
     def findings(self):
@@ -108,7 +108,7 @@ class History:
             elif read.value is not None and read.start > source.latest + source.ttl + self.ttl_slack:
                 yield Finding("ttl", [source, read])
             elif read in safe:
-                # Between two copies a deadline differs a little: nil does not prove that it has passed on both.
+                # Expiry times differ slightly between copies: nil does not prove that the key expired on both.
                 same = (source.value, None) if source.ttl < math.inf else (source.value,)
                 newer = next((op for op in certain if source.latest < op.start and op.end < read.start
                               and (op.command != "GET" or op.value not in same)), None)

@@ -1,4 +1,4 @@
-"""Hot keys: found while they are, with their rates, and forgotten when they cool."""
+"""Hot keys are detected and listed with their rates, and dropped when they cool down."""
 
 import random
 import sys
@@ -11,14 +11,14 @@ from resp import Connection, encode
 
 HOT = b"a \"hot\" key\n"
 SHOWN = 'a \\"hot\\" key\\n'
-# Of what a key's rate is said to be; this machine is shared, and a rate is of the last seconds.
+# Allowed relative error of a reported rate: the machine is shared, and a rate covers only the last few seconds.
 TOLERANCE = 0.3
 # A threshold that the clients reach on a busy machine too.
 LOW_RPS = 200
 
 
 def threshold(context):
-    """--hot-key-rps: the default where times are judged."""
+    """The value of --hot-key-rps: the default in the long form, which enforces timing targets."""
     return None if context.long else LOW_RPS
 
 
@@ -28,7 +28,7 @@ def pairs(reply):
 
 
 def load(link, generator, seconds):
-    """Half of all reads are of one key; a tenth of its accesses are writes. The rates, per second."""
+    """Half of the requests go to one key, a tenth of them writes. Returns its reads and writes per second."""
     reads = writes = 0
     started = time.monotonic()
     while time.monotonic() < started + seconds:

@@ -1,4 +1,4 @@
-"""HTTP: with curl as a user has it, with http.client, and with raw bytes for the bad cases."""
+"""HTTP: with stock curl, with http.client, and with raw bytes for malformed requests."""
 
 import contextlib
 import http.client
@@ -32,7 +32,7 @@ def curl(*arguments, stdin=None):
 
 
 class Client:
-    """http.client on one kept connection."""
+    """http.client on one keep-alive connection."""
 
     def __init__(self, server):
         self.connection = http.client.HTTPConnection("127.0.0.1", server.http_port, timeout=10)
@@ -46,7 +46,7 @@ class Client:
         return answer.status, answer.read(), answer.headers
 
     def expect(self, status, method, path, body=None, headers=None):
-        """The body, decoded if it is JSON; the status must be that one."""
+        """Requires `status`; returns the body, decoded if it is JSON."""
         got, text, fields = self.ask(method, path, body, headers)
         wanted = status if isinstance(status, tuple) else (status,)
         require(got in wanted, f"{method} {path}: {got} {text[:200]!r}, not {status}")
@@ -62,7 +62,7 @@ class Client:
 
 @check(timeout=20, shards=(1, 2))
 def pages_for_one_client_too_many(context):
-    """An orchestrator that gets no answer restarts the process, and the cache is gone."""
+    """Health and metrics pages work at maxclients; else an orchestrator restarts the process and the cache is lost."""
     with context.serve(maxclients=3) as server:
         crowd = [Connection(server.port)]
         wait_until(lambda: b"connected_clients:1\r" in crowd[0].call("INFO", "clients"), 5,
@@ -81,7 +81,7 @@ def pages_for_one_client_too_many(context):
 
 
 def raw(server, data, timeout=5.0):
-    """Sends bytes and reads until the server closes, or is silent after an answer; returns what came."""
+    """Sends bytes; returns what arrives until the server closes, or goes quiet after a response."""
     with socket.create_connection(("127.0.0.1", server.http_port), timeout) as link:
         got = b""
         try:
@@ -123,11 +123,11 @@ def with_curl(context):
         require(status == 404 and "error" in json.loads(body), f"missing key: {status} {body!r}")
         status, body = curl("-X", "DELETE", f"{base}/hello")
         require(status == 404, f"DELETE of a missing key: {status}")
-        # curl's default type of -d is that of a form: a page in a browser could send it.
+        # curl -d defaults to the form content type, which any web page could send.
         status, body = curl("-d", '{"value": "x"}', f"{base}/form")
         require(status == 415 and "error" in json.loads(body), f"form: {status} {body!r}")
         large = json.dumps({"value": "x" * 900_000}).encode()
-        # Above 1 MiB curl asks first (Expect: 100-continue); below, with -H, it is made to.
+        # curl sends Expect: 100-continue by itself only above 1 MiB; here -H forces it.
         for extra in ((), ("-H", "Expect: 100-continue"), ("-H", "Expect:"),
                       ("-H", "Transfer-Encoding: chunked")):
             status, body = curl(*post, *extra, "--data-binary", "@-", f"{base}/large", stdin=large)
@@ -140,7 +140,7 @@ def with_curl(context):
 
 @check(timeout=30, shards=(1, 2), only="fulmar")
 def values_and_keys(context):
-    """JSON strings, percent-encoded keys, TTLs, on one kept connection."""
+    """JSON strings, percent-encoded keys and TTLs, on one keep-alive connection."""
     with context.serve() as server, Connection(server.port) as link:
         client, ok = Client(server), (200, 201, 204)
         for key, name in (("a", b"a"), ("a%20b", b"a b"), ("%C3%BC", "\u00fc".encode()),
@@ -167,7 +167,7 @@ def values_and_keys(context):
         require(link.call("TTL", "v") == -1, "no ttl")
         client.expect(ok, "POST", "/v", {"value": "x", "ttl": None})
         require(link.call("TTL", "v") == -1, "ttl of null")
-        # A value that is not UTF-8 has no JSON string; whatever comes must be valid JSON.
+        # A value that is not UTF-8 cannot be a JSON string; the response must still be valid JSON.
         link.ok("SET", "binary", b"\xff\xfe\x00")
         status, text, _ = client.ask("GET", "/binary")
         json.loads(text)
@@ -340,14 +340,14 @@ def own_pages(context):
         for i in range(50):
             link.ok("GET", f"k{i}")
             link.ok("GET", f"none{i}")
-        # Figures of other cores may be a moment old.
+        # Other cores' counters may lag slightly.
         wait_until(lambda: total(metrics(client), "hits") == 50
                    and total(metrics(client), "misses") == 50, 10, "50 hits and 50 misses")
         samples = metrics(client)
         context.note(f"{len(samples)} samples, {len({name for name, _ in samples})} names")
         for word in ("evict", "memory", "doorbell", "borrow", "command"):
             require(any(word in name for name, _ in samples), f"no metric about {word}")
-        # A key of that name is a key, not a page.
+        # Without the /-/ prefix the name is an ordinary key.
         client.expect((200, 201, 204), "POST", "/healthz", {"value": "a key"})
         require(client.expect(200, "GET", "/healthz") == {"value": "a key"}, "/healthz")
 
@@ -388,7 +388,7 @@ def parse_metrics(text):
 
 @check(timeout=30, shards=(1, 2), only="fulmar")
 def many_clients(context):
-    """Eight threads on kept connections beside RESP clients: each sees its own writes."""
+    """Eight threads on keep-alive connections: each sees its own writes."""
     failures = []
 
     def work(server, number):
@@ -414,14 +414,14 @@ def many_clients(context):
 
 @check(timeout=20, shards=(1,), only="fulmar")
 def turned_off(context):
-    """`--http-port 0` serves RESP alone."""
+    """`--http-port 0` serves only RESP."""
     with context.serve(http_port=0) as server, Connection(server.port) as link:
         require(link.call("PING") == b"PONG", "PING")
 
 
 @check(timeout=60, shards=(1, 2), only="fulmar")
 def long_values(context: Context) -> None:
-    """One limit for HTTP and RESP, whatever the body is by its escapes; the refusal names it."""
+    """HTTP and RESP share one value size limit, however much escapes inflate the body; the error names the limit."""
     longest = 4_000_000
     with context.serve(max_value_size=longest) as server, tempfile.NamedTemporaryFile("w+") as file:
         url = f"http://127.0.0.1:{server.http_port}/k"
@@ -451,7 +451,7 @@ def long_values(context: Context) -> None:
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def bodies_that_fill_the_memory(context: Context) -> None:
-    """Bodies that never end get half of the memory; who sends more of one is refused, and reads why."""
+    """Unfinished bodies may use half of the memory; a client that sends more is refused and can read the reason."""
     body = b'{"value": "' + b"x" * 12_000_000
     head = b"PUT /k HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
     with context.serve(max_memory="64MiB") as server, contextlib.ExitStack() as links:
