@@ -702,7 +702,7 @@ mod tests {
         assert_eq!(address(Some("10.0.0.1"), None), "10.0.0.1:6379");
     }
 
-    /// The engine's names are those that people write; CONFIG SET's are as good, in any place.
+    /// Flags and the file accept both the engine's names and the names of CONFIG SET.
     #[test]
     fn policies_of_eviction_have_the_same_names_everywhere() {
         let check = |name: &str, expected| {
@@ -747,7 +747,7 @@ mod tests {
             let value = table.get(key).expect(key);
             let help = flag.get_help().expect(key).to_string();
             let default = help.split("[default: ").nth(1).unwrap_or_default();
-            // In some words is what no single value can say.
+            // Skips defaults that are described in words instead of a single value.
             if let Some(default) = default.strip_suffix(']')
                 && !default.contains([' ', '-'])
             {

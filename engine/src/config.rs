@@ -1,4 +1,4 @@
-//! What a cache is made from.
+//! The configuration of a cache.
 
 use thiserror::Error;
 
@@ -14,7 +14,7 @@ pub const ARENA_BYTES_MAX: usize = (32 << 30) - PAGE_BYTES;
 /// Fewest pages that items must have for a cache to be worth opening.
 pub(crate) const PAGES_COUNT_MIN: usize = 6;
 
-/// What a cache is made from.
+/// The configuration of a cache.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     /// Memory this cache may hold, in bytes: items, index, side tables and what others reserve.
@@ -95,13 +95,13 @@ pub enum ConfigError {
     /// More memory than 32-bit handles can reach.
     #[error("memory limit is too large: one shard can hold at most {bytes_max} bytes")]
     MemoryTooLarge {
-        /// The most that works.
+        /// The largest valid value.
         bytes_max: usize,
     },
     /// `value_bytes_max` is above `VALUE_BYTES_MAX`.
     #[error("value limit is too large: at most {bytes_max} bytes")]
     ValueLimitTooLarge {
-        /// The most that works.
+        /// The largest valid value.
         bytes_max: usize,
     },
     /// `ranges_count` is 0 or above `RANGES_COUNT_MAX`.

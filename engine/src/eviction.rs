@@ -14,7 +14,7 @@ pub enum Eviction {
     S3Fifo,
     /// As `Lru`, but only items with a deadline go.
     VolatileLru,
-    /// Only items with a deadline go, those first that end soonest.
+    /// Evicts only items with a deadline, the soonest to expire first.
     VolatileTtl,
     /// None goes.
     Never,

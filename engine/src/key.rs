@@ -43,7 +43,7 @@ impl std::fmt::Debug for KeyHasher {
 pub struct Database(pub u8);
 
 impl Database {
-    /// The one that keys are in unless told otherwise.
+    /// The default database.
     pub const FIRST: Self = Self(0);
 
     /// The number that the index has for a range of it.

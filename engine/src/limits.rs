@@ -11,8 +11,7 @@ pub const VALUE_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// most about 6 %; above it, a chain wastes less than that.
 pub const INLINE_ITEM_BYTES_MAX: usize = 4096;
 
-/// A value up to this length lies in its item's chunk however long the key is, so that whoever
-/// reads numbers finds them in one piece.
+/// A value up to this length lies in its item's chunk however long the key is, so that numbers are always in one piece.
 pub const SHORT_VALUE_BYTES_MAX: usize = 64;
 
 /// Bytes in a page, the unit in which memory moves between slab classes and the system.

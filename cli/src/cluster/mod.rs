@@ -1,7 +1,7 @@
-//! `fulmar cluster`: what an operator asks of a running cluster, over RESP.
+//! `fulmar cluster`: operator commands for a running cluster, over RESP.
 //!
-//! A thin client: it sends `CLUSTER` subcommands to a node and shows what comes back. All that is decided
-//! is decided by the nodes, and goes on without it.
+//! A thin client: it sends `CLUSTER` subcommands to a node and shows the replies. The nodes make all decisions, and
+//! continue without it.
 
 mod node;
 mod progress;
@@ -16,11 +16,11 @@ use crate::login::Login;
 
 pub(crate) use node::{Node, NodeError};
 
-/// The cluster is not as it should be: copies differ, or what was asked for did not come about.
+/// The cluster is unhealthy: copies differ, or the requested operation did not complete.
 const UNWELL: u8 = 1;
 /// A node can't be reached, or refuses. 2 is for mistakes in the arguments.
 pub(crate) const FAILED: u8 = 3;
-/// Ctrl-C: what was begun goes on.
+/// Ctrl-C: the operation continues in the cluster.
 const INTERRUPTED: u8 = 130;
 
 #[derive(Args)]
@@ -101,7 +101,7 @@ struct Target {
 }
 
 impl Target {
-    /// The first that answers.
+    /// Connects to the first node that answers.
     fn connect(&self) -> Result<Node, NodeError> {
         let mut failure = None;
         for address in &self.node {
@@ -114,14 +114,14 @@ impl Target {
     }
 }
 
-/// How a command ended that nothing prevented.
+/// The outcome of a command that ran without an error.
 enum Ending {
     Well,
     Unwell,
     Interrupted,
 }
 
-/// Runs it, and says in one line what went wrong.
+/// Runs the command, and reports an error in one line.
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     match execute(&arguments.command) {
         Ok(Ending::Well) => ExitCode::SUCCESS,

@@ -1,4 +1,4 @@
-//! A node, asked over RESP.
+//! A RESP client for one node.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
@@ -14,13 +14,13 @@ const REPLY_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for the answer to a PING.
 const PONG_MAX: Duration = Duration::from_secs(3);
 
-/// Why a node did not do what it was asked.
+/// Why a request to a node failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {
     /// Not `HOST:PORT`, or a host without an address.
     #[error("--node {0}: write HOST:PORT with a host that has an address")]
     Address(String),
-    /// What was said of user and TLS can't be used.
+    /// The user or TLS options are invalid.
     #[error("{0}")]
     Login(String),
     /// It can't be reached, or the connection ended.
@@ -29,7 +29,7 @@ pub(crate) enum NodeError {
     /// It answered an error.
     #[error("{address} refuses: {text}")]
     Refused { address: String, text: String },
-    /// It answered something else than this version of the program understands.
+    /// This version of the program does not understand the reply.
     #[error("{0} answers something that this version does not understand")]
     Unknown(String),
     /// Signals can't be caught.
@@ -37,7 +37,7 @@ pub(crate) enum NodeError {
     Signals(std::io::Error),
 }
 
-/// A connection to one.
+/// A connection to one node.
 pub(crate) struct Node {
     address: String,
     login: Login,
@@ -109,7 +109,7 @@ impl Node {
         &self.address
     }
 
-    /// Whether it answers, and soon.
+    /// Whether the node answers promptly.
     pub(crate) fn ping(&mut self) -> Result<(), NodeError> {
         let limited = self.connection.set_read_timeout(Some(PONG_MAX));
         limited.map_err(|error| NodeError::Connection {
@@ -119,7 +119,7 @@ impl Node {
         self.query(&redis::cmd("PING"))
     }
 
-    /// CLUSTER with these words.
+    /// Sends CLUSTER with these arguments.
     pub(super) fn ask<T: FromRedisValue>(&mut self, words: &[&str]) -> Result<T, NodeError> {
         let mut command = redis::cmd("CLUSTER");
         words.iter().for_each(|word| {

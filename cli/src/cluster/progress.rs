@@ -1,4 +1,4 @@
-//! Commands that begin something, and show how it goes until it is done.
+//! Commands that start an operation and show its progress until it is done.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use super::status::{self, Status};
 const LOOK: Duration = Duration::from_millis(200);
 /// Draining ends after half a minute in any case; then connections are given some seconds.
 const DRAIN_MAX: Duration = Duration::from_secs(45);
-/// A node repeats for ten seconds that it wants primaryships.
+/// A node repeats its failover request for ten seconds.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
-/// How moves are wanted.
+/// Whether to start or cancel moves.
 pub(super) enum Moves {
-    /// With so many copies at a time.
+    /// Start, with this many copies at a time.
     Go(Option<u16>),
     Cancel,
 }
 
-/// A line on the terminal that is written over, and Ctrl-C.
+/// A progress line that is overwritten in place, and the Ctrl-C flag.
 struct Line {
     is_terminal: bool,
     last: String,
@@ -50,7 +50,7 @@ impl Line {
         }
         if self.is_terminal {
             eprint!("\r\x1b[K{text}");
-            // What is not shown is shown next time.
+            // If the flush fails, the next one shows the text.
             let _ = stderr().flush();
         } else {
             eprintln!("{text}");
@@ -58,7 +58,7 @@ impl Line {
         self.last = text;
     }
 
-    /// Waits until the next look; true if the operator does not want to wait any more.
+    /// Sleeps until the next poll; true if the operator has pressed Ctrl-C.
     fn wait(&self) -> bool {
         thread::sleep(LOOK);
         self.interrupted.load(Ordering::Relaxed)
@@ -117,7 +117,7 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     Ok(Ending::Unwell)
 }
 
-/// The status of the first that answers.
+/// The status of the first node that answers.
 fn look(node: &Node, addresses: &[String]) -> Option<Status> {
     addresses
         .iter()
@@ -190,7 +190,7 @@ pub(super) fn rebalance(mut node: Node, wanted: &Moves, waits: bool) -> Result<E
         } else {
             !moves.paused && moves.to_fill == 0 && moves.to_hand_over == 0
         };
-        // The request is taken up within a moment, and until then nothing has changed.
+        // The request takes a moment to show in the status.
         calm = if is_done { calm + 1 } else { 0 };
         if calm == 2 {
             line.end();
@@ -202,7 +202,7 @@ pub(super) fn rebalance(mut node: Node, wanted: &Moves, waits: bool) -> Result<E
     }
 }
 
-/// CLUSTER ADOPT, of the founder of the branch.
+/// CLUSTER ADOPT, at the founder of the branch.
 pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
     let status = node.status()?;
     let founder = status.branch_founder.as_ref();

@@ -1,4 +1,4 @@
-//! CLUSTER STATUS, and how people read it.
+//! CLUSTER STATUS, and its human-readable report.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::size::Size;
 
-/// What is read of a node's status. What it tells beside that is left alone.
+/// The fields of a node's status that are used here. Others are ignored.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Status {
     pub(super) cluster: String,
@@ -22,7 +22,7 @@ pub(super) struct Status {
     pub(super) shortage: Shortage,
     pub(super) lost_ranges: u64,
     pub(super) lag: Vec<Lag>,
-    /// Older nodes tell of none.
+    /// Older nodes report no detours.
     #[serde(default)]
     pub(super) detours: Vec<Detour>,
 }

@@ -1,8 +1,7 @@
 //! Compares the copies of all ranges.
 //!
-//! Copies are compared where they stand at the same term and position. Ranges that are written
-//! meanwhile are looked at again, and so are those that differ: an item may have expired on one node
-//! a moment before the other.
+//! Copies are compared only at the same term and position. Ranges that are written meanwhile are checked again, and so
+//! are ranges that differ: an item may have expired on one node a moment before the other.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -15,13 +14,13 @@ const RANGES: u16 = 2_048;
 /// Ranges asked for at a time, so that no reply takes long.
 const RANGES_PER_QUESTION: usize = 128;
 const PAUSE: Duration = Duration::from_millis(500);
-/// Ranges that are listed; of more, the number.
+/// Maximum number of ranges listed; the rest are only counted.
 const LISTED_MAX: usize = 50;
 
 /// One line of CLUSTER DIGEST: range, role, term, position, items, digest.
 type Row = (u16, String, u64, u64, Option<u64>, Option<String>);
 
-/// A copy, as its node told of it.
+/// A copy, as its node reported it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Copy {
     node: String,
@@ -32,21 +31,21 @@ struct Copy {
     digest: Option<String>,
 }
 
-/// What the copies of a range say.
+/// The result of comparing a range's copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Equal,
     /// There is one copy.
     Alone,
-    /// There is none, or no primary.
+    /// There is no copy, or no primary.
     Missing,
-    /// They don't stand at the same position, or one is not whole.
+    /// The copies are at different positions, or one is incomplete.
     Moving,
-    /// They stand at the same position, and differ.
+    /// The copies are at the same position, and differ.
     Different,
 }
 
-/// Looks at all ranges.
+/// Verifies all ranges.
 pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
     let status = node.status()?;
     for member in status.members.iter().filter(|member| !member.heard) {
@@ -127,7 +126,7 @@ fn copies_of(nodes: &mut [Node], ranges: &[u16]) -> Result<BTreeMap<u16, Vec<Cop
 }
 
 fn compare(copies: &[Copy]) -> Verdict {
-    // What is being filled, or is left from before, is no copy yet.
+    // Copies that are being filled or are left over don't count.
     let counts = |copy: &&Copy| copy.role == "primary" || copy.role == "replica";
     let copies: Vec<&Copy> = copies.iter().filter(counts).collect();
     let primaries = copies.iter().filter(|copy| copy.role == "primary").count();

@@ -17,7 +17,7 @@ const PREFILL_PIPELINE: usize = 16;
 /// Everything the threads need to know; shared and never changed.
 #[derive(Debug)]
 pub(crate) struct Config {
-    /// What the target is called: as given, or its addresses.
+    /// The target's name as given, or else its addresses.
     pub(crate) name: String,
     /// HOST:PORT as given, or several with commas.
     pub(crate) target: String,
@@ -47,9 +47,9 @@ pub(crate) struct Config {
     pub(crate) data: String,
     /// Whether every key is written first.
     pub(crate) prefill: bool,
-    /// What connections begin with.
+    /// The login that each connection starts with.
     pub(crate) login: Login,
-    /// What TLS is spoken with, if it is.
+    /// The certificates, if TLS is used.
     pub(crate) certificates: Option<Certificates>,
     /// Whether values of replies are checked.
     pub(crate) verify: bool,
@@ -238,9 +238,9 @@ pub(crate) struct Library {
 /// Draws whether a request reads, writes or increments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OperationChooser {
-    /// Of 32 random bits: below this it is a write,
+    /// A request is a write if 32 random bits are below this,
     set_below: u64,
-    /// and below this a read.
+    /// and otherwise a read if they are below this.
     get_below: u64,
 }
 

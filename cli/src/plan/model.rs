@@ -144,7 +144,7 @@ impl Load {
         }
     }
 
-    /// What these nodes have too little of.
+    /// The limit that a cluster of `nodes` nodes would exceed, if any.
     fn lacking(&self, nodes: u64) -> Option<Limit> {
         if nodes <= self.replicas {
             return Some(Limit::Copies);
@@ -222,7 +222,7 @@ impl Load {
         }
     }
 
-    /// Memory of a node for items: what is left of all by the process and the log.
+    /// A node's memory for items: the total minus the needs of the process and the log.
     pub(super) fn node_data_bytes(&self) -> f64 {
         let base = m::BASE_BYTES + self.node_cores * m::BASE_BYTES_PER_SHARD;
         let shard = self.node_bytes.saturating_sub(base) as f64 / self.node_cores as f64;
@@ -388,7 +388,7 @@ mod tests {
         assert_eq!(nodes(0, 1), (1, 1, Limit::Copies));
         assert_eq!(nodes(1, 1), (3, 2, Limit::Copies));
         assert_eq!(nodes(2, 1), (4, 3, Limit::Copies));
-        // Of three zones one may go: with two nodes in each, four are left.
+        // One of three zones may fail: with two nodes in each, four are left.
         assert_eq!(nodes(1, 3), (3, 2, Limit::Copies));
         assert_eq!(nodes(3, 3), (6, 4, Limit::Copies));
     }

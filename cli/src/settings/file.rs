@@ -230,7 +230,7 @@ mod tests {
             told.ends_with("fulmar.toml, line 2, column 3: --hot-copy-ms 1001: at most 1000"),
             "{told}"
         );
-        // The flag goes before the file.
+        // The flag overrides the file.
         assert_eq!(refused(Some(1_002)), "--hot-copy-ms 1002: at most 1000");
     }
 

@@ -17,7 +17,7 @@ pub(super) struct Tunable {
     pub(super) http_hosts: Vec<String>,
     pub(super) log_level: LogLevel,
     pub(super) password: Option<Password>,
-    /// `None`: what the machine allows, which only a start finds out.
+    /// `None`: the machine's limit, which is detected only at startup.
     pub(super) memory_max: Option<Size>,
     pub(super) eviction: Eviction,
 }

@@ -52,8 +52,7 @@ pub(crate) enum TlsSettingsError {
 }
 
 impl Settings {
-    /// Has a client of this machine speak TLS where there is no other port, with the server's own files unless it has
-    /// others.
+    /// Makes a local client use TLS if there is no plain port. Its files default to the server's own.
     pub(crate) fn encrypt_local(&self, login: &mut Login) {
         if self.tls_port != Some(self.resp_port()) {
             return;

@@ -61,9 +61,8 @@ impl Cache {
             .keep_reserve(self.reserve_count(self.slab.resident_max()));
     }
 
-    /// Sets whom to ask for more memory when a write finds none and nothing is left to evict, as for a value
-    /// that is longer than the limit. If `lender` agrees, the limit rises by the number of bytes that it was
-    /// asked for.
+    /// Sets the callback that lends more memory when a write finds none and nothing is left to evict, as for a value
+    /// that is longer than the limit. If `lender` agrees, the limit rises by the number of bytes that it was asked for.
     pub fn lend_by(&mut self, lender: impl FnMut(usize) -> bool + Send + 'static) {
         self.lender = Some(Box::new(lender));
     }

@@ -1,4 +1,4 @@
-//! Databases beside the first: one is flushed, or takes another's place, in one step whatever is in it.
+//! Multiple databases: flushing or swapping one takes a single step, whatever its size.
 
 use crate::cache::Cache;
 use crate::key::Database;
@@ -16,13 +16,13 @@ impl Cache {
         self.index.database_len(database)
     }
 
-    /// Of those, the items with a deadline. O(databases).
+    /// Number of items with a deadline in one database. O(databases).
     pub fn database_deadlines(&self, database: Database) -> usize {
         self.index.deadlines_count(database, self.wheel.count())
     }
 
-    /// Gives each of two databases the items of the other. O(databases), and what a fall of the limit costs: one of them
-    /// may have had no ranges.
+    /// Swaps the items of two databases. O(databases), plus the cost of a lower limit, since one of them may need its
+    /// ranges allocated.
     pub fn swap_databases(&mut self, one: Database, two: Database) {
         self.index.swap(one, two, self.wheel.count());
         self.fit_budget();
@@ -30,9 +30,9 @@ impl Cache {
 
     /// Empties a database.
     ///
-    /// If others have items, [`advance`](Self::advance) removes those that are more than `ADVANCE_WORK_MAX`; until then
-    /// they count in [`len`](Self::len) and take memory. They have the number of a database that there is not; only
-    /// where none is left what was flushed first is removed at once.
+    /// If other databases have items, [`advance`](Self::advance) removes the flushed items beyond `ADVANCE_WORK_MAX`;
+    /// until then they count in [`len`](Self::len) and take memory. They are kept under an unused database number. If
+    /// no number is free, the earliest flush is completed at once.
     pub fn flush_database(&mut self, database: Database) {
         let emptied = self.flushed.iter().chain([&database]);
         if emptied.map(|&one| self.database_len(one)).sum::<usize>() == self.len() {

@@ -40,7 +40,7 @@ impl Cache {
         self.dispose(handle);
     }
 
-    /// Takes an item that the index has no more in this range out of everything else, but keeps its chunks.
+    /// Unlinks an item that was removed from this range's index from all other structures, but keeps its chunks.
     pub(super) fn detach(&mut self, range: u16, handle: Handle) {
         let meta = self.slab.meta(handle);
         let list = self.list_of(handle, meta);

@@ -167,14 +167,14 @@ fn is_short(first: usize, all: usize) -> bool {
     first * FIRST_SHARE * SHARE_TOLERANCE < all * (SHARE_TOLERANCE - 1)
 }
 
-/// Whether it has a page's worth of free chunks beyond one part in so many of all.
+/// Whether the class has a page's worth of free chunks beyond `1 / free_share` of all its chunks.
 fn has_spare(slab: &Slab, class: ClassId, free_share: usize) -> bool {
     let per_page = class.chunks_per_page();
     let chunks = slab.owned_count(class) * per_page;
     per_page > 1 && slab.free_chunks_count(class) >= per_page + chunks / free_share
 }
 
-/// Whether what stays of a class has room in one page less, once so many items are gone.
+/// Whether the class's unevictable items fit in one page less after `count` evictions.
 fn can_lose_a_page(lists: &Lists, slab: &Slab, class: ClassId, count: usize) -> bool {
     lists.queues() != Queues::Parted
         || lists.count(ListId::new(class, ListKind::Main)) == 0

@@ -68,8 +68,8 @@ impl Cache {
         page.is_some()
     }
 
-    /// A write of `bytes` bytes goes on with the page that is being emptied: with so many chunks, and at
-    /// least `chunks_min`, that it is empty by the time that writes have filled another page.
+    /// Continues emptying the page during a write of `bytes` bytes. Handles at least `chunks_min` chunks, and enough to
+    /// finish before writes have filled another page.
     pub(super) fn evacuate_for(&mut self, bytes: usize, chunks_min: usize) {
         if let Some(Evacuation { page, .. }) = self.evacuation
             && self.slab.is_page_sealed(page)

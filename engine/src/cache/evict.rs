@@ -12,7 +12,7 @@ use crate::order::Queues;
 use crate::slab::{ClassId, Handle};
 
 impl Cache {
-    /// A chunk of `class`, made free if need be.
+    /// Allocates a chunk of `class`, evicting if necessary.
     #[inline]
     pub(super) fn allocate(&mut self, class: ClassId) -> Result<Handle, StoreError> {
         if self.evacuation.is_some() && self.slab.free_chunks_count(class) > 0 {
@@ -124,7 +124,7 @@ impl Cache {
         }
     }
 
-    /// Evicts the item of a class whose turn it is. False if the class has none that can go.
+    /// Evicts a class's next victim. False if it has no evictable item.
     #[inline]
     pub(super) fn evict_next(&mut self, class: ClassId) -> bool {
         let victim = self.victim(class);

@@ -21,7 +21,7 @@ use crate::time::Time;
 use crate::version::Version;
 
 impl Cache {
-    /// Whether an item is a long value that may change where it is.
+    /// Whether an item is a long value that may change in place.
     pub(super) fn is_growable(&self, handle: Handle) -> bool {
         let meta = self.slab.meta(handle);
         meta.has(Meta::CHAIN) && !meta.has(Meta::LEASED)

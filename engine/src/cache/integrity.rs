@@ -12,7 +12,7 @@ use crate::order::{ListId, ListKind, Queues};
 use crate::slab::{ClassId, Handle};
 
 impl Cache {
-    /// Panics with what is wrong, if anything is. Slow: O(everything), allocates.
+    /// Panics with a description of any inconsistency. Slow: O(everything), allocates.
     pub fn check_integrity(&self) {
         let pins = self.slab.check_integrity();
         let mut owned = Vec::new();

@@ -74,10 +74,10 @@ pub struct Cache {
     slab: Slab,
     index: Index,
     lists: Lists,
-    /// Of S3-FIFO alone.
+    /// Used only by S3-FIFO.
     ghost: Option<Ghost>,
-    /// Lists whose items are still to be looked at since the policy changed, so many from the tail; the last one
-    /// is next.
+    /// Lists still to be sorted after a policy change, each with the number of items left at its tail. The last list is
+    /// next.
     unsorted: Option<Vec<(ListId, usize)>>,
     wheel: Wheel,
     leases: LeaseTable,
@@ -87,7 +87,7 @@ pub struct Cache {
     /// still valid.
     handle_generation: u64,
     uncommitted_count: usize,
-    /// Databases whose items are being removed, one after the other, and how far the first is.
+    /// Flushed databases whose items are being removed, in order, and the cursor in the first.
     flushed: Vec<Database>,
     flushed_cursor: u64,
     evacuation: Option<Evacuation>,
@@ -102,18 +102,18 @@ pub struct Cache {
     side_bytes: usize,
     /// A use doesn't make an item younger.
     is_untouched: bool,
-    /// Is told of items that end by themselves.
+    /// Notified of expired and evicted items.
     listener: Option<Listener>,
     stats: Stats,
     config: Config,
 }
 
-/// Why an item ended by itself.
+/// Whether an item expired or was evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// Its deadline is past. Reported when its memory is reclaimed.
     Expired,
-    /// Others needed its memory.
+    /// Its memory was needed for something else.
     Evicted,
 }
 
@@ -164,12 +164,12 @@ impl Cache {
         Ok(cache)
     }
 
-    /// Tells `listener` the keys of items that end by themselves, from now on; `None`: nobody.
+    /// Reports the keys of expired and evicted items to `listener` from now on; `None` stops the reports.
     pub fn set_end_listener(&mut self, listener: Option<Listener>) {
         self.listener = listener;
     }
 
-    /// To be called while the item is there, in this range. What was flushed has ended before.
+    /// Call while the item still exists in this range. Flushed items are not reported.
     #[inline]
     fn report_end(&self, range: u16, handle: Handle, end: End) {
         if let Some(listener) = &self.listener {

@@ -1,11 +1,10 @@
-//! Policies under which some items stay whatever happens: those without a deadline, or all.
+//! Policies that never evict some items: those without a deadline, or all.
 //!
-//! What stays has lists of its own, so that whoever looks for an item to evict does not pass it. An item comes
-//! there, or back, when it is used or gets another deadline. Before one goes the policy is asked about itself, whatever
-//! list it is in.
+//! Unevictable items have their own lists, so the search for a victim need not skip them. An item changes lists when it
+//! is used or its deadline changes. Each victim is checked against the policy, whatever list it is in.
 //!
-//! When the policy changes, each item that is there is put where it belongs, so many a call; an eviction does that
-//! with those that it meets.
+//! After a policy change, existing items are moved to the right lists, a bounded number per call. An eviction also
+//! moves the items that it meets.
 
 use crate::cache::Cache;
 use crate::eviction::Eviction;
@@ -19,22 +18,22 @@ use crate::time::Time;
 impl Cache {
     /// Evicts by another policy from now on.
     ///
-    /// Nothing goes any more that must not. If there are items, `advance` has some work for each; until that is done a
-    /// write may find no memory though there are items that may go, and many count as just used.
+    /// Items that the new policy protects are safe at once. `advance` has to sort all existing items; until then a
+    /// write may run out of memory although there are evictable items, and many items count as just used.
     pub fn set_eviction(&mut self, eviction: Eviction) {
         if eviction == self.config.eviction {
             return;
         }
         self.config.eviction = eviction;
         if eviction == Eviction::S3Fifo {
-            // It can go on with any two lists.
+            // S3-FIFO can start from any two lists.
             self.ghost = Some(Ghost::new(self.config.memory_bytes_max));
             self.lists.set_queues(Queues::Fifo);
             self.unsorted = None;
         } else {
             self.ghost = None;
             self.lists.set_queues(Queues::Parted);
-            // Under LRU all belong in the first lists; what is there stays in its order.
+            // Under LRU all items belong in the first lists; items already there keep their order.
             let is_checked =
                 |list: &ListId| eviction != Eviction::Lru || list.kind() == ListKind::Main;
             let lists = ListId::all().filter(is_checked);
@@ -43,13 +42,13 @@ impl Cache {
         self.fit_tables();
     }
 
-    /// Tables and reserve are of another size than before.
+    /// Recomputes the sizes of the side tables and the reserve.
     fn fit_tables(&mut self) {
         self.side_bytes = Self::side_bytes_for(&self.config);
         self.set_memory_bytes_max(self.config.memory_bytes_max);
     }
 
-    /// Goes on with what a change of the policy left to do, at most so many items; true if there is more.
+    /// Sorts up to `items_max` items into their lists after a policy change; true if more are left.
     pub(super) fn sort(&mut self, items_max: usize) -> bool {
         let mut items_left = items_max;
         while let Some((list, left)) = self.unsorted.as_mut().and_then(|lists| lists.last_mut()) {
@@ -72,13 +71,13 @@ impl Cache {
         false
     }
 
-    /// An item is used. Where it goes by its deadline, it keeps its place.
+    /// Records a use. If items are evicted by deadline, the item keeps its place.
     #[cold]
     pub(super) fn touch_parted(&mut self, handle: Handle) {
         self.put_in_its_list(handle, self.config.eviction != Eviction::VolatileTtl);
     }
 
-    /// Puts an item into the list where it belongs, in front if it comes there or is to be.
+    /// Puts an item into the right list. It moves to the front if it changes lists or `is_to_front` is set.
     pub(super) fn put_in_its_list(&mut self, handle: Handle, is_to_front: bool) {
         let meta = self.slab.meta(handle);
         let from = self.list_of(handle, meta);
@@ -117,18 +116,18 @@ impl Cache {
         self.slab.set_meta(handle, meta.with(flags));
     }
 
-    /// Whether the policy lets an item go.
+    /// Whether the policy allows evicting an item.
     pub(super) fn may_evict(&self, handle: Handle) -> bool {
         let has_deadline = self.slab.meta(handle).has(Meta::TTL);
         self.config.eviction.may_lose(has_deadline)
     }
 
-    /// Whether it can go now, too.
+    /// Whether the policy allows evicting an item, and it is not leased.
     fn is_evictable(&self, handle: Handle) -> bool {
         self.may_evict(handle) && !self.slab.meta(handle).has(Meta::LEASED)
     }
 
-    /// The item of a class that goes next; none if there is none that may, as far as was looked.
+    /// A class's next victim; `None` if a bounded search finds no evictable item.
     #[cold]
     pub(super) fn victim_of_parted(&mut self, class: ClassId) -> Option<Handle> {
         if self.config.eviction == Eviction::VolatileTtl
@@ -138,7 +137,7 @@ impl Cache {
         }
         for _ in 0..PASSED_OVER_MAX {
             let tail = |kind| self.lists.tail(ListId::new(class, kind));
-            // Not all that may go is in the first list yet.
+            // Some evictable items may not be in the first list yet.
             let unsorted = || self.unsorted.as_ref().and_then(|_| tail(ListKind::Main));
             let handle = tail(ListKind::First).or_else(unsorted)?;
             if self.is_evictable(handle) {
@@ -149,8 +148,8 @@ impl Cache {
         None
     }
 
-    /// Of the items at the tail of a class's list the one that ends soonest. The later half of them makes way for
-    /// others, so that what ends soon gathers there.
+    /// The item that expires soonest among those at the tail of a class's list. The later half of them moves to the
+    /// front, so items that expire soon gather at the tail.
     fn ending_soonest(&mut self, class: ClassId) -> Option<Handle> {
         let tail = self.lists.tail(ListId::new(class, ListKind::First));
         let items = std::iter::successors(tail, |&item| self.slab.previous(item).some());

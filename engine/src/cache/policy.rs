@@ -31,7 +31,7 @@ impl Cache {
         }
     }
 
-    /// An item is used by who leaves no trace of that.
+    /// Handles an access that must not count as a use.
     #[cold]
     fn leave_in_place(&mut self, handle: Handle) {
         if self.lists.queues() == Queues::Parted {

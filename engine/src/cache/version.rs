@@ -1,9 +1,8 @@
 //! Versions of items, and writes that depend on them.
 //!
-//! An item has no version until one is asked for, so that those who never ask pay nothing; then it
-//! takes 8 bytes, and moves to a larger chunk if its own has no room for them. Whatever writes the
-//! value drops the version with them; what leaves the value as it is (touch, set_expiry, leases, moves
-//! between pages) keeps it.
+//! An item has no version until one is requested, so callers that never ask pay nothing. A version takes 8 bytes, and
+//! the item moves to a larger chunk if necessary. Writing the value drops the version; other operations (touch,
+//! set_expiry, leases, moves between pages) keep it.
 
 use crate::cache::Cache;
 use crate::error::StoreError;
@@ -13,7 +12,7 @@ use crate::slab::Handle;
 use crate::time::{Expiry, Time};
 use crate::version::Version;
 
-/// What became of a write that depended on a version.
+/// The outcome of a write that depended on a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Swap {
     /// The version was right, and the value is stored.

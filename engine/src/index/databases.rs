@@ -1,8 +1,8 @@
 //! The ranges of all databases.
 //!
-//! Those of the first database stand by themselves, and are found as if there were no others. Another
-//! one has ranges from its first entry on. An item does not know its database: whoever has only
-//! its handle looks for the entry in all of them, which costs nothing where there is one.
+//! The first database's ranges are stored separately, so other databases don't slow their lookup. Another database gets
+//! its ranges with its first entry. An item does not record its database: a lookup by handle searches all of them,
+//! which costs nothing if there is only one.
 
 use super::range::RangeIndex;
 use crate::key::Database;
@@ -16,7 +16,7 @@ pub(super) struct Databases {
     none: RangeIndex,
 }
 
-/// A database beside the first.
+/// A database other than the first.
 struct Other {
     database: Database,
     ranges: Box<[RangeIndex]>,
@@ -53,7 +53,7 @@ impl Databases {
         ranges.get(usize::from(range)).unwrap_or(&self.none)
     }
 
-    /// The range with this number, which comes to be if its database has had no entry.
+    /// The range with this number, created if its database has had no entry.
     #[inline]
     pub(super) fn range_mut(&mut self, number: u16) -> &mut RangeIndex {
         if usize::from(number) < self.first.len() {
@@ -70,7 +70,7 @@ impl Databases {
         &mut self.others[place].ranges[usize::from(range)]
     }
 
-    /// Where another database is among its like.
+    /// A database's index in `others`, to which it is added if missing.
     fn place_of(&mut self, database: Database) -> usize {
         let mut others = self.others.iter();
         let place = others.position(|other| other.database == database);
@@ -98,7 +98,7 @@ impl Databases {
         }
     }
 
-    /// The databases beside the first that have had entries.
+    /// The databases other than the first that have had entries.
     pub(super) fn others(&self) -> impl Iterator<Item = Database> {
         self.others.iter().map(|other| other.database)
     }
@@ -139,7 +139,7 @@ impl Databases {
         }
     }
 
-    /// Items with a deadline in a database, if there are so many in all.
+    /// Number of items with a deadline in a database, given the total of all databases.
     pub(super) fn deadlines_count(&self, database: Database, of_all: usize) -> usize {
         let others = self.others.iter();
         if database == Database::FIRST {
@@ -149,7 +149,7 @@ impl Databases {
         counts.map(|other| other.deadlines_count).sum()
     }
 
-    /// Gives each of two databases what the other had. `deadlines_count` is of all.
+    /// Swaps two databases. `deadlines_count` is the total of all databases.
     pub(super) fn swap(&mut self, one: Database, two: Database, deadlines_count: usize) {
         if one == two {
             return;
@@ -172,7 +172,7 @@ impl Databases {
         other.deadlines_count = in_first;
     }
 
-    /// Forgets a database without entries, but for the first.
+    /// Removes an empty database, unless it is the first.
     pub(super) fn remove(&mut self, database: Database) {
         self.others.retain(|other| other.database != database);
         self.heap_bytes = (1 + self.others.len()) * size_of_val(&*self.first);

@@ -1,8 +1,8 @@
 //! The index: from a key's hash to the handle of its item.
 //!
-//! It stores handles only; whoever calls it compares keys. Split by database and range, and inside a range by
-//! hash into tables that grow one at a time (linear hashing), so that no step moves more than one
-//! table's entries and walking a range costs only that range. Tables are in pages of the arena.
+//! It stores handles only; the caller compares keys. Split by database and range, and inside a range by hash into
+//! tables that grow one at a time (linear hashing), so that no step moves more than one table's entries and walking a
+//! range costs only that range. Tables are in pages of the arena.
 //!
 //! ```text
 //! hash  63..56: tag, compared before an item is touched
@@ -117,7 +117,7 @@ impl Index {
         range.table_of(hash).find(slab, hash, is_match)
     }
 
-    /// Where the entry of `handle` is: its range, given that in the first database.
+    /// The range that has the entry of `handle`, given its key's range in the first database.
     #[inline]
     pub(crate) fn locate(&self, slab: &Slab, range: u16, hash: u64, handle: Handle) -> u16 {
         self.databases.find(range, |range| {
@@ -281,7 +281,7 @@ impl Index {
         self.databases.count_deadline(range, has_come);
     }
 
-    /// Items with a deadline in a database, if there are so many in all.
+    /// Number of items with a deadline in a database, given the total of all databases.
     pub(crate) fn deadlines_count(&self, database: Database, of_all: usize) -> usize {
         self.databases.deadlines_count(database, of_all)
     }
@@ -305,8 +305,8 @@ impl Index {
         visit_ranges(ranges, slab, part, count, |_| true, items, visit)
     }
 
-    /// As `scan` of some ranges (at most those there are), but a call goes on to the end of a table; no entry that stays is
-    /// visited twice then. Costs only these ranges.
+    /// Like `scan`, for some ranges (clamped to the existing ones). A call continues to the end of a table, so no entry
+    /// that stays is visited twice. Costs only these ranges.
     pub(crate) fn walk(
         &self,
         slab: &Slab,
@@ -592,7 +592,7 @@ mod tests {
             most = most.max(moved.count());
             before = after;
         }
-        // The one of which an entry was removed may be rebuilt elsewhere.
+        // The table that lost an entry may be rebuilt elsewhere.
         assert!((2..=INDEX_RUNS_MAX + 1).contains(&most), "{most}");
         alone.check_integrity();
     }

@@ -15,7 +15,7 @@ use super::table::{PLACES_COUNT, Table, buckets_for};
 use crate::limits::TABLE_ENTRIES_MEAN_MAX;
 use crate::slab::{Handle, LineId, Slab};
 
-/// What the allocator adds to one allocation.
+/// The allocator's overhead per allocation.
 const ALLOCATION_OVERHEAD_BYTES: usize = 16;
 /// Tables that stand in the range itself.
 const INLINE_COUNT: usize = 4;

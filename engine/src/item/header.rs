@@ -25,7 +25,7 @@ const VALUE_MASK: u32 = (1 << 13) - 1;
 const KEY_MASK: u32 = 0xFF;
 const PAYLOAD_MASK: u32 = (1 << KIND_SHIFT) - 1;
 
-/// What a chunk is.
+/// The kind of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Not in use.
@@ -61,9 +61,9 @@ impl Meta {
     pub(crate) const SEGMENT_LEASED: u32 = 1 << 30;
     pub(crate) const USED: u32 = 1 << 31;
     pub(crate) const UNCOMMITTED: u32 = 1 << 31;
-    /// What S3-FIFO knows of an item.
+    /// An item's S3-FIFO flags.
     pub(crate) const FIFO_FLAGS: u32 = Self::MAIN | Self::USED;
-    /// What an item keeps when it is written over in its place.
+    /// The flags that an item keeps when it is overwritten in place.
     pub(crate) const KEPT: u32 = Self::MARKED | Self::FIFO_FLAGS;
 
     /// An item's word. `flags` are those above; `value_field` is the value's length, or the class.

@@ -173,7 +173,7 @@ pub(crate) struct Segments {
 }
 
 impl Segments {
-    /// Of a value without bytes.
+    /// The chain of an empty value.
     pub(crate) const NONE: Self = Self {
         first: Handle::NONE,
         last: Handle::NONE,

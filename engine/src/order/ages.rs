@@ -69,7 +69,7 @@ impl Ages {
         }
     }
 
-    /// Keeps marks for so many lists; those that come or go are empty.
+    /// Keeps marks for `lists_count` lists; added and removed lists are empty.
     pub(super) fn resize(&mut self, lists_count: usize) {
         let mut marks = std::mem::take(&mut self.marks).into_vec();
         marks.resize(lists_count, [Handle::NONE; MARKS_MAX]);
@@ -82,13 +82,13 @@ impl Ages {
         self.clock >= self.due
     }
 
-    /// An item of so many bytes is used.
+    /// Records the use of an item of `bytes` bytes.
     #[inline]
     pub(super) fn advance(&mut self, bytes: usize) {
         self.clock += bytes as u64;
     }
 
-    /// Marks the heads of all lists, whose items have so many bytes. O(lists + marks).
+    /// Marks the heads of all lists, whose items take `bytes` bytes in total. O(lists + marks).
     pub(super) fn mark(&mut self, heads: impl Iterator<Item = Handle>, bytes: usize) {
         if self.count == MARKS_MAX {
             self.forget_one();

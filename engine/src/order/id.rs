@@ -5,8 +5,8 @@ use crate::slab::{CLASSES_COUNT, ClassId};
 /// The kinds of list that a class has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListKind {
-    /// The list for new items: S3-FIFO's small queue. Under LRU it is the only list. Under a policy that keeps
-    /// some items, it has those that may go.
+    /// The list for new items: S3-FIFO's small queue. Under LRU it is the only list. Under a policy that keeps some
+    /// items, it has the evictable ones.
     First,
     /// S3-FIFO's main queue. Items that stay.
     Main,

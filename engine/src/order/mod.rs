@@ -64,7 +64,7 @@ impl Lists {
         self.queues
     }
 
-    /// Uses other lists from now on. What is no longer used must be empty.
+    /// Uses other lists from now on. Lists that are no longer used must be empty.
     pub(crate) fn set_queues(&mut self, queues: Queues) {
         self.queues = queues;
         let lists_count = queues.kinds_count() * CLASSES_COUNT;
@@ -228,7 +228,7 @@ mod tests {
     use crate::item::Meta;
     use crate::slab::{ClassId, Handle, Slab};
 
-    /// Lists beside the truth: when each item was last used.
+    /// The lists, and an oracle of when each item was last used.
     struct Pair {
         slab: Slab,
         lists: Lists,

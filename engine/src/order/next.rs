@@ -29,14 +29,14 @@ impl Lists {
         0
     }
 
-    /// Pages that would be free without the items that may go. O(classes).
+    /// Pages that would be free without the evictable items. O(classes).
     pub(crate) fn pages_to_go_in_all(&self, slab: &Slab) -> usize {
         { ClassId::all() }
             .map(|class| self.pages_to_go(slab, class))
             .sum()
     }
 
-    /// The same of one class: of pages with items that stay, too, a part.
+    /// The same for one class. If it also has unevictable items, a proportional share of its pages.
     pub(crate) fn pages_to_go(&self, slab: &Slab, class: ClassId) -> usize {
         let pages_count = slab.owned_count(class);
         if self.queues() != Queues::Parted {
@@ -47,7 +47,7 @@ impl Lists {
         pages_count * going / (going + staying).max(1)
     }
 
-    /// What `next_idle_in_all` tells, of one class with a page less; none if it has no items that may go.
+    /// `next_idle_in_all` for one class with one page less; `None` if it has no evictable items.
     fn idle_without_a_page(&self, slab: &Slab, class: ClassId) -> Option<u64> {
         let lists = || self.losing(class).filter(|&list| self.count(list) > 0);
         let items_count: usize = lists().map(|list| self.count(list)).sum();

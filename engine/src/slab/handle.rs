@@ -38,7 +38,7 @@ impl Handle {
         Self(SLOT_TAG + slot)
     }
 
-    /// The wheel slot this marks, if it does.
+    /// The wheel slot that this handle marks, if any.
     #[inline]
     pub(crate) fn wheel_slot(self) -> Option<u32> {
         self.0
@@ -52,7 +52,7 @@ impl Handle {
         self.0 as usize * HANDLE_UNIT
     }
 
-    /// Whether there is none.
+    /// Whether this is `NONE`.
     #[inline]
     pub(crate) fn is_none(self) -> bool {
         self == Self::NONE

@@ -34,7 +34,7 @@ impl LineId {
         self.0 as usize % PAGE_LINES
     }
 
-    /// The line so many lines behind this one.
+    /// The line `lines_count` lines after this one.
     #[expect(clippy::cast_possible_truncation, reason = "a page has few lines")]
     pub(crate) fn plus(self, lines_count: usize) -> Self {
         debug_assert!(lines_count < PAGE_LINES);

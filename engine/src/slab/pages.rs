@@ -181,7 +181,7 @@ impl PageTable {
         self.owned[class.index()] as usize
     }
 
-    /// Free chunks in the pages of `class`, but for those of a sealed one.
+    /// Free chunks in the pages of `class`, except those of a sealed one.
     pub(super) fn free_chunks_count(&self, class: ClassId) -> usize {
         self.free_chunks[class.index()] as usize
     }

@@ -61,8 +61,7 @@ unsafe impl Send for Span {}
 
 /// Size and alignment of a huge page where the processor has them.
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// What the arena's start is a multiple of. Miri has no huge pages, and would have to look for an address for
-/// each arena.
+/// The alignment of the arena. Miri has no huge pages, and would have to look for an address for each arena.
 const BASE_ALIGN: usize = if cfg!(miri) { 4096 } else { HUGE_PAGE_BYTES };
 
 /// A type that bytes of the arena can be read and written as.

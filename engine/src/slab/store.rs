@@ -87,7 +87,7 @@ impl Slab {
         }
     }
 
-    /// Keeps so many pages free for the index and for `allocate_reserved`.
+    /// Keeps `pages_count` pages free for the index and for `allocate_reserved`.
     pub(crate) fn keep_reserve(&mut self, pages_count: usize) {
         self.pages.keep_reserve(pages_count);
     }
@@ -208,7 +208,7 @@ impl Slab {
         self.pages.has_free()
     }
 
-    /// Free chunks of a class, but for those of a sealed page.
+    /// Free chunks of a class, except those of a sealed page.
     pub(crate) fn free_chunks_count(&self, class: ClassId) -> usize {
         self.pages.free_chunks_count(class)
     }
@@ -315,7 +315,7 @@ impl Slab {
         self.pages.resident_count()
     }
 
-    /// Pages that are nobody's and being made resident.
+    /// Unowned pages that are being made resident.
     pub(crate) fn withheld_count(&self) -> usize {
         self.pages.withheld_count()
     }
@@ -352,7 +352,7 @@ impl Slab {
         self.discard(self.pages.resident_count().saturating_sub(max));
     }
 
-    /// Gives so many free pages back to the system, or all there are.
+    /// Returns up to `pages_count` free pages to the system.
     pub(crate) fn discard(&mut self, pages_count: usize) {
         for _ in 0..pages_count {
             let Some(page) = self.pages.discard() else {

@@ -127,7 +127,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// A cache of one value.
+    /// A fake server that stores one value.
     async fn cache() -> (FakeServer, Client) {
         let stored: Mutex<Option<String>> = Mutex::default();
         let server = FakeServer::start(move |command| {

@@ -352,7 +352,7 @@ mod tests {
             decode(&vec![b'+'; LINE_BYTES_MAX + 1], MAX),
             Err(DecodeError::TooLong)
         );
-        // An array's length reserves next to nothing, and its elements count together.
+        // An array's declared length reserves almost no memory, and its elements share one limit.
         assert_eq!(decode(b"*9223372036854775807\r\n", MAX), Ok(vec![]));
         let mut many = b"*1000000\r\n".to_vec();
         let elements = (MAX + LINE_BYTES_MAX) / (4 + size_of::<Value>());

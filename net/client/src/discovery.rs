@@ -94,7 +94,7 @@ impl Discovery {
         self.wanted.notify_one();
     }
 
-    /// Makes refreshes for ever.
+    /// Runs the refresh loop forever.
     pub(crate) async fn run(&self) {
         let mut pause = PAUSE_MIN;
         let mut wait = self.options.refresh_interval;

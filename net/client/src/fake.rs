@@ -1,4 +1,4 @@
-//! Servers that do as they are told, for tests.
+//! Scripted servers for tests.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,13 +14,13 @@ use crate::lock::lock;
 
 /// What a server does with a command.
 pub(crate) enum Action {
-    /// These bytes, at once.
+    /// Replies with these bytes at once.
     Reply(String),
-    /// Nothing, to this and to all that comes behind it on its connection.
+    /// Never replies to this command or to later ones on its connection.
     Ignore,
-    /// Its connection stands still for this long. Then the command is listed again, as executed.
+    /// Stalls the connection for this long. Then the command is recorded again, as executed.
     Stall(Duration),
-    /// The connection ends.
+    /// Closes the connection.
     Close,
 }
 
@@ -34,7 +34,7 @@ impl Action {
     }
 }
 
-/// Waits until it is so; the test fails if that takes long.
+/// Waits until the condition holds; panics after ten seconds.
 pub(crate) async fn until(mut is_so: impl FnMut() -> bool) {
     let wait = async {
         while !is_so() {
@@ -48,7 +48,7 @@ pub(crate) async fn until(mut is_so: impl FnMut() -> bool) {
 
 type Script = dyn Fn(&str) -> Action + Send + Sync;
 
-/// Greetings are answered by themselves; all else is as the script says, which sees a command's words.
+/// Answers handshakes itself. For other commands, a script maps the command's text to an action.
 pub(crate) struct FakeServer {
     pub(crate) address: String,
     state: Arc<State>,
@@ -87,7 +87,7 @@ impl FakeServer {
         }
     }
 
-    /// All commands that came, but for greetings and PINGs.
+    /// All commands received, except handshakes and PINGs.
     pub(crate) fn commands(&self) -> Vec<String> {
         lock(&self.state.commands).clone()
     }
@@ -136,7 +136,7 @@ async fn serve(mut stream: TcpStream, state: &State) {
                 .map(|word| word.into_bytes().expect("of bytes").unwrap_or_default())
                 .map(|word| String::from_utf8_lossy(&word).into_owned())
                 .collect();
-            // What plain connections begin with is answered as a PING is.
+            // The handshake of a plain connection is answered like a PING.
             let command = words.join(" ").replace("CLUSTER PLAIN", "PING");
             let action = match command.as_str() {
                 "READONLY" | "READWRITE" | "CLIENT INFO" => Action::reply("+OK\r\n"),
@@ -166,7 +166,7 @@ async fn serve(mut stream: TcpStream, state: &State) {
     }
 }
 
-/// What all fake nodes say of the cluster; tests change it.
+/// The slot map that all fake nodes report; tests change it.
 #[derive(Clone, Default)]
 pub(crate) struct Map(Arc<Mutex<Said>>);
 
@@ -174,7 +174,7 @@ pub(crate) struct Map(Arc<Mutex<Said>>);
 struct Said {
     epoch: u64,
     is_provisional: bool,
-    /// What the names of endpoints begin with.
+    /// The prefix of endpoint names.
     cluster: &'static str,
     entries: Vec<Entry>,
 }
@@ -200,17 +200,17 @@ impl Map {
         lock(&self.0).cluster = cluster;
     }
 
-    /// Those who say it have no quorum.
+    /// Marks the map as coming from nodes without a quorum.
     pub(crate) fn set_provisional(&self) {
         lock(&self.0).is_provisional = true;
     }
 
-    /// About half of the slots are at each of two nodes.
+    /// Assigns about half of the slots to each of two nodes.
     pub(crate) fn set_halves(&self, epoch: u64, first: &str, second: &str) {
         self.set(epoch, &[(0, 8_000, &[first]), (8_001, 16_383, &[second])]);
     }
 
-    /// All slots are at `node`.
+    /// Assigns all slots to `node`.
     pub(crate) fn set_all(&self, epoch: u64, node: &str) {
         self.set(epoch, &[(0, 16_383, &[node])]);
     }
@@ -246,7 +246,7 @@ impl Map {
         }
     }
 
-    /// A node that knows this map and answers all else by the script.
+    /// Starts a node that reports this map and passes other commands to the script.
     pub(crate) async fn node(
         &self,
         script: impl Fn(&str) -> Action + Send + Sync + 'static,

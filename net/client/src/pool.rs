@@ -271,7 +271,7 @@ mod tests {
         let second = pool.connection().await.expect_err("too soon");
         assert_eq!(why(&second), ConnectError::Backoff);
         tokio::time::sleep(pause).await;
-        // PING is not answered: the connection is not taken for one.
+        // PING is not answered, so the connection does not count as established.
         let third = pool.connection().await.expect_err("it is silent");
         assert_eq!(why(&third), ConnectError::TimedOut);
     }

@@ -256,7 +256,7 @@ mod tests {
         let ours = map(&[b"57589b8c6bb6296f01", b"57589b8c6bb6296f02"]);
         let same = map(&[b"57589b8c6bb6296f03"]);
         let other = map(&[b"57589b8c6bb6296e01"]);
-        // As Redis names nodes.
+        // Node names in Redis's format.
         let mixed = map(&[b"57589b8c6bb6296f01", b"57589b8c6bb6296e01"]);
         let none = Topology::of_one("a:1");
         assert!(ours.is_of_cluster_of(&same) && same.is_of_cluster_of(&ours));

@@ -32,11 +32,11 @@ pub enum DatagramKind {
 /// A datagram that is undamaged and comes from a node with the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Datagram<'a> {
-    /// Who reads it.
+    /// The component that the datagram is for.
     pub kind: DatagramKind,
     /// The sender's cluster, if it knows it.
     pub cluster: Option<ClusterId>,
-    /// What it says.
+    /// The message's bytes.
     pub payload: &'a [u8],
 }
 

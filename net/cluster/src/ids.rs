@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
-/// A cluster's name, drawn by whoever founds it. Clusters of different names never merge.
+/// A cluster's name, chosen at random by its founder. Clusters of different names never merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
@@ -63,7 +63,7 @@ impl Epoch {
 }
 
 impl Incarnation {
-    /// That of the next start.
+    /// The incarnation of the next start.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

@@ -69,7 +69,7 @@ impl RangeSet {
         self.0.iter().flat_map(|word| word.to_le_bytes()).collect()
     }
 
-    /// What [`encode`](Self::encode) gave; `None` for another length.
+    /// Decodes the output of [`encode`](Self::encode); `None` for another length.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut set = Self::EMPTY;
         let (words, rest) = bytes.as_chunks();

@@ -1,7 +1,7 @@
 //! Time as the cluster's state machines see it: an argument.
 
-/// Milliseconds of a clock that nobody can set and that goes on while the machine sleeps. Has no meaning on
-/// another node.
+/// Milliseconds of a clock that can't be set and keeps running while the machine sleeps. Has no meaning on another
+/// node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 

@@ -46,7 +46,7 @@ const FUNCTIONS: c_int = 3;
 /// The tables with a script's input, and their global names.
 const KEYS: (c_int, &str) = (4, "KEYS");
 const ARGV: (c_int, &str) = (5, "ARGV");
-/// With more texts than this a new table is made, which costs less than checking the last one.
+/// With more strings than this a new table is made, which costs less than checking the last one.
 const FEW_TEXTS: usize = 8;
 /// The number of scripts that share a table. One that was large once stays slow to check.
 const RUNS_PER_TABLE: u32 = 256;

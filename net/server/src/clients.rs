@@ -144,7 +144,7 @@ impl Clients {
         self.timeout_seconds.store(seconds, Ordering::Relaxed);
     }
 
-    // --- who they are ---
+    // --- identity ---
 
     /// Logs that a client gave a wrong password, but not every time.
     pub(crate) fn note_refused_password(&self, client: &ClientState, now: Now) {

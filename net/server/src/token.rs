@@ -31,7 +31,7 @@ pub(crate) enum Hold {
     Brief,
     /// By a script that runs over several turns.
     Long,
-    /// By a script that has run for so long that commands must not wait for it.
+    /// Held by a script that has run for so long that commands must not wait for it.
     Blocked,
 }
 

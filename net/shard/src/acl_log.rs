@@ -21,7 +21,7 @@ pub enum Reason {
     Channel,
     /// Wrong name or password.
     Auth,
-    /// To be who its certificate says.
+    /// Authentication by certificate failed.
     Certificate,
 }
 
@@ -41,7 +41,7 @@ impl Reason {
 /// Where a user was refused something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusedIn {
-    /// A command by itself.
+    /// A command outside of a transaction or script.
     TopLevel,
     /// A transaction.
     Transaction,

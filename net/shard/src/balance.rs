@@ -105,7 +105,7 @@ pub(crate) struct Transfer {
     pub(crate) bytes: usize,
 }
 
-/// What is remembered between two decisions.
+/// The state kept between two decisions.
 #[derive(Clone, Debug)]
 pub(crate) struct Balance {
     /// The memory that the longest value needs.
@@ -380,7 +380,7 @@ mod tests {
             }
         }
 
-        /// Writes for 100 ms, and moves what should move.
+        /// Writes for 100 ms, and makes the transfers that are due.
         fn tick(&mut self) -> Option<Transfer> {
             for (share, &speed) in self.shares.iter_mut().zip(&self.speeds) {
                 share.used_bytes += speed as u64 * 100;

@@ -18,7 +18,7 @@ const TRANSFERS_MAX: usize = 8;
 
 /// The engines of the shards, any of which may be in use.
 pub trait Engines {
-    /// How many there are.
+    /// The number of engines.
     fn count(&self) -> usize;
 
     /// Calls `work` with the engine at this index, unless it is in use.

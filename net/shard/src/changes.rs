@@ -108,7 +108,7 @@ mod tests {
         Key::new(text.as_bytes(), range, HASHER.hash(text.as_bytes()))
     }
 
-    /// A shard, and what it told until this was last called.
+    /// A shard, and a function that returns the changes reported since its last call.
     fn shard() -> (Shard, impl Fn() -> Vec<String>) {
         let mut config = Config::new(16 << 20, HASHER);
         config.ranges_count = RANGES_COUNT;

@@ -4,7 +4,7 @@ use fulmar_engine::Database;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::table::CommandId;
 
-/// Which databases there are.
+/// The configuration of databases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Databases {
     /// Their number.

@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn rounding_of_the_sum_sees_what_is_shifted_out() {
-        // 2^64 + 1 is a tie that the last, tiny addend must not be lost from.
+        // 2^64 + 1 is a rounding tie, which the tiny excess in the last addend must break.
         assert_eq!(sum("18446744073709551616", "1"), "18446744073709551616");
         assert_eq!(sum("18446744073709551618", "1"), "18446744073709551620");
         assert_eq!(

@@ -31,7 +31,7 @@ pub(super) struct Connection {
 /// The outcome of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadEnd {
-    /// So many bytes, above zero.
+    /// The number of bytes, above zero.
     Bytes(usize),
     /// Nothing there at present.
     Empty,

@@ -26,7 +26,7 @@ const SIGNAL_POLL: Duration = Duration::from_millis(50);
 const START_DELAY_NS: u64 = 10_000_000;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What a run left behind.
+/// The results of a run.
 #[derive(Debug)]
 pub(crate) struct RunEnd {
     /// All that was counted.
@@ -45,7 +45,7 @@ impl RunEnd {
         self.facts.failure.is_some() || self.facts.signal.is_some()
     }
 
-    /// One that did not begin.
+    /// A run that failed to start.
     pub(crate) fn failed(failure: &Failure) -> Self {
         let facts = RunFacts {
             failure: Some(failure.to_string()),
@@ -263,7 +263,7 @@ impl Coordinator {
                 self.progress.show("warming up ...");
             }
         }
-        // What came after the last whole second, of all workers.
+        // All workers' counts after the last whole second.
         let end_ns = self.end_ns(start_ns).saturating_sub(measured_from_ns);
         let start = Duration::from_secs(intervals.taken_until());
         let length = Duration::from_nanos(end_ns).saturating_sub(start);

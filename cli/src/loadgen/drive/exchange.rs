@@ -71,7 +71,7 @@ impl InFlight {
 /// Why a connection can't be used any more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Broken {
-    /// Not the protocol.
+    /// The reply violates the protocol.
     Wire(WireError),
     /// An error reply while nothing is in flight.
     Refused(String),

@@ -1,4 +1,4 @@
-//! What must hold before the first connection: enough file descriptors, and an address.
+//! Prerequisites of the first connection: enough file descriptors, and an address.
 
 use super::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -322,7 +322,7 @@ mod tests {
             assert_eq!(request.start_ns, (7 + n) * MS);
         }
         assert!(source.next(307 * MS, &config, &budget).is_none());
-        // Then until the grace period is over: 699 requests are never sent, and known.
+        // It stalls again until the grace period is over: 699 requests are counted as unsent.
         assert!(!source.is_exhausted(1_506 * MS, &config));
         assert!(source.is_exhausted(1_507 * MS, &config));
         assert!(source.next(1_507 * MS, &config, &budget).is_none());

@@ -12,8 +12,7 @@ use std::io;
 
 /// One timer of one event loop.
 ///
-/// It is never read: registered edge-triggered, each expiry is an event, and setting it anew
-/// clears the last one.
+/// It is never read: registered edge-triggered, each expiry is an event, and setting it again clears the last one.
 #[derive(Debug)]
 pub(super) struct Timer {
     fd: OwnedFd,

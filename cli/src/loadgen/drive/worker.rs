@@ -62,7 +62,7 @@ pub(super) struct Worker {
     housekeeping_ns: u64,
 }
 
-/// What goes with a phase in which requests are sent.
+/// The state of a phase in which requests are sent.
 #[derive(Debug)]
 struct Load {
     source: Source,
@@ -368,7 +368,7 @@ impl Worker {
 
     /// Open loop: sends all requests that are due, as far as connections have room.
     ///
-    /// Those due at one moment are dealt evenly to the connections with room.
+    /// Requests that are due together are spread evenly over the connections with room.
     fn send_due(&mut self, now: u64, load: &mut Load) -> Result<(), Failure> {
         let mut due = load.source.due(now);
         self.meter.backlog_max = self.meter.backlog_max.max(due);

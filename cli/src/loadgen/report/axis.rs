@@ -211,7 +211,7 @@ mod tests {
     const PLOT_PIXELS: f64 = 240.0;
     const TEXT_PIXELS: f64 = 15.0;
 
-    /// 1, 2 or 5 and zeros.
+    /// 1, 2 or 5, followed by zeros.
     fn is_round(value: f64) -> bool {
         let digits = format!("{value:.6e}");
         ["1.000000e", "2.000000e", "5.000000e"]
@@ -219,7 +219,7 @@ mod tests {
             .any(|round| digits.starts_with(round))
     }
 
-    /// `room`: what a label takes of that many pixels.
+    /// `room` gives the size of a label, on an axis that is `pixels` long.
     #[track_caller]
     fn check(axis: &Axis, room: fn(&str) -> f64, pixels: f64) {
         assert!(axis.ticks.len() >= 2, "{axis:?}");

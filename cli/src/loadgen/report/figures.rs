@@ -38,7 +38,7 @@ pub(crate) struct RunFacts {
 }
 
 impl RunFacts {
-    /// Adds those of another turn of the same target.
+    /// Adds the figures of another turn of the same target.
     pub(crate) fn add(&mut self, next: Self) {
         self.elapsed_ns += next.elapsed_ns;
         self.unanswered += next.unanswered;
@@ -132,7 +132,7 @@ pub(super) struct OpenLoopFigures {
     pub(super) unsent_age_seconds: f64,
 }
 
-/// What the generator itself used.
+/// The generator's own resource usage.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(super) struct GeneratorFigures {
     pub(super) cpu_seconds: f64,

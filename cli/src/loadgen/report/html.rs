@@ -273,7 +273,7 @@ mod tests {
     use crate::report::{Figures, Tally, Timeline};
     use std::time::Duration;
 
-    /// The page of these targets, which all did the same.
+    /// The page for these targets, all with the same results.
     fn page(targets: &[&str], tally: &Tally, timeline: &Timeline) -> String {
         let figures = targets.iter().map(|target| {
             let config = config(&format!("--target {target}"));
@@ -288,7 +288,7 @@ mod tests {
         html_page(&sides.collect::<Vec<_>>())
     }
 
-    /// A turn of some seconds, and the moment in which the last replies came.
+    /// A turn of `seconds` seconds, plus a millisecond for the last replies.
     fn turn(seconds: u64) -> Timeline {
         let (tally, mut turn) = (tally(), Timeline::new());
         for second in 0..seconds {

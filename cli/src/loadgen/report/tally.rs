@@ -70,7 +70,7 @@ pub(crate) struct OperationTally {
     pub(crate) misses: u64,
     /// Error replies, unexpected replies and wrong values.
     pub(crate) errors: u64,
-    /// Of the errors: values that are not what was written.
+    /// The errors in which a value differed from the one written.
     pub(crate) wrong_values: u64,
 }
 

@@ -200,7 +200,7 @@ mod tests {
             (second.answered, second.p99_ns)
         );
         assert_eq!(span.length, 1.001);
-        // As long a one as this is a rate of its own.
+        // A remainder this long gets its own span.
         timeline.add(&tally(), Duration::from_secs(1), Duration::from_millis(500));
         assert_eq!(timeline.spans().len(), 2);
     }

@@ -70,7 +70,7 @@ pub(crate) enum Reply {
     Missing,
     /// The target answered an error; its text is the decoder's `text()`.
     Error,
-    /// Well-formed, but no answer to a GET or SET: what it is instead.
+    /// Well-formed, but not a reply to GET or SET. The text names its type.
     Other(&'static str),
 }
 

@@ -46,7 +46,7 @@ impl Ttl {
     }
 }
 
-/// What a counter's key begins with; its number follows.
+/// The prefix of a counter's key; its number follows.
 pub(crate) const COUNTER_PREFIX: &[u8] = b"counter:";
 
 /// Encodes requests for one target.
@@ -61,7 +61,7 @@ pub(crate) struct Requests {
     set_after_key: Vec<u8>,
     set_before_value: Vec<u8>,
     set_after_value: Vec<u8>,
-    /// What HTTP's Content-Length counts beside the value.
+    /// Bytes of an HTTP body other than the value.
     body_frame_bytes: usize,
 }
 

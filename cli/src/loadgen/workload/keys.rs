@@ -96,7 +96,7 @@ impl KeyChooser {
         self
     }
 
-    /// Draws the key of one request, so many nanoseconds into the load.
+    /// Draws the key of one request, `at_ns` nanoseconds into the load.
     pub(crate) fn choose(&self, at_ns: u64, rng: &mut impl Rng) -> u64 {
         if let Some(hot) = &self.hot
             && rng.random::<f64>() < hot.share

@@ -1,5 +1,4 @@
-//! What is asked of the target: which keys, which values, when. Pure; nothing here knows of
-//! sockets, clocks or reports.
+//! The workload: which keys, which values, when. Pure; nothing here knows of sockets, clocks or reports.
 
 mod keys;
 mod schedule;

@@ -142,7 +142,7 @@ impl Schedule {
         self.share_below(self.limit)
     }
 
-    /// Not issued requests of this thread with a number below `end`.
+    /// Counts this thread's unissued requests with a number below `end`.
     fn share_below(&self, end: u64) -> u64 {
         debug_assert!(
             self.next_number % self.threads == self.thread,

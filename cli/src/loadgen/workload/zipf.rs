@@ -131,7 +131,7 @@ mod tests {
     fn frequencies_match_theory_for_every_kind_of_theta() {
         for theta in [0.2, 0.5, 0.8, 0.99, 1.0, 1.01, 1.2, 1.5, 1.99] {
             let statistic = chi_squared(1_000, theta, 1_000_000, 100);
-            // 100 degrees of freedom: above 172 once in 100,000 runs of a right sampler.
+            // 100 degrees of freedom: above 172 once in 100,000 runs of a correct sampler.
             assert!(
                 statistic < 172.0,
                 "theta {theta}: chi-squared {statistic:.1}"

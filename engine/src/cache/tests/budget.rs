@@ -1,4 +1,4 @@
-//! A limit that moves, and memory that goes back to the system.
+//! Changes of the limit, and returning memory to the system.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -112,7 +112,7 @@ fn free_pages_go_back_once_nobody_needed_them_for_long_enough() {
     cache.check_integrity();
 }
 
-/// The oldest items of a cache that nobody uses grow older as others are used.
+/// The oldest items of an idle cache age as other caches are used.
 #[test]
 fn the_age_of_the_oldest_is_told_in_what_all_caches_used() {
     let mut cache = Cache::new(Config::new(8 * MIB, HASHER)).expect("address space");
@@ -121,7 +121,7 @@ fn the_age_of_the_oldest_is_told_in_what_all_caches_used() {
     for number in 0..100_000 {
         set(&mut cache, number, Time(0));
         if number % 1_000 == 0 {
-            // Three times as much is used in others.
+            // Other caches use three times as many bytes.
             in_others = 3 * cache.used_bytes_ever();
             cache.observe_used_in_all(in_others + cache.used_bytes_ever());
         }

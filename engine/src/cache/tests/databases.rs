@@ -138,7 +138,7 @@ fn run(cache: &mut Cache, maps: &mut [Map], step: &Step, now: &mut Time, seed: u
     }
 }
 
-/// What is there is right, what is not may have been evicted if the policy allows it, and walks see the same.
+/// Checks that present items are correct, that missing ones were evictable, and that walks agree.
 fn compare(cache: &Cache, maps: &mut [Map], now: Time) {
     let has_evicted = cache.stats().evicted > 0;
     for (database, map) in (0..).zip(maps) {
@@ -219,14 +219,14 @@ fn flushed_databases_are_empty_at_once_and_removed_step_by_step() {
     assert_eq!((cache.len(), len(&cache, 0)), (kept, kept));
     assert_eq!(cache.stats().flushed, 60_000 - kept as u64);
     cache.check_integrity();
-    // Alone it goes as a whole.
+    // The only database with items is freed at once.
     cache.swap_databases(Database(0), Database(2));
     cache.flush_database(Database(2));
     assert_eq!((cache.len(), cache.stats().pages_in_use), (0, 0));
     cache.check_integrity();
 }
 
-/// Though the policy keeps them all, and `advance` has had no time to remove them.
+/// This holds although the policy protects them all, and `advance` has not removed them yet.
 #[test]
 fn flushed_items_make_room_before_a_write_is_refused() {
     for eviction in [Eviction::Never, Eviction::VolatileLru] {
@@ -254,7 +254,7 @@ fn flushed_items_make_room_before_a_write_is_refused() {
     }
 }
 
-/// What the other databases cost where there is only the first: nothing.
+/// Other databases cost nothing while only the first is used.
 #[test]
 fn a_database_takes_memory_from_its_first_item_until_it_is_flushed() {
     let mut cache = cache(16 << 20, Eviction::Lru, DATABASES_COUNT);

@@ -1,10 +1,9 @@
 //! The model: a map with values, deadlines and the order of use, run beside the cache.
 //!
-//! It predicts every result, and which keys are gone: of one class exactly the least recently used. Only if
-//! an item was evicted because its page was needed, which a counter tells, may other keys be gone. A version
-//! is right exactly as long as nothing was written to its key. Under S3-FIFO it predicts the results and how
-//! many keys are gone; `s3_fifo` has an oracle for which. No key is ever gone that the policy promises to keep,
-//! even if the policy has just changed.
+//! It predicts every result, and which keys are evicted: exactly the least recently used of a class. Other keys may be
+//! gone only if a counter shows an eviction to free a page. A version is valid until its key is written. Under S3-FIFO
+//! it predicts the results and the number of evictions; `s3_fifo` has an oracle for the keys. A key that the policy
+//! protects is never evicted, even right after a policy change.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, channel};
@@ -33,7 +32,7 @@ struct Entry {
     deadline: Option<Time>,
     class: ClassId,
     used_at: u64,
-    /// The one that was given since the last write.
+    /// The version issued since the last write.
     version: Option<Version>,
     /// False for an item that eviction may have skipped while it was leased: its place in the order is
     /// unknown.
@@ -50,7 +49,7 @@ pub(super) struct Pair {
     begun: Option<Receiver<Populate>>,
     /// Bytes that are reserved all the time.
     withdrawn_bytes: usize,
-    /// Every version that was given, with its key.
+    /// Every issued version, with its key.
     given: Vec<(u16, Version)>,
     now: Time,
     /// Counts uses: the order of keys.
@@ -342,8 +341,7 @@ impl Pair {
         }
     }
 
-    /// The latest version that was given for a key, or one given before it; for a key without any,
-    /// that of another.
+    /// The key's latest version, or the one `back` before it. Falls back to the latest version of any key.
     fn version_to_try(&self, key: u16, back: usize) -> Version {
         let of_key = |given: &&(u16, Version)| given.0 == key;
         let mut latest = self.given.iter().rev().filter(of_key);
@@ -409,7 +407,7 @@ impl Pair {
                     .or_default()
                     .push(key);
             }
-            // Where others had to stay, it can be the new item that went.
+            // If other items are protected, the victim can be the new item.
             if own_evicted
                 && let (Some(key), Some(class)) = (own, old_class)
                 && !self.keeps_some()
@@ -473,13 +471,13 @@ impl Pair {
         is_lru && self.cache.unsorted.is_none()
     }
 
-    /// Whether the policy lets it.
+    /// Whether the policy allows evicting the entry.
     fn may_go(&self, entry: &Entry) -> bool {
         let eviction = self.cache.config.eviction;
         eviction.may_lose(entry.deadline.is_some())
     }
 
-    /// Whether there are keys that must stay, or may not be known to be none.
+    /// Whether some keys are unevictable, or the cache is still sorting after a policy change.
     fn keeps_some(&self) -> bool {
         self.cache.unsorted.is_some() || self.entries.values().any(|entry| !self.may_go(entry))
     }
@@ -530,8 +528,8 @@ impl Pair {
         self.peek(key).is_some() && self.cache.slab.meta(self.handle_of(key)).has(Meta::LEASED)
     }
 
-    /// What the call means for the model. Inlined where the outcome comes from, it is compiled to branches on
-    /// fields that the outcome does not have, which memcheck takes for errors.
+    /// Applies the call to the model. If inlined where the outcome is produced, it compiles to branches on fields that
+    /// the outcome does not have, which memcheck reports as errors.
     #[inline(never)]
     fn apply(&mut self, operation: &Operation, outcome: Outcome) {
         let key = operation.key();
@@ -706,15 +704,15 @@ impl Pair {
         }
     }
 
-    /// Whether a value may find no memory: only while some is leased or uncommitted, or if it
-    /// leaves no page to each class that it needs.
+    /// Whether a write may run out of memory: only while memory is leased, uncommitted or unevictable, or if the value
+    /// does not leave a page for each class that it needs.
     fn may_lack_room(&self, len: usize) -> bool {
         let pages_total = usize::try_from(self.cache.stats().pages_total).expect("64 bits");
         let is_crowded = !self.leases.is_empty() || !self.chains.is_empty();
         is_crowded || self.keeps_some() || len / PAGE_BYTES + CLASSES_PER_VALUE_MAX > pages_total
     }
 
-    /// The key has what it had, unless it was evicted too.
+    /// The key keeps its old value, unless it was evicted too.
     fn apply_out_of_memory(&mut self, key: u16, len: usize) {
         assert!(
             self.may_lack_room(len),
@@ -736,7 +734,7 @@ impl Pair {
         }
     }
 
-    /// Another deadline and version for what is there.
+    /// Gives an existing value a new deadline and version.
     fn keep(&mut self, key: u16, expiry: Expiry, version: Option<Version>) {
         let value = self.entries[&key].value.clone();
         self.store(key, value, expiry);
@@ -797,7 +795,7 @@ impl Pair {
     }
 }
 
-/// What a call answered.
+/// The result of a call.
 enum Outcome {
     None,
     Found(bool),

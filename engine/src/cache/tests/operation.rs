@@ -10,7 +10,7 @@ use crate::slab::HUGE_PAGE_BYTES;
 /// Number of different keys.
 pub(super) const KEYS_COUNT: u16 = 300;
 
-/// One call, or a few alike.
+/// One call, or a few similar ones.
 #[derive(Clone, Debug)]
 pub(super) enum Operation {
     Get(u16),
@@ -30,7 +30,7 @@ pub(super) enum Operation {
     Delete(u16),
     SetExpiry(u16, Ttl),
     Version(u16),
-    /// With the latest version that was given for the key, or one given before it.
+    /// With the key's latest version, or an earlier one.
     SetIfVersion {
         key: u16,
         len: usize,
@@ -176,8 +176,7 @@ pub(super) fn operations(count_max: usize) -> impl Strategy<Value = Vec<Operatio
     vec(operation(), 1..count_max)
 }
 
-/// As `operations`, of a cache of which memory is made resident ahead, with a limit that moves by whole
-/// huge pages.
+/// As `operations`, for a cache that prefaults memory and whose limit changes by whole huge pages.
 pub(super) fn operations_populated(count_max: usize) -> impl Strategy<Value = Vec<Operation>> {
     let operation = prop_oneof![
         12 => operation(),
@@ -188,7 +187,7 @@ pub(super) fn operations_populated(count_max: usize) -> impl Strategy<Value = Ve
 }
 
 impl Operation {
-    /// The key it is about; any other stands for none.
+    /// The operation's key; 0 if it has none.
     pub(super) fn key(&self) -> u16 {
         match *self {
             Self::Get(key) | Self::Touch(key) | Self::Delete(key) | Self::Lease(key) => key,

@@ -1,4 +1,4 @@
-//! Policies that keep what has no deadline, or all, and changes of the policy.
+//! Policies that protect items without a deadline, or all items, and policy changes.
 
 use crate::cache::Cache;
 use crate::config::Config;
@@ -13,7 +13,7 @@ use crate::time::{Expiry, Time};
 const HASHER: KeyHasher = KeyHasher::new([5, 6, 7, 8]);
 const MIB: usize = 1 << 20;
 const SOON: Expiry = Expiry::At(Time(1_000_000));
-/// Of all kinds: short, long, and in several segments.
+/// Values of all kinds: short, long, and in several segments.
 const LENGTHS: [usize; 8] = [8, 20, 100, 333, 1_000, 3_000, 9_000, 70_000];
 
 fn cache(memory_bytes_max: usize, eviction: Eviction) -> Cache {
@@ -37,7 +37,7 @@ fn delete(cache: &mut Cache, name: &str) -> bool {
     cache.delete(&key, Time(0))
 }
 
-/// Writes items of so many sizes by turns until something can't be stored, at most `count`.
+/// Writes up to `count` items, cycling through `lengths`, until a write fails.
 fn fill(cache: &mut Cache, name: &str, lengths: &[usize], expiry: Expiry, count: usize) -> usize {
     let lengths = lengths.iter().cycle().take(count).enumerate();
     let mut stored = lengths
@@ -49,7 +49,7 @@ fn all_of(cache: &Cache, name: &str, count: usize) -> bool {
     (0..count).all(|number| has(cache, &format!("{name}{number}")))
 }
 
-/// No write of them fails, either, and none takes much longer than where all can go.
+/// Also, no write fails, and none takes much longer than when all items are evictable.
 #[test]
 fn what_has_no_deadline_survives_a_flood_of_all_sizes() {
     let mut departures_max = 0;
@@ -59,7 +59,7 @@ fn what_has_no_deadline_survives_a_flood_of_all_sizes() {
         let mut most = 0;
         for number in 0..40_000 {
             let before = cache.handle_generation;
-            // Also of sizes that begin late.
+            // Some sizes first appear late.
             let len = LENGTHS[number % LENGTHS.len()] + number / 10_000 * 40;
             set(&mut cache, &format!("page{number}"), len, SOON).expect("others can go");
             most = most.max(cache.handle_generation - before);
@@ -90,9 +90,9 @@ fn where_nothing_may_go_writes_are_refused_and_all_else_goes_on() {
         assert!(count > 8 * MIB / 170, "{count} items");
         assert_eq!(cache.stats().evicted, 0);
         assert!(all_of(&cache, "a", count));
-        // In its place a value can be written over, and get a deadline or lose it.
+        // A value can be overwritten in place, and gain or lose a deadline.
         set(&mut cache, "a7", 101, Expiry::Never).expect("it has the room");
-        // The first needs more room, of which some is kept.
+        // Gaining a deadline needs more room, for which there is a reserve.
         for number in 0..400 {
             let name = format!("a{number}");
             let key = Key::new(name.as_bytes(), 0, HASHER.hash(name.as_bytes()));
@@ -103,7 +103,7 @@ fn where_nothing_may_go_writes_are_refused_and_all_else_goes_on() {
         }
         cache.check_integrity();
         assert!(all_of(&cache, "a", count));
-        // What is deleted makes room, also for other sizes.
+        // Deleting items makes room, also for other sizes.
         assert_eq!(
             set(&mut cache, "b", 3_000, Expiry::Never),
             Err(StoreError::OutOfMemory)
@@ -123,7 +123,7 @@ fn what_ends_soon_goes_first() {
     let class = ClassId::fitting(130).expect("small");
     let (mut held, mut places) = (Vec::new(), Vec::new());
     for number in 0..30_000 {
-        // In no order, and all different.
+        // Distinct deadlines in scrambled order.
         let ms = 1_000 + number * 7_919 % 1_000_003;
         set(&mut cache, &format!("{ms:07}"), 99, Expiry::At(Time(ms))).expect("there is room");
         held.insert(held.partition_point(|&other| other < ms), ms);
@@ -144,7 +144,7 @@ fn what_ends_soon_goes_first() {
     cache.check_integrity();
 }
 
-/// Whatever the policies, also one after the other before the work of the first change is done.
+/// For all policies, also if a second change comes before the work of the first is done.
 #[test]
 fn a_change_of_the_policy_keeps_its_promise_at_once() {
     for before in Eviction::ALL {

@@ -16,8 +16,8 @@ use crate::time::{Expiry, Time};
 const HASHER: KeyHasher = KeyHasher::new([5, 6, 7, 8]);
 const ARENA_BYTES: usize = 80 << 20;
 const HUGE_PAGE_PAGES: usize = HUGE_PAGE_BYTES / PAGE_BYTES;
-/// At most what a set empties in passing, and as much for the index or the limit. An item that moves to the
-/// place of an evicted one counts twice.
+/// At most the chunks that a set evacuates, and as many for the index or the limit. An item that moves to the place of
+/// an evicted one counts twice.
 const DEPARTURES_MAX: u64 = 2 * 2 * EVACUATED_CHUNKS_MAX as u64;
 
 /// A cache, and its pending `Populate`.
@@ -40,7 +40,7 @@ impl Populated {
         }
     }
 
-    /// Reserves as many bytes as leave so many pages.
+    /// Reserves enough bytes to leave `pages_count` pages.
     fn limit(&mut self, pages_count: usize) {
         let reserved = self.cache.reserved_bytes as i64;
         let more = self.cache.slab.resident_max() as i64 - pages_count as i64;
@@ -62,7 +62,7 @@ impl Populated {
         self.cache.handle_generation - before
     }
 
-    /// Stores small items until the oldest go.
+    /// Stores small items until the oldest are evicted.
     fn fill(&mut self, len: usize) {
         let evicted = self.cache.stats().evicted;
         while self.cache.stats().evicted == evicted || self.cache.slab.is_over() {
@@ -86,7 +86,7 @@ fn what_just_became_resident_is_given_back_by_and_by() {
     cache.check_integrity();
 }
 
-/// All of what the limit leaves is being made resident, and more: items get it all the same.
+/// Items get memory even while more than the whole limit is being made resident.
 #[test]
 fn items_fit_below_a_limit_that_fell_meanwhile() {
     for pages_count in [
@@ -112,8 +112,8 @@ fn items_fit_below_a_limit_that_fell_meanwhile() {
     }
 }
 
-/// A limit that falls by what is being made resident, or by less, empties no page at once, and none for
-/// classes that start from nothing after that.
+/// Lowering the limit by up to the amount being made resident empties no page in one call, not even for new classes
+/// afterwards.
 #[test]
 fn no_call_empties_more_where_the_limit_fell_meanwhile() {
     for fall in [0, 1, 7, HUGE_PAGE_PAGES - 1, HUGE_PAGE_PAGES] {
@@ -147,8 +147,7 @@ fn no_call_empties_more_where_the_limit_fell_meanwhile() {
     }
 }
 
-/// Where a limit rises by just a huge page, that leaves room for one beside what is resident, but not beside
-/// the reserve.
+/// Raising the limit by exactly one huge page leaves room for it beside the resident pages, but not beside the reserve.
 #[test]
 fn the_reserve_is_not_what_is_made_resident() {
     let mut populated = Populated::new();
@@ -175,11 +174,11 @@ fn the_reserve_is_not_what_is_made_resident() {
     populated.cache.check_integrity();
 }
 
-/// What happens to a cache of many small items.
+/// An operation on a cache of many small items.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Fill(u32),
-    /// Items of sizes that come for the first time, as a rule.
+    /// Items of sizes that are usually new to the cache.
     Others(u32),
     Limit(usize),
     Delete(u32),
@@ -213,7 +212,7 @@ impl Populated {
             }
             Step::Limit(pages_count) => {
                 self.limit(pages_count);
-                // Before the reserve is whole again, calls may take as long as whole pages do.
+                // Until the reserve is refilled, a call may have to empty whole pages.
                 for _ in 0..100_000 {
                     if !self.cache.slab.is_over() {
                         return;
@@ -278,7 +277,7 @@ proptest! {
     #[test]
     fn the_model_holds_while_memory_is_made_resident(
         operations in operations_populated(120),
-        // What the operations reserve leaves more pages than are kept free.
+        // The bytes that the operations reserve leave more pages than are kept free.
         memory_kib in 8_500usize..10_500,
         eviction in eviction(),
     ) {

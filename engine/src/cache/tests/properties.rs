@@ -40,7 +40,7 @@ proptest! {
     }
 }
 
-/// The generator must reach what the model is there to prove.
+/// The generator must reach the cases that the model checks.
 #[test]
 fn a_class_that_evicts_for_itself_is_proven_exact() {
     let mut pair = Pair::new(720 * 1024, true, Eviction::Lru);
@@ -63,7 +63,7 @@ fn a_class_that_evicts_for_itself_is_proven_exact() {
     pair.finish();
 }
 
-/// Also where pages change hands, exactly the least recently used of a class go.
+/// Eviction within a class is exact LRU even when pages move between classes.
 #[test]
 fn what_a_page_costs_is_proven_exact() {
     let mut pair = Pair::new(650 * 1024, true, Eviction::Lru);

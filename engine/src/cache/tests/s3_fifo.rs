@@ -1,5 +1,5 @@
-//! S3-FIFO beside a naive one: two vectors, in a cache whose items are all of one class. Exactly the
-//! items that the oracle evicts must be gone, one call after the other.
+//! S3-FIFO against a naive oracle of two vectors, in a cache whose items are all of one class. After each call, exactly
+//! the items that the oracle evicts must be gone.
 //!
 //! Within bounds, the oracle trusts the cache on what the ghost remembers; the ghost has tests of its own.
 
@@ -24,7 +24,7 @@ const HASHER: KeyHasher = KeyHasher::new([5, 6, 7, 8]);
 const KEYS_COUNT: u16 = 900;
 const VALUE: [u8; 1_000] = [7; 1_000];
 const LEASES_MAX: usize = 6;
-/// The ghost nearly always knows the last evictions, so many of them.
+/// The ghost nearly always remembers this many recent evictions.
 const GHOST_NEARLY_SURE: usize = 40;
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ struct Entry {
     leases_count: usize,
 }
 
-/// The policy as the paper has it, newest last.
+/// The policy as in the paper, newest last.
 #[derive(Clone, Default)]
 struct Oracle {
     first: Vec<Entry>,
@@ -58,7 +58,7 @@ struct Oracle {
     /// Keys evicted from the first list, newest last.
     ghost: Vec<u16>,
     evicted_from: [u64; 2],
-    /// How often it should have known a key, and didn't or did.
+    /// The ghost's misses and hits on keys that it should remember.
     asked_ghost: [u64; 2],
 }
 
@@ -208,8 +208,7 @@ impl Pair {
         );
     }
 
-    /// Lets the oracle do the same. It is told how many were evicted, as pages are the cache's
-    /// affair, but not which.
+    /// Applies the operation to the oracle. It gets the number of evictions, which depends on pages, but not the keys.
     fn follow(&mut self, operation: Operation, evicted: u64, evicted_early: bool) {
         match operation {
             Operation::Get(key) | Operation::Touch(key) => {
@@ -269,7 +268,7 @@ impl Pair {
                 return true;
             }
         }
-        // One that is leased is not written over: another comes in its place, to the front.
+        // A leased item is not overwritten: a new one replaces it, at the front.
         let entry = Entry {
             key,
             version: self.versions,
@@ -347,7 +346,7 @@ proptest! {
     }
 }
 
-/// The generator must reach what the oracle is there to prove.
+/// The generator must reach the cases that the oracle checks.
 #[test]
 fn evictions_from_both_lists_are_proven() {
     let mut pair = Pair::new(600 << 10);

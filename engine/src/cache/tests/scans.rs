@@ -1,4 +1,4 @@
-//! What S3-FIFO is good for: where it keeps items, the tests show that exact LRU does not.
+//! Scan resistance: S3-FIFO keeps items that exact LRU loses.
 
 use crate::cache::Cache;
 use crate::config::Config;
@@ -12,7 +12,7 @@ use crate::time::{Expiry, Time};
 
 const HASHER: KeyHasher = KeyHasher::new([5, 6, 7, 8]);
 const MIB: usize = 1 << 20;
-/// Keys from here on are of scans.
+/// Scans use the keys from this number on.
 const SCANNED: u64 = 1 << 32;
 
 fn cache(memory_bytes_max: usize, eviction: Eviction) -> Cache {
@@ -186,7 +186,7 @@ fn an_item_keeps_its_fifo_flags_whatever_is_written_over_it() {
     }
 }
 
-/// However many were used: an eviction lets a bounded number stay, and evicts.
+/// However many items were used, an eviction skips only a bounded number.
 #[test]
 fn an_eviction_passes_over_a_bounded_number_of_used_items() {
     let mut cache = cache(MIB, Eviction::S3Fifo);
@@ -245,7 +245,7 @@ fn what_a_flush_leaves_is_in_no_list() {
     }
 }
 
-/// Writes new keys and uses each at once, so that all of them are for the main list.
+/// Writes new keys and uses each at once, so that all of them qualify for the main list.
 fn use_new(cache: &mut Cache, first: u64, len: usize, bytes: usize) -> u64 {
     let last = first + (bytes / (len + 8)) as u64;
     for number in first..last {
@@ -267,7 +267,7 @@ fn a_leased_item_stays_through_turns_of_the_main_list() {
     cache.check_integrity();
 }
 
-/// A class that fills its main list loses pages to one that needs them: not only what is scanned does.
+/// Not only scanned classes lose pages to a class that needs them: so does one that fills its main list.
 #[test]
 fn memory_follows_the_sizes_that_are_used() {
     const BYTES: usize = 4 * MIB;

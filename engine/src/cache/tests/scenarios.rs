@@ -1,4 +1,4 @@
-//! Single behaviours, by name.
+//! One test per behaviour.
 
 use crate::cache::{Cache, End};
 use crate::config::{Config, ConfigError};
@@ -672,7 +672,7 @@ fn what_is_appended_fills_segments_and_wastes_little() {
     cache.check_integrity();
 }
 
-/// Also one that has a version each time, for which another item takes its place.
+/// This also holds if a version is requested before each append, which replaces the item.
 #[test]
 fn what_is_appended_in_turns_with_versions_fills_segments() {
     let mut cache = cache(4 * MIB);
@@ -685,7 +685,7 @@ fn what_is_appended_in_turns_with_versions_fills_segments() {
     cache.check_integrity();
 }
 
-/// What changes a long value's deadline or version leaves its segments where they are.
+/// Changing a long value's deadline or version leaves its segments where they are.
 #[test]
 fn another_header_has_the_same_segments() {
     let mut cache = cache(4 * MIB);
@@ -901,7 +901,7 @@ fn pages_are_given_up_by_the_least_recently_used_alone() {
             for name in &hot {
                 assert!(cache.get(&key(name), Time(0)).is_some(), "after {n}");
             }
-            // As connections take memory and give it back.
+            // Simulates connections that take and release memory.
             cache.set_reserved_bytes((n as usize / 5_000 % 5) * (MIB / 4));
         }
     }
@@ -914,8 +914,7 @@ fn pages_are_given_up_by_the_least_recently_used_alone() {
     cache.check_integrity();
 }
 
-/// Writes new keys with values of these lengths in turn until a turn over `bytes` of memory is full;
-/// returns the number of the next key.
+/// Writes `bytes` bytes of new items, cycling through `lengths`; returns the number of the next key.
 fn turn_over(cache: &mut Cache, first: u64, lengths: &[usize], bytes: usize) -> u64 {
     let (mut number, mut left) = (first, bytes);
     while left > 0 {
@@ -994,7 +993,7 @@ fn free_chunks_of_one_size_become_room_for_another_at_no_cost() {
     for eviction in POLICIES {
         let mut cache = cache_with(8 * MIB, eviction);
         let next = turn_over(&mut cache, 0, &[100], 16 * MIB);
-        // Two in three go, all over the pages.
+        // Deletes two of three items, across all pages.
         for number in (0..next).filter(|number| number % 3 > 0) {
             cache.delete(&key(&number.to_le_bytes()), Time(0));
         }
@@ -1012,7 +1011,7 @@ fn free_chunks_of_one_size_become_room_for_another_at_no_cost() {
 #[cfg(not(miri))]
 fn no_call_empties_more_than_its_share_of_a_page() {
     for eviction in POLICIES {
-        // With none used the oldest lie in the order of their pages; used ones stay where others go.
+        // Without reads, items age in page order; with reads, used items survive among evicted ones.
         for used_step in [None, Some(3)] {
             no_call_empties_more_under(eviction, used_step);
         }
@@ -1021,8 +1020,8 @@ fn no_call_empties_more_than_its_share_of_a_page() {
 
 #[cfg(not(miri))]
 fn no_call_empties_more_under(eviction: Eviction, used_step: Option<usize>) {
-    // At most what a set empties in passing, and as much for the index or the limit. An item that moves to
-    // the place of an evicted one counts twice.
+    // At most the chunks that a set evacuates, and as many for the index or the limit. An item that moves to the place
+    // of an evicted one counts twice.
     const DEPARTURES_MAX: u64 = 2 * 2 * EVACUATED_CHUNKS_MAX as u64;
     let mut cache = cache_with(16 * MIB, eviction);
     let (mut next, mut most, mut started) = (0u32, 0, 0);

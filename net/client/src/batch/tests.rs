@@ -1,4 +1,4 @@
-//! The batcher against a server that counts what reaches it.
+//! The batcher against a server that counts the commands it receives.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use crate::options::Options;
 const LONG: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Answers writes; with these words, by the action.
+/// Starts a server that acknowledges writes; `special` can override the action for a command.
 async fn server(
     special: impl Fn(&str) -> Option<Action> + Send + Sync + 'static,
 ) -> (FakeServer, Client) {
@@ -124,7 +124,7 @@ async fn a_full_buffer_is_sent_and_writes_wait_for_that_no_longer_than_the_time_
         .collect();
     let calls = calls.join_all().await;
     let refused: Vec<_> = calls.into_iter().filter_map(Result::err).collect();
-    // Ten are on their way, ten wait, and ten find room when the first have failed.
+    // Ten are in flight, ten are buffered, and ten find room when the first have failed.
     assert!(refused.len() >= 30, "{refused:?}");
     for (error, waited) in refused {
         assert!(
@@ -216,7 +216,7 @@ async fn who_outlives_the_runtime_is_told() {
     let told = async {
         let error = batcher.increment("n", 1).await.err();
         if error.is_none() {
-            // The runtime was still going down.
+            // The runtime was still shutting down.
             let failed = batcher.flush().await.expect_err("nobody sends it");
             assert!(failed.has_ended);
         }

@@ -63,7 +63,7 @@ impl Proposer {
         self.ballot
     }
 
-    /// Whom it accuses.
+    /// The members that it accuses.
     pub fn accused(&self) -> &[Accused] {
         &self.accused
     }
@@ -88,7 +88,7 @@ impl Proposer {
         self.promises.keys().copied()
     }
 
-    /// The positions of those who promised.
+    /// The positions of the members that promised.
     pub fn positions(&self) -> impl Iterator<Item = (NodeId, &Position)> {
         let all = self.promises.iter();
         all.flat_map(|(&node, positions)| positions.iter().map(move |position| (node, position)))
@@ -283,7 +283,7 @@ mod tests {
             restarted: Some(Incarnation(2)),
             ..accused(5)
         };
-        // One that was started again may promise, one that is dead may not.
+        // An accused node that has restarted may still promise; a dead one can't.
         for (accused, refusals) in [(accused(5), 2), (restarted, 3)] {
             let mut proposer =
                 Proposer::new(Arc::clone(&base), ballot(1, 1), vec![accused], Time(0));
@@ -295,8 +295,7 @@ mod tests {
         }
     }
 
-    /// Two proposers and three acceptors, all interleavings of who reaches whom in which order: they
-    /// never decide two values.
+    /// Two proposers and three acceptors never decide two values, in any interleaving of their messages.
     #[test]
     fn two_proposers_never_decide_two_values() {
         let base = Arc::new(topology(1, &[1, 2, 3]));

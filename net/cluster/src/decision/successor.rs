@@ -1,4 +1,4 @@
-//! The topology that follows another: who is a member of it, and who takes over orphaned ranges.
+//! The next topology: its members, and the nodes that take over orphaned ranges.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ fn next_members(base: &Topology, change: &Change) -> Vec<Member> {
     members
 }
 
-/// Who can take over which ranges.
+/// The members that can take over each range.
 struct Candidates {
     /// For each member, whether it still has its copies, and the number of its primaries.
     members: BTreeMap<NodeId, Candidate>,
@@ -267,7 +267,7 @@ mod tests {
         let outcome = removing(&base, 1, &[position(2, 4, 70, true), in_branch]);
         assert_eq!(outcome.topology.copies(first()).primary, NodeId(3));
         assert_eq!(outcome.topology.copies(first()).replicas[0], NodeId(2));
-        // A copy that started empty in a branch does not, nor before a late holder that may have everything.
+        // A copy that started empty in a branch has no priority, even over a late holder that may have everything.
         in_branch.1.term = Epoch(0);
         for positions in [&[position(2, 4, 70, true), in_branch][..], &[in_branch]] {
             let outcome = removing(&base, 1, positions);

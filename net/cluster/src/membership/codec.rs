@@ -274,7 +274,7 @@ mod tests {
     use crate::topology::ZONE_BYTES_MAX;
     use crate::{Incarnation, NodeId, Zone};
 
-    /// One with all fields at their longest.
+    /// An identity with all fields at their longest.
     fn long(node: u64) -> Known {
         Known::new(Identity {
             node: NodeId(node),

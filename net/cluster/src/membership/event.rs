@@ -27,7 +27,7 @@ pub enum Event {
 pub enum NodeState {
     /// It answers.
     Alive,
-    /// It did not answer somebody.
+    /// It did not answer some node's probe.
     Suspect,
 }
 

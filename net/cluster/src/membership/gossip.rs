@@ -94,7 +94,7 @@ impl Membership {
         }
     }
 
-    /// Announces this node to whoever is at an address. The caller repeats that until it is answered.
+    /// Announces this node to the node at an address. The caller repeats that until it is answered.
     pub fn join(&mut self, address: SocketAddr, now: Time) {
         self.outbox.set_now(now);
         let anybody = Known::new(Identity {

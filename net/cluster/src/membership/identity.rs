@@ -19,7 +19,7 @@ pub const CLIENT_PORT_OFFSET: u16 = 10_001;
 pub struct Identity {
     /// Its name, not 0.
     pub node: NodeId,
-    /// Which start of it this is.
+    /// Distinguishes the node's starts.
     pub incarnation: Incarnation,
     /// Holds what later releases have added: [`CLIENT_PORT`](Self::CLIENT_PORT), [`NODE_TLS`](Self::NODE_TLS), and in
     /// the lower half the port for TLS. To the first release it is just a number. Between them it is counted up.
@@ -38,7 +38,7 @@ pub struct Identity {
     pub cores: u16,
     /// Its share of the ranges, at least 1.
     pub weight: u16,
-    /// What may fail together with it.
+    /// Its failure domain.
     pub zone: Zone,
 }
 

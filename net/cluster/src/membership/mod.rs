@@ -1,4 +1,4 @@
-//! Who is there, and where: gossip among nodes (SWIM, Das et al., 2002; the crate `foca` runs it).
+//! Node discovery: gossip among nodes (SWIM, Das et al., 2002; the crate `foca` runs it).
 //!
 //! Pure: datagrams, timeouts and a seed in; datagrams and events out. It finds nodes, spreads their addresses
 //! and reports which ones seem to be gone. That is only a hint: decisions depend on the coordinator's

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use rand_core::TryRng;
 
-/// `SplitMix64` (Steele, Lea and Flood, 2014): good enough to pick whom to tell something.
+/// `SplitMix64` (Steele, Lea and Flood, 2014): good enough to pick gossip targets.
 #[derive(Clone, Debug)]
 pub(super) struct SplitMix(pub(super) u64);
 

@@ -21,7 +21,7 @@ struct Network {
     sent_count: u64,
     random: SplitMix,
     loss_percent: u64,
-    /// Never sends or receives, though it runs.
+    /// A node that runs, but never sends or receives.
     silent: Option<SocketAddr>,
     events: Vec<(NodeId, Event)>,
 }
@@ -42,7 +42,7 @@ impl Network {
         }
     }
 
-    /// So many nodes of which the first founded the cluster, and that the others know by address.
+    /// Starts `nodes` nodes. The first founds the cluster, and the others know its address.
     fn of(nodes: u64, seed: u64, loss_percent: u64) -> Self {
         let mut network = Self::new(seed, loss_percent);
         for id in 1..=nodes {
@@ -215,7 +215,7 @@ fn a_silent_node_is_found_down_and_comes_back() {
         let is_down = |(_, event): &&(NodeId, Event)| matches!(event, Event::Down(identity) if identity.cluster_address == silent);
         let told = network.events.iter().filter(is_down).count();
         assert_eq!(u64::try_from(told).expect("few"), nodes - 1);
-        // It hears that the others think it gone, and takes a new revision.
+        // The node learns that it was declared dead, and takes a new revision.
         network.silent = None;
         network.complete_within_ms(120_000);
         let back = network.nodes[&silent].identity();
@@ -246,7 +246,7 @@ fn a_restarted_node_replaces_its_former_self() {
     let mut network = Network::of(5, 1, 5);
     network.complete_within_ms(20_000);
     network.events.clear();
-    // At another address, before anybody missed it.
+    // It restarts at another address before any node has missed it.
     network.nodes.remove(&address(3));
     network.start(identity(3, 2, address(103)), None);
     let took = network.complete_within_ms(20_000);

@@ -180,7 +180,7 @@ impl Envelope {
         self.message.write(out);
     }
 
-    /// Reads the one that `bytes` are.
+    /// Decodes an envelope from `bytes`.
     ///
     /// # Errors
     /// See [`MessageError`].

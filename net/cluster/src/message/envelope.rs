@@ -24,7 +24,7 @@ pub struct Envelope {
     pub epoch: Epoch,
     /// The branch that it lives in meanwhile.
     pub branch: Option<Branch>,
-    /// What it says.
+    /// The message itself.
     pub message: Message,
 }
 

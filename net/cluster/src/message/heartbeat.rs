@@ -39,7 +39,7 @@ pub struct Heartbeat {
     pub has_quorum: bool,
     /// Whether the sender understands `relayed`; older releases drop a heartbeat that has it.
     pub takes_relayed: bool,
-    /// What others told the sender, in a cluster in which not all hear all.
+    /// News that the sender relays, in a cluster in which not every node hears every other.
     pub relayed: Option<Relayed>,
 }
 

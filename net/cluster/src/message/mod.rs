@@ -1,4 +1,4 @@
-//! What nodes say to each other about the topology.
+//! The messages that nodes exchange about the topology.
 //!
 //! Every message travels in an [`Envelope`] with the incarnations of sender and target and the sender's
 //! newest decided epoch. So a receiver can tell whether a message was meant for an earlier start, and who is
@@ -61,7 +61,7 @@ pub struct Accused {
     pub restarted: Option<Incarnation>,
 }
 
-/// How far a holder's copy of a range is.
+/// The replication position of a holder's copy of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     pub range: Range,
@@ -94,13 +94,13 @@ pub struct Completion {
 /// How ranges are to move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moves {
-    /// Not at all: what is being filled goes on, nothing new begins.
+    /// No new moves begin; copies that are being filled continue.
     pub is_paused: bool,
     /// Copies that a node fills at a time, other than by default.
     pub learners_per_node_max: Option<NonZeroU16>,
 }
 
-/// What an operator asked of moves.
+/// An operator's request about moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RebalanceRequest {
     /// Counts what was asked, in the cluster: the highest is the newest.
@@ -125,7 +125,7 @@ pub enum Message {
     HelloReply(Option<Arc<Topology>>),
     /// "Send me the decided topology that your envelope names."
     FetchTopology,
-    /// A decided topology, for one who is behind.
+    /// A decided topology, for a node that is behind.
     TopologyIs(Arc<Topology>),
     /// First phase of a decision about the epoch that follows the envelope's.
     Prepare {
@@ -149,11 +149,11 @@ pub enum Message {
         /// The one that was promised.
         promised: Ballot,
     },
-    /// "I hear one whom you accuse."
+    /// "I can hear a node that you accuse."
     Alive {
         /// The attempt that is refused.
         ballot: Ballot,
-        /// Who was heard.
+        /// The node that was heard.
         node: NodeId,
         /// How long ago, in ms.
         heard_ms_ago: u16,
@@ -192,11 +192,11 @@ pub enum Message {
         /// The attempt that is given up.
         ballot: Ballot,
     },
-    /// "No quorum answers me. What do you have of the ranges of those whom I can't hear?"
+    /// "No quorum answers me. What do you have of the ranges of the nodes that I can't hear?"
     Gather {
         /// Counts the sender's branches from this epoch.
         count: u64,
-        /// Whom it can't hear.
+        /// The nodes that the sender can't hear.
         silent: Vec<NodeId>,
     },
     /// The answer of a node that has no quorum either.

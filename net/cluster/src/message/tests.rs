@@ -199,7 +199,7 @@ fn encoded(envelope: &Envelope) -> Vec<u8> {
     bytes
 }
 
-/// What the capacity planner counts with.
+/// The capacity planner relies on this size.
 #[test]
 fn a_heartbeat_has_84_bytes() {
     assert_eq!(encoded(&envelope(heartbeat())).len(), 84);

@@ -147,7 +147,7 @@ impl<'a> Planner<'a> {
         transfers.choose(self.copies_wanted)
     }
 
-    /// Who gets a new copy of a range: a zone without one first, then by the ring.
+    /// The node that gets a new copy of a range: a zone without one first, then by the ring.
     fn receiver(&self, range: Range, copies: &Assignment) -> Option<Rank> {
         let holders = copies.nodes(range);
         ranks(self.members)

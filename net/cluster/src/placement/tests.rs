@@ -33,8 +33,8 @@ impl Cluster {
         }
     }
 
-    /// One of `nodes` members of weight 1 in two zones and none. They joined one after the other, or
-    /// five at a time where planning isn't optimized.
+    /// A cluster of `nodes` members of weight 1, in two zones or in none. They joined one at a time, or five at a time
+    /// in debug builds.
     fn grown(nodes: usize, replicas_wanted: u8) -> Self {
         let batch = if cfg!(debug_assertions) { 5 } else { 1 };
         let mut cluster = Self::founded(replicas_wanted, 1, 0);
@@ -60,8 +60,8 @@ impl Cluster {
         self.decide(|parts| parts.members.push(joiner));
     }
 
-    /// Removes a member as a failover does: the first replica of its ranges takes over, and what has
-    /// none starts empty on the most senior.
+    /// Removes a member as a failover does: the first replica of its ranges takes over, and a range without replicas
+    /// starts empty on the most senior member.
     fn lose(&mut self, rank: usize) {
         self.decide(|parts| {
             let lost = parts.members.remove(rank).id;
@@ -173,7 +173,7 @@ impl Cluster {
         );
     }
 
-    /// Checks a table for all that a target promises.
+    /// Checks a table against all guarantees of a target.
     fn check(&self, table: &[Copies]) {
         let wanted = copies_wanted(&self.topology);
         for copies in table {
@@ -238,7 +238,7 @@ impl Cluster {
     }
 }
 
-/// The shares of all copies, by pouring them out until each node is full or nothing is left.
+/// Each node's share of all copies, by water-filling until each node is full or no copies are left.
 fn naive_shares(members: &[Member], copies: usize) -> Vec<f64> {
     let full = f64::from(RANGES_COUNT);
     #[expect(clippy::cast_precision_loss, reason = "at most 4")]
@@ -368,14 +368,14 @@ proptest! {
     }
 }
 
-/// At 3, 5, 10 and 50 nodes, what one more and one less move, and what the table looks like then.
+/// The moves that a join and a leave cause at 3, 5, 10 and 50 nodes, and the resulting table.
 #[test]
 fn joins_and_leaves_move_the_least_at_any_size() {
     println!(
         "nodes copies change  least moved handed steps  primaries     copies  runs  maps zones"
     );
     let all = [(3, 1), (5, 1), (10, 1), (50, 1), (50, 0), (50, 2)];
-    // Not optimized, the last two would take half a minute.
+    // In a debug build the last two would take half a minute.
     let count = if cfg!(debug_assertions) { 4 } else { 6 };
     for (nodes, replicas_wanted) in all.into_iter().take(count) {
         let mut cluster = Cluster::grown(nodes, replicas_wanted);
@@ -506,7 +506,7 @@ fn a_shortage_is_counted() {
     assert_eq!(target(&cluster.topology), cluster.topology.to_parts().table);
 }
 
-/// Heads three times of four.
+/// A coin that is true three times out of four.
 fn coin(seed: u64) -> impl FnMut() -> bool {
     let mut state = seed;
     move || {

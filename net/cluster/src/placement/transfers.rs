@@ -39,7 +39,7 @@ pub(super) struct Transfers<'a> {
     excess: Vec<i64>,
     /// By rank: primaries above the share.
     primary_excess: Vec<i64>,
-    /// By range: who would hold it, the primary first, then by rank.
+    /// By range: the nodes that would hold it, the primary first, then by rank.
     next: Vec<Vec<Rank>>,
     /// By range: whether a copy has changed hands.
     is_given: Vec<bool>,
@@ -173,7 +173,7 @@ impl<'a> Transfers<'a> {
             .map(|(loses_zones, _, _, _, range)| (range, !loses_zones))
     }
 
-    /// Who gives a copy of `range` to `to`, if anybody does.
+    /// The node that gives a copy of `range` to `to`, if any.
     fn donor(&self, range: Range, to: Rank, role: Role) -> Option<Rank> {
         let held = &self.held[index(range)];
         if self.is_given[index(range)] || self.next[index(range)].contains(&to) {

@@ -13,18 +13,18 @@ pub struct Limits {
     pub sync_bytes_per_second: u64,
 }
 
-/// The log takes this fraction of a core's memory, unless told otherwise.
+/// The log takes this fraction of a core's memory by default.
 pub const LOG_MEMORY_DIVISOR: usize = 20;
-/// Age of the log's oldest entries unless told otherwise.
+/// Age of the log's oldest entries by default.
 pub const LOG_AGE_MS_MAX: u64 = 60_000;
 /// Smallest log: a few entries with the longest keys.
 pub const LOG_BYTES_MIN: usize = 256 * 1024;
 /// Largest log, whatever the memory limit.
 pub const LOG_BYTES_MAX: usize = 1 << 31;
-/// Unacknowledged bytes to one follower unless told otherwise.
+/// Unacknowledged bytes to one follower by default.
 pub const WINDOW_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes a second of a core's full syncs unless told otherwise.
+/// Bytes a second of a core's full syncs by default.
 pub const SYNC_BYTES_PER_SECOND: u64 = 32 << 20;
 /// A full sync pauses while a follower has not acknowledged this many bytes of it (parts of long values don't
 /// count). New writes, and the end of a hand-over, would have to wait behind them.

@@ -21,7 +21,7 @@ use crate::{Range, Seq, Time};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogOffset(pub u64);
 
-/// What happened.
+/// The kind of change that an entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind<'a> {
     /// The key was written or deleted.
@@ -37,7 +37,7 @@ pub struct LogEntry<'a> {
     pub range: Range,
     /// The number of the write; in a follower's log, the range's last write when the value was read.
     pub seq: Seq,
-    /// What happened.
+    /// The kind of change.
     pub kind: LogKind<'a>,
 }
 
@@ -98,7 +98,7 @@ impl Log {
         self.ring.len()
     }
 
-    /// Appends an entry. `dropped` is told of those that make room for it.
+    /// Appends an entry. `dropped` is called for entries that are dropped to make room for it.
     #[inline]
     pub fn append(&mut self, entry: &LogEntry<'_>, now: Time, dropped: impl FnMut(Range, Seq)) {
         let (key, length): (&[u8], u16) = match entry.kind {

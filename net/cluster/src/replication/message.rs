@@ -120,7 +120,7 @@ pub enum EntryKind<'a> {
     Fetched,
 }
 
-/// What a follower's core says.
+/// A message from a follower's core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Control<'a> {
     /// Positions that were reached. The header's number alone is an acknowledgement, too.
@@ -166,7 +166,7 @@ pub enum StartFrom {
     },
 }
 
-/// How far a copy is.
+/// The position of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyPosition {
     pub range: Range,

@@ -1,7 +1,7 @@
 //! Asynchronous replication of ranges between the cores of nodes.
 //!
-//! Pure: what is sent and received is plain data, items are reached through [`Store`], time is an
-//! argument. One `Replication` per core; whoever calls it holds that core's shard.
+//! Pure: what is sent and received is plain data, items are reached through [`Store`], time is an argument. One
+//! `Replication` per core; the caller holds that core's shard.
 //!
 //! | when | call |
 //! |---|---|

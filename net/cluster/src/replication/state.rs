@@ -20,7 +20,7 @@ pub struct Write {
     pub seq: Seq,
 }
 
-/// What happened since the start.
+/// Event counts since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Keys that this node wrote as a primary and that were replaced by the values of another primary.
@@ -220,7 +220,7 @@ impl Replication {
         }
     }
 
-    /// What happened since the start.
+    /// Event counts since the start.
     pub fn counts(&self) -> Counts {
         self.counts
     }

@@ -16,7 +16,7 @@ use super::{Address, PrimaryTerm, RemoteCore, Replication, Store};
 use crate::topology::{Copies, Member};
 use crate::{NodeId, Range, RangeSet, ShardIndex, Term, Topology};
 
-/// The home of `range` in a node with so many cores: ranges are dealt out to them in turn, as
+/// The home of `range` in a node with `cores` cores: ranges are assigned round-robin, as
 /// [`HomeTable::even`](crate::HomeTable::even) does.
 fn home_at(cores: u16, range: Range) -> ShardIndex {
     ShardIndex(range.index() % cores)

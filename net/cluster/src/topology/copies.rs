@@ -1,4 +1,4 @@
-//! Who holds one range.
+//! The nodes that hold one range.
 
 use arrayvec::ArrayVec;
 

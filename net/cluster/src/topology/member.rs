@@ -18,7 +18,7 @@ pub struct Member {
     pub cores: u16,
     /// Its share of the ranges, relative to the others', at least 1.
     pub weight: u16,
-    /// What may fail together with it.
+    /// Its failure domain.
     pub zone: Zone,
 }
 

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and who holds which range: one decided value per epoch.
+//! The cluster's members and the holders of each range: one decided value per epoch.
 //!
 //! A topology is immutable. The next one is built by `placement` or `decision` from the one before,
 //! and decided by its members. Addresses are not in it: they may change without a decision.
@@ -30,7 +30,7 @@ pub const MEMBERS_MAX: usize = if cfg!(feature = "many-members") {
 pub struct Branch {
     /// Counts the founder's branches from one decided epoch.
     pub count: u64,
-    /// Who made it: the most senior member on this side.
+    /// The node that founded the branch: the most senior member on this side.
     pub founder: NodeId,
 }
 
@@ -197,13 +197,13 @@ impl Topology {
         rank_in(&self.ranks, id)
     }
 
-    /// Who holds a range. O(1).
+    /// The holders of a range. O(1).
     #[inline]
     pub fn copies(&self, range: Range) -> &Copies {
         &self.table[usize::from(range.index())]
     }
 
-    /// All ranges with who holds them.
+    /// All ranges with their holders.
     pub fn ranges(&self) -> impl Iterator<Item = (Range, &Copies)> {
         Range::all().zip(&self.table)
     }
@@ -261,7 +261,7 @@ mod tests {
             for one in &quorums {
                 assert!(quorums.iter().all(|other| one & other != 0));
             }
-            // Of two halves, exactly one decides.
+            // Exactly one side of any split has a quorum.
             assert_eq!(quorums.len(), 1 << (count - 1));
         }
     }

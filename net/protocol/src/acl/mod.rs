@@ -1,4 +1,4 @@
-//! Who may do what: users and their rights, in the rule language of Redis 7.
+//! Access control: users and their rights, in the rule language of Redis 7.
 //!
 //! ```text
 //! users.rs      all users: lookup by name, changes, user files

@@ -86,7 +86,7 @@ enum Sanitize {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     name: Box<[u8]>,
-    /// Tells it from another user that has the same name later.
+    /// Distinguishes it from a later user with the same name.
     number: u64,
     is_on: bool,
     /// `nopass`: any password is accepted.
@@ -141,12 +141,12 @@ impl User {
         self.number = number;
     }
 
-    /// Whether clients can be this user without a password.
+    /// Whether clients can authenticate as this user without a password.
     pub fn is_open(&self) -> bool {
         self.is_on && self.takes_any
     }
 
-    /// Whether clients may be this user at all.
+    /// Whether the user is enabled.
     pub fn is_on(&self) -> bool {
         self.is_on
     }
@@ -316,7 +316,7 @@ impl User {
         })
     }
 
-    /// The user as a line of a user file, without its end.
+    /// The user as a line of a user file, without the line break.
     pub fn line(&self) -> Vec<u8> {
         let mut words = vec![b"user".to_vec(), self.name.to_vec()];
         words.extend(self.flags().into_iter().map(Into::into));

@@ -208,7 +208,7 @@ impl Users {
                         let rule = String::from_utf8_lossy(&rule);
                         refuse(format!("Error in applying operation '{rule}': {error}"));
                     }
-                    // Errors behind the first one may follow from it.
+                    // Errors after the first one may follow from it.
                     Err(error) if std::mem::take(&mut is_first) => refuse(error.to_string()),
                     Err(_) => {}
                 }

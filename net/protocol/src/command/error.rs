@@ -24,10 +24,10 @@ pub enum CommandError {
     Text(Box<[u8]>),
     #[error("ERR syntax error")]
     Syntax,
-    /// Of an argument or of a stored value.
+    /// An argument or a stored value is not an integer.
     #[error("ERR value is not an integer or out of range")]
     NotAnInteger,
-    /// Of an argument or of a stored value.
+    /// An argument or a stored value is not a float.
     #[error("ERR value is not a valid float")]
     NotAFloat,
     #[error("ERR value is out of range, value must between -2147483648 and 2147483647")]
@@ -260,7 +260,7 @@ pub enum CommandError {
     InvalidSlot,
     #[error("ERR Invalid slot or number of keys")]
     InvalidSlotOrCount,
-    /// Of slots, in CLUSTER DIGEST.
+    /// An invalid slot range in CLUSTER DIGEST.
     #[error("ERR Invalid range")]
     InvalidRange,
     /// CLUSTER ADOPT.

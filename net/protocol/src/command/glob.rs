@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn hand_cases_match_as_redis_answers_them() {
-        // Asked of Redis 7.0.15 by KEYS.
+        // The expected results come from KEYS in Redis 7.0.15.
         for (pattern, text, expected) in CASES {
             assert_eq!(is_match(pattern, text), *expected, "{pattern:?} {text:?}");
         }

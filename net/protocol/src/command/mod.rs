@@ -195,7 +195,7 @@ pub enum LatencyCommand<'a> {
 pub enum SlowlogCommand {
     /// SLOWLOG GET \[count\]
     Get {
-        /// So many at most; `None`: all.
+        /// The maximum number; `None`: all.
         count: Option<usize>,
     },
     /// SLOWLOG LEN
@@ -264,7 +264,7 @@ pub enum ClusterCommand<'a> {
     MyId,
     /// CLUSTER REPLICAS node-id (and SLAVES)
     Replicas { id: &'a [u8] },
-    /// CLUSTER NODES, SHARDS and SLOTS: who serves what.
+    /// CLUSTER NODES, SHARDS and SLOTS: the slot map.
     Map(ClusterMap),
     /// CLUSTER STATUS
     Status,
@@ -692,7 +692,7 @@ pub enum SetReply {
 /// A point in time as the client named it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// So many milliseconds from now; may be negative for EXPIRE. Immune to wall-clock jumps.
+    /// This many milliseconds from now; may be negative for EXPIRE. Immune to wall-clock jumps.
     In {
         /// Milliseconds from now.
         ms: i64,

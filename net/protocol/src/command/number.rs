@@ -59,7 +59,7 @@ pub fn parse_hex<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
         return None;
     };
     let mut pairs: [[u8; 2]; N] = pairs.try_into().ok()?;
-    // All at once, and judged at the end: that takes a fraction of the time.
+    // Converts all digits first and validates at the end, which takes a fraction of the time.
     let mut all = 0;
     for byte in pairs.as_flattened_mut() {
         *byte = match *byte {

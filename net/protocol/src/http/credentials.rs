@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::acl::{User, Users};
 
-/// Who a connection's requests may come from.
+/// The authentication of a connection's requests.
 #[derive(Debug, Default)]
 pub(super) struct Credentials {
     pub(super) users: Arc<Users>,
@@ -16,7 +16,7 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Who a request comes from, by its Authorization header if it has one.
+    /// The user of a request, by its Authorization header if it has one.
     pub(super) fn user(&self, header: Option<&[u8]>) -> Option<&Arc<User>> {
         if let Some(header) = header {
             return user(header, &self.users);
@@ -72,7 +72,7 @@ mod tests {
         users
     }
 
-    /// The name of who a header proves to be; nothing if it is refused.
+    /// The name of the user that a header authenticates; empty if it is refused.
     fn name(header: &str, users: &Users) -> String {
         let name = user(header.as_bytes(), users).map_or(&b""[..], |user| user.name());
         String::from_utf8_lossy(name).into_owned()

@@ -279,7 +279,7 @@ impl<'a> MoreArguments<'a> {
     }
 }
 
-/// What a frame's arguments have been so far.
+/// A summary of a frame's arguments so far.
 struct Seen {
     count: usize,
     is_long: bool,

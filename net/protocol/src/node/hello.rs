@@ -22,7 +22,7 @@ pub const PROOF_BYTES: usize = 16;
 /// Random bytes that the other side answers with a MAC of them.
 pub type Challenge = [u8; CHALLENGE_BYTES];
 
-/// What versions and features a node speaks.
+/// The versions and features that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
     /// Oldest version.
@@ -52,7 +52,8 @@ impl Versions {
         }
     }
 
-    /// What both sides can speak. `None` if they have no common version: answer with [`Goodbye::Version`].
+    /// The version and features that both sides support. `None` if they have no common version: answer with
+    /// [`Goodbye::Version`].
     #[must_use]
     pub fn agree(self, other: Self) -> Option<Agreed> {
         let version = self.max.min(other.max);
@@ -81,7 +82,7 @@ pub enum Purpose {
 /// still be executed.
 pub const KEEPS_EARLIER: u64 = 1;
 
-/// Who a node is.
+/// The identity of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's id; 0 while it belongs to none.
@@ -99,11 +100,11 @@ pub struct Identity {
 /// The first frame of the side that connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// What it speaks.
+    /// The sender's versions and features.
     pub versions: Versions,
-    /// Who it is.
+    /// The sender's identity.
     pub identity: Identity,
-    /// What it connects for.
+    /// The purpose of the connection.
     pub purpose: Purpose,
     /// Must be answered in [`HelloReply`].
     pub challenge: Challenge,
@@ -112,9 +113,9 @@ pub struct Hello {
 /// The first frame of the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HelloReply {
-    /// What it speaks. Both sides compute the common version with [`Versions::agree`].
+    /// The sender's versions and features. Both sides compute the common version with [`Versions::agree`].
     pub versions: Versions,
-    /// Who it is.
+    /// The sender's identity.
     pub identity: Identity,
     /// Must be answered in [`Proof`].
     pub challenge: Challenge,

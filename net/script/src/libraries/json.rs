@@ -112,7 +112,7 @@ fn encode_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<(), Ra
     Ok(())
 }
 
-/// The length of a table if it is an array. An empty table is none, and becomes an object.
+/// The length of a table if it is an array. An empty table is not an array, and becomes an object.
 fn array_length(table: &Table) -> Result<Option<usize>, Raised> {
     let Some((last, count)) = array_extent(table)?.filter(|(_, count)| *count > 0) else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Both back ends keep the same promises.
+//! Both back ends give the same guarantees.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -20,10 +20,10 @@ use crate::replies::tests::{Values, all_bytes};
 use crate::ring::Ring;
 
 const ID: ConnectionId = ConnectionId::new(3, 1);
-/// Longer than what is sent without waiting for room on any back end.
+/// Longer than any back end sends without waiting for buffer space.
 const LONG_BYTES: usize = 100_000;
 
-/// Makes each function a test of both back ends. It gets what makes the back end of a core.
+/// Makes each function a test of both back ends. Its argument creates a core's back end.
 macro_rules! on_both {
     ($($test:ident),+ $(,)?) => {
         mod ring {
@@ -88,7 +88,7 @@ fn a_short_send_does_not_end_a_sleep<B: Backend>(make: impl Fn(usize) -> B) {
         backend.timer(Operation::Tick, at_ms);
         let mut completions = next(&mut backend);
         assert!(boot_ms() >= at_ms, "it slept");
-        // On a busy machine the two are told one after the other.
+        // On a busy machine the two completions arrive separately.
         while completions.len() < 2 {
             completions.extend(next(&mut backend));
         }
@@ -107,7 +107,7 @@ fn a_short_send_does_not_end_a_sleep<B: Backend>(make: impl Fn(usize) -> B) {
     backend.close();
 }
 
-/// Commands may wait until it is sent.
+/// Commands may be waiting for the send to complete.
 fn a_long_send_ends_a_sleep<B: Backend>(make: impl Fn(usize) -> B) {
     let (near, _far) = UnixStream::pair().expect("a pair");
     let mut backend = make(0);
@@ -167,7 +167,7 @@ fn values_are_sent_from_where_they_lie_over_several_sends<B: Backend>(make: impl
     }
     let expected = all_bytes(&replies, 0);
     let mut received = vec![0; expected.len()];
-    // Nobody reads before the socket's buffer is full.
+    // The reader starts only when the socket's buffer is full.
     let (begin, begun) = mpsc::channel();
     let reader = thread::spawn(move || {
         begun.recv().expect("something was sent");
@@ -206,7 +206,7 @@ fn a_send_to_nobody_fails<B: Backend>(make: impl Fn(usize) -> B) {
     backend.close();
 }
 
-/// All that comes over a connection until a completion without `more`, and the result of that one.
+/// Receives until a completion without `more`; returns the bytes and that completion's result.
 fn receive_all(
     backend: &mut impl Backend,
     socket: &impl AsRawFd,
@@ -218,7 +218,7 @@ fn receive_all(
         for completion in next(backend) {
             assert_eq!(completion.user_data.id(), id);
             let Some(buffer) = completion.buffer else {
-                // Multishot receives may end early; who finds no buffer asks again.
+                // Multishot receives may end early; one that finds no buffer is submitted again.
                 if completion.result == -libc::ENOBUFS {
                     backend.receive(socket.as_raw_fd(), id);
                     continue;
@@ -238,7 +238,7 @@ fn receive_all(
 fn what_comes_is_received_to_its_end<B: Backend>(make: impl Fn(usize) -> B) {
     let mut backend = make(0);
     let mut id = ID;
-    // The last bytes and the end come together, before anybody listens, or one after the other.
+    // The last bytes and EOF arrive together, before the receive starts, or one after the other.
     for length in [0, 1, 8_192, LONG_BYTES] {
         let (near, mut far) = UnixStream::pair().expect("a pair");
         let expected: Vec<u8> = (0..length)
@@ -270,7 +270,7 @@ fn what_one_receive_leaves_is_still_there<B: Backend>(make: impl Fn(usize) -> B)
     let buffer = completion.buffer.expect("something came");
     assert_eq!(backend.received(buffer, sent_bytes(&completion)), b"one");
     backend.recycle(buffer);
-    // Taken past the back end.
+    // Reads directly, bypassing the back end.
     let mut direct = [0; 3];
     (&near).read_exact(&mut direct).expect("it is there");
     assert_eq!(&direct, b"two");
@@ -484,7 +484,7 @@ fn a_connect_tells_how_it_went<B: Backend>(make: impl Fn(usize) -> B) {
     };
     connect(address, 0);
     connect(address, 0);
-    // Bound, so nobody else gets it, and nobody listens.
+    // The port is bound, so no other socket gets it, but it has no listener.
     let silent =
         socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));

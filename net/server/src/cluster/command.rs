@@ -239,7 +239,7 @@ mod tests {
         copy_reads: None,
     };
 
-    /// The command that these frames are, if it takes more than one.
+    /// Assembles a command from these frames; `None` if it fits in one.
     fn assemble(mut bytes: &[u8]) -> Option<Assembly> {
         let mut decoder = Decoder::new();
         decoder.open();

@@ -157,7 +157,7 @@ mod tests {
     use super::super::directory::{Directory, tests::obstruct};
     use super::{Disk, Done};
 
-    /// Waits for what is done.
+    /// Waits until the completed work satisfies the predicate.
     fn until(disk: &Disk, mut is_it: impl FnMut(&Done) -> bool) {
         let started = Instant::now();
         while !is_it(&disk.take_done()) {

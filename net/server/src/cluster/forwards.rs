@@ -172,9 +172,9 @@ impl Place {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ForwardCounts {
     pub(crate) sent: u64,
-    /// Those that had to be sent again.
+    /// Commands that had to be sent again.
     pub(crate) retried: u64,
-    /// Those that had no reply.
+    /// Commands that had no reply.
     pub(crate) failed: u64,
 }
 
@@ -184,7 +184,7 @@ pub(crate) struct Forwards {
     counts: ForwardCounts,
     places: Vec<Place>,
     free: Vec<u16>,
-    /// Those that are sent again when the topology or a link has changed.
+    /// Commands that are sent again when the topology or a link has changed.
     waiting: VecDeque<Box<Forward>>,
     filled: Vec<Filled>,
     /// The clients whose commands have begun to wait since the last call.
@@ -463,7 +463,7 @@ impl Forwards {
         let knows = Epoch(status.epoch);
         let waited_ms = FORWARD_MS_MAX.saturating_sub(forward.deadline.ms_since(now));
         match status.status {
-            // It has waited there, and those behind it may have been executed since.
+            // The command has waited at the owner, and later ones may have been executed since.
             ForwardStatus::TryAgain if waited_ms + RETRY_MS_MAX >= DEFERRED_MS_MAX => {
                 return self.fail(&forward, Failure::NotExecuted);
             }
@@ -782,7 +782,7 @@ mod tests {
         }
     }
 
-    /// Sends again what is due.
+    /// Resends the commands that are due.
     fn send_again(
         forwards: &mut Forwards,
         now: Time,
@@ -831,7 +831,7 @@ mod tests {
         let second = insert(&mut forwards, forward(2, true));
         assert_eq!(forwards.handle_reply(second, b"$5\r\nhe", false), Ok(()));
         assert_eq!(forwards.handle_reply(first, b"+OK\r\n", true), Ok(()));
-        // What does not follow changes nothing.
+        // Frames out of sequence change nothing.
         assert!(forwards.handle_reply(second, b"again", false).is_err());
         assert!(forwards.handle_part(&part(second, 1, b"l", false)).is_err());
         assert_eq!(forwards.handle_part(&part(second, 0, b"ll", false)), Ok(()));
@@ -886,7 +886,7 @@ mod tests {
         assert!(forwards.has_room(1));
         let third = insert(&mut forwards, forward(3, true));
         assert!(!forwards.has_room(1));
-        // One that is tried again is there still.
+        // A command that is to be retried is still pending.
         forwards.handle_status(
             &status(third, ForwardStatus::TryAgain, 5),
             Epoch(5),
@@ -910,7 +910,7 @@ mod tests {
         assert_eq!(forwards.handle_reply(first, &[b'1'; 60], false), Ok(()));
         assert_eq!(forwards.handle_reply(second, &[b'2'; 41], false), Ok(()));
         assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
-        // What still comes of it is dropped, and the other one goes on.
+        // The rest of the failed reply is dropped, and the other reply continues.
         assert_eq!(forwards.handle_part(&part(second, 0, b"x", true)), Ok(()));
         assert_eq!(
             forwards.handle_part(&part(first, 0, &[b'1'; 40], false)),
@@ -967,7 +967,7 @@ mod tests {
             id = ids[0];
         }
         assert!(filled(&mut forwards).is_empty());
-        // A change is not waited for.
+        // After a change, the command is resent without delay.
         forwards.handle_status(&status(id, ForwardStatus::Moved, 4), Epoch(5), now);
         assert_eq!(send_again(&mut forwards, now, 6, true).len(), 1);
         forwards.expire(Time(FORWARD_MS_MAX));
@@ -998,7 +998,7 @@ mod tests {
     #[test]
     fn those_of_a_connection_are_tried_again_in_their_order() {
         let mut forwards = Forwards::new(1_000, 1_000_000);
-        // Places are given back in the order of the replies, and taken in the other.
+        // Places are freed in the order of the replies, and reused in reverse order.
         let ids: Vec<RequestId> = (0..3)
             .map(|part| insert(&mut forwards, forward(part, true)))
             .collect();
@@ -1018,7 +1018,7 @@ mod tests {
     fn a_refusal_that_came_with_a_new_topology_does_not_count() {
         let mut forwards = Forwards::new(1_000, 1_000_000);
         let mut id = insert(&mut forwards, forward(1, false));
-        // Sent with one topology, refused with the next, which is here by then, too.
+        // Sent under one topology and refused under the next, which this node has by then, too.
         for epoch in 6..16 {
             forwards.handle_status(
                 &status(id, ForwardStatus::Moved, epoch),
@@ -1040,7 +1040,7 @@ mod tests {
         assert!(!forwards.has_waiting(), "a member answers");
         forwards.handle_members(Time(0), |_| false);
         assert_eq!(forwards.take_waiting().len(), 1, "the first is sent again");
-        // One that has left lingers, and says that it was not executed, or does not say anything any more.
+        // A node that has left lingers, and either reports that a command was not executed or stays silent.
         let id = insert(&mut forwards, forward(2, false));
         insert(&mut forwards, forward(3, false));
         insert(&mut forwards, forward(4, true));

@@ -112,7 +112,7 @@ mod tests {
 
     const NOW: Time = Time(1_000);
 
-    /// Whether node 5 founds, which `--join` gives these nodes.
+    /// Whether node 5 founds the cluster, with these seeds in `--join`.
     fn founds(seeds: &[Option<u64>], met: &[u64], at: Time) -> bool {
         let known = Seeds::default();
         for (place, node) in (0..).zip(seeds) {

@@ -494,7 +494,7 @@ mod tests {
         }
     }
 
-    /// Splits what came back; the new parts.
+    /// Splits the returned parts again, and returns the new parts.
     fn again(gather: &mut Gather, id: CommandId) -> Vec<(usize, Owner, String)> {
         let mut parts = Vec::new();
         gather.split_again(id.spec(), &view(), Time(20), |_, commands| {

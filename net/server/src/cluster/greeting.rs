@@ -254,7 +254,7 @@ mod tests {
         }
     }
 
-    /// A greeting of two; each side's end of it, and which one refused.
+    /// Runs a handshake between two nodes. Returns each side's result, or the side that refused.
     fn greet(
         one: &LocalNode<'_>,
         two: &LocalNode<'_>,
@@ -327,10 +327,10 @@ mod tests {
         let Frame::HelloReply(reply) = frame(&reply) else {
             panic!("it answers");
         };
-        // What the node itself answered is no proof for who asked it.
+        // A node does not accept its own proof when it is echoed back.
         let echoed = fulmar_protocol::node::Proof(reply.proof);
         assert_eq!(welcome.handle_proof(&echoed, &two), Err(Refusal::Proof));
-        // A challenge, and not the secret, is what is answered.
+        // A proof is valid only for its challenge, even with the same secret.
         let greeter = Greeter {
             challenge: [9; 32],
             purpose: Purpose::Forward,

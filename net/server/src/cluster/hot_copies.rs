@@ -287,7 +287,7 @@ mod tests {
 
     const LEASE_MS: u16 = 100;
     const OWNER: NodeId = NodeId(2);
-    /// Of the slow network, one way.
+    /// The maximum one-way delay of the slow network.
     const DELAY_MS_MAX: u64 = 40;
 
     fn copies() -> HotCopies {
@@ -305,7 +305,7 @@ mod tests {
         ConnectionId::new(number, 0)
     }
 
-    /// What client 1 reads.
+    /// Reads a key as client 1.
     fn read<'c>(copies: &'c mut HotCopies, key: &[u8], now: u64) -> Option<&'c [u8]> {
         copies.read(key, client(1), Time(now))
     }
@@ -332,7 +332,7 @@ mod tests {
         copies.expire(Time(1_100 + SPENT_MS));
         assert!(copies.is_empty());
         assert_eq!(copies.heap_bytes(), 0);
-        // A reply that took longer than the lease is worth nothing.
+        // A reply that took longer than the lease is not kept.
         keep(&mut copies, b"k", "v", 1_000, 1_100);
         assert!(copies.is_empty());
     }
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(read(&mut copies, b"k", 1_075), None);
         assert_eq!(read(&mut copies, b"k", 1_076), None);
         assert_eq!(copies.read(b"k", client(2), Time(1_076)), Some(&b"v"[..]));
-        // That did not come through: the next one tries.
+        // That refresh got no reply, so the next reader tries.
         assert_eq!(copies.read(b"k", client(2), Time(1_087)), None);
         assert_eq!(copies.read(b"k", client(3), Time(1_088)), Some(&b"v"[..]));
         keep(&mut copies, b"k", "w", 1_075, 1_090);
@@ -389,7 +389,7 @@ mod tests {
                 assert_eq!(is_there, is_kept, "{write:?}, {sent}");
             }
         }
-        // What only reads, or writes other keys, ends nothing.
+        // Reads, and writes to other keys, invalidate nothing.
         let mut copies = copies();
         keep(&mut copies, b"k", "v", 1_000, 1_001);
         let others: [&[&[u8]]; 4] = [
@@ -436,11 +436,11 @@ mod tests {
         }
         assert_eq!(copies.take_reads(b"k"), 7);
         read(&mut copies, b"k", 1_004);
-        // Those between the question and its answer are told with the next.
+        // Reads between a request and its reply are reported with the next request.
         keep(&mut copies, b"k", "v", 1_003, 1_005);
         assert_eq!(copies.take_reads(b"k"), 1);
         assert_eq!(copies.take_reads(b"k"), 0);
-        // So are those before a write, for a while.
+        // So are reads before a write, for a while.
         read(&mut copies, b"k", 1_006);
         copies.handle_command(&[b"SET", b"k", b"w"], Time(1_007));
         copies.expire(Time(1_007));
@@ -487,8 +487,9 @@ mod tests {
         assert_eq!(large.bytes_max, BYTES_MAX);
     }
 
-    /// One owner, one core with copies, a slow network, and a writer elsewhere: the age of the oldest value
-    /// that a reader got, and how many a copy gave. `is_right`: the lease counts from the request, as it must.
+    /// Simulates one owner, one core with copies, a slow network, and a remote writer. Returns the age of the oldest
+    /// value read, and the number of reads that a copy served. `is_right`: the lease counts from the request, as it
+    /// must.
     fn oldest_read_ms(seed: u64, is_right: bool, delay_ms_max: u64) -> (u64, u64) {
         let mut random = seed;
         let mut below = |count: u64| {
@@ -498,8 +499,7 @@ mod tests {
             random % count
         };
         let mut copies = copies();
-        // When each value was written; what is on its way to the owner and back: when it comes, and when it
-        // was sent.
+        // The write time of each value; then requests and replies in flight, with their arrival and send times.
         let mut written = vec![0];
         let mut asked: VecDeque<(u64, u64)> = VecDeque::new();
         let mut answers: VecDeque<(u64, u64, usize)> = VecDeque::new();

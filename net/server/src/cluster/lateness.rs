@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn drift_is_forgotten() {
         let mut lateness = Lateness::default();
-        // A clock that gains a thousandth.
+        // The local clock runs 0.1 % faster than the other node's.
         for minute in 1..1_000 {
             let now = minute * 60_000;
             assert!(lateness.of(now - now / 1_000, Time(now)) <= 2 * WINDOW_MS / 1_000);

@@ -400,8 +400,8 @@ impl Links {
         link.asked_at = None;
     }
 
-    /// The other side of this connection has proven who it is. Returns the link that it replaces, if what was sent
-    /// there counts as lost, and that link's connection.
+    /// The other side of this connection has authenticated. Returns the link that it replaces, if what was sent there
+    /// counts as lost, and that link's connection.
     pub(crate) fn opened(
         &mut self,
         id: ConnectionId,

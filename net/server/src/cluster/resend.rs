@@ -46,13 +46,13 @@ mod tests {
     use crate::cluster::links::socket_for;
     use crate::cluster::prepare::bind;
 
-    /// The shortest wait before a socket sends again; `None` if the system can't tell.
+    /// The socket's minimum retransmission timeout; `None` if the system does not report it.
     fn resend_us_min(socket: &impl AsRawFd) -> Option<libc::c_int> {
         let mut value: libc::c_int = 0;
         let pointer = (&raw mut value).cast();
         let mut length = libc::socklen_t::try_from(size_of::<libc::c_int>()).expect("four");
         let socket = socket.as_raw_fd();
-        // SAFETY: both are there until the call returns, and it writes no more than the length says.
+        // SAFETY: both pointers are valid until the call returns, and it writes at most `length` bytes.
         let result = unsafe {
             let level = libc::IPPROTO_TCP;
             libc::getsockopt(socket, level, TCP_RTO_MIN_US, pointer, &raw mut length)

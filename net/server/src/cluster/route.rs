@@ -251,7 +251,7 @@ pub(super) mod tests {
         let spec = lookup(args).expect("a command");
         let moved = ClusterRoute::Moved(Slot::of(b"bar"), NodeId(2));
         let before = view();
-        // Whether the next epoch gives it the range anew, what is decided before it shows that epoch.
+        // Whether the range gets a new term in the next epoch, and the route until the owner reports that epoch.
         for (is_new, expected) in [(false, moved), (true, ClusterRoute::Forward(NodeId(2)))] {
             let mut parts = before.topology().to_parts();
             parts.epoch = parts.epoch.next();
@@ -289,7 +289,7 @@ pub(super) mod tests {
             of("get hello", READER),
             ClusterRoute::Moved(slot, NodeId(2))
         );
-        // Some maps name a replica for all that its primary has.
+        // Some maps name a replica for all slots of its primary.
         assert_eq!(
             of("get hello", AT_REPLICA),
             ClusterRoute::Forward(NodeId(2))

@@ -214,7 +214,7 @@ impl Shared {
         known.map(|&(_, address, _)| address)
     }
 
-    /// Whether the node that listens there understands TLS; who is not known may.
+    /// Whether the node at this address supports TLS; true for an unknown node.
     pub(crate) fn understands_tls(&self, address: SocketAddr) -> bool {
         let addresses = lock(&self.addresses);
         let known = addresses.iter().find(|(_, known, _)| *known == address);

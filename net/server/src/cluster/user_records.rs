@@ -213,7 +213,7 @@ mod tests {
         two.hear(&one);
         assert_eq!(one.lines(), two.lines());
         assert_eq!(one.lines()[0], "user ann off resetchannels -@all +set");
-        // Its clock is late, but it knew what it deleted.
+        // This node's clock is behind, but it had seen the record that it deletes.
         one.change(1, 50, |users| assert!(users.delete(b"ann")));
         two.hear(&one);
         assert_eq!(one.lines(), two.lines());

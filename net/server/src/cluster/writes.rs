@@ -17,7 +17,7 @@ pub(crate) struct Writes {
     /// Some writes went to a primary that died before they were acknowledged, or that the cluster had not
     /// decided on: they can't be acknowledged any more.
     is_lost: bool,
-    /// WAIT has reported that they are acknowledged, or lost. The next write starts anew.
+    /// WAIT has reported that they are acknowledged, or lost. The next write starts over.
     is_reported: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Connections over TLS: between the socket and all else stands a stream that encrypts.
+//! Connections over TLS: an encrypting stream sits between the socket and the session.
 //!
-//! Handshakes take a thousand times as long as commands, so a turn has few: who comes in a crowd waits, and those who
-//! are connected go on meanwhile.
+//! A handshake takes a thousand times as long as a command, so each turn runs only a few. In a burst new connections
+//! wait, while established ones are still served.
 
 use fulmar_engine::Time;
 use rustls::{Error, InvalidMessage};
@@ -14,16 +14,16 @@ use crate::replies::Replies;
 use crate::service::Service;
 use crate::tls::{Purpose, TlsStream};
 
-/// Time for a handshake.
+/// The time limit of a handshake.
 const HANDSHAKE_MS_MAX: u64 = 10_000;
-/// So many bytes tell whether somebody begins with TLS.
+/// The number of bytes needed to detect TLS.
 const DECIDING_BYTES: usize = 6;
 
-/// What stands between a connection's socket and its session.
+/// The layer between a connection's socket and its session.
 pub(crate) enum Encryption {
-    /// Nothing.
+    /// Plain text.
     None,
-    /// Who connects to this port may begin either way.
+    /// The port accepts both TLS and plain text; the first bytes decide.
     Undecided,
     Tls {
         stream: Box<TlsStream>,
@@ -43,7 +43,7 @@ impl Encryption {
         }
     }
 
-    /// Whether bytes pass as they are.
+    /// Whether the connection is unencrypted.
     #[inline]
     pub(super) fn is_none(&self) -> bool {
         matches!(self, Self::None)
@@ -56,7 +56,7 @@ impl Encryption {
         }
     }
 
-    /// Whether nothing of a handshake is under way, nor to be sent.
+    /// Whether no handshake is in progress and no TLS output is pending.
     pub(super) fn is_quiet(&self) -> bool {
         match self {
             Self::None => true,
@@ -70,13 +70,14 @@ impl Encryption {
     }
 }
 
-/// Whether this is how TLS begins. A node's greeting begins with a checksum, and has a zero where this has a one.
+/// Whether these bytes start a TLS handshake. A node's greeting begins with a checksum, and has a zero where TLS has a
+/// one.
 fn is_tls(bytes: &[u8]) -> bool {
     matches!(bytes, [0x16, 3, _, _, _, 1, ..])
 }
 
 impl Connection {
-    /// Handles bytes of the socket, or goes on with those that waited.
+    /// Handles bytes from the socket, or resumes with postponed ones.
     pub(super) fn receive_encrypted(
         &mut self,
         received: &[u8],
@@ -163,7 +164,7 @@ impl Connection {
         self.receive(&begun, dispatcher, pool)
     }
 
-    /// Makes its client who its certificate says, once that is known.
+    /// Authenticates the client as the user in its certificate, once the handshake is complete.
     fn identify(&mut self, dispatcher: &Dispatcher<'_>) {
         let stream = self.encryption.stream().filter(|stream| stream.is_open());
         let Some((tls, stream)) = dispatcher.process().tls.as_ref().zip(stream) else {
@@ -223,7 +224,7 @@ impl Connection {
         }
     }
 
-    /// What is to be sent now, as it goes to the socket.
+    /// Takes the output that is ready, encrypted if TLS is used.
     pub(crate) fn take_output(
         &mut self,
         dispatcher: &mut Dispatcher<'_>,

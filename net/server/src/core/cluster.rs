@@ -186,7 +186,7 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    // --- who has connected ---
+    // --- inbound connections ---
 
     /// Whether another node may connect that is not authenticated yet.
     pub(super) fn has_room_for_unauthenticated(&mut self) -> bool {

@@ -13,7 +13,7 @@ pub(super) enum Dialled {
     Relay(u32),
 }
 
-/// Sockets that the kernel connects, by what their completion is told by.
+/// Sockets with a connect in progress, by the id of their completion.
 #[derive(Default)]
 pub(super) struct Connecting {
     sockets: Vec<(ConnectionId, Dialled, OwnedFd)>,

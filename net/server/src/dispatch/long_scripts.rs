@@ -20,7 +20,7 @@ use crate::token::Tokens;
 pub(crate) const LONG_SCRIPTS_MAX: usize = 4;
 /// Less than a sleeping core needs to wake up.
 const SLICE_US_MIN: u64 = 10;
-/// How long other work goes before scripts.
+/// How long other work takes priority over scripts.
 const WAIT_US_MAX: u64 = 500;
 
 pub(crate) struct LongScript<'n> {

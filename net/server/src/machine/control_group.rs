@@ -161,7 +161,7 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    /// What a process with these two texts in `/proc/self` is allowed by these files.
+    /// The limits that these files set for a process with this `cgroup` and `mountinfo` in `/proc/self`.
     fn limits(cgroup: &str, mountinfo: &str, files: &[(&str, &str)]) -> Limits {
         Limits::read(&folders(cgroup, mountinfo), |path| {
             let is_it = |(name, _): &&(&str, &str)| Path::new(name) == path;
@@ -202,7 +202,7 @@ mod tests {
             ("/sys/fs/cgroup/a/b/cpu.max", "400000 100000\n"),
             ("/sys/fs/cgroup/a/memory.max", "max\n"),
             ("/sys/fs/cgroup/a/cpu.max", "100000 50000\n"),
-            // Those of others.
+            // The limits of other groups.
             ("/sys/fs/cgroup/a/d/memory.max", "1\n"),
             ("/sys/fs/cgroup/a/b/c/e/memory.max", "1\n"),
         ];
@@ -218,7 +218,7 @@ mod tests {
             ("/sys/fs/cgroup/cpu.max", "50000 100000\n"),
         ];
         assert_eq!(limits("0::/\n", mountinfo, &files), allowed(GIB, 0.5));
-        // Moved out of it by somebody outside.
+        // The process was moved out of its group from outside.
         assert_eq!(
             limits("0::/../other\n", mountinfo, &files),
             allowed(GIB, 0.5)
@@ -241,7 +241,7 @@ mod tests {
             ("/groups/memory/inner/memory.limit_in_bytes", "1073741824\n"),
         ];
         assert_eq!(limits(cgroup, mountinfo, &files), allowed(GIB, 2.5));
-        // Names of the machine's, of which the mount shows others.
+        // The host's group names differ from the ones that the mount shows.
         let cgroup = cgroup.replace("5f1c", "77aa");
         assert_eq!(limits(&cgroup, mountinfo, &files), allowed(2 * GIB, 2.5));
     }

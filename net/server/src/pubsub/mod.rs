@@ -96,7 +96,7 @@ impl PubSub {
         }
     }
 
-    // --- who subscribes ---
+    // --- subscriptions ---
 
     /// Adds a subscription; false if it exists.
     fn subscribe(&self, client: &Registration, kind: ChannelKind, name: &[u8]) -> bool {

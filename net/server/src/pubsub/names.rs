@@ -7,7 +7,7 @@ use fulmar_protocol::acl::User;
 use fulmar_protocol::command::ChannelKind;
 use fulmar_shard::session::Subscriptions;
 
-/// The memory of a subscription beside its name, here and in the register.
+/// The memory of a subscription excluding its name, here and in the register.
 const SUBSCRIPTION_BYTES: usize = 160;
 
 pub(super) const KINDS: [ChannelKind; 3] = [

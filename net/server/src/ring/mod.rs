@@ -423,7 +423,7 @@ mod tests {
     use super::Ring;
     use crate::backend::{Backend, ConnectionId};
 
-    /// As it is where many clients vanish in one turn.
+    /// This happens when many clients disconnect in one turn.
     #[test]
     fn failures_beyond_a_full_completion_queue_are_no_successes() {
         const SENDS: u32 = 40;

@@ -51,7 +51,7 @@ impl Watchdog {
         running.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Whether nobody should wait any more for a script that has run for this long.
+    /// Whether commands should stop waiting for a script that has run for this long.
     pub(super) fn is_busy(&self, us: u64) -> bool {
         exceeds(us, &self.busy_ms)
     }

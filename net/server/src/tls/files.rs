@@ -25,7 +25,7 @@ pub enum AuthClients {
     Yes,
     /// They are not asked for one.
     No,
-    /// They may; an invalid one is refused.
+    /// A certificate is optional; an invalid one is refused.
     Optional,
 }
 
@@ -112,7 +112,7 @@ pub enum TlsError {
     /// It can't be read.
     #[error("{flag} {path}: {error}", path = .path.display())]
     File {
-        /// What it was given by.
+        /// The flag that named the file.
         flag: &'static str,
         /// Its path.
         path: PathBuf,
@@ -122,7 +122,7 @@ pub enum TlsError {
     /// It does not contain what is expected.
     #[error("{flag} {path}: no {what} in it; PEM is needed: a block that begins with -----BEGIN", path = .path.display())]
     Nothing {
-        /// What it was given by.
+        /// The flag that named the file.
         flag: &'static str,
         /// Its path.
         path: PathBuf,
@@ -132,7 +132,7 @@ pub enum TlsError {
     /// Its content can't be used.
     #[error("{flag} {path}: {error}", path = .path.display())]
     Unfit {
-        /// What it was given by.
+        /// The flag that named the file.
         flag: &'static str,
         /// Its path.
         path: PathBuf,

@@ -130,7 +130,7 @@ impl Tracking {
         }
     }
 
-    // --- who is told ---
+    // --- tracking clients ---
 
     /// Changes a client's settings. `target` is the client that gets the messages instead.
     pub(crate) fn set(

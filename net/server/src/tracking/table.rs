@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use fulmar_cluster::{RANGES_COUNT, Range};
 
-/// The memory of a key beside its bytes, with one reader.
+/// The memory of a key excluding its bytes, with one reader.
 const KEY_BYTES: usize = 136;
 const READER_BYTES: usize = size_of::<u64>();
 

@@ -1,4 +1,4 @@
-//! Detection against the truth, in virtual time.
+//! Detection against known access rates, in virtual time.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::{CANDIDATES_MAX, COOL_MS, HOT_KEY_BYTES_MAX, HotKeys, STEP_MS, Use};
 const HASHER: KeyHasher = KeyHasher::new([1, 2, 3, 4]);
 const TICK_MS: u64 = 100;
 
-/// A stream of accesses: each tick so many, of keys that `next` numbers.
+/// A simulated stream of accesses.
 struct Stream {
     keys: HotKeys,
     now: Time,
@@ -37,7 +37,7 @@ impl Stream {
         self.keys.note(how, &Key::new(key, 0, HASHER.hash(key)));
     }
 
-    /// `per_second` accesses for so long, each of what `next` makes of a random number.
+    /// Makes `per_second` accesses a second for `ms` milliseconds; `next` maps a random number to an access.
     fn run(&mut self, ms: u64, per_second: u64, next: impl Fn(u64) -> (Use, u64)) {
         for _ in 0..ms / TICK_MS {
             for _ in 0..per_second * TICK_MS / 1_000 {
@@ -58,7 +58,7 @@ impl Stream {
     }
 }
 
-/// Of a thousand accesses so many are of key 0, the others of a million keys.
+/// `permille` of a thousand reads go to key 0, the rest to a million other keys.
 fn share(permille: u64) -> impl Fn(u64) -> (Use, u64) {
     move |random| {
         let is_it = random % 1_000 < permille;
@@ -194,7 +194,7 @@ fn what_copies_answer_keeps_a_key_hot() {
     let mut stream = Stream::new(1_000);
     stream.run(3_000, 5_000, |_| (Use::Read, 0));
     assert!(stream.keys.is_worth_copies(&key, 0));
-    // From now on one of a hundred reads comes here, and tells of the others.
+    // From now on one read in a hundred reaches this node, and reports the other 99.
     for _ in 0..100 {
         for _ in 0..5 {
             stream.keys.is_worth_copies(&key, 99);
@@ -204,7 +204,7 @@ fn what_copies_answer_keeps_a_key_hot() {
     let rate = stream.keys.hot().next().map(|hot| hot.reads_per_second);
     let rate = rate.expect("it is hot");
     assert!((4_500..5_500).contains(&rate), "{rate} reads/s");
-    // Without word of them it cools.
+    // Without these reports the key cools down.
     stream.run(COOL_MS + 2_000, 50, |_| (Use::Read, 0));
     assert!(!stream.keys.is_worth_copies(&key, 0));
 }

@@ -33,7 +33,8 @@ pub(super) fn authenticate(
     Ok(())
 }
 
-/// Makes a client the user whose name is in its certificate. If there is none it stays who it is, and that is noted.
+/// Authenticates a client as the user named in its certificate. If that user is missing or disabled, the client keeps
+/// its user and the refusal is logged.
 pub fn authenticate_by_certificate(
     name: &str,
     client: &mut ClientState,
@@ -80,7 +81,7 @@ pub fn permit(
     checked
 }
 
-/// What is noted of a client whose user was denied a command.
+/// The ACL log entry for a denied command.
 pub fn refusal(
     denied: Denied,
     spec: &CommandSpec,

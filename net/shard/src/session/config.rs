@@ -464,7 +464,7 @@ fn change(
 mod tests {
     use super::memory_bytes;
 
-    /// As redis-server 7.0.15 takes them.
+    /// The same syntax as in redis-server 7.0.15.
     #[test]
     fn memory_is_read_in_the_units_of_redis() {
         for (text, bytes) in [

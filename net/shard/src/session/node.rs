@@ -65,7 +65,7 @@ pub trait Node {
         act(&mut AclLog::default());
     }
 
-    /// A number that nobody can guess.
+    /// An unpredictable random number.
     fn random(&mut self) -> u64;
 
     /// Calls `visit` with every connected client, including the one that asks.

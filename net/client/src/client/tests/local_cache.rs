@@ -1,4 +1,4 @@
-//! Values that are kept here, and what makes them go.
+//! The local cache and its invalidation.
 
 use super::{commands, connect, options};
 use crate::client::Client;
@@ -7,7 +7,7 @@ use crate::fake::{Action, FakeServer, Map, until};
 
 const INVALIDATE: &str = ">2\r\n$10\r\ninvalidate\r\n";
 
-/// Tracks, and lets the value of `k` be out of date behind that of `other`, and all behind that of `flush`.
+/// A server with tracking. It invalidates `k` after `GET other`, and all keys after `GET flush`.
 fn tracking(command: &str) -> Action {
     match command {
         "HELLO 3" => Action::reply("%2\r\n$5\r\nproto\r\n:3\r\n$7\r\nmodules\r\n*0\r\n"),
@@ -22,7 +22,7 @@ fn tracking(command: &str) -> Action {
     }
 }
 
-/// How often the server was asked for these keys since the last look.
+/// Reads these keys, and returns how many of the reads reached the server.
 async fn asked(client: &Client, server: &FakeServer, keys: &[&str]) -> usize {
     let count = || {
         commands(server)
@@ -32,7 +32,7 @@ async fn asked(client: &Client, server: &FakeServer, keys: &[&str]) -> usize {
     };
     let before = count();
     for key in keys {
-        // Where the connection is closed the call fails.
+        // The call fails if the connection is closed.
         let _ = client.get(key).await;
     }
     count() - before
@@ -90,7 +90,7 @@ async fn a_value_is_kept_until_something_speaks_against_it() {
             .count(),
         7
     );
-    // Another owner may have changed it before anybody here knew that there is one.
+    // A new owner may have changed the key before this client learned of that owner.
     assert_eq!(asked(&client, &server, &["k", "k"]).await, 1);
     map.set_all(2, &server.address);
     client.shared.router.discovery.request();

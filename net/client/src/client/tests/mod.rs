@@ -1,4 +1,4 @@
-//! The client against servers that do as they are told: who is asked, how often, and what comes of it.
+//! The client against scripted servers: which node it asks, how often, and with what result.
 
 mod local_cache;
 mod pipelines;
@@ -19,7 +19,7 @@ use crate::value::Value;
 
 const SHORT: Duration = Duration::from_millis(100);
 
-/// What came, but for questions about the cluster.
+/// The commands received, except CLUSTER and HOTKEYS.
 fn commands(server: &FakeServer) -> Vec<String> {
     let mut commands = server.commands();
     commands.retain(|command| !command.starts_with("CLUSTER") && !command.starts_with("HOTKEYS"));
@@ -41,8 +41,7 @@ async fn connect(server: &FakeServer, options: Options) -> Client {
         .expect("it answers")
 }
 
-/// The client, which often asks for maps, does without that of `left`, of which `left` alone is one, until
-/// `right` is gone.
+/// Checks that the client, which refreshes often, ignores the one-node map of `left` until `right` is gone.
 async fn the_last_resort_is(client: &Client, left: FakeServer, right: FakeServer) {
     let asked = || left.commands().len();
     let before = asked();
@@ -176,7 +175,7 @@ async fn a_cluster_is_found_again_when_all_its_addresses_changed() {
     client.set("a", "1").await.expect("stored");
     map.set_all(2, &new.address);
     drop(old);
-    // The old node's connections are still open, but silent or closed: the seed knows.
+    // The old node's connections are still open, but silent or closed: the seed has the new map.
     client
         .set("a", "2")
         .await

@@ -1,4 +1,4 @@
-//! Reads that others than the primary answer.
+//! Reads served by nodes other than the primary.
 
 use std::time::Duration;
 

@@ -66,7 +66,7 @@ fn after_branches(mut copy: RangeCopy, epochs: &[u64]) -> Option<CopyPosition> {
 
 #[test]
 fn what_a_void_branch_wrote_is_no_part_of_a_position() {
-    // Also if the decided primary has been it since the epoch of the branch.
+    // Also if the decided primary's term began in the branch's epoch.
     for (term, branches) in [(3, &[5][..]), (5, &[5]), (3, &[5, 6, 8])] {
         let expected = CopyPosition {
             range: Range::of(b"a"),
@@ -152,7 +152,7 @@ fn a_copy_that_is_being_rewound_is_as_far_as_it_is_rewound() {
     }
 }
 
-/// From where it continues, and whether it rewinds first.
+/// The position from which the copy continues, and whether it rewinds first.
 fn start(copy: &RangeCopy) -> (Seq, bool) {
     match copy.state {
         State::Starting { from, .. } => (from, false),

@@ -4,7 +4,7 @@ use super::batch::SendContext;
 use crate::replication::limits::SYNC_ITEMS_PER_STEP;
 use crate::{Range, Seq};
 
-/// How far a walk is.
+/// The progress of a walk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Walk {
     At(u64),

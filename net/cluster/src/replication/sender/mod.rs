@@ -202,7 +202,7 @@ impl FollowerSender {
         self.needs_attention = true;
     }
 
-    /// Begins anew: everything that was not acknowledged is lost.
+    /// Starts over: everything that was not acknowledged is lost.
     pub(super) fn begin_session(&mut self, session: u64) {
         self.session = session;
         self.is_connected = true;

@@ -43,7 +43,7 @@ impl FollowerSender {
         if is_of_sync {
             permit.spend(batch.bytes - bytes_before);
         }
-        // Other bytes on their way don't count, or writes could stop a sync for ever.
+        // Other bytes in flight don't count, or writes could stop a sync for ever.
         let sync_bytes = self.in_flight.iter().map(|batch| batch.sync_bytes);
         let may_sync = sync_bytes.sum::<usize>() < SYNC_WINDOW_BYTES_MAX;
         let bytes_before = batch.bytes;

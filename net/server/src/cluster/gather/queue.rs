@@ -266,7 +266,7 @@ mod tests {
         gather.fill(parts[0].part, own());
         gather.fill(parts[1].part, Reply::Bytes(b"*2\r\n+OK\r\n:1\r\n".to_vec()));
         assert_eq!(reply(&gather), "*3\r\n+OK\r\n:2\r\n:1\r\n");
-        // What was executed in part is not said to be undone.
+        // A partly executed command is not reported as not executed.
         let (mut gather, parts) = assigned(&queue);
         gather.fill(parts[0].part, own());
         gather.fill(parts[1].part, Reply::Failed(Failure::NotExecuted));

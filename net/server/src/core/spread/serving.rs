@@ -73,7 +73,7 @@ impl Serving {
 mod tests {
     use super::{ROOMY_TICKS, Serving};
 
-    /// The count after so many ticks of these loads, where so many CPUs are idle.
+    /// The number of serving cores after `ticks` ticks with these loads and `idle_cpus` idle CPUs.
     fn after(serving: &mut Serving, loads: &[u32], ticks: u64, idle_cpus: u64) -> usize {
         let mut count = loads.len();
         for tick in 0..ticks {
