@@ -1,7 +1,7 @@
-//! A node's data plane: the replication of two of its cores, and what the server does around it.
+//! A node's data plane: the replication state of two of its cores, and the server logic that drives it.
 //!
-//! A node says that it has many cores, of which two are here, with the ranges at home there: eight of all.
-//! The others are as these are, wherever the coordinator asks for them.
+//! A node advertises many cores, but only two are simulated, with the eight ranges that they own. When the coordinator
+//! asks about another range, a simulated one stands in for it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter;
@@ -21,18 +21,18 @@ use fulmar_cluster::{
 
 use crate::items::{Held, Items, key_of};
 
-/// Cores that each node says it has, and those that are here.
+/// The number of cores that each node advertises, and the number simulated.
 pub(crate) const CORES: u16 = 512;
 const CORES_HERE: u16 = 2;
-/// Writes of a range whose acknowledgements are looked for.
+/// The most writes per range whose acknowledgements are tracked.
 const OUTSTANDING_MAX: usize = 32;
-/// What is of a newer topology waits for it so long.
+/// How long a message from a newer topology waits for that topology.
 const AHEAD_MS_MAX: u64 = 2_000;
-/// A stream that broke is opened again after this.
+/// The delay before a broken stream is reopened.
 const PAUSE_MS: u64 = 50;
-/// Batches to one core in a turn.
+/// The most batches sent to one core per turn.
 const BATCHES_PER_TURN: usize = 4;
-/// The log is so short that it does not reach back over every fault.
+/// The log is short enough that some faults outlast it.
 const LIMITS: Limits = Limits {
     log_bytes_max: 140_000,
     log_age_ms_max: 6_000,
@@ -40,33 +40,33 @@ const LIMITS: Limits = Limits {
     sync_bytes_per_second: 100_000,
 };
 
-/// The ranges whose items are here.
+/// The ranges whose items are simulated.
 pub(crate) fn modelled() -> impl Iterator<Item = Range> {
     let firsts = (0..RANGES_COUNT).step_by(usize::from(CORES));
     let indices = firsts.flat_map(|first| first..first + CORES_HERE);
     indices.filter_map(Range::from_index)
 }
 
-/// The range that stands for another one.
+/// The simulated range that stands in for `range`.
 fn stand_in(range: Range) -> Range {
     let index = range.index() / CORES * CORES + range.index() % CORES_HERE;
     Range::from_index(index).expect("below the count")
 }
 
-/// What is switched off in the data plane.
+/// Safeguards of the data plane to disable.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct InjectedBugs {
-    /// Followers take entries of any primary and term.
+    /// Followers accept entries from any primary and term.
     pub(crate) ignores_terms: bool,
     /// Followers store the items of batches whose session is over.
     pub(crate) applies_late_batches: bool,
-    /// Positions are reported, and streams are not sealed.
+    /// Positions are reported without sealing the streams.
     pub(crate) never_seals: bool,
-    /// Writes that are to wait are executed.
+    /// Writes that should be paused are executed.
     pub(crate) never_pauses_writes: bool,
 }
 
-/// What one node's cores say to another's by one stream, in order.
+/// A message between the cores of two nodes; each stream delivers in order.
 #[derive(Clone, Debug)]
 pub(crate) struct DataMessage {
     pub(crate) stream: u64,
@@ -101,16 +101,16 @@ impl DataMessage {
     }
 }
 
-/// What the data plane did that a checker must know.
+/// A data plane event for the checkers.
 #[derive(Clone, Debug)]
 pub(crate) enum DataEvent {
-    /// A copy does not have a write any more.
+    /// A copy lost a write.
     Lost { range: Range, write: u64 },
-    /// A primary of a decided term began.
+    /// The node became primary in a decided term.
     Began { range: Range, term: Term, has: Held },
-    /// A primary of a decided term, which lives, learnt of the next one.
+    /// A live primary of a decided term learned of its successor.
     Gave { range: Range, term: Term, had: Held },
-    /// A follower with a whole copy acknowledged a write, by the topology of `said`.
+    /// A follower with a complete copy acknowledged a write in epoch `said`.
     Acknowledged {
         range: Range,
         term: Term,
@@ -119,7 +119,7 @@ pub(crate) enum DataEvent {
         said: Epoch,
         write: u64,
     },
-    /// What this process sent was applied.
+    /// A batch from this process was applied.
     Applied {
         from: NodeId,
         incarnation: Incarnation,
@@ -135,11 +135,11 @@ struct Core {
 #[derive(Clone, Copy, Debug)]
 enum Stream {
     Open(u64),
-    /// Not before this.
+    /// Not reopened before this time.
     Broken(Time),
 }
 
-/// A write that nobody, or not everybody, has acknowledged.
+/// A write that not all followers have acknowledged.
 struct Outstanding {
     number: u64,
     write: Write,
@@ -149,17 +149,17 @@ struct Outstanding {
 pub(crate) struct Data {
     me: NodeId,
     incarnation: Incarnation,
-    /// The start that its cores take this one for.
+    /// The incarnation that the cores believe they belong to.
     taken_for: Incarnation,
     pub(crate) topology: Option<Arc<Topology>>,
-    /// The newest that is no branch.
+    /// The newest topology that is not a branch.
     decided: Option<Arc<Topology>>,
-    /// The ranges that it learns in it.
+    /// The ranges for which this node is a learner in `topology`.
     learned: Vec<Range>,
     cores: Vec<Core>,
     streams: BTreeMap<NodeId, Stream>,
     streams_count: u64,
-    /// By sender: what waits for a newer topology, and what came behind it.
+    /// By sender: messages waiting for a newer topology, and those queued behind them.
     waiting: BTreeMap<NodeId, VecDeque<(Time, DataMessage)>>,
     outstanding: BTreeMap<Range, VecDeque<Outstanding>>,
     hand_overs: Option<(Ballot, Vec<HandOver>)>,
@@ -200,7 +200,7 @@ impl Data {
         self.me == node
     }
 
-    /// What the copy of a range has here.
+    /// The writes in this node's copy of a range.
     pub(crate) fn held(&self, range: Range) -> Held {
         self.core(range).items.held(range)
     }
@@ -209,12 +209,12 @@ impl Data {
         self.core(range).items.has(range, write)
     }
 
-    /// Whether writes of a range wait for a hand-over.
+    /// Whether a range's writes are paused for a hand-over.
     pub(crate) fn is_held(&self, range: Range) -> bool {
         self.is_held.contains(&range)
     }
 
-    /// How far the copy of a range is: term, number and whether it is whole.
+    /// The position of a range's copy: term, sequence number and whether it is complete.
     pub(crate) fn position(&self, range: Range) -> Option<(Term, Seq, bool)> {
         let position = self.core(range).replication.position(range)?;
         Some((position.term, position.seq, position.is_complete))
@@ -291,8 +291,8 @@ impl Data {
         }
     }
 
-    /// A base counts for nothing, though it has what it had. `before`: the last topology, and the last decided one,
-    /// after which a branch may have left a copy alone.
+    /// Reports a stale copy's writes as lost, although it keeps its items. `before` holds the previous topology and the
+    /// last decided one, since a branch after that may have left the copy untouched.
     fn note_base(&mut self, range: Range, topology: &Topology, before: [Option<&Topology>; 2]) {
         let copies = topology.copies(range);
         let mut before = before.into_iter().flatten().map(|one| one.copies(range));
@@ -318,7 +318,7 @@ impl Data {
         }
     }
 
-    /// Positions of copies, and no more from these nodes.
+    /// Stops accepting entries from `nodes` and returns the positions of `ranges`.
     pub(crate) fn seal(&mut self, nodes: &[NodeId], ranges: &[Range]) -> Vec<SealedPosition> {
         if !self.bugs.never_seals {
             for core in &mut self.cores {
@@ -361,7 +361,7 @@ impl Data {
         self.is_held.clear();
     }
 
-    /// Hand-overs whose next primary has everything, if there are some.
+    /// Takes the hand-overs whose next primary has caught up, if any.
     pub(crate) fn poll_held(&mut self) -> Option<(Ballot, Vec<Range>)> {
         let (ballot, hand_overs) = self.hand_overs.as_mut()?;
         let cores = &self.cores;
@@ -388,7 +388,7 @@ impl Data {
             .map(|(range, copies)| (range, copies.term))
     }
 
-    /// Executes a write, unless writes are held.
+    /// Executes a write, unless writes are paused.
     pub(crate) fn write(&mut self, range: Range, number: u64, now: Time) -> bool {
         let core = &mut self.cores[usize::from(range.index() % CORES)];
         if self.is_held.contains(&range) || !core.replication.is_primary(range) {
@@ -409,7 +409,7 @@ impl Data {
         true
     }
 
-    /// What there is to say to other nodes.
+    /// The messages to send to other nodes.
     pub(crate) fn poll(&mut self, now: Time) -> Vec<DataMessage> {
         let mut messages = Vec::new();
         for index in 0..self.cores.len() {
@@ -462,7 +462,7 @@ impl Data {
         }
     }
 
-    /// The number of the stream to a node, which is opened if need be.
+    /// The number of the stream to a node; opens one if needed.
     fn stream(&mut self, to: NodeId, now: Time) -> Option<u64> {
         match self.streams.get(&to) {
             Some(Stream::Open(number)) => return Some(*number),
@@ -496,7 +496,7 @@ impl Data {
         self.note_lost();
     }
 
-    /// Learners whose copies are whole.
+    /// The ranges for which this node is a learner with a complete copy.
     pub(crate) fn poll_complete(&self) -> Vec<Range> {
         let Some(topology) = &self.topology else {
             return Vec::new();
@@ -517,8 +517,7 @@ impl Data {
         learned.filter(|&range| is_whole(range)).collect()
     }
 
-    /// Handles a message, and those that waited behind it or before. `counts`: whether acknowledgements
-    /// count now.
+    /// Queues a message and processes its sender's queue. `counts`: whether acknowledgements count now.
     pub(crate) fn receive(&mut self, message: DataMessage, counts: bool, now: Time) {
         let from = message.from();
         self.waiting
@@ -528,7 +527,7 @@ impl Data {
         self.receive_waiting(from, counts, now);
     }
 
-    /// Handles what waited for a topology.
+    /// Handles the messages that were waiting for a topology.
     pub(crate) fn receive_all(&mut self, counts: bool, now: Time) {
         for from in self.waiting.keys().copied().collect::<Vec<_>>() {
             self.receive_waiting(from, counts, now);
@@ -551,7 +550,7 @@ impl Data {
         }
     }
 
-    /// False if it must wait for a topology.
+    /// Returns false if the message must wait for a newer topology.
     fn handle(&mut self, message: &DataMessage, now: Time) -> bool {
         let header = &message.header;
         let Some(core) = self.cores.get_mut(header.to.core.core.index()) else {
@@ -599,7 +598,7 @@ impl Data {
         true
     }
 
-    /// Looks who has acknowledged what.
+    /// Emits an event for each new acknowledgement.
     fn note_acknowledged(&mut self) {
         for (&range, outstanding) in &mut self.outstanding {
             let core = &self.cores[usize::from(range.index() % CORES)];
@@ -620,7 +619,7 @@ impl Data {
         }
     }
 
-    /// Panics if a copy is in a state that cannot be.
+    /// Panics if a copy is in an invalid state.
     pub(crate) fn check_integrity(&self) {
         for core in &self.cores {
             core.replication.check_integrity();

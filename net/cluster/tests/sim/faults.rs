@@ -1,39 +1,39 @@
-//! What goes wrong, and when.
+//! Faults and their schedule.
 
 use crate::random::Random;
 
-/// Faults begin and end in this time.
+/// All faults start and end between these two times.
 pub(crate) const FIRST_MS: u64 = 3_000;
 pub(crate) const LAST_MS: u64 = 16_000;
-/// Most faults of a schedule.
+/// The maximum number of faults in a schedule.
 const FAULTS_MAX: u64 = 7;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
-    /// Processes die; each is started again after its time, without its directory if told so.
+    /// Processes crash and restart after a delay, optionally without their directory.
     Crash {
         slots: u64,
         down_ms: u64,
         loses_directory: bool,
     },
-    /// A process gets no turn.
+    /// A process is not scheduled.
     Pause {
         slot: usize,
         ms: u64,
     },
-    /// Nothing gets from one set to the other, and back unless one-way.
+    /// Blocks traffic from one set to the other, and in reverse too unless one-way.
     Partition {
         from: u64,
         to: u64,
         is_one_way: bool,
         ms: u64,
     },
-    /// Every node is alone, or nodes are in three parts.
+    /// Partitions the nodes into up to three groups.
     Shatter {
         parts: [u64; 3],
         ms: u64,
     },
-    /// Heartbeats don't get through between the sets, streams do.
+    /// Blocks heartbeats between the sets, but not streams.
     Deaf {
         from: u64,
         to: u64,
@@ -67,8 +67,8 @@ pub(crate) enum Fault {
     },
 }
 
-/// A schedule's faults with their times. Only the first crash of a schedule may lose a directory: a
-/// quorum of them would leave nobody who can decide.
+/// A schedule's faults with their times. At most one crash loses a directory: if a quorum lost theirs, the cluster
+/// could never decide again.
 pub(crate) fn schedule(slots: usize, random: &mut Random) -> Vec<(u64, Fault)> {
     let count = random.below(FAULTS_MAX + 1);
     let mut can_lose = slots > 2;

@@ -1,5 +1,5 @@
-//! The items of one core: keys that are numbers, each written once, with no values. What a copy holds of
-//! a range is the set of the writes that it has.
+//! The items of one core. Keys are numbers, written once and without values, so a copy of a range is just a set of
+//! writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ pub(crate) type Held = BTreeSet<u64>;
 #[derive(Debug, Default)]
 pub(crate) struct Items {
     ranges: BTreeMap<Range, Held>,
-    /// What was deleted or dropped since that was last taken.
+    /// Writes deleted or dropped since this list was last drained.
     pub(crate) lost: Vec<(Range, u64)>,
 }
 
@@ -49,7 +49,7 @@ impl Items {
         }
     }
 
-    /// So many writes from `cursor` on, and where it goes on; 0 at the end.
+    /// Up to `count` writes from `cursor` on, and the next cursor (0 at the end).
     fn some(&self, range: Range, cursor: u64, count: usize) -> (Vec<u64>, u64) {
         let held = self.ranges.get(&range);
         let mut rest = held.into_iter().flat_map(|held| held.range(cursor..));

@@ -1,6 +1,6 @@
-//! Whole nodes in virtual time. One number decides everything that happens in a schedule, so one that
-//! fails can be run again: `FULMAR_SIM_SEED=n`, with `FULMAR_SIM_TRACE=1` for what happened.
-//! `FULMAR_SIM_SEEDS=n` runs so many schedules instead of the usual few hundred.
+//! Simulates whole nodes in virtual time. A seed determines the entire schedule, so a failure can be replayed with
+//! `FULMAR_SIM_SEED=n`; add `FULMAR_SIM_TRACE=1` for a trace. `FULMAR_SIM_SEEDS=n` runs `n` schedules instead of the
+//! default few hundred.
 
 mod checkers;
 mod data;
@@ -25,15 +25,15 @@ use fulmar_cluster::coordinator::Sabotage;
 use data::InjectedBugs;
 use world::{Options, Report, run};
 
-/// Schedules of a usual run; four of five have 3 to 7 nodes.
+/// The default number of schedules; four in five have 3 to 7 nodes.
 const SEEDS: u64 = 400;
-/// Every so many schedules have the placement that clusters have.
+/// One schedule in this many uses the production placement.
 const REAL_PLACEMENT_EVERY: u64 = 16;
-/// In every third schedule cores do what their coordinator asks for so late, at most.
+/// In every third schedule, cores carry out their coordinator's requests with up to this delay.
 const LAG_MS: u64 = 40;
-/// Schedules in which something that is broken has to show.
+/// An injected bug must be detected within this many schedules.
 const SABOTAGED_SEEDS: u64 = 2_000;
-/// Schedules of large clusters, and their nodes.
+/// The number of large-cluster schedules, and their node count.
 const LARGE_SEEDS: u64 = 10;
 const LARGE_NODES: u16 = 50;
 
@@ -81,7 +81,7 @@ fn summarize<'a>(reports: impl Iterator<Item = &'a Report>) -> String {
     )
 }
 
-/// Runs schedules, as many at a time as there are processors; each is alone in its world.
+/// Runs independent schedules in parallel, one per processor.
 fn run_all(seeds: Vec<u64>, slots: u16) -> BTreeMap<u64, Report> {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let run_share = |first: usize| {
@@ -144,7 +144,7 @@ fn judge(reports: &BTreeMap<u64, Report>, started: Instant) {
     assert!(violations.is_empty(), "seeds {violations:?}");
 }
 
-/// Runs seeds from `first` on, until a checker that says `words` notices what is broken.
+/// Runs seeds from `first` on until a checker reports a violation that contains `words`.
 fn notices(first: u64, options: Options, words: &str) {
     let seeds = first..first + SABOTAGED_SEEDS;
     let violations = seeds.filter_map(|seed| run(seed, options).violation);
@@ -208,7 +208,7 @@ fn followers_that_ignore_terms_are_noticed() {
         bugs,
         ..Options::default()
     };
-    // It shows in few schedules; one of them is not far from here.
+    // Few schedules expose this bug; one comes soon after this seed.
     notices(1_500, options, "copies differ");
 }
 

@@ -1,4 +1,4 @@
-//! What becomes of a packet on its way.
+//! The simulated network: it delays, drops and duplicates packets.
 
 use fulmar_cluster::message::Envelope;
 
@@ -10,14 +10,14 @@ use crate::random::Random;
 pub(crate) enum Packet {
     Control(Box<Envelope>),
     Datagram(Vec<u8>),
-    /// By a stream, to the process that opened it.
+    /// Sent on a stream; only the process that the stream was opened to receives it.
     Data {
         message: DataMessage,
         life: u64,
     },
 }
 
-/// The links between slots, and what is wrong with them.
+/// The links between slots, and their faults.
 #[derive(Debug)]
 pub(crate) struct Network {
     slots: usize,
@@ -28,7 +28,7 @@ pub(crate) struct Network {
     pub(crate) drop_permille: u64,
     pub(crate) duplicate_permille: u64,
     pub(crate) delay_max_ms: u64,
-    /// By slot: what comes to it takes longer.
+    /// By slot: the extra delay of incoming packets.
     pub(crate) slow_ms: Vec<u64>,
     pub(crate) delivered: u64,
     pub(crate) dropped: u64,
@@ -36,14 +36,14 @@ pub(crate) struct Network {
     pub(crate) datagrams: (u64, u64),
 }
 
-/// Ethernet, IPv4, UDP; kind, cluster and code.
+/// Ethernet, IPv4 and UDP headers, plus kind, cluster id and MAC.
 const DATAGRAM_HEAD_BYTES: u64 = 42 + 25;
 
-/// Usual time on the way, at most.
+/// The maximum latency without faults.
 const DELAY_MS: u64 = 3;
-/// A lost packet of a stream is sent again after this, the next time after twice as long.
+/// The retransmission delay of a stream's lost packet; it doubles with each loss.
 const RESEND_MS: u64 = 50;
-/// So often at most.
+/// The maximum number of retransmissions.
 const RESENDS_MAX: u32 = 5;
 
 impl Network {
@@ -62,12 +62,12 @@ impl Network {
         }
     }
 
-    /// Cuts what `from` sends to `to`, both sets of bits.
+    /// Blocks traffic from `from` to `to`, both bit masks of slots.
     pub(crate) fn cut(&mut self, from: u64, to: u64) {
         Self::mark(self.slots, &mut self.blocked, from, to);
     }
 
-    /// Cuts the first half of the slots and the others off from each other.
+    /// Partitions the slots into two halves.
     pub(crate) fn halve(&mut self) {
         let half = self.slots / 2;
         for (link, blocked) in self.blocked.iter_mut().enumerate() {
@@ -75,7 +75,7 @@ impl Network {
         }
     }
 
-    /// Cuts the heartbeats.
+    /// Blocks heartbeats only.
     pub(crate) fn deafen(&mut self, from: u64, to: u64) {
         Self::mark(self.slots, &mut self.deaf, from, to);
     }
@@ -101,7 +101,7 @@ impl Network {
         self.deaf.fill(false);
     }
 
-    /// Whether nothing is wrong.
+    /// Whether the network is healthy.
     pub(crate) fn is_calm(&self) -> bool {
         let is_open = |links: &[bool]| links.iter().all(|blocked| !blocked);
         is_open(&self.blocked)
@@ -111,7 +111,7 @@ impl Network {
             && self.slow_ms.iter().all(|&ms| ms == 0)
     }
 
-    /// When the next bytes of a stream arrive, counted from now; `None` if nothing gets through.
+    /// The delay until a stream's next bytes arrive; `None` if the link is blocked.
     pub(crate) fn stream(&mut self, from: usize, to: usize, random: &mut Random) -> Option<u64> {
         if self.blocked[from * self.slots + to] {
             self.dropped += 1;
@@ -123,7 +123,7 @@ impl Network {
         Some(resend_ms + self.delay(random) + self.slow_ms[to])
     }
 
-    /// Most are quick, some take very long: so that many overtake each other.
+    /// Most delays are short and some very long, so that packets are often reordered.
     fn delay(&self, random: &mut Random) -> u64 {
         let max_ms = if random.permille(200) {
             self.delay_max_ms
@@ -133,7 +133,7 @@ impl Network {
         random.between(0, max_ms.max(1))
     }
 
-    /// When copies of a packet arrive, counted from now.
+    /// The delay of each delivered copy of a packet.
     pub(crate) fn send(
         &mut self,
         from: usize,

@@ -11,20 +11,20 @@ use crate::network::Packet;
 use crate::place;
 use crate::random::Random;
 
-/// What waits for a process.
+/// An input queued for a process.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
     Packet(Packet),
     Persisted(u64),
     Sealed(u64, Vec<SealedPosition>),
     Held(Ballot, Vec<Range>),
-    /// What the coordinator asks of the cores.
+    /// A request from the coordinator to the cores.
     Order(Event),
     Wake,
     Tick,
 }
 
-/// What all nodes of a schedule have in common.
+/// Settings shared by all nodes of a schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) minority: Minority,
@@ -48,26 +48,26 @@ pub(crate) struct Node {
     pub(crate) incarnation: Incarnation,
     pub(crate) saved: Saved,
     pub(crate) process: Option<Process>,
-    /// Counts processes: what was meant for an earlier one is dropped.
+    /// The process generation: inputs for an earlier one are dropped.
     pub(crate) life: u64,
     pub(crate) is_paused: bool,
     pub(crate) inbox: Vec<Input>,
     pub(crate) disk_ms: u64,
-    /// Whether the disk is busy, and what it is to write next: the newest of what was asked for.
+    /// Whether the disk is busy, and its next write: the most recently requested one.
     pub(crate) is_writing: bool,
     pub(crate) to_write: Option<(u64, Saved)>,
     pub(crate) wake_ms: u64,
-    /// When the cores get the last order, at the latest.
+    /// When the last queued order reaches the cores, at the latest.
     pub(crate) ordered_ms: u64,
     pub(crate) start: Start,
-    /// It founds this cluster once all have met and none has one.
+    /// The cluster that this node founds once all nodes have met and none belongs to a cluster.
     pub(crate) founds: Option<ClusterId>,
-    /// The clock, which nobody sets, differs from that of others by this, and goes faster or slower.
+    /// The offset and drift of this node's clock, which is never adjusted.
     offset_ms: u64,
     drift_ppm: u64,
 }
 
-/// Usual time to have a vote on disk, at most.
+/// The maximum time to persist a vote, without faults.
 pub(crate) const DISK_MS: u64 = 5;
 
 impl Node {
@@ -92,12 +92,12 @@ impl Node {
         }
     }
 
-    /// This node's clock at a time of the world.
+    /// Converts simulation time to this node's clock.
     pub(crate) fn local(&self, world_ms: u64) -> Time {
         Time(self.offset_ms + world_ms + world_ms * self.drift_ppm / 1_000_000)
     }
 
-    /// The first time of the world at which this node's clock shows `local`.
+    /// The earliest simulation time at which this node's clock shows `local`.
     pub(crate) fn world_ms(&self, local: Time) -> u64 {
         let elapsed = local.0.saturating_sub(self.offset_ms);
         let mut world_ms = elapsed * 1_000_000 / (1_000_000 + self.drift_ppm);
@@ -140,7 +140,7 @@ impl Node {
         });
     }
 
-    /// The process ends, and what it had in memory. What was not on disk is gone.
+    /// Stops the process; any state not on disk is lost.
     pub(crate) fn halt(&mut self) {
         self.process = None;
         self.life += 1;
@@ -148,7 +148,7 @@ impl Node {
         self.inbox.clear();
     }
 
-    /// The directory is gone: another name, and nothing of a cluster.
+    /// Wipes the directory: the node gets a new id and forgets its cluster.
     pub(crate) fn lose_directory(&mut self, id: u64, targets: u16) {
         self.id = NodeId(id);
         self.incarnation = Incarnation(0);

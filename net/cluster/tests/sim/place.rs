@@ -1,13 +1,13 @@
-//! A simple placement for the simulation: by turns, quick to compute.
+//! A cheap round-robin placement for the simulation.
 
 use fulmar_cluster::placement::{Limits, Step};
 use fulmar_cluster::topology::{CopyList, REPLICAS_MAX};
 use fulmar_cluster::{Copies, NodeId, RANGES_COUNT, Range, Topology};
 
-/// Most hand-overs in one step: few, so that moves go on for a while.
+/// The most hand-overs per step; low, so that rebalancing takes a while.
 const HANDOVERS_MAX: usize = 700;
 
-/// Ranges go to the members in turn, ordered by name, in runs of 256.
+/// Assigns runs of 256 ranges round-robin to the members, ordered by id.
 pub(crate) fn by_turns(
     topology: &Topology,
     is_complete: &dyn Fn(Range, NodeId) -> bool,

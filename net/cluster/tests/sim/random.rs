@@ -1,4 +1,4 @@
-//! The only source of chance: one number decides everything.
+//! The only source of randomness: the seed determines everything.
 
 /// SplitMix64 (Steele, Lea, Flood).
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// Below `bound`, or 0.
+    /// A number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }

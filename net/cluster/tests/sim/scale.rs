@@ -1,16 +1,17 @@
-//! What large clusters cost, and how long they take: `cargo test --release -p fulmar-cluster --test sim scale -- --nocapture`.
-//! docs/performance.md has the table, "Many nodes".
+//! Measures the traffic and convergence times of large clusters:
+//! `cargo test --release -p fulmar-cluster --test sim scale -- --nocapture`. The results are under "Many nodes" in
+//! docs/performance.md.
 
 use fulmar_cluster::coordinator::Serving;
 
 use crate::world::{Options, World};
 
-/// Nodes of a usual run. `FULMAR_SIM_NODES` names others.
+/// The default cluster sizes; `FULMAR_SIM_NODES` overrides them.
 const NODES: &str = "10,50";
-/// Time for all to be members, and for what moves then to have moved.
+/// The time allowed for all nodes to join, and for the rebalancing that follows.
 const FORMED_MS_MAX: u64 = 30_000;
 const QUIET_MS: u64 = 21_000;
-/// How long the nodes are in two halves.
+/// How long the cluster is partitioned in half.
 const HALVED_MS: u64 = 10_000;
 
 struct Cluster {
@@ -19,7 +20,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Steps on until all that run are the members, and say so; gives the time that took.
+    /// Runs until all running nodes report that they are the only members; returns the time taken.
     fn settle(&mut self) -> u64 {
         let since = self.world.now_ms();
         while !self.is_settled() {
@@ -89,7 +90,7 @@ fn scale() {
             ten_ms as f64 / 1e3,
             healed_ms as f64 / 1e3,
         );
-        // Neither grows with the nodes, beside a byte for each.
+        // Neither a node's traffic nor the failover time grows with the cluster, except by one byte per member.
         assert!(count < 50.0, "{nodes} nodes: {count}");
         assert!(one_ms < 1_500 && ten_ms < 2_500, "{nodes} nodes");
     }

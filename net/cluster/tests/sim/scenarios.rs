@@ -1,11 +1,11 @@
-//! Schedules written by hand.
+//! Scripted schedules.
 
 use fulmar_cluster::ClusterId;
 use fulmar_cluster::coordinator::{Coordinator, Serving};
 
 use crate::world::{Options, World};
 
-/// Nodes that found their cluster and settle before 6 s.
+/// Starts nodes that form a cluster and settle within 6 s.
 fn settled(slots: u16, seed: u64) -> World {
     let options = Options {
         is_calm: true,
@@ -36,7 +36,7 @@ fn an_adopted_branch_is_a_cluster_that_the_old_one_never_meets() {
         let old = world.call(0, |coordinator, _| cluster(coordinator));
         (0..3).for_each(|slot| world.crash(slot));
         world.run_until(9_000);
-        // Of the two that are left, the senior founded the branch of both.
+        // The senior of the two survivors founded the branch that both are in.
         let founded: Vec<bool> = [3, 4]
             .map(|slot| {
                 world.call(slot, |coordinator, now| {
@@ -78,7 +78,7 @@ fn the_survivor_of_a_cluster_keeps_its_items() {
             let serving = world.call(slot, |coordinator, now| coordinator.serves(now));
             assert_eq!(serving, Serving::Decided, "seed {seed}");
         }
-        // With one replica, what the two dead had of each other is gone, and only that.
+        // With one replica, only ranges with both copies on the two dead nodes are lost.
         let lost_ranges = world.finish().lost_ranges;
         assert!(lost_ranges <= 2_048 / 3 + 256, "seed {seed}: {lost_ranges}");
     }

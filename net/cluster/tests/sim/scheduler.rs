@@ -1,8 +1,8 @@
-//! Virtual time: what happens when.
+//! A job queue in virtual time.
 
 use std::collections::BTreeMap;
 
-/// Jobs by time; those of the same millisecond in the order in which they came.
+/// Jobs ordered by time, first in first out within a millisecond.
 #[derive(Debug)]
 pub(crate) struct Scheduler<Job> {
     now_ms: u64,
@@ -33,7 +33,7 @@ impl<Job> Scheduler<Job> {
         self.at(self.now_ms + wait_ms, job);
     }
 
-    /// The next job, to whose time this moves.
+    /// Takes the next job and advances the clock to its time.
     pub(crate) fn pop(&mut self) -> Option<Job> {
         let ((time_ms, _), job) = self.jobs.pop_first()?;
         self.now_ms = time_ms;

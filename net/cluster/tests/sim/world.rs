@@ -1,4 +1,4 @@
-//! A schedule: some nodes, one seed, and all that happens to them.
+//! Runs one schedule: a set of nodes and all the events that one seed produces.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,31 +28,31 @@ use streams::Streams;
 const JOIN_TARGETS_MAX: u16 = 50;
 const TICK_MS: u64 = 50;
 const LOOK_MS: u64 = 20;
-/// Writes stop.
+/// When writes stop.
 const WRITES_END_MS: u64 = faults::LAST_MS + 4_000;
-/// By then everything has to be settled.
+/// The deadline for the cluster to settle.
 const SETTLED_MS: u64 = faults::LAST_MS + 60_000;
 
-/// What a schedule is about.
+/// The settings of a schedule.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) bugs: InjectedBugs,
     pub(crate) sabotage: Sabotage,
     pub(crate) has_real_placement: bool,
-    /// Signs of life are relayed, however few the nodes are.
+    /// Relays heartbeats even in a small cluster.
     pub(crate) relays: bool,
-    /// Without faults of chance.
+    /// Injects no random faults.
     pub(crate) is_calm: bool,
-    /// So many nodes with one replica that serve in a minority, if not 0.
+    /// If not 0, the number of nodes; they then keep one replica and serve in a minority.
     pub(crate) slots: u16,
-    /// Five nodes with slow disks, of which one and three others don't hear each other, while their
-    /// streams are open: it is accused by a quorum, and has one.
+    /// Five nodes with slow disks. Heartbeats between one node and three others are dropped while their streams stay
+    /// open, so a quorum accuses that node while it still has a quorum itself.
     pub(crate) is_deaf: bool,
-    /// Cores do what the coordinator asks for so late, at most.
+    /// The maximum delay before cores carry out a coordinator's request.
     pub(crate) lag_ms: u64,
 }
 
-/// What came of a schedule.
+/// The results of a schedule.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) violation: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) struct Report {
     pub(crate) settled_ms: u64,
     pub(crate) is_quorum_gone: bool,
     pub(crate) virtual_ms: u64,
-    /// Writes that are there at the end.
+    /// Writes that the primaries still have at the end.
     pub(crate) held: u64,
 }
 
@@ -235,7 +235,7 @@ impl World {
 
     fn new_name(&mut self) -> u64 {
         self.names += 1;
-        // Names in no order, so that the lowest is not the oldest.
+        // Ids are in random order, so that the lowest is not always the oldest.
         (self.random.below(1 << 16) << 16) | self.names
     }
 
@@ -250,7 +250,7 @@ impl World {
         }
     }
 
-    /// Runs until a time; nothing may be violated.
+    /// Runs until `time_ms`; panics on a violation.
     pub(crate) fn run_until(&mut self, time_ms: u64) {
         while self.now_ms() < time_ms {
             let job = self.scheduler.pop().expect("ticks never end");
@@ -263,7 +263,7 @@ impl World {
         self.network.datagrams
     }
 
-    /// Cuts the nodes in two halves for so long.
+    /// Partitions the nodes into two halves for `ms`.
     pub(crate) fn halve(&mut self, ms: u64) {
         self.network.halve();
         self.owners.disturbed(self.now_ms());
@@ -271,7 +271,7 @@ impl World {
         self.mend(Repair::Links);
     }
 
-    /// Ends processes, or starts them again.
+    /// Kills the process in `slot`.
     pub(crate) fn crash(&mut self, slot: usize) {
         self.halt(slot);
         self.owners.disturbed(self.now_ms());
@@ -281,7 +281,7 @@ impl World {
         self.boot(slot).expect("nothing is violated");
     }
 
-    /// Calls a process, and does what it asks for.
+    /// Calls a process's coordinator and handles the resulting events.
     pub(crate) fn call<T>(
         &mut self,
         slot: usize,
@@ -435,7 +435,7 @@ impl World {
         self.trace(slot, || "halts".to_owned());
     }
 
-    /// Gives a process what waits for it, and does what it asks for.
+    /// Delivers an input to a process and handles the resulting events.
     fn input(&mut self, slot: usize, input: Input) -> Verdict {
         if matches!(input, Input::Wake) && self.nodes[slot].wake_ms > self.now_ms() {
             // An earlier timer has replaced this one.
@@ -472,7 +472,7 @@ impl World {
         self.drain(slot)
     }
 
-    /// Writes, what other nodes are to be told, and copies that became whole.
+    /// Issues writes, sends pending messages and reports copies that have become complete.
     fn tick(&mut self, slot: usize) -> Verdict {
         let now_ms = self.now_ms();
         let node = &mut self.nodes[slot];
@@ -497,7 +497,7 @@ impl World {
             }
             self.report.writes += 1;
             let topology = data.topology.as_ref().expect("it serves");
-            // The cores can be behind.
+            // The cores may lag behind the coordinator.
             if serving == Serving::Decided && topology.branch().is_none() {
                 incarnations::acted(topology, process.0, process.1)?;
                 self.primaries
@@ -536,7 +536,7 @@ impl World {
         Ok(())
     }
 
-    /// Does what a process asked for.
+    /// Handles a process's pending events.
     fn drain(&mut self, slot: usize) -> Verdict {
         if let Some(process) = &self.nodes[slot].process {
             process.data.check_integrity();
@@ -603,7 +603,7 @@ impl World {
         Ok(())
     }
 
-    /// Has the cores do what the coordinator asks for: in order, now or later.
+    /// Passes a coordinator's request to the cores, in order and possibly delayed.
     fn order(&mut self, slot: usize, order: Event) -> Verdict {
         if self.lag_ms == 0 {
             return self.obey(slot, order);
@@ -659,7 +659,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts to write what is to be written, unless the disk is busy.
+    /// Starts the pending disk write, unless the disk is busy.
     fn write(&mut self, slot: usize) {
         let node = &mut self.nodes[slot];
         if node.is_writing {
@@ -732,7 +732,7 @@ impl World {
                     write,
                 } => {
                     incarnations::acted(&topology, by, incarnation)?;
-                    // A topology may have taken its copy since it sent this.
+                    // A newer topology may have removed the follower's copy since it acknowledged.
                     let process = (by, incarnation);
                     if self.has(by, incarnation, range, write) {
                         self.acknowledged
@@ -754,7 +754,7 @@ impl World {
         nodes.any(|node| (node.id, node.incarnation) == (id, incarnation) && node.process.is_some())
     }
 
-    /// Whether a process lives and has a write.
+    /// Whether a process is alive and has a write.
     fn has(&self, id: NodeId, incarnation: Incarnation, range: Range, write: u64) -> bool {
         let is_it = |node: &&Node| node.id == id && node.incarnation == incarnation;
         let process = self.nodes.iter().find(is_it);
@@ -762,7 +762,7 @@ impl World {
         process.is_some_and(|process| process.data.has(range, write))
     }
 
-    /// Remembers who promised for a value that was just built.
+    /// Records the nodes whose promises a new proposal was built from.
     fn note_attempt(&mut self, slot: usize) {
         let process = self.nodes[slot].process.as_ref();
         let Some(attempt) = process.and_then(|process| process.coordinator.proposer()) else {

@@ -1,7 +1,7 @@
-//! No write that WAIT acknowledged is lost while one acknowledger, still having it, voted for the
-//! decision that gave its range another primary: voted in the attempt that built the topology.
+//! A write that WAIT acknowledged survives a change of primary if a node that acknowledged it, and still has it, voted
+//! in the attempt that built the new topology.
 //!
-//! Branches are left out: WAIT answers 0 in them, and what their primaries have goes before.
+//! Branches are not checked: WAIT returns 0 in them, and their primaries' data takes precedence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,24 +15,24 @@ type Process = (NodeId, Incarnation);
 
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledged {
-    /// By range and write: the term of its acknowledgement, and who gave one and still has it.
+    /// By range and write: the term it was acknowledged in, and the acknowledgers that still have it.
     holders: BTreeMap<Range, BTreeMap<u64, (Term, BTreeSet<Process>)>>,
-    /// What a process lost, or what does not count any more, and the newest epoch in which it did.
+    /// Writes that a process lost or that no longer count, with the newest epoch in which that happened.
     lost: BTreeMap<(Range, u64, Process), Epoch>,
-    /// By topology: who promised before it was built.
+    /// For each topology, the processes that promised before it was built.
     builds: Vec<Build>,
-    /// By range: what the newest primary started with.
+    /// By range: the newest primary's term, initial writes and voters.
     primary_terms: BTreeMap<Range, (Term, Held, BTreeSet<Process>)>,
     pub(crate) count: u64,
     pub(crate) checked: u64,
 }
 
-/// How a topology came about.
+/// The votes that a topology was built from.
 #[derive(Debug)]
 pub(crate) struct Build {
     pub(crate) topology: Arc<Topology>,
     pub(crate) voters: BTreeSet<Process>,
-    /// Who said that it is the primary of a range in a branch.
+    /// The nodes that reported being a range's primary in a branch.
     pub(crate) successors: BTreeSet<(Range, NodeId)>,
 }
 
@@ -44,7 +44,7 @@ impl Acknowledged {
         }
     }
 
-    /// A primary counts that `by` has a write of `term`, as `by` said by the topology of `said`.
+    /// Records that a primary counted an acknowledgement of a write of `term`, sent by `by` in epoch `said`.
     pub(crate) fn acknowledged(
         &mut self,
         range: Range,
@@ -54,7 +54,7 @@ impl Acknowledged {
         write: u64,
     ) -> Verdict {
         self.count += 1;
-        // It was under way when the copy was lost.
+        // The acknowledgement was in flight when the copy was lost.
         let lost = self.lost.get(&(range, write, by));
         if lost.is_some_and(|&lost| lost > said) {
             return Ok(());
@@ -77,7 +77,7 @@ impl Acknowledged {
         Ok(())
     }
 
-    /// A process that does not have a write acknowledged it: then it must have had it.
+    /// Checks that a process that acknowledged a write it now lacks once had that write.
     pub(crate) fn never_had(&self, range: Range, by: Process, write: u64) -> Verdict {
         if self.lost.contains_key(&(range, write, by)) {
             return Ok(());
@@ -88,7 +88,7 @@ impl Acknowledged {
         ))
     }
 
-    /// A copy does not have a write any more, by the topology of `epoch`.
+    /// Records that a copy lost a write in `epoch`.
     pub(crate) fn lost(&mut self, range: Range, holder: Process, write: u64, epoch: Epoch) {
         self.lost.insert((range, write, holder), epoch);
         let holders = self.holders.get_mut(&range);
@@ -97,7 +97,7 @@ impl Acknowledged {
         }
     }
 
-    /// A process is gone, with all that it held.
+    /// Records that a process died and lost all its data.
     pub(crate) fn died(&mut self, holder: Process) {
         let writes = self
             .holders
@@ -108,7 +108,7 @@ impl Acknowledged {
         }
     }
 
-    /// A node became primary by `topology`, and has these writes.
+    /// Checks the writes that a node has when `topology` makes it primary.
     pub(crate) fn began(
         &mut self,
         topology: &Arc<Topology>,
@@ -128,7 +128,7 @@ impl Acknowledged {
         };
         let holders = self.holders.entry(range).or_default();
         let is_successor = successors.contains(&(range, topology.copies(range).primary));
-        // A node that slept may become the primary of a term that is long over.
+        // A node that was paused may become the primary of a term that ended long ago.
         let is_late = self
             .primary_terms
             .get(&range)
@@ -153,7 +153,7 @@ impl Acknowledged {
         if is_late {
             return Ok(());
         }
-        // What was lost by right may not come back as a duty.
+        // Later primaries need not have writes that were legitimately lost.
         holders.retain(|write, _| has.contains(write));
         self.primary_terms
             .insert(range, (term, has, voters.clone()));

@@ -13,7 +13,7 @@ pub(crate) struct Epochs {
 }
 
 impl Epochs {
-    /// A node installed this.
+    /// Checks a topology that a node installed.
     pub(crate) fn installed(&mut self, topology: &Arc<Topology>) -> Verdict {
         if topology.branch().is_some() {
             return Ok(());

@@ -1,5 +1,5 @@
-//! A primary that lives hands a range over with all that it has: what it executed until then, nobody
-//! waited for, and no machine failed, so nothing excuses its loss.
+//! A live primary hands over a range with all its writes, even those that no client waited for: no machine failed, so
+//! none may be lost.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +12,21 @@ type RangeTerm = (ClusterId, Range, Term);
 
 #[derive(Debug, Default)]
 pub(crate) struct HandedOver {
-    /// What the primary had that this term followed.
+    /// The writes that the previous primary had.
     given: BTreeMap<RangeTerm, Held>,
-    /// What it began with.
+    /// The writes that the new primary started with.
     taken: BTreeMap<RangeTerm, Held>,
     pub(crate) checked: u64,
 }
 
 impl HandedOver {
-    /// A primary learnt that it is one no more, and had this.
+    /// Records the writes that a primary had when it learned that it was replaced.
     pub(crate) fn gave(&mut self, range_term: RangeTerm, had: Held) -> Verdict {
         self.given.insert(range_term, had);
         self.compare(range_term)
     }
 
-    /// The next one began, and has this.
+    /// Records the writes that the new primary starts with.
     pub(crate) fn took(&mut self, range_term: RangeTerm, has: &Held) -> Verdict {
         self.taken.entry(range_term).or_insert_with(|| has.clone());
         self.compare(range_term)

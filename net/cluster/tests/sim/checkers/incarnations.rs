@@ -1,5 +1,4 @@
-//! Nothing executes, and nothing is copied, in the name of an incarnation that the topology doesn't
-//! name.
+//! Only incarnations that the topology lists execute or replicate writes.
 
 use fulmar_cluster::{Incarnation, NodeId, Topology};
 

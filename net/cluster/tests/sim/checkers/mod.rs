@@ -1,4 +1,4 @@
-//! What must hold, each in a file of its own.
+//! The invariants, one per file.
 
 pub(crate) mod acknowledged;
 pub(crate) mod epochs;
@@ -8,5 +8,5 @@ pub(crate) mod owners;
 pub(crate) mod primaries;
 pub(crate) mod quiet;
 
-/// What does not hold, in words.
+/// The result of a check; an error describes the violation.
 pub(crate) type Verdict = Result<(), String>;

@@ -1,5 +1,5 @@
-//! No range is without an owner that executes its writes for longer than the stated window while a quorum
-//! is connected and nothing is wrong with network and disks.
+//! While a quorum is connected and the network and disks are healthy, no range lacks a writable primary for longer than
+//! the stated window.
 
 use std::collections::BTreeMap;
 
@@ -7,44 +7,44 @@ use fulmar_cluster::Range;
 
 use super::Verdict;
 
-/// The stated window, after the last disturbance.
+/// The longest time without an owner, counted from the last disturbance.
 pub(crate) const WINDOW_MS: u64 = 2_500;
-/// The window when no living process is named by the topology: all were restarted.
+/// The window after all nodes have restarted, when the topology lists no live process.
 pub(crate) const RESTART_WINDOW_MS: u64 = 13_000;
 
-/// A crash shows at one of the next looks; what shows later is the moment of a hand-over.
+/// A crash is observed within this time; a gap that starts later is due to a hand-over.
 const LOOKS_MS: u64 = 40;
 
 #[derive(Debug, Default)]
 pub(crate) struct Owners {
-    /// By range: since when it has no owner.
+    /// By range: when it lost its owner.
     missing: BTreeMap<Range, u64>,
-    /// When something last happened to a process or the network.
+    /// The time of the last process or network disturbance.
     disturbed_ms: u64,
-    /// When the only disturbance since the last quiet moment was one crash.
+    /// The time of the crash, if it is the only disturbance since the cluster was last stable.
     crash_ms: Option<u64>,
     is_restart: bool,
-    /// The longest extra time-out of a large cluster since all ranges had owners.
+    /// The longest extra timeout of a large cluster since all ranges last had owners.
     extra_ms: u64,
-    /// Times from a crash to an owner.
+    /// Times from a crash until the range had a new owner.
     pub(crate) failovers_ms: Vec<u64>,
 }
 
 impl Owners {
-    /// Something happened that may take a range its owner.
+    /// Records an event that may leave a range without an owner.
     pub(crate) fn disturbed(&mut self, now_ms: u64) {
         self.disturbed_ms = now_ms;
         self.crash_ms = None;
     }
 
-    /// A process died, and nothing else is wrong.
+    /// Records a crash in an otherwise healthy cluster.
     pub(crate) fn crashed(&mut self, now_ms: u64) {
         let is_only = self.missing.is_empty();
         self.disturbed(now_ms);
         self.crash_ms = is_only.then_some(now_ms);
     }
 
-    /// Members wait so much longer than usual, since they have taken living ones for dead.
+    /// Records that members have extended their timeouts by `ms` after wrongly suspecting live nodes.
     pub(crate) fn note_extra_timeout(&mut self, ms: u64) {
         self.extra_ms = if self.missing.is_empty() {
             ms
@@ -53,7 +53,7 @@ impl Owners {
         };
     }
 
-    /// Looks at all ranges. `is_calm`: a quorum is connected, and nothing is wrong.
+    /// Checks all ranges. `is_calm`: a quorum is connected and no fault is active.
     pub(crate) fn look(
         &mut self,
         now_ms: u64,

@@ -12,7 +12,7 @@ pub(crate) struct Primaries {
 }
 
 impl Primaries {
-    /// A node executed a write, with a quorum behind it.
+    /// Checks a write that a node executed while it had a quorum.
     pub(crate) fn wrote(
         &mut self,
         cluster: ClusterId,

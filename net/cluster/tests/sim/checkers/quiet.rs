@@ -1,4 +1,4 @@
-//! After quiet there is one chain, everybody is a member of its end, and copies are equal.
+//! Once faults stop, all nodes converge on one topology, all are members of it, and copies are equal.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use fulmar_cluster::Topology;
 
 use crate::data::{Data, modelled};
 
-/// What a living node shows.
+/// The observed state of a live node.
 pub(crate) struct Seen<'a> {
     pub(crate) decided: Option<&'a Arc<Topology>>,
     pub(crate) is_member: bool,
@@ -14,7 +14,7 @@ pub(crate) struct Seen<'a> {
     pub(crate) data: &'a Data,
 }
 
-/// What is not settled yet, or `None`.
+/// Why the cluster has not converged yet, or `None` if it has.
 pub(crate) fn unsettled(nodes: &[Seen<'_>]) -> Option<String> {
     let Some(first) = nodes.first().and_then(|node| node.decided) else {
         return (!nodes.is_empty()).then(|| "a node has no topology".to_owned());
@@ -63,7 +63,7 @@ fn unequal_copies(nodes: &[Seen<'_>], topology: &Topology) -> Option<String> {
             let sizes: Vec<_> = sizes.collect();
             return Some(format!("range {}: copies differ: {sizes:?}", range.index()));
         }
-        // Everybody else has dropped what it had.
+        // All other nodes have dropped their items of this range.
         let holders: Vec<_> = copies.nodes().collect();
         let others = nodes
             .iter()

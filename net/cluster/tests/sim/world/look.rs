@@ -1,4 +1,4 @@
-//! Looks at a world from outside: who owns what, and whether all is settled.
+//! Observes the simulation: which ranges have owners, and whether the cluster has settled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,8 +40,8 @@ impl World {
         Ok(())
     }
 
-    /// The newest topology that a process or a disk knows. One that only a lost directory knew may be
-    /// newer: then its quorum is gone, whoever its members are.
+    /// The newest topology in any process or on any disk. A lost directory may have held a newer one; then that
+    /// topology's quorum is gone, whatever its members.
     pub(super) fn newest(&self) -> Option<Arc<Topology>> {
         self.known_by(|_| true)
     }
@@ -94,7 +94,7 @@ impl World {
         };
         let is_restart = !self.nodes.iter().any(|node| is_up(&node) && is_named(node));
         let are_disks_quick = self.nodes.iter().all(|node| node.disk_ms == DISK_MS);
-        // One that only the disk of a dead node knows is nothing by which the others could decide.
+        // Live nodes cannot decide under a topology that exists only on a dead node's disk.
         let has_quorum = self
             .known_by(is_up)
             .is_some_and(|known| known.is_quorum(runs));

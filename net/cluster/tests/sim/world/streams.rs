@@ -1,6 +1,6 @@
-//! Streams between processes: what is said comes in order or not at all, and who says it learns, after
-//! a while, that a stream has broken. Half of the broken streams still deliver what they hold, seconds later,
-//! as a kernel does when the link is whole again.
+//! Streams between processes. Messages arrive in order or not at all, and the sender notices a broken stream after a
+//! delay. Half of the broken streams still deliver their buffered data seconds later, as a kernel does when the link
+//! recovers.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +12,26 @@ use crate::data::DataMessage;
 use crate::network::Packet;
 use crate::node::Input;
 
-/// What a sender's kernel, or its patience, takes to notice.
+/// The longest time until the sender's kernel or timeout detects a broken stream.
 const NOTICE_MS_MAX: u64 = 3_000;
 
-/// By the sender's slot and life, and the stream's number.
+/// Keyed by the sender's slot, its process generation and the stream's number.
 #[derive(Debug, Default)]
 pub(super) struct Streams(BTreeMap<(usize, u64, u64), State>);
 
 #[derive(Clone, Copy, Debug)]
 struct State {
     to: usize,
-    /// The process at the other end.
+    /// The generation of the receiving process.
     life: u64,
-    /// When the last that was sent arrives.
+    /// The arrival time of the last message sent.
     last_ms: u64,
     is_broken: bool,
     delivers_late: bool,
 }
 
 impl World {
-    /// Sends what a process has for the copies and the primaries elsewhere.
+    /// Sends a process's pending messages to its followers and primaries.
     pub(super) fn say(&mut self, slot: usize) {
         let now = self.nodes[slot].local(self.now_ms());
         let process = self.nodes[slot].process.as_mut();
@@ -102,7 +102,7 @@ impl World {
         self.scheduler.after(wait_ms, job);
     }
 
-    /// What comes for a process that is not there any more breaks its stream.
+    /// Breaks the stream of a message whose receiving process is gone.
     pub(super) fn refuse(&mut self, message: &DataMessage) {
         if let Some(slot) = self.nodes.iter().position(|node| node.id == message.from()) {
             let name = (slot, self.nodes[slot].life, message.stream);

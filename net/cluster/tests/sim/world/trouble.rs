@@ -1,4 +1,4 @@
-//! What faults do to a world, and how they end.
+//! Injects and repairs faults.
 
 use super::{Job, Repair, World};
 use crate::checkers::Verdict;
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// The end of all faults.
+    /// Ends all faults.
     pub(super) fn quiet(&mut self) -> Verdict {
         self.network.heal();
         self.owners.disturbed(self.now_ms());
