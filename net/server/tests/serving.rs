@@ -107,7 +107,7 @@ fn expect(stream: &mut TcpStream, reply: &[u8]) {
     );
 }
 
-/// Nothing more comes, and the connection ends in order. A signal may interrupt the wait.
+/// Expects a clean close with no more data. A signal may interrupt the wait.
 fn expect_end(stream: &mut TcpStream) {
     let mut rest = Vec::new();
     stream.read_to_end(&mut rest).expect("an orderly end");
@@ -128,7 +128,7 @@ fn frame(args: &[&[u8]]) -> Vec<u8> {
     frame
 }
 
-/// What is to be had, and what is to be had everywhere.
+/// The automatically chosen I/O back end, and epoll, which is always available.
 const IOS: [Option<Io>; 2] = [None, Some(Io::Epoll)];
 
 fn in_all_modes(test: impl Fn(&Running)) {
@@ -166,7 +166,7 @@ fn a_pipeline_over_all_shards_is_answered_in_order() {
     });
 }
 
-/// The policy reaches the engine, and is told.
+/// The eviction policy reaches the engine and is reported to clients.
 #[test]
 fn items_that_are_read_survive_a_scan_with_s3_fifo() {
     for (eviction, name, survives) in [
@@ -209,7 +209,7 @@ fn items_that_are_read_survive_a_scan_with_s3_fifo() {
     }
 }
 
-/// Whether three runs in a row ever take less than the two ticks that they would need if each waited for one.
+/// Whether three consecutive runs ever finish within two ticks, which is impossible if each waits for a tick.
 fn fits_between_ticks(mut run: impl FnMut()) -> bool {
     (0..100).any(|_| {
         let started = Instant::now();
@@ -295,7 +295,7 @@ fn transactions_are_not_torn_and_vanished_clients_hold_nothing() {
                         requests.extend_from_slice(&frame(&[b"EXEC"]));
                         replies.extend_from_slice(b"*4\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n");
                         exchange(&mut client, &requests, &replies);
-                        // One that vanishes in the middle.
+                        // A client that disconnects in the middle of a transaction.
                         let mut vanishing = connect(server.resp());
                         let begun = [frame(&[b"WATCH", b"alpha"]), frame(&[b"MULTI"])].concat();
                         exchange(&mut vanishing, &begun, b"+OK\r\n+OK\r\n");
@@ -395,8 +395,7 @@ fn a_client_that_never_reads_is_bounded_and_harms_nobody() {
     }
 }
 
-/// What connections hold, as the gauge has it, which follows within a tick.
-/// Without a cluster nobody is promised that they are together.
+/// Outside cluster mode, keys with the same hash tag need not share a shard.
 #[test]
 fn keys_with_one_tag_have_the_memory_of_all_shards() {
     const KEYS: usize = 40_000;
@@ -410,7 +409,7 @@ fn keys_with_one_tag_have_the_memory_of_all_shards() {
     expect(&mut client, &b"+OK\r\n".repeat(KEYS));
     let count = format!(":{KEYS}\r\n");
     exchange(&mut client, &frame(&[b"DBSIZE"]), count.as_bytes());
-    // Together in one command, whatever shards they are in.
+    // One command can still use them together, whichever shards hold them.
     let keys = frame(&[
         b"EXISTS",
         b"{app}:0",
@@ -421,7 +420,7 @@ fn keys_with_one_tag_have_the_memory_of_all_shards() {
     exchange(&mut client, &keys, b":4\r\n");
 }
 
-/// As redis-py and many others send a pipeline: nothing is read before all is written.
+/// Like redis-py and many others, the client writes the whole pipeline before reading any reply.
 #[test]
 fn a_client_that_writes_first_is_served() {
     const COMMANDS: usize = 15_000;
@@ -455,14 +454,14 @@ fn a_client_that_writes_without_end_and_reads_nothing_is_disconnected() {
         let gets = frame(&[b"GET", b"key"]).repeat(10_000);
         let written = (0..1_000).take_while(|_| client.write_all(&gets).is_ok());
         let written = written.count() * gets.len();
-        // What is held, and what the sockets hold.
+        // The server's buffers plus the socket buffers.
         assert!((8 << 20..64 << 20).contains(&written), "{written} bytes");
         exchange(
             &mut connect(server.resp()),
             &frame(&[b"PING"]),
             b"+PONG\r\n",
         );
-        // Where the shard was taken at that moment, the gauge is a tick old.
+        // If the shard was in use at that moment, the gauge is one tick old.
         if memory_of_connections(&server) > 0 {
             thread::sleep(Duration::from_millis(300));
         }
@@ -470,6 +469,7 @@ fn a_client_that_writes_without_end_and_reads_nothing_is_disconnected() {
     }
 }
 
+/// The memory that connections use, from a gauge that lags by up to one tick.
 fn memory_of_connections(server: &Running) -> u64 {
     let text = get(server, "/-/metrics");
     let line = text
@@ -592,7 +592,7 @@ fn a_client_that_comes_during_a_drain_harms_nobody() {
         let address = server.resp();
         let running = server.0.take().expect("running");
         running.shutdown().begin();
-        // The drain begins within a tick; whoever knocks from then on is turned away.
+        // The drain begins within a tick; new connections are rejected from then on.
         let until = Instant::now() + Duration::from_millis(400);
         while Instant::now() < until {
             drop(TcpStream::connect(address));

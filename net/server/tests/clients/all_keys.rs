@@ -1,4 +1,4 @@
-//! Commands on all keys: what a plain client is told is the whole cluster's, once.
+//! Keyspace-wide commands: a plain client sees each key of the whole cluster exactly once.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ fn fill(cluster: &Cluster) {
     }
 }
 
-/// A client that asked for the map, to whom a node answers for itself.
+/// A client that has asked for the slot map, so that a node reports only its own keys to it.
 fn knowing(cluster: &Cluster, node: usize) -> Client {
     let mut client = cluster.nodes[node].client();
     client.run("CLUSTER NODES");
@@ -84,7 +84,7 @@ fn a_scan_goes_through_all_nodes_and_gives_each_key() {
         let mut client = node.client();
         let (mut cursor, mut keys, mut calls) = ("0".to_owned(), Vec::new(), 0);
         loop {
-            // Each call through another connection: nothing is kept between them.
+            // Each call uses a new connection: the server keeps no state between calls.
             let reply = client.run(&format!("SCAN {cursor} COUNT 40 MATCH key:*"));
             let reply = reply.trim_matches(['[', ']']).replace('[', "");
             let mut words = reply.split(' ').filter(|word| !word.is_empty());
@@ -108,7 +108,7 @@ fn a_scan_goes_through_all_nodes_and_gives_each_key() {
         );
         assert_eq!(client.run("SCAN 65535"), "[0 []]");
     }
-    // Who knows the map asks each node by itself.
+    // A cluster client scans each node separately.
     let own = knowing(&cluster, 1).run("SCAN 0 COUNT 10000");
     let size = knowing(&cluster, 1).number("DBSIZE");
     assert!(own.starts_with("[0 ["));

@@ -1,4 +1,4 @@
-//! What INFO and `/-/metrics` tell of a cluster.
+//! Cluster metrics in INFO and `/-/metrics`.
 
 use std::thread;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn lags_and_counts_are_published() {
             .parse()
             .expect("a number")
     };
-    // Counts are published once a tick of 100 ms: those of an earlier test may still be to come.
+    // Counters are published on each 100 ms tick, so an earlier test's may still be pending.
     let mut before = sent(&mut client);
     settle("earlier commands are counted", || {
         thread::sleep(Duration::from_millis(250));
@@ -31,7 +31,7 @@ fn lags_and_counts_are_published() {
     settle("the commands sent on are counted", || {
         (100..300).contains(&(sent(&mut client) - before))
     });
-    // A member that a busy machine held up may be out for a moment.
+    // On a busy machine, a stalled member may briefly drop out.
     settle("both others follow and have acknowledged all", || {
         client.info("connected_slaves") == "2"
             && ["slave0", "slave1"].iter().all(|follower| {

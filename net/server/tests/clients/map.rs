@@ -1,4 +1,4 @@
-//! The cluster as its clients are told of it.
+//! The cluster map that clients receive.
 
 use fulmar_server::Minority;
 

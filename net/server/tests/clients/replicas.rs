@@ -1,4 +1,4 @@
-//! The endpoint for reads of replicas, and READONLY.
+//! The endpoint for replica reads, and READONLY.
 
 use fulmar_server::Minority;
 
@@ -27,13 +27,13 @@ fn replicas_answer_reads_and_send_writes_to_the_primary() {
         assert_eq!(at_replica.run(&format!("SET {key} w")), moved);
         assert!(at_replica.run("EXEC").starts_with("-EXECABORT"));
         let mut at_stranger = Client::connect(cluster.nodes[stranger].replica());
-        // Some maps say that it has all of a primary's keys: it asks the owner.
+        // Some maps list this node as a replica of all of a primary's keys, so it forwards to the owner.
         assert_eq!(at_stranger.run(&format!("GET {key}")), value);
         assert_eq!(at_stranger.run(&format!("SET {key} w")), moved);
-        // The primary's own second endpoint has it, too.
+        // The primary's own replica endpoint serves the key too.
         let mut at_primary = Client::connect(cluster.nodes[primary].replica());
         assert_eq!(at_primary.run(&format!("GET {key}")), value);
-        // At the normal port READONLY makes the difference.
+        // On the normal port, replica reads require READONLY.
         let mut normal = cluster.nodes[replica].client();
         normal.run("CLUSTER SLOTS");
         assert_eq!(normal.run(&format!("GET {key}")), moved);
@@ -97,7 +97,7 @@ fn a_minority_that_refuses_serves_reads_alone() {
         .expect("it has half of them");
     let first = cluster.nodes.remove(0);
     drop(first);
-    // The second of two is no quorum.
+    // The second of two nodes has no quorum on its own.
     let mut plain = cluster.nodes[0].client();
     settle("writes are refused", || {
         plain

@@ -14,12 +14,12 @@ use tempfile::TempDir;
 
 /// Longest wait for a reply.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Longest wait for a cluster to come to rest.
+/// Longest wait for a cluster to settle.
 const SETTLING: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(20);
 const SHARDS: u16 = 2;
 
-/// A node that stops when the test is over, and hands nothing over.
+/// A node that stops at the end of the test without handing over its ranges.
 pub(crate) struct Running {
     server: Option<Server>,
     _directory: TempDir,
@@ -28,7 +28,7 @@ pub(crate) struct Running {
 impl Running {
     pub(crate) fn start(join: Vec<SocketAddr>, minority: Minority, dispatch: Dispatch) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        // The founder takes what is to be had, so nodes on both back ends meet.
+        // The founder picks its I/O back end automatically, so the cluster mixes both back ends.
         let io = (!join.is_empty()).then_some(Io::Epoll);
         let cluster = ClusterConfig {
             port: 0,
@@ -93,7 +93,7 @@ impl Running {
         Client::connect(self.resp())
     }
 
-    /// The answer to an HTTP request whose head is `head`, of which the connection is the last.
+    /// Sends one HTTP request with `Connection: close` and returns the response. `head` is the method and path.
     pub(crate) fn http(&self, head: &str, body: &str) -> String {
         let address = self.server.as_ref().expect("running").summary().http;
         let mut client = Client::connect(address.expect("HTTP is on"));
@@ -132,7 +132,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes one after the other, and waits until they have shared the ranges.
+    /// Starts nodes one at a time and waits until the ranges are balanced.
     pub(crate) fn start(count: usize, minority: Minority) -> Self {
         let nodes = vec![Running::start(Vec::new(), minority, Dispatch::Borrow)];
         let mut cluster = Self { nodes };
@@ -146,11 +146,11 @@ impl Cluster {
         cluster
     }
 
-    /// Starts one node more.
+    /// Starts one more node.
     pub(crate) fn join(&mut self, minority: Minority) {
         let port = self.nodes[0].client().info("cluster_port");
         let seed = SocketAddr::from((Ipv4Addr::LOCALHOST, port.parse().expect("a port")));
-        // Every other node has its cores send each other messages.
+        // Every second node uses message passing between its cores.
         let dispatch = match self.nodes.len() % 2 {
             0 => Dispatch::Borrow,
             _ => Dispatch::Message,
@@ -159,7 +159,7 @@ impl Cluster {
         self.nodes.push(node);
     }
 
-    /// Waits until all nodes agree on the topology, and have their even share of whole copies.
+    /// Waits until all nodes agree on the topology and have an even share of complete copies.
     pub(crate) fn wait(&self) {
         let count = self.nodes.len();
         let copies = if count == 1 { 1 } else { 2 };
@@ -181,7 +181,7 @@ impl Cluster {
         });
     }
 
-    /// The nodes that have `key`: as its primary, as its replica, and not.
+    /// The indices of the primary of `key`, its replica, and the node without a copy.
     pub(crate) fn roles(&self, key: &str) -> [usize; 3] {
         let answers = |address| {
             let mut client = Client::connect(address);
@@ -207,10 +207,10 @@ impl Cluster {
     }
 }
 
-/// The cluster of three that tests share; whoever holds it has the machine for itself.
+/// The three-node cluster that tests share; its lock also serializes them.
 static THREE: Mutex<Option<Cluster>> = Mutex::new(None);
 
-/// The cluster of three, empty, for one test at a time.
+/// Locks and flushes the shared three-node cluster.
 pub(crate) fn three() -> Held {
     let mut held = alone();
     let three = held
@@ -220,7 +220,7 @@ pub(crate) fn three() -> Held {
     held
 }
 
-/// No other test runs meanwhile: timing is that of a cluster that has the machine.
+/// Keeps other tests from running, so that they do not disturb the cluster's timing.
 pub(crate) fn alone() -> Held {
     Held(THREE.lock().unwrap_or_else(PoisonError::into_inner))
 }
@@ -236,7 +236,7 @@ impl Deref for Held {
     }
 }
 
-/// Looks again and again until something is so.
+/// Polls until `is_so` returns true.
 pub(crate) fn settle(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
@@ -262,8 +262,7 @@ impl Client {
         }
     }
 
-    /// Sends a command whose arguments are divided by blanks; gives its reply as text: arrays as
-    /// `[a b]`, null as `nil`.
+    /// Sends a command with space-separated arguments and returns its reply as text: arrays as `[a b]`, null as `nil`.
     pub(crate) fn run(&mut self, command: &str) -> String {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         self.send(&args);

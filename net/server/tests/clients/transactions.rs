@@ -1,4 +1,4 @@
-//! Transactions of clients that ask any node.
+//! Transactions sent to an arbitrary node.
 
 use crate::support::three;
 
@@ -73,7 +73,7 @@ fn a_queue_is_of_any_keys_and_what_is_watched_is_of_the_node_that_is_asked() {
     let apart = client.run(&format!("MGET {{a}}1 {other}"));
     assert!(apart.starts_with("-CROSSSLOT"), "{apart}");
     assert!(client.run("EXEC").starts_with("-EXECABORT"));
-    // Discarded, a queue leaves nothing behind.
+    // A discarded transaction leaves no state behind.
     client.run("MULTI");
     client.run("SET {a}1 v");
     assert_eq!(client.run("DISCARD"), "+OK");
@@ -86,7 +86,7 @@ fn a_queue_is_of_any_keys_and_what_is_watched_is_of_the_node_that_is_asked() {
     let moved = format!("-MOVED {slot} {}", cluster.nodes[primary].resp());
     assert_eq!(client.run("WATCH {a}1"), moved);
     let mut there = cluster.nodes[primary].client();
-    // A queue of several nodes, which guards nothing, is forgotten with DISCARD.
+    // DISCARD also clears a transaction that spans several nodes and watches no keys.
     there.run("MULTI");
     assert_eq!(there.run("SET {a}1 v"), "+QUEUED");
     assert_eq!(there.run(&format!("SET {other} v")), "+QUEUED");
@@ -105,7 +105,7 @@ fn a_queue_is_of_any_keys_and_what_is_watched_is_of_the_node_that_is_asked() {
     there.run("SET {a}1 mine");
     assert_eq!(there.run("EXEC"), "[+OK]");
     assert_eq!(client.run("GET {a}1"), "mine");
-    // A queue for another node cannot be guarded by keys that are watched here.
+    // Keys watched on this node cannot guard a transaction for another node.
     assert_eq!(there.run("WATCH {a}1"), "+OK");
     there.run("MULTI");
     assert_eq!(there.run(&format!("SET {other} w")), refused);

@@ -1,4 +1,4 @@
-//! WAIT: what it answers is so, and it comes without polling.
+//! WAIT returns an accurate count, without polling.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use fulmar_server::Minority;
 
 use crate::support::{Cluster, alone, settle, three};
 
-/// Keys of all nodes and cores.
+/// Keys spread over all nodes and cores.
 fn keys() -> impl Iterator<Item = String> {
     (0..24).map(|number| format!("key:{number}"))
 }
@@ -64,7 +64,7 @@ fn nothing_behind_a_wait_is_executed_and_nobody_else_waits() {
     assert_eq!(waiting.reply(), "1");
     assert_eq!(waiting.reply(), "+OK");
     assert_eq!(other.run("GET a"), "2");
-    // Inside a transaction it answers at once, with what is known.
+    // Inside a transaction, WAIT returns the current count at once.
     waiting.run("MULTI");
     waiting.run("WAIT 2 60000");
     assert_eq!(waiting.run("EXEC"), "[0]");

@@ -1,4 +1,4 @@
-//! A node made by hand, which knows the secret and says what it likes.
+//! A fake node that knows the secret and sends arbitrary frames.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -21,7 +21,7 @@ const OWN: Identity = Identity {
     core: 0,
 };
 
-/// What came, as far as the tests ask.
+/// A received frame, reduced to the parts that the tests check.
 #[derive(Debug, PartialEq)]
 enum Said {
     Pong(u64),
@@ -30,7 +30,7 @@ enum Said {
     Goodbye(Goodbye),
 }
 
-/// Its connection to a node.
+/// The fake node's connection to a real one.
 struct FakeNode {
     stream: TcpStream,
     input: Vec<u8>,
@@ -39,7 +39,7 @@ struct FakeNode {
 }
 
 impl FakeNode {
-    /// Connects with this secret, and proves that it knows it.
+    /// Connects and authenticates with `secret`.
     fn greet(node: &Node, secret: &[u8], purpose: Purpose, own: Identity) -> Self {
         let mut fake = Self {
             stream: connect(node.cluster()),
@@ -123,7 +123,7 @@ impl FakeNode {
     }
 }
 
-/// A cluster of one that serves.
+/// Starts a single-node cluster and waits until it serves.
 fn alone() -> Node {
     let node = Node::start(b"secret", &[]);
     let mut client = node.client();
@@ -142,7 +142,7 @@ fn a_node_that_proved_itself_is_answered() {
     assert_eq!(set, Said::Reply(b"+OK\r\n".to_vec()));
     let get = fake.forward(&head, &[b"GET", b"key"]);
     assert_eq!(get, Said::Reply(b"$5\r\nvalue\r\n".to_vec()));
-    // What is wrong with a command is for its client.
+    // A command's error comes back as an ordinary reply for its client.
     let wrong = fake.forward(&head, &[b"INCR", b"key"]);
     assert!(matches!(wrong, Said::Reply(text) if text.starts_with(b"-ERR")));
     let unknown = fake.forward(&head, &[b"NEVERMADE", b"key"]);
@@ -166,7 +166,7 @@ fn commands_for_another_start_or_for_all_nodes_are_not_executed() {
     assert_eq!(local, Said::Reply(b":0\r\n".to_vec()));
 }
 
-/// Its core has sent it again on a newer connection, or to who had the keys meanwhile.
+/// The sending core has since retried the write on a newer connection, or on the keys' interim owner.
 #[test]
 fn a_write_that_comes_late_is_not_executed() {
     let node = alone();
@@ -203,7 +203,7 @@ fn keys_of_another_node_are_not_answered_and_newer_topologies_waited_for() {
     assert!((1..16).contains(&theirs.len()), "{}", theirs.len());
     let mut blobs = [Blob::Whole(b"GET"), Blob::Whole(&theirs[0])].into_iter();
     fake.say(|encoder| encoder.forward(1_000, &newer, &mut blobs));
-    // It waits for a topology that never comes, and does not hold up other keys.
+    // The command waits for a topology that never arrives, without blocking other keys.
     for key in own {
         assert_eq!(
             fake.forward(&newer, &[b"GET", &key]),
@@ -219,7 +219,7 @@ fn a_command_in_parts_may_be_given_up_and_begun_again() {
     let mut fake = FakeNode::greet(&node, b"secret", Purpose::Forward, OWN);
     let head = fake.head(1);
     let value = vec![b'v'; PART_BYTES_MAX + 1];
-    // Two at the same time, their frames mixed; one is given up.
+    // Two commands with interleaved frames; one is aborted.
     for request in [1, 2] {
         let mut blobs = [
             Blob::Whole(b"SET"),
@@ -238,7 +238,7 @@ fn a_command_in_parts_may_be_given_up_and_begun_again() {
     let mut client = node.client();
     assert!(client.ask(&[b"GET", b"one"]) == value);
     assert_eq!(client.ask(&[b"GET", b"two"]), b"$-1");
-    // What was given up is not there to go on with.
+    // An aborted command cannot be continued.
     fake.say(|encoder| encoder.part(2, PART_BYTES_MAX as u64, b"v", true));
     assert_eq!(fake.said(), Said::Goodbye(Goodbye::Protocol));
     assert!(ends(&mut fake.stream));
@@ -247,7 +247,7 @@ fn a_command_in_parts_may_be_given_up_and_begun_again() {
 #[test]
 fn half_commands_take_their_share_of_memory_and_no_more() {
     let node = alone();
-    // 64 MiB a core, and a command of 4 MiB and 64 KiB at most: sixteen fit, and not one more.
+    // 64 MiB per core and at most 4 MiB + 64 KiB per command: fifteen fit, and the sixteenth waits.
     let begin = |fake: &mut FakeNode| {
         let head = fake.head(1);
         let arguments = [
@@ -275,7 +275,7 @@ fn half_commands_take_their_share_of_memory_and_no_more() {
         .stream
         .set_read_timeout(Some(crate::node::PATIENCE))
         .expect("an option");
-    // What one gives back, with its connection, is enough.
+    // Closing one connection frees enough memory.
     drop(fakes.pop());
     assert_eq!(waiting.said(), Said::Pong(7));
 }

@@ -37,7 +37,7 @@ fn a_node_with_another_secret_stays_outside() {
     let stranger = Node::start(b"guess", &[&first]);
     let second = Node::start(b"secret", &[&first]);
     wait_until_shared(&[&first, &second]);
-    // It had more time than the one that was let in.
+    // The node with the wrong secret has had more time to join than the admitted one.
     assert_eq!(first.client().members(), 2);
     let refused = stranger.client().ask(&[b"GET", b"key"]);
     assert!(refused.starts_with(b"-CLUSTERDOWN"), "{refused:?}");
@@ -48,7 +48,7 @@ fn clusters_do_not_merge() {
     let first = Node::start(b"secret", &[]);
     let second = Node::start(b"secret", &[&first]);
     wait_until_shared(&[&first, &second]);
-    // A cluster of its own, whose node is told of another one after a restart.
+    // A node founds its own cluster, then restarts with the other cluster's join addresses.
     let directory = TempDir::new().expect("a directory");
     let other = Server::start(config(b"secret", Vec::new(), directory.path())).expect("a node");
     let mut client = Client(connect(other.summary().resp));
@@ -61,7 +61,7 @@ fn clusters_do_not_merge() {
     wait("the cluster of one again", || {
         client.info("cluster_state") == "ok"
     });
-    // A node that joins meanwhile shows that there was time to.
+    // Another node joins meanwhile, which shows that there was enough time to merge.
     let third = Node::start(b"secret", &[&first]);
     wait_until_shared(&[&first, &second, &third]);
     assert_eq!(client.members(), 1);
@@ -115,7 +115,7 @@ fn what_is_no_node_is_cut_off_and_harms_nobody() {
         stream.write_all(&input).expect("it listens");
         assert!(ends(&mut stream), "{input:?}");
     }
-    // Half a greeting, and one that is never proven, get some time and no more.
+    // A partial handshake and an unauthenticated one both time out.
     let mut half = connect(first.cluster());
     half.write_all(&hello()[..20]).expect("it listens");
     let mut unproven = connect(first.cluster());
@@ -148,7 +148,7 @@ fn more_strangers_than_there_is_room_for_are_turned_away() {
     last.write_all(&hello()).expect("it listens");
     assert!(read_some(last, &mut [0; 512]) > 0);
     assert!(ends(&mut connect(first.cluster())));
-    // The others are still there.
+    // The earlier connections are still open.
     let one = strangers.first_mut().expect("there are some");
     one.write_all(&hello()).expect("it listens");
     assert!(read_some(one, &mut [0; 512]) > 0);
@@ -163,7 +163,7 @@ fn long_values_and_replies_pass_between_nodes_whole() {
     for bytes_count in [16_383, 16_384, 70_000, 4 << 20] {
         let byte = |at: usize| u8::try_from(at % 251).expect("below 251");
         let value: Vec<u8> = (0..bytes_count).map(byte).collect();
-        // Some of the keys are the other node's, whichever is asked.
+        // Whichever node is asked, some of the keys belong to the other.
         for key in keys().take(6) {
             assert_eq!(one.ask(&[b"SET", &key, &value]), b"+OK");
             assert!(two.ask(&[b"GET", &key]) == value);
@@ -171,7 +171,7 @@ fn long_values_and_replies_pass_between_nodes_whole() {
             assert_eq!(two.ask(&[b"DEL", &key]), b":1");
         }
     }
-    // Two values together are more than one command may take, which is said and nothing else.
+    // The two values together exceed the limit of a forwarded command; an error reply is the only effect.
     let value = vec![b'x'; 3 << 20];
     let pairs: [&[u8]; 5] = [b"MSET", b"{a}1", &value, b"{a}2", &value];
     let replies = [one.ask(&pairs), two.ask(&pairs)];
@@ -197,11 +197,11 @@ fn forwarded_commands_survive_a_failover() {
                 let until = Instant::now() + Duration::from_secs(3);
                 while Instant::now() < until {
                     for key in keys() {
-                        // Either client writes keys of its own.
+                        // Each client writes its own keys.
                         let key =
                             [&key[..], b"/", &[b'0' + u8::try_from(number).expect("few")]].concat();
                         assert_eq!(client.ask(&[b"SET", &key, b"new"]), b"+OK");
-                        // What was written last to the node that died may not have a copy.
+                        // The last writes to the dead node may not have been replicated.
                         let got = client.ask(&[b"GET", &key]);
                         assert!(got == b"new" || got == b"$-1", "{got:?}");
                     }

@@ -1,4 +1,4 @@
-//! Nodes in this process, and clients of theirs.
+//! In-process nodes and their clients.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -11,15 +11,14 @@ use tempfile::TempDir;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A node that is stopped when the test is over, or before.
+/// A node that is stopped when dropped, if not earlier.
 pub(crate) struct Node {
     server: Option<Server>,
     _directory: TempDir,
 }
 
 impl Node {
-    /// A node with this secret that joins `others`, or founds a cluster without copies if there are
-    /// none.
+    /// Starts a node that joins `others` with `secret`, or founds a cluster without replicas if `others` is empty.
     pub(crate) fn start(secret: &[u8], others: &[&Self]) -> Self {
         Self::with_replicas(0, secret, others)
     }
@@ -51,7 +50,7 @@ impl Node {
         Client(connect(self.resp()))
     }
 
-    /// Stops without a word to the other nodes' coordinators: to them it is silent.
+    /// Stops without notifying the other nodes' coordinators, which see only silence.
     pub(crate) fn stop(&mut self) {
         if let Some(server) = self.server.take() {
             server.shutdown().begin();
@@ -119,7 +118,7 @@ pub(crate) fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// A client that knows nothing of clusters.
+/// A client that is not cluster-aware.
 pub(crate) struct Client(pub(crate) TcpStream);
 
 impl Client {
@@ -156,7 +155,7 @@ impl Client {
         line
     }
 
-    /// What CLUSTER INFO tells of this node's cluster.
+    /// A field of CLUSTER INFO.
     pub(crate) fn info(&mut self, name: &str) -> String {
         let text = String::from_utf8(self.ask(&[b"CLUSTER", b"INFO"])).expect("text");
         let prefix = format!("{name}:");
@@ -168,7 +167,7 @@ impl Client {
         self.info("cluster_known_nodes").parse().unwrap_or(0)
     }
 
-    /// Primaries that own slots, as CLUSTER NODES lists them, and how many slots each has.
+    /// The slot count of each primary that owns slots, from CLUSTER NODES.
     fn shares(&mut self) -> Vec<usize> {
         let text = String::from_utf8(self.ask(&[b"CLUSTER", b"NODES"])).expect("text");
         let slots = |range: &str| {
@@ -209,7 +208,7 @@ pub(crate) fn keys() -> impl Iterator<Item = Vec<u8>> {
     (0..64).map(|number| format!("key:{number}").into_bytes())
 }
 
-/// Reads what is there, at least a byte; 0 is the end. A signal may interrupt the wait.
+/// Reads at least one byte, or returns 0 at the end of the stream. Retries if interrupted by a signal.
 pub(crate) fn read_some(stream: &mut TcpStream, bytes: &mut [u8]) -> usize {
     loop {
         match stream.read(bytes) {
@@ -220,7 +219,7 @@ pub(crate) fn read_some(stream: &mut TcpStream, bytes: &mut [u8]) -> usize {
     }
 }
 
-/// Whether the other side ends the connection, after whatever it says.
+/// Whether the remote end closes the connection; discards any data before that.
 pub(crate) fn ends(stream: &mut TcpStream) -> bool {
     let mut rest = Vec::new();
     match stream.read_to_end(&mut rest) {
