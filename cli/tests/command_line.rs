@@ -1,4 +1,4 @@
-//! What the binaries say about themselves, and `fulmar ping`, which needs no server of ours.
+//! The binaries' informational output, and `fulmar ping`, which needs no Fulmar server.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -31,7 +31,7 @@ fn answer_one_client(listener: &TcpListener) {
     let (mut client, _) = listener.accept().expect("a client");
     let mut bytes = [0; 4_096];
     while let Ok(count @ 1..) = client.read(&mut bytes) {
-        // Each command begins with the only asterisk in it.
+        // Each command contains exactly one asterisk, at its start.
         for _ in bytes[..count].iter().filter(|&&byte| byte == b'*') {
             client.write_all(b"+PONG\r\n").expect("it listens");
         }
@@ -48,7 +48,7 @@ fn ping_asks_the_server_that_the_environment_describes() {
     let server = thread::spawn(move || (0..3).for_each(|_| answer_one_client(&listener)));
     let node = format!("127.0.0.1:{port}");
     for command in [
-        // What is set for the local server has no part in it.
+        // With `--node`, the local server's configuration is ignored.
         fulmar(&["ping", "--node", &node]).env("FULMAR_CONFIG", "/no/such/file"),
         fulmar(&["ping"])
             .env("FULMAR_BIND", "0.0.0.0")
@@ -60,7 +60,7 @@ fn ping_asks_the_server_that_the_environment_describes() {
         assert_eq!(output.stdout, b"PONG\n");
     }
     server.join().expect("it answered all");
-    // Nobody listens there any more.
+    // The port is closed now.
     let output = run(&mut fulmar(&["ping", "--node", &node]));
     assert_eq!(output.status.code(), Some(3));
     let said = String::from_utf8_lossy(&output.stderr);

@@ -1,8 +1,8 @@
-//! What lies between nodes: streams and datagrams that can be kept from passing.
+//! A proxy between nodes that can block their streams and datagrams.
 //!
-//! A node listens on 127.0.0.1 and tells the others [`HOST`], where this listens at its cluster port. What comes
-//! there is passed on: a datagram with its sender's told address, which its port gives away; a stream's sender
-//! says who it is in its first frame.
+//! Each node listens on 127.0.0.1 but announces [`HOST`], where the proxy listens on the node's cluster port and
+//! forwards traffic. A datagram is forwarded from the announced address of its sender, which its source port
+//! identifies. A stream's first frame identifies its sender.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use crate::nodes::{cluster_port, free_port};
 use crate::relay::{Direction, Gate, relay};
 
-/// Where nodes and clients are told that nodes are.
+/// The address that nodes announce to each other and to clients.
 pub(crate) const HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 const HELLO_BYTES_MAX: usize = 256;
@@ -34,24 +34,24 @@ struct State {
     sockets: Vec<UdpSocket>,
 }
 
-/// A node, as it is seen from here.
+/// The proxy's view of a node.
 struct End {
     /// Its RESP port.
     port: u16,
-    /// Once it is known.
+    /// Set once the node's id is known.
     node_id: OnceLock<u64>,
     /// On the smaller side of a partition.
     is_apart: AtomicBool,
 }
 
 impl Between {
-    /// Chooses the ports of so many nodes, and waits for what comes for them.
+    /// Chooses ports for `count` nodes and starts listening for their traffic.
     pub(crate) async fn start(count: usize) -> Self {
         let (mut ends, mut sockets, mut listeners) = (Vec::new(), Vec::new(), Vec::new());
         while ends.len() < count {
             let port = free_port();
             let place = (HOST, cluster_port(port));
-            // One that was chosen before is bound.
+            // Binding fails if this port was already chosen.
             let Ok(listener) = TcpListener::bind(place).await else {
                 continue;
             };
@@ -71,23 +71,23 @@ impl Between {
         Self { state }
     }
 
-    /// The RESP port that a node is to have.
+    /// The RESP port that a node must use.
     pub(crate) fn port(&self, node: usize) -> u16 {
         self.state.ends[node].port
     }
 
-    /// Where others join a node.
+    /// The address at which other nodes join this one.
     pub(crate) fn join_address(&self, node: usize) -> String {
         format!("{HOST}:{}", cluster_port(self.port(node)))
     }
 
-    /// Who a node is: needed before any is cut off.
+    /// Registers a node's id; required before any partition.
     pub(crate) fn name(&self, node: usize, node_id: u64) {
         let known = self.state.ends[node].node_id.set(node_id);
         known.expect("named once");
     }
 
-    /// Nothing passes between these nodes and the others, and nobody is told.
+    /// Silently blocks all traffic between `nodes` and the other nodes.
     pub(crate) fn part(&self, nodes: &[usize]) {
         for &node in nodes {
             self.state.ends[node].is_apart.store(true, Ordering::SeqCst);
@@ -107,7 +107,7 @@ impl State {
         is_apart(from) != is_apart(to)
     }
 
-    /// Waits for as long as nothing passes between that node, if it is known, and another.
+    /// Waits while node `from_id`, if registered, is partitioned from node `to`.
     async fn wait_while_cut(&self, from_id: u64, to: usize) {
         let is_cut = || {
             let is_it = |end: &End| end.node_id.get() == Some(&from_id);
@@ -124,7 +124,7 @@ async fn pass_datagrams(to: usize, state: Arc<State>) {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         let Ok((count, sender)) = state.sockets[to].recv_from(&mut buffer).await else {
-            // The last one could not be delivered.
+            // The previous datagram could not be delivered.
             continue;
         };
         let is_sender = |end: &End| cluster_port(end.port) == sender.port();
@@ -138,7 +138,7 @@ async fn pass_datagrams(to: usize, state: Arc<State>) {
     }
 }
 
-/// The way between two nodes.
+/// The path between two nodes.
 struct Pair<'s> {
     state: &'s State,
     from_id: u64,
@@ -146,7 +146,7 @@ struct Pair<'s> {
 }
 
 impl Gate for Pair<'_> {
-    /// Its end does not pass either.
+    /// A partition also holds back the end of the stream.
     async fn may_pass(&self, _: Direction, _: usize) -> bool {
         self.state.wait_while_cut(self.from_id, self.to).await;
         true
@@ -173,7 +173,7 @@ async fn accept(listener: TcpListener, to: usize, state: Arc<State>) {
     }
 }
 
-/// What came until the first frame is whole, and the id of who says it.
+/// Reads until the first frame is complete; returns the bytes read and the sender's id.
 async fn read_hello(stream: &mut TcpStream) -> io::Result<(Vec<u8>, u64)> {
     let mut bytes = Vec::with_capacity(HELLO_BYTES_MAX);
     while bytes.len() < HELLO_BYTES_MAX {

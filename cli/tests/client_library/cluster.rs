@@ -1,4 +1,4 @@
-//! Clusters for these tests: some nodes, and what they count.
+//! Test clusters and access to their counters.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -11,7 +11,7 @@ use crate::between::Between;
 use crate::nodes::{Node, alone, free_port};
 use crate::proxy::Proxy;
 
-/// Nodes that have all their copies. Its fields are dropped in order: the nodes before their directory.
+/// A fully replicated cluster. Fields are dropped in order: the nodes before their directory.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     directory: TempDir,
@@ -23,7 +23,7 @@ impl Cluster {
         Self::start_announced(&vec![None; count])
     }
 
-    /// One node for each element; clients are told the address that it has, if any.
+    /// Starts one node per element, which is the address to announce to clients, if any.
     pub(crate) fn start_announced(announced: &[Option<String>]) -> Self {
         let mut cluster = Self::empty();
         for announced in announced {
@@ -33,8 +33,8 @@ impl Cluster {
         cluster
     }
 
-    /// One node for each proxy, which is where clients are told that it is; the nodes speak to each other through
-    /// what lies between them.
+    /// Starts one node per proxy, announcing that proxy's address to clients. Traffic between nodes goes through
+    /// `between`.
     pub(crate) fn start_between(between: &Between, proxies: &[Proxy]) -> Self {
         let mut cluster = Self::empty();
         for (index, proxy) in proxies.iter().enumerate() {
@@ -63,7 +63,7 @@ impl Cluster {
         }
     }
 
-    /// Starts one more.
+    /// Starts one more node.
     pub(crate) fn add(&mut self, announced: Option<&str>) {
         let flags: Vec<&str> = announced.map_or(vec![], |address| vec!["--announce", address]);
         let join = self.nodes.first().map(|node| node.port);
@@ -75,7 +75,7 @@ impl Cluster {
         self.directory.path()
     }
 
-    /// Until all nodes know each other, no copy is missing, and nothing is to be moved.
+    /// Waits until all nodes know each other, no copy is missing and no move is pending.
     pub(crate) fn wait_until_whole(&mut self) {
         let count = self.nodes.len();
         for node in &mut self.nodes {
@@ -97,7 +97,7 @@ impl Cluster {
         self.nodes.iter().map(address).collect()
     }
 
-    /// A number of INFO, over all nodes: `name:number`, or `name:calls=number,...`.
+    /// Sums an INFO field over all nodes: `name:number`, or `name:calls=number,...`.
     pub(crate) fn sum(&self, section: &str, name: &str) -> u64 {
         self.nodes
             .iter()
@@ -110,7 +110,7 @@ pub(crate) fn address(node: &Node) -> String {
     format!("127.0.0.1:{}", node.port)
 }
 
-/// A field of one node's INFO, if it has it.
+/// A field of one node's INFO, if present.
 fn field(node: &Node, section: &str, name: &str) -> Option<String> {
     let mut info = redis::cmd("INFO");
     let text: String = info
@@ -122,7 +122,7 @@ fn field(node: &Node, section: &str, name: &str) -> Option<String> {
     value.map(str::to_owned)
 }
 
-/// A number of one node's INFO; 0 if it has none.
+/// A numeric field of one node's INFO; 0 if absent.
 pub(crate) fn number(node: &Node, section: &str, name: &str) -> u64 {
     let value = field(node, section, name).unwrap_or_default();
     let digits = value.trim_start_matches("calls=").split(',').next();
@@ -135,7 +135,7 @@ fn node_id(node: &Node) -> u64 {
     u64::from_str_radix(&digits, 16).expect("16 digits")
 }
 
-/// A runtime as an application has one.
+/// A multi-threaded runtime, as a typical application uses.
 pub(crate) fn runtime() -> Runtime {
     Builder::new_multi_thread()
         .worker_threads(2)
@@ -144,12 +144,12 @@ pub(crate) fn runtime() -> Runtime {
         .expect("threads")
 }
 
-/// Whether the long runs are wanted.
+/// Whether long runs are enabled.
 pub(crate) fn is_long() -> bool {
     std::env::var_os("FULMAR_LONG").is_some()
 }
 
-/// A server without a cluster.
+/// A standalone server.
 pub(crate) struct Lone {
     process: Child,
     port: u16,
@@ -173,7 +173,7 @@ impl Lone {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         let process = command.spawn().expect("the binary starts");
-        // The client waits until it listens.
+        // The client waits until the server listens.
         Self { process, port }
     }
 

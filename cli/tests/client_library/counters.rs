@@ -79,7 +79,7 @@ fn a_split_counter_stays_within_its_bound_when_a_node_dies(cluster: &mut Cluster
             tokio::time::sleep(Duration::from_millis(500)).await;
             let early = added.load(Ordering::SeqCst);
             tokio::time::sleep(Duration::from_millis(500)).await;
-            // What was acknowledged in the half second before may not be replicated yet.
+            // Increments acknowledged in the last half second may not be replicated yet.
             let at_risk = added.load(Ordering::SeqCst) - early;
             victim.signal(Signal::KILL);
             victim.join();

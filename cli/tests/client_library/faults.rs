@@ -1,7 +1,7 @@
-//! A thousand who call while nodes are killed, paused, replaced, and cut off from them or from each other.
+//! A thousand tasks use the client while nodes are killed, paused, replaced, or cut off from it or from each other.
 //!
-//! What must hold: nobody waits beyond the time-out or gets another's reply, all are served again after a fault,
-//! no increment is applied twice, and no connection is left behind.
+//! Invariants: no call outlasts its timeout or gets another call's reply, all tasks are served again after a fault, no
+//! increment is applied twice, and no connection leaks.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use crate::workers::{ANY_LOST, Summary, Worker, count_stuck, key};
 
 const WORKERS: usize = 1_000;
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// A machine that is busy with a thousand tasks and three nodes is late by that much.
+/// The allowance for scheduling delays on a machine that runs a thousand tasks and three nodes.
 const SLACK: Duration = Duration::from_secs(1);
-/// Between a worker's calls.
+/// The pause between a worker's calls.
 const PAUSE: Duration = Duration::from_millis(200);
-/// For all to be served again.
+/// The time allowed for all workers to be served again.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// For a write to be replicated.
+/// The time allowed for a write to be replicated.
 const REPLICATED: Duration = Duration::from_millis(500);
-/// For all to leave a node that the others do not hear: it serves a branch.
+/// The time allowed for all workers to leave a partitioned node, which serves a branch.
 const LEFT: Duration = Duration::from_secs(4);
 
 fn fault_time() -> Duration {
@@ -43,7 +43,7 @@ fn options() -> Options {
         .ping_interval(Duration::from_secs(1))
 }
 
-/// A client, and a crowd of which all are served.
+/// Connects a client, starts the workers and waits until all are served.
 async fn begin(seeds: impl IntoIterator<Item = impl Into<String>>) -> (Client, Crowd) {
     let client = Client::connect_with(seeds, options())
         .await
@@ -53,12 +53,12 @@ async fn begin(seeds: impl IntoIterator<Item = impl Into<String>>) -> (Client, C
     (client, crowd)
 }
 
-/// A key whose value is itself: whoever reads it knows whether the reply is its own.
+/// A key whose value is its own name, so that a reader can detect a mismatched reply.
 fn name(worker: usize) -> String {
     format!("name:{worker}")
 }
 
-/// Tasks that call until they are told to stop.
+/// Tasks that use the client until they are stopped.
 struct Crowd {
     workers: Arc<Vec<Worker>>,
     is_over: Arc<AtomicBool>,
@@ -78,7 +78,7 @@ impl Crowd {
                 (client.clone(), Arc::clone(&workers), Arc::clone(&is_over));
             tasks.spawn(async move {
                 let key = key(index);
-                // Not all at once.
+                // Staggers the workers' starts.
                 tokio::time::sleep(PAUSE * u32::try_from(index).unwrap_or(0) / 1_000).await;
                 while !is_over.load(Ordering::Relaxed) {
                     let started = Instant::now();
@@ -104,10 +104,10 @@ impl Crowd {
         }
     }
 
-    /// Until every worker has had a call served that began later than now.
+    /// Waits until every worker has succeeded with a call that started after this point.
     async fn wait_until_all_are_served(&self, after: &str) {
         let started = Instant::now();
-        // A call that began before may end in this time.
+        // Gives calls already in flight time to finish.
         tokio::time::sleep(PAUSE).await;
         count_stuck(&self.workers);
         let mut stuck = WORKERS;
@@ -128,7 +128,7 @@ impl Crowd {
         assert!(!is_long() || longest < TIMEOUT + SLACK, "{longest:?}");
     }
 
-    /// What each worker's confirmed increments come to.
+    /// Each worker's total of confirmed increments.
     fn added(&self) -> Vec<i64> {
         self.workers.iter().map(Worker::added).collect()
     }
@@ -142,12 +142,12 @@ impl Crowd {
     }
 }
 
-/// Changes when a range's primary does, on purpose or not: what was not replicated then is lost.
+/// Changes whenever a range's primary changes, planned or not; unreplicated writes are lost at that point.
 fn epochs(cluster: &Cluster) -> u64 {
     cluster.sum("cluster", "cluster_epoch")
 }
 
-/// Compares each worker's number with what it was told, of which so much may be lost; how much is, at least.
+/// Checks that each worker's counter lost at most `lost_max` increments; returns a lower bound on the total lost.
 async fn check_numbers(
     client: &Client,
     workers: &[Worker],
@@ -169,11 +169,11 @@ async fn check_numbers(
 }
 
 fn connections(node: &Node) -> u64 {
-    // But for the one that asks.
+    // Excludes the connection that sends INFO.
     number(node, "clients", "connected_clients").saturating_sub(1)
 }
 
-/// Until no node has more connections than this.
+/// Waits until no node has more than `most` connections.
 async fn wait_until_connections_are_at_most(cluster: &Cluster, most: u64) {
     let started = Instant::now();
     loop {
@@ -210,7 +210,7 @@ fn paths_that_lose_replies_or_are_cut_lose_no_write_and_apply_none_twice() {
         crowd.wait_until_all_are_served("a cut path").await;
         let workers = crowd.stop().await;
         assert!(Summary::of(&workers).doubtful > 0, "the faults were felt");
-        // On a machine that is too busy for them, nodes take over from each other.
+        // An overloaded machine can cause spurious failovers.
         let is_kept = epochs(&cluster) == epochs_before;
         eprintln!("nothing can be lost: {is_kept}");
         let lost_max = if is_kept { 0 } else { ANY_LOST };
@@ -250,7 +250,7 @@ fn nodes_that_stand_still_die_and_are_replaced_apply_nothing_twice() {
 
         let workers = crowd.stop().await;
         check_numbers(&client, &workers, |_| ANY_LOST).await;
-        // Two for each role that is used: routed, and plain for hot keys.
+        // Two connections for each role in use: routed, and plain for hot keys.
         wait_until_connections_are_at_most(&cluster, 4).await;
         drop(client);
         wait_until_connections_are_at_most(&cluster, 0).await;
@@ -266,7 +266,7 @@ fn nodes_that_the_others_do_not_hear_are_left_and_only_what_they_had_alone_is_lo
     }
 }
 
-/// Clients hear all of so many nodes, but these and the others don't hear each other for a while.
+/// Partitions the nodes in `apart` from the rest for a while; clients can still reach all `count` nodes.
 fn part(count: usize, apart: &[usize]) {
     runtime().block_on(async {
         let between = Between::start(count).await;
@@ -299,7 +299,7 @@ fn part(count: usize, apart: &[usize]) {
     });
 }
 
-/// A thousand threads while a node stands still and goes on.
+/// A thousand threads use the blocking client while a node is paused and resumed.
 fn threads(cluster: &Cluster) {
     let client = blocking::Client::connect_with(cluster.seeds(), options()).expect("it answers");
     let workers: Vec<Worker> = (0..WORKERS).map(|_| Worker::default()).collect();

@@ -1,4 +1,4 @@
-//! All that the client offers, against nodes that are well.
+//! The client's whole API, against healthy nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -142,7 +142,7 @@ async fn replicas(cluster: &Cluster) {
             assert!(started.elapsed() < MINUTE, "it is replicated");
         }
     }
-    // A node sends on what it would redirect for the moment that others need to hear of a new epoch.
+    // Just after an epoch change, a node forwards instead of redirecting, while the others learn of the epoch.
     let sent_on = cluster.sum("cluster", "cluster_forwards_sent") - routed;
     assert!(
         sent_on < 10,
@@ -190,7 +190,7 @@ fn threads(cluster: &Cluster) {
     assert_eq!(counter.get().expect("numbers"), 1_000);
 }
 
-/// Each node goes, and another one comes at another address, one after the other.
+/// Replaces the nodes one at a time with nodes at new addresses.
 fn addresses_change(cluster: &mut Cluster) {
     let runtime = runtime();
     let seeds = cluster.seeds();

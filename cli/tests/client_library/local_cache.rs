@@ -1,4 +1,4 @@
-//! What a client keeps is what the servers have, whatever becomes of them.
+//! The client's local cache stays consistent with the servers, whatever happens to them.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,6 @@
-//! `fulmar-client` against real nodes: all it offers, and what becomes of it under faults.
+//! `fulmar-client` against real nodes: its whole API, and its behaviour under faults.
 //!
-//! The runs are short; `FULMAR_LONG=1` makes the faults last longer. What is measured is printed with
-//! `--nocapture`.
+//! The runs are short; `FULMAR_LONG=1` makes the faults last longer. `--nocapture` shows the measurements.
 
 mod between;
 mod cluster;

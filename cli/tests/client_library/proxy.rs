@@ -1,4 +1,4 @@
-//! What lies between a client and a node: a path that can be cut, or that loses replies.
+//! A proxy between a client and a node that can block traffic or lose replies.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::relay::{Direction, Gate, relay};
 
-/// What the path does.
+/// How the proxy treats traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Path {
-    /// All passes.
+    /// Forwards everything.
     Open = 0,
-    /// Nothing passes, and nobody is told: what is sent waits, as in a partition.
+    /// Silently holds back all data, as in a partition.
     Cut = 1,
-    /// Requests pass; of the pieces of replies one in [`LOST`] ends its connection instead.
+    /// Forwards requests, but closes the connection in place of one in [`LOST`] reply chunks.
     LosesReplies = 2,
 }
 
@@ -37,7 +37,7 @@ struct State {
 }
 
 impl Proxy {
-    /// So many, at one of the addresses of loopback.
+    /// Starts `count` proxies on the loopback address `host`.
     pub(crate) async fn start_all(count: usize, host: Ipv4Addr) -> Vec<Self> {
         let mut all = Vec::new();
         while all.len() < count {
@@ -46,7 +46,7 @@ impl Proxy {
         all
     }
 
-    /// A path to nowhere yet.
+    /// Starts a proxy that has no target yet.
     async fn start(host: Ipv4Addr) -> Self {
         let listener = TcpListener::bind((host, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("bound");

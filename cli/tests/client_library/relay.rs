@@ -1,4 +1,4 @@
-//! Two streams joined, piece by piece.
+//! Relays data between two streams, chunk by chunk.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-/// Which way a piece goes.
+/// The direction in which a chunk travels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
     /// From the first stream to the second.
@@ -15,18 +15,18 @@ pub(crate) enum Direction {
     Back,
 }
 
-/// What pieces meet on their way.
+/// Delays or rejects chunks.
 pub(crate) trait Gate {
-    /// Waits for as long as a piece of this length has to, and tells whether it may pass then. The length is 0 at
-    /// the end of what it comes from.
+    /// Delays a chunk of `count` bytes as needed, then returns whether to forward it. `count` is 0 at the end of the
+    /// source stream.
     fn may_pass(&self, direction: Direction, count: usize) -> impl Future<Output = bool> + Send;
 }
 
-/// Passes on what comes on either, until one ends or a piece may not pass.
+/// Forwards data both ways until a stream ends or the gate rejects a chunk.
 pub(crate) async fn relay(first: TcpStream, second: TcpStream, gate: &impl Gate) {
     let (from_first, to_first) = first.into_split();
     let (from_second, to_second) = second.into_split();
-    // The first to end drops, and so closes, both.
+    // When either direction ends, both streams are dropped and thus closed.
     tokio::select! {
         _ = pass(from_first, to_second, Direction::There, gate) => {}
         _ = pass(from_second, to_first, Direction::Back, gate) => {}

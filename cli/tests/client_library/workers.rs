@@ -1,4 +1,4 @@
-//! Many who call at once, each with a number of its own to count, and what they saw.
+//! Concurrent workers that each increment their own counter, and their statistics.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use fulmar_client::Result;
 
-/// A failover loses what was not replicated.
+/// No bound on lost increments: a failover loses unreplicated writes.
 pub(crate) const ANY_LOST: i64 = i64::MAX;
 
-/// One who calls.
+/// One worker's statistics.
 #[derive(Debug, Default)]
 pub(crate) struct Worker {
     added: AtomicI64,
@@ -20,14 +20,14 @@ pub(crate) struct Worker {
     calls: AtomicU64,
     errors: AtomicU64,
     longest_ms: AtomicU64,
-    /// How often each error came.
+    /// How often each error occurred.
     texts: Mutex<BTreeMap<String, u64>>,
-    /// Since it was last asked for.
+    /// Whether a call has succeeded since the last check.
     has_succeeded: AtomicBool,
 }
 
 impl Worker {
-    /// Takes down a call, of an increment or of a read.
+    /// Records the result of an increment or a read.
     pub(crate) fn note<T>(&self, started: Instant, result: &Result<T>, is_increment: bool) {
         let ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.longest_ms.fetch_max(ms, Ordering::Relaxed);
@@ -52,7 +52,7 @@ impl Worker {
         }
     }
 
-    /// Checks what the server said the number is now. At most so many that were confirmed may be lost.
+    /// Checks the counter value that the server returned. At most `lost_max` confirmed increments may be lost.
     pub(crate) fn check_reply(&self, number: i64, lost_max: i64) {
         let low = self.added();
         let high = low + self.doubtful.load(Ordering::Relaxed);
@@ -69,7 +69,7 @@ impl Worker {
     }
 }
 
-/// What all of them saw.
+/// The combined statistics of all workers.
 pub(crate) struct Summary {
     pub(crate) calls: u64,
     pub(crate) errors: u64,
@@ -128,13 +128,13 @@ impl fmt::Display for Summary {
     }
 }
 
-/// How many have had no success since this was last called.
+/// The number of workers without a successful call since this was last called.
 pub(crate) fn count_stuck(workers: &[Worker]) -> usize {
     let has_succeeded = |worker: &&Worker| worker.has_succeeded.swap(false, Ordering::Relaxed);
     workers.len() - workers.iter().filter(has_succeeded).count()
 }
 
-/// The number that a worker's increments are at.
+/// The key of a worker's counter.
 pub(crate) fn key(worker: usize) -> String {
     format!("worker:{worker}")
 }

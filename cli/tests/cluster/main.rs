@@ -49,7 +49,7 @@ fn lacks_no_copy(node: &Node) -> bool {
     status.is_some_and(|status| status["shortage"]["copies"] == 0)
 }
 
-/// Two nodes, each of which has everything.
+/// Starts two nodes that each hold a copy of every range.
 fn two_nodes(directory: &Path) -> [Node; 2] {
     let mut first = Node::start(directory, free_port(), None);
     let mut second = Node::start(directory, free_port(), Some(first.port));
@@ -68,7 +68,7 @@ fn a_drained_node_hands_over_in_one_epoch_and_is_filled_when_it_returns() {
     let epoch = |node: &Node| node.status().and_then(|status| status["epoch"].as_u64());
     let before = epoch(&first).expect("a number");
     second.terminate();
-    // The signal takes a moment; that the node is ready must not be its last word.
+    // The signal takes a moment to arrive, but the node must then stop reporting ready.
     let mut said = second.readiness();
     while said.contains("ready\"}") {
         said = second.readiness();
@@ -84,7 +84,7 @@ fn a_drained_node_hands_over_in_one_epoch_and_is_filled_when_it_returns() {
     second.wait_until_ready();
     assert_eq!(members(&second), 2);
     assert_eq!(count_present(&second), KEYS);
-    // Whoever is filled can be what is left.
+    // Once refilled, the second node can be the only survivor.
     first.terminate();
     assert!(first.join().0.success());
     second.wait_until(|node| members(node) == 1);
@@ -98,7 +98,7 @@ fn a_drained_node_hands_over_in_one_epoch_and_is_filled_when_it_returns() {
     );
 }
 
-/// Runs `fulmar cluster` with these words: its exit code, and all that it said.
+/// Runs `fulmar cluster` with these arguments; returns its exit code and all its output.
 fn operate(port: u16, words: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_fulmar"));
     command.arg("cluster").args(words);
@@ -171,8 +171,8 @@ fn operators_see_and_steer_a_cluster() {
     assert_eq!(count_present(&first), KEYS);
 }
 
-/// The `redis` crate's cluster client, from the address of one node: values of all sizes, whoever has
-/// their keys, and each counted once, also when a node was killed, is back, has left, and when another joined.
+/// The `redis` crate's cluster client, given one seed, finds values of all sizes on any node, and each key counts once.
+/// This also holds after a node is killed, returns or leaves, and after another joins.
 #[test]
 fn a_cluster_client_follows_its_keys() {
     let _alone = alone();
@@ -226,7 +226,7 @@ fn a_cluster_client_follows_its_keys() {
         })
     };
     assert!(owned(&first), "each node has its third");
-    // A connection of this client does not ask for the map again when a node refuses to be connected to.
+    // This client does not refresh a connection's slot map when a node refuses connections.
     let check_anew = || check(&mut client.get_connection().expect("it listens"));
     let settle = |first: &mut Node, count| {
         first.wait_until(|node| members(node) == count && lacks_no_copy(node));

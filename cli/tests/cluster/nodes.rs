@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
-/// Longest wait for anything: the machine may be busy with much else.
+/// The timeout of every wait; long, because the machine may be heavily loaded.
 const PATIENCE: Duration = Duration::from_secs(60);
 const LINES_SHOWN: usize = 30;
 const LOOK: Duration = Duration::from_millis(50);
@@ -26,12 +26,12 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts one; its state is below `directory`.
+    /// Starts a node that keeps its state under `directory`.
     pub(crate) fn start(directory: &Path, port: u16, join: Option<u16>) -> Self {
         Self::start_with(directory, port, join, &[])
     }
 
-    /// Starts one with more flags.
+    /// Starts a node with extra flags.
     pub(crate) fn start_with(
         directory: &Path,
         port: u16,
@@ -88,7 +88,7 @@ impl Node {
         serde_json::from_str(&text).ok()
     }
 
-    /// What `/-/readyz` says; nothing if nobody listens.
+    /// The response of `/-/readyz`; empty if the node is not listening.
     pub(crate) fn readiness(&self) -> String {
         let ask = || -> std::io::Result<String> {
             let address = (Ipv4Addr::LOCALHOST, http_port(self.port));
@@ -139,7 +139,7 @@ impl Node {
         rustix::process::kill_process(pid, signal).expect("it runs");
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     pub(crate) fn join(&mut self) -> (ExitStatus, Duration) {
         let started = Instant::now();
         loop {
@@ -159,12 +159,12 @@ impl Drop for Node {
     }
 }
 
-/// A RESP port with all the others that a node needs beside it free.
+/// A free RESP port for which the node's other ports are free too.
 pub(crate) fn free_port() -> u16 {
     let mut next = RandomState::new().hash_one(0);
     loop {
         next = next.wrapping_add(4);
-        // Below the ports that the kernel gives to those who connect.
+        // Below the kernel's ephemeral port range.
         let port = 10_000 + u16::try_from(next % 10_000).expect("below 10,000") / 4 * 4;
         let cluster = cluster_port(port);
         let tcp = [port, port + 1, http_port(port), cluster, cluster + 1];
@@ -184,7 +184,7 @@ pub(crate) fn cluster_port(port: u16) -> u16 {
     port + 10_000
 }
 
-/// One cluster at a time: a machine that is busy with two takes nodes for dead.
+/// Allows one cluster at a time: under the load of two, live nodes are declared dead.
 pub(crate) fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)

@@ -1,6 +1,6 @@
-//! `loadgen` from outside: what it measures, and how it ends when the target misbehaves.
+//! Black-box tests of `loadgen`: what it measures, and how it exits when the target misbehaves.
 //!
-//! Every run has a time limit of its own, so that a hang of the program is a failure here.
+//! Every run has its own timeout, so that a hang fails the test.
 
 mod target;
 
@@ -34,14 +34,14 @@ fn start(target: &str, flags: &str) -> Child {
         .expect("the program starts")
 }
 
-/// Waits for the end; a run that does not end is killed and fails the test.
+/// Waits for the child to exit; one that hangs is killed and fails the test.
 fn finish(child: Child, began: Instant) -> Run {
     let pid = Pid::from_child(&child);
     let (ended, waiting) = std::sync::mpsc::channel::<()>();
     let watchdog = std::thread::spawn(move || {
         let is_hung = waiting.recv_timeout(RUN_TIME_MAX).is_err();
         if is_hung {
-            // Not yet waited for, so the id is still this child's.
+            // The child is not reaped yet, so its pid is still valid.
             kill_process(pid, Signal::KILL).expect("the child runs");
         }
         is_hung
@@ -68,7 +68,7 @@ fn run(target: &str, flags: &str) -> Run {
     finish(start(target, flags), began)
 }
 
-/// Runs with --json; answers the figures too.
+/// Runs with `--json` and also returns the parsed report.
 fn run_json(target: &Target, flags: &str) -> (Run, Value) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("figures.json");
@@ -80,7 +80,7 @@ fn run_json(target: &Target, flags: &str) -> (Run, Value) {
     (run, figures)
 }
 
-/// The row of an operation in the figures.
+/// An operation's row in the report.
 fn row<'a>(figures: &'a Value, name: &str) -> &'a Value {
     let rows = figures["operations"].as_array().expect("rows");
     rows.iter()
@@ -107,8 +107,8 @@ fn slower_than(figures: &Value, limit: &str) -> u64 {
 
 #[test]
 fn a_stall_shows_in_full_in_an_open_loop_and_hides_in_a_closed_one() {
-    // Nobody is answered for 300 ms, half-way. 2,000 requests a second are due meanwhile: 600
-    // late by 300 ms down to 0, so 400 by more than 100 ms and 580 by more than 10 ms.
+    // The target stalls for 300 ms halfway through. At 2,000 requests a second, 600 are delayed by 0 to 300 ms: 400 by
+    // more than 100 ms and 580 by more than 10 ms.
     let pause = Duration::from_millis(300);
     let stall = Fault::Stall {
         at_request: 2_000,
@@ -144,7 +144,7 @@ fn a_stall_shows_in_full_in_an_open_loop_and_hides_in_a_closed_one() {
         run.stdout
     );
 
-    // The closed loop stops asking while it waits: 8 connections, so 8 slow requests.
+    // The closed loop stops sending while it waits: 8 connections, so 8 slow requests.
     let target = Target::start(Protocol::Resp, stall);
     let (run, closed) = run_json(&target, "--requests 4000 --connections 8");
     assert_eq!(run.code, 0, "{}", run.stderr);
@@ -350,7 +350,7 @@ fn replies_nobody_asked_for_end_the_run() {
 
 #[test]
 fn a_target_of_another_protocol_ends_the_run() {
-    // The RESP server sees a line that is no array and closes.
+    // The RESP server reads a line that is not an array and closes the connection.
     let target = Target::start(Protocol::Resp, Fault::None);
     let run = run(&target.address(), "--protocol http --requests 10");
     assert_eq!(run.code, 1);
@@ -479,7 +479,7 @@ fn the_page_with_plots_is_written() {
     assert!(page.contains("open loop at 500 requests/s"), "{page}");
 }
 
-/// The starts of an operation's intervals, in seconds of the measurement.
+/// The start times of an operation's intervals, in seconds since measurement began.
 fn logged(path: &Path, operation: &str) -> Vec<f64> {
     let log = std::fs::read(path).expect("written");
     let entries = IntervalLogIterator::new(&log).map(|entry| entry.expect("readable"));
@@ -524,7 +524,7 @@ fn targets_have_their_turns_and_are_compared() {
     {
         assert_eq!(side["name"], name);
         assert_eq!(count(side, "all"), 1_500);
-        // Filled once, not in each round.
+        // The keys are preloaded once, not in each round.
         assert_eq!(target.requests(), 1_600);
     }
     let page = std::fs::read_to_string(path("page.html")).expect("written");

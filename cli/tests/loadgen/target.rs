@@ -1,5 +1,5 @@
-//! A tiny server to point the load generator at: a map behind RESP or HTTP, one thread for each
-//! connection, with faults on request. It counts every request that it has read.
+//! A tiny target for the load generator: a map served over RESP or HTTP, with one thread per connection and optional
+//! faults. It counts every request that it reads.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,26 +9,26 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// What the server does wrong.
+/// The fault to inject.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// No fault.
     None,
-    /// When it has read so many requests, it answers nobody for a while, once.
+    /// After reading `at_request` requests, stalls all replies once for `pause`.
     Stall { at_request: u64, pause: Duration },
-    /// When it has read so many requests, it closes all connections and the listener.
+    /// After reading `at_request` requests, closes all connections and the listener.
     Die { at_request: u64 },
     /// It reads and never answers.
     Silent,
     /// Each `every`-th value has a wrong byte.
     Corrupt { every: u64 },
-    /// Writes are answered by an error.
+    /// Writes get an error reply.
     RefuseWrites,
-    /// Every reply comes twice.
+    /// Every reply is sent twice.
     AnswerTwice,
 }
 
-/// How the server is spoken to.
+/// The protocol that the server speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Resp,
@@ -90,7 +90,7 @@ impl Target {
         Self { address, state }
     }
 
-    /// Where it listens, as --target takes it.
+    /// The listening address, in the format of `--target`.
     pub(crate) fn address(&self) -> String {
         self.address.to_string()
     }
