@@ -1,8 +1,8 @@
-//! Memory is one: whatever came before and wherever it lies, the newest values that fit are there.
+//! The shards' memory acts as one pool: the newest values that fit are kept, whatever the history and the shard.
 //!
-//! A random walk over lengths, hash tags, deadlines and speeds of writing, for hours of a clock that only the walk
-//! moves. Beside the shards stands a perfect LRU of the same limit; what they lack of its bytes is their
-//! shortfall. No value that fits is refused, and the limit holds. The long form tells of each step:
+//! A random walk over value lengths, hash tags, deadlines and write rates, for hours of virtual time. The shards are
+//! compared with a perfect LRU of the same limit; the share of its bytes that they lack is their shortfall. No value
+//! that fits is refused, and the limit holds. The long form prints each step:
 //! `FULMAR_WALK_MIB=256 cargo test --release -p fulmar-shard --test memory -- --nocapture`.
 
 mod perfect_lru;
@@ -15,18 +15,18 @@ use fulmar_shard::{Balancer, Engines};
 use perfect_lru::{ITEM_BYTES, PerfectLru};
 
 const MIB: usize = 1 << 20;
-/// Looks at what is there, in each step.
+/// Measurements of the shortfall per step.
 const LOOKS: usize = 4;
-/// How often memory may change hands,
+/// The interval at which memory is rebalanced between shards.
 const TICK_MS: u64 = 100;
-/// and how many turns of a core, each with so much work, are between.
+/// A core's turns between two ticks, and the work budget of each turn.
 const TURNS_PER_TICK: usize = 800;
 const WORK_PER_TURN: usize = 128;
-/// To write as much as all shards have takes so long, at least and at most.
+/// The minimum and maximum time to write as many bytes as all shards hold.
 const TURN_MS: (f64, f64) = (2_500.0, 5e6);
-/// One key in so many has a deadline,
+/// One key in this many has a deadline.
 const KEYS_PER_DEADLINE: usize = 5;
-/// this far away at most.
+/// The longest TTL.
 const TTL_MS_MAX: f64 = 1e7;
 
 struct Caches(Vec<Cache>);
@@ -48,14 +48,14 @@ struct Setup {
     eviction: Eviction,
 }
 
-/// What is written for a while.
+/// The workload of one step.
 #[derive(Debug)]
 struct Step {
     lengths: Vec<usize>,
-    /// Of ten keys, so many have the same tag.
+    /// How many keys in ten share one hash tag.
     tagged: usize,
     turn_ms: f64,
-    /// Between two new keys, so many old ones are read.
+    /// Reads of old keys per new key.
     reads: usize,
 }
 
@@ -92,7 +92,7 @@ impl Walk {
         }
     }
 
-    /// Up to `max`, as likely between 10 and 100 as between 1,000 and 10,000.
+    /// A log-uniform random number up to `max`.
     fn any_up_to(&mut self, max: f64) -> f64 {
         max.powf(self.random.f64())
     }
@@ -113,16 +113,16 @@ impl Walk {
             turn_ms: TURN_MS.0 * self.any_up_to(TURN_MS.1 / TURN_MS.0),
             reads: match self.setup.eviction {
                 Eviction::Lru => self.random.usize(0..3),
-                // What others keep of what was read is not the newest.
+                // With reads, other policies do not keep the most recently used items.
                 _ => 0,
             },
         }
     }
 
-    /// Writes new keys until they fill so much memory.
+    /// Writes new keys until they fill `bytes` of memory.
     fn write(&mut self, step: &Step, bytes: usize) {
         let mut written = 0;
-        // A tag is at home in one shard; the key tells in which it is.
+        // A tag maps to one shard; each key encodes its shard.
         let tag = self.random.u64(..);
         while written < bytes {
             let is_tagged = self.random.usize(0..10) < step.tagged;
@@ -158,7 +158,7 @@ impl Walk {
         self.perfect.set(key, len, deadline_ms);
     }
 
-    /// One of the newest million keys, as a client would: what is missing is written again.
+    /// Reads one of the newest million keys and, like a client, writes it again on a miss.
     fn read(&mut self) {
         let number = self.keys_count - self.random.u64(0..self.keys_count.min(1_000_000));
         let mut keys = (0..self.setup.shards_count as u64).map(|home| (number << 8) | home);
@@ -176,7 +176,7 @@ impl Walk {
         }
     }
 
-    /// Lets time pass, and the shards do what they do meanwhile.
+    /// Advances time and runs the shards' background work.
     fn pass(&mut self, ms: f64) {
         self.now_ms += ms;
         while self.now_ms >= self.next_tick_ms as f64 {
@@ -227,7 +227,7 @@ impl Walk {
         assert!(used.sum::<u64>() <= self.setup.limit as u64 + self.lent_bytes());
     }
 
-    /// What shards have beyond the limit for values that were longer than all they had.
+    /// Bytes lent to shards beyond the limit, for values larger than a shard's whole memory.
     fn lent_bytes(&self) -> u64 {
         let limits = self.caches.0.iter();
         let limits = limits.map(|cache| cache.stats().memory_bytes_max);
@@ -236,7 +236,7 @@ impl Walk {
         lent_bytes
     }
 
-    /// The mean shortfall and the largest. Each step writes as much as all shards have.
+    /// Returns the mean and the largest shortfall. Each step writes as many bytes as all shards hold.
     fn run(mut self, steps: usize, is_told: bool) -> (f64, f64) {
         let mut shortfalls = Vec::new();
         let fill = Step {
@@ -288,7 +288,7 @@ fn walk(eviction: Eviction) {
                 mean * 100.0,
                 most * 100.0
             );
-            // Of little memory, what each shard has for itself is a larger part.
+            // With little memory, the per-shard overhead is a larger share.
             let allowed = match (long.is_some(), value_bytes_max > 16 << 10) {
                 (true, false) => 0.07,
                 (true, true) => 0.12,
@@ -310,7 +310,7 @@ fn so_they_are_under_s3_fifo() {
     walk(Eviction::S3Fifo);
 }
 
-/// Within two seconds, so that memory must change hands as fast as it is written.
+/// The writes take at most two seconds, so rebalancing must keep up with them.
 #[test]
 fn one_tag_gets_what_others_do_not_use() {
     let setup = Setup {
@@ -333,7 +333,7 @@ fn one_tag_gets_what_others_do_not_use() {
     }
 }
 
-/// One shard has nearly all when long values come to the others, two at once.
+/// One shard has nearly all the memory when the others receive long values, two at once.
 #[test]
 fn a_value_that_is_longer_than_its_shard_finds_room() {
     let mut walk = Walk::new(Setup {
@@ -366,7 +366,7 @@ fn a_value_that_is_longer_than_its_shard_finds_room() {
     }
 }
 
-/// Down and up, while one shard is written to more than the others.
+/// The limit falls and rises while one shard gets more writes than the others.
 #[test]
 fn memory_follows_a_limit_that_changes() {
     let mut walk = Walk::new(Setup {
@@ -405,7 +405,7 @@ fn memory_follows_a_limit_that_changes() {
     }
 }
 
-/// It is not lent what the others can't give back.
+/// The shard is not lent memory that the others cannot free.
 #[test]
 fn where_nothing_may_go_one_shard_gets_what_is_free_and_no_more() {
     let mut walk = Walk::new(Setup {
@@ -435,7 +435,7 @@ fn where_nothing_may_go_one_shard_gets_what_is_free_and_no_more() {
     );
 }
 
-/// Engines of which one is in use.
+/// Engines, one of which may be busy.
 struct BusyCaches {
     caches: Caches,
     in_use: Option<usize>,
@@ -477,7 +477,7 @@ fn fill_while_some_are_in_use(seed: u64) {
     };
     let all: u64 = limits(&engines).iter().sum();
     for turn in 0..40 {
-        // Now one shard is written to, now another; at every other tick one can't be asked.
+        // Writes go to one shard, then to another; on every second tick one shard is busy.
         let place = turn / 20;
         engines.in_use = (turn % 2 == 1).then(|| walk.random.usize(0..4));
         for _ in 0..walk.random.usize(0..10_000) {

@@ -1,20 +1,20 @@
-//! What a cache would hold if each byte of its limit were used, and all shards were one.
+//! An ideal LRU cache: it has no shards and uses every byte of its limit.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use hashbrown::HashMap;
 
-/// What the engine needs beside an item's key and value,
+/// The engine's overhead per item, besides key and value.
 pub(crate) const ITEM_BYTES: usize = 24;
-/// and beside its deadline.
+/// The extra overhead of a deadline.
 const DEADLINE_BYTES: usize = 8;
 
 #[derive(Clone, Copy)]
 struct Item {
     value_bytes: usize,
     deadline_ms: Option<u64>,
-    /// The number of its last use.
+    /// The sequence number of its last use.
     used: u64,
 }
 
@@ -25,14 +25,14 @@ impl Item {
     }
 }
 
-/// See the module's head. Keys are numbers.
+/// The ideal cache. Keys are numbers.
 #[derive(Default)]
 pub(crate) struct PerfectLru {
     items: HashMap<u64, Item>,
     bytes: usize,
     bytes_max: usize,
     uses_count: u64,
-    /// Keys by use, the oldest first; those that were used again later stand here still.
+    /// Keys in order of use, oldest first; a key that is used again leaves a stale entry.
     uses: VecDeque<(u64, u64)>,
     deadlines: BinaryHeap<Reverse<(u64, u64)>>,
 }
@@ -74,7 +74,7 @@ impl PerfectLru {
         }
     }
 
-    /// Lets go what has expired.
+    /// Removes expired items.
     pub(crate) fn advance(&mut self, now_ms: u64) {
         while let Some(&Reverse((deadline_ms, key))) = self.deadlines.peek() {
             if deadline_ms > now_ms {
@@ -87,13 +87,13 @@ impl PerfectLru {
         }
     }
 
-    /// The length of its value and its deadline, if it is there.
+    /// The key's value length and deadline, if present.
     pub(crate) fn get(&self, key: u64) -> Option<(usize, Option<u64>)> {
         let item = self.items.get(&key)?;
         Some((item.value_bytes, item.deadline_ms))
     }
 
-    /// The bytes of all items that are not where this looks.
+    /// The total bytes of the items for which `is_there` returns false.
     pub(crate) fn missing(&self, is_there: impl Fn(u64) -> bool) -> usize {
         let missing = self.items.iter().filter(|&(&key, _)| !is_there(key));
         missing.map(|(_, item)| item.bytes()).sum()

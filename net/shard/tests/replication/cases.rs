@@ -1,5 +1,5 @@
-//! Cases of their own: what the log gets, long values, flushes and deletes in the middle of a sync,
-//! seals, stale primaries, rewinds, lags.
+//! Targeted cases: log contents, long values, flushes and deletes during a sync, seals, stale primaries, rewinds and
+//! lag.
 
 use fulmar_cluster::replication::{CopyPosition, Limits, RemoteCore, Role, Verdict, Write};
 use fulmar_cluster::{Epoch, NodeId, Range, Seq, ShardIndex};
@@ -15,7 +15,7 @@ fn core(id: u64) -> RemoteCore {
     }
 }
 
-/// Two nodes of one core, the second follows the first.
+/// Two single-core nodes; the second follows the first.
 fn pair(sizes: Sizes) -> World {
     let mut world = World::new(&[1, 1], sizes);
     world.decide_copies(&[1, 2]);
@@ -32,7 +32,7 @@ fn last_write(world: &World, index: usize) -> Option<Write> {
     replication.last_write(range_a())
 }
 
-/// How many writes to the ranges of its first core a node has.
+/// The number of writes that a node has in the ranges of its first core.
 fn writes_count(world: &World, index: usize) -> u64 {
     let replication = world.nodes[index].replication(range_a());
     let positions = Range::all().filter_map(|range| replication.position(range));
@@ -49,7 +49,7 @@ fn value_of(world: &World, index: usize, key: &[u8]) -> Option<Vec<u8>> {
     held.get(key).map(|(value, _)| value.clone())
 }
 
-/// Sends and delivers one batch from node 1 to node 2, and what comes back.
+/// Delivers one batch from node 1 to node 2, and its reply.
 fn pass_one(world: &mut World) -> bool {
     let (from, to) = (core(1), core(2));
     world.connect(from, to);
@@ -99,7 +99,7 @@ fn every_command_that_changes_a_key_is_logged() {
         (&["TOUCH", "{a}k"], 0),
         (&["TTL", "{a}k"], 0),
         (&["GETDEL", "{a}k"], 1),
-        // It may still be there in a copy, so it counts even if it is not here.
+        // Deleting a missing key is logged too, since a follower may still have it.
         (&["DEL", "{a}k", "{a}l", "{b}missing"], 3),
         (&["UNLINK", "{a}new"], 1),
         (&["INCR", "{a}text"], 1),
@@ -161,7 +161,7 @@ fn hot_keys_are_sent_once_a_batch() {
         world.run(0, &[b"SET", b"{a}hot", number.to_string().as_bytes()]);
     }
     world.settle();
-    // The value and how far that is.
+    // One entry for the value and one for the position.
     assert_eq!(world.entries - entries, 2);
     assert_eq!(value_of(&world, 1, b"{a}hot"), Some(b"499".to_vec()));
     let (one, other) = (position_of(&world, 0), position_of(&world, 1));
@@ -190,7 +190,7 @@ fn values_of_all_lengths_arrive() {
     }
     world.settle();
     world.assert_copies_equal(0);
-    // And to a new copy, by a full sync.
+    // They also reach a new copy through a full sync.
     world.restart(1);
     world.decide_copies(&[1]);
     world.settle();
@@ -211,7 +211,7 @@ fn a_long_value_that_changes_while_it_is_sent_arrives_whole() {
         let args: &[&[u8]] = &[change.as_bytes(), b"{a}long", b"600000"];
         world.run(0, if change == "DEL" { &args[..2] } else { args });
         world.run(0, &[b"SET", b"{a}short", b"new"]);
-        // Others are not held up by it, but the position is until it is sent.
+        // The long value does not block other keys, but the position does not advance until it is sent.
         assert!(pass_one(&mut world));
         assert_eq!(value_of(&world, 1, b"{a}short"), Some(b"new".to_vec()));
         let is_short = matches!(change, "DEL" | "SET");
@@ -291,7 +291,7 @@ fn a_sync_goes_on_where_it_was_acknowledged() {
     world.settle();
     world.assert_copies_equal(0);
     let all = 3_000 * 3_010;
-    // A step of the walk is an index table, of up to 1,024 items; each cut may repeat one.
+    // Each step of the walk covers one index table of up to 1,024 items; each disconnect may repeat a step.
     assert!(world.item_bytes < all * 3, "{} for {all}", world.item_bytes);
     let ranges = world.ranges.len() as u64;
     assert!(world.syncs <= ranges + 2, "{} syncs", world.syncs);
@@ -332,13 +332,13 @@ fn what_is_acknowledged_in_a_branch_does_not_count() {
     let count = |world: &World| world.nodes[0].replication(range_a()).acknowledged_by(write);
     assert_eq!(position_of(&world, 1).seq, write.seq);
     assert_eq!(count(&world), 0);
-    // Its primary stays.
+    // The range keeps its primary.
     world.decide_copies(&[1, 2]);
     world.settle();
     assert_eq!(count(&world), 1);
 }
 
-/// The follower was in a branch, and its primary learned of neither that nor of the topology after it.
+/// The follower was in a branch; its primary missed both the branch and the next topology.
 #[test]
 fn a_follower_that_was_rewound_meanwhile_gets_what_it_had() {
     let mut world = World::new(&[1, 1, 1], ROOMY);
@@ -380,7 +380,7 @@ fn an_idle_primary_notices_that_its_follower_was_in_a_branch() {
     );
 }
 
-/// A follower was rewound, and the primary missed the branch alone; and what the follower lacks takes some batches.
+/// A follower was rewound in a branch, the only topology that the primary missed. Catching up takes several batches.
 fn rewound_in_a_branch() -> (World, Write) {
     let mut world = World::new(&[1, 1, 1], ROOMY);
     world.decide_copies(&[1, 2, 3]);
@@ -427,7 +427,7 @@ fn two_branches_of_one_epoch_with_one_primary_are_distinguished() {
     let mut world = World::new(&[1, 1, 1], ROOMY);
     world.decide_copies(&[2, 1, 3]);
     world.settle();
-    // Its term is the branches'.
+    // Node 1's term equals the term of the branches below.
     world.decide_copies(&[1, 2, 3]);
     world.settle();
     world.run(0, &[b"SET", b"{a}k", b"0"]);
@@ -454,7 +454,7 @@ fn two_branches_of_one_epoch_with_one_primary_are_distinguished() {
     assert_eq!(value_of(&world, 2, b"{a}x"), None);
 }
 
-/// Node 2 was late for a branch, which started the ranges anew; before, it may have been the new primary in another one.
+/// Node 2 joined a branch late, after the ranges had restarted empty. It may have been an earlier branch's new primary.
 #[test]
 fn a_branch_leaves_a_whole_copy_that_it_does_not_name_as_it_is() {
     let cases = [
@@ -482,7 +482,7 @@ fn a_branch_leaves_a_whole_copy_that_it_does_not_name_as_it_is() {
             assert_eq!(told.next().map(|one| one.term), Some(Epoch(0)));
         }
         world.decide_copies(next);
-        // Before it has heard from anybody.
+        // Checked before node 2 has heard from any other node.
         world.learn(1);
         assert_eq!(value_of(&world, 1, b"{a}k"), Some(b"1".to_vec()));
         assert!(world.nodes[1].position(range_a()).is_some());
@@ -493,7 +493,7 @@ fn a_branch_leaves_a_whole_copy_that_it_does_not_name_as_it_is() {
     }
 }
 
-/// The follower learns first, and what the new primary offered in the branch arrives then.
+/// The follower learns of the adoption before it receives the offer that the new primary sent in the branch.
 #[test]
 fn what_was_offered_in_a_branch_that_is_adopted_is_decided() {
     let mut world = World::new(&[1, 1, 1], ROOMY);
@@ -525,7 +525,7 @@ fn what_was_offered_in_a_branch_that_is_adopted_is_decided() {
     );
 }
 
-/// The follower was dropped and is one again, and its primary learned of the second topology only.
+/// The follower was removed and added again, and its primary saw only the second topology.
 #[test]
 fn a_follower_of_whose_end_its_primary_never_heard_is_filled_again() {
     let mut world = pair(ROOMY);
@@ -544,7 +544,7 @@ fn a_follower_of_whose_end_its_primary_never_heard_is_filled_again() {
     world.assert_copies_equal(0);
 }
 
-/// A refusal by a topology that is over by now comes late.
+/// A refusal sent under an outdated topology arrives late.
 #[test]
 fn a_refusal_of_the_past_does_not_count() {
     let mut world = pair(ROOMY);
@@ -620,7 +620,7 @@ fn the_window_bounds_what_is_on_its_way() {
     while world.send_batch(core(1), core(2)) {
         batches += 1;
     }
-    // 1 MiB of window, 256 KiB a batch.
+    // The window is 1 MiB and a batch is 256 KiB.
     assert!((4..=6).contains(&batches), "{batches} batches");
     world.settle();
     world.assert_copies_equal(0);
@@ -642,7 +642,7 @@ fn a_write_does_not_wait_behind_all_that_a_sync_can_send() {
     let before = world.item_bytes;
     while world.send_batch(core(1), core(2)) {}
     let sent = world.item_bytes - before;
-    // 512 KiB that are not acknowledged, and the batch that went beyond.
+    // 512 KiB of unacknowledged data, plus the batch that crossed that limit.
     assert!((500_000..800_000).contains(&sent), "{sent} bytes");
     world.run(0, &[b"SET", b"{a}new", b"v"]);
     assert!(world.send_batch(core(1), core(2)), "its entry goes at once");
@@ -651,7 +651,7 @@ fn a_write_does_not_wait_behind_all_that_a_sync_can_send() {
     world.assert_copies_equal(0);
 }
 
-/// Keys that are only read, at the primary, stay at the follower, too, while others come and go.
+/// Keys that are only read on the primary also survive eviction on the follower.
 #[test]
 fn a_copy_keeps_what_is_read_at_its_primary() {
     const HOT: usize = 3_000;
@@ -691,7 +691,7 @@ fn a_copy_keeps_what_is_read_at_its_primary() {
 fn deadlines_are_late_by_the_time_on_the_way() {
     let mut world = pair(ROOMY);
     world.run(0, &[b"SET", b"{a}k", b"1", b"PX", b"50000"]);
-    // Waiting in the log costs nothing.
+    // Time spent in the log does not shift the deadline.
     world.advance_ms(1_000);
     world.connect(core(1), core(2));
     while world.send_batch(core(1), core(2)) {}
@@ -790,21 +790,21 @@ fn a_deposed_primary_is_refused_and_rewinds() {
     assert_eq!(value_of(&world, 0, b"{a}only"), None);
 }
 
-/// The next batch from one core to another comes.
+/// Delivers the next batch from `from` to `to`.
 fn deliver(world: &mut World, from: RemoteCore, to: RemoteCore) {
     let pipe = world.pipes.get_mut(&(from, to)).expect("it is open");
     let batch = pipe.batches.pop_front().expect("it was sent");
     world.deliver_batch(&batch);
 }
 
-/// The next answer to it comes.
+/// Delivers the next reply from `to` to `from`.
 fn answer(world: &mut World, from: RemoteCore, to: RemoteCore) {
     let pipe = world.pipes.get_mut(&(from, to)).expect("it is open");
     let reply = pipe.replies.pop_front().expect("it was told");
     world.deliver_reply(&reply);
 }
 
-/// Node 1 wrote after node 2 took over, and has asked that for what it wrote; gives where both were before.
+/// Node 1 wrote after node 2 took over, and has asked node 2 for those keys. Also returns their last common position.
 fn rewinding() -> (World, CopyPosition) {
     let mut world = pair(ROOMY);
     world.run(0, &[b"SET", b"{a}shared", b"1"]);
@@ -824,7 +824,7 @@ fn rewinding() -> (World, CopyPosition) {
     (world, shared)
 }
 
-/// A topology may come at any moment, and give the range to whom it was rewound for no longer.
+/// A new topology may arrive at any moment and take the range from the primary that the copy was rewound for.
 #[test]
 fn what_a_rewind_has_undone_counts_no_longer() {
     let (mut world, shared) = rewinding();
@@ -838,8 +838,7 @@ fn what_a_rewind_has_undone_counts_no_longer() {
     world.assert_copies_equal(0);
 }
 
-/// The primary waited long for the answer to its offer, and made it again; what follows the first answer comes
-/// behind that.
+/// The primary times out and repeats its offer; the batch that the first answer triggers arrives after the repeat.
 #[test]
 fn an_offer_repeated_while_its_answer_is_under_way_changes_nothing() {
     let (mut world, _) = rewinding();
@@ -861,7 +860,7 @@ fn an_offer_repeated_while_its_answer_is_under_way_changes_nothing() {
 #[test]
 fn entries_of_an_earlier_term_of_the_same_primary_are_refused() {
     let mut world = pair(ROOMY);
-    // The range goes to node 2 and comes back, and node 1 knows of neither.
+    // The range moves to node 2 and back; node 1 learns of neither move.
     world.decide_copies(&[2, 1]);
     world.learn(1);
     world.run(1, &[b"SET", b"{a}k", b"kept"]);
@@ -913,7 +912,7 @@ fn a_copy_of_an_empty_restart_is_not_followed() {
     let mut world = pair(ROOMY);
     world.run(0, &[b"SET", b"{a}k", b"1"]);
     world.settle();
-    // It is back before anyone missed it.
+    // The primary restarts before its failure is detected.
     world.restart(0);
     world.learn(0);
     assert_eq!(
@@ -981,7 +980,7 @@ fn what_a_follower_could_not_tell_is_not_waited_for() {
         assert!(world.send_batch(from, to));
         let pipe = world.pipes.get_mut(&(from, to)).expect("it is open");
         let batch = pipe.batches.pop_front().expect("it was sent");
-        // Before, or after it was applied and acknowledged.
+        // The reply connection breaks before the batch is applied, after that, or after it is acknowledged.
         if round > 0 {
             world.deliver_batch(&batch);
         }
@@ -1037,7 +1036,7 @@ fn nobody_finds_a_fork_in_a_part_of_a_range() {
     }
     world.decide(|_, _, copies| copies.learners = [NodeId(2)].into_iter().collect());
     world.learn_all();
-    // It has a part of a range when it becomes its primary, while the whole copy is away.
+    // Node 2 becomes primary with only part of the range, while the complete copy is unavailable.
     let held = |world: &World| items(&world.nodes[1], range_a(), world.now.time).len();
     for _ in 0..20 {
         if held(&world) == 0 {

@@ -1,4 +1,4 @@
-//! What must hold: copies are equal when nothing moves, and whoever acknowledged has what it acknowledged.
+//! Invariants: copies are equal once replication is idle, and a follower has every write that it acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::world::{Node, World};
 /// Items with their values and deadlines.
 pub(crate) type Items = BTreeMap<Vec<u8>, (Vec<u8>, Option<Time>)>;
 
-/// What a node holds of a range.
+/// A node's items in a range.
 pub(crate) fn items(node: &Node, range: Range, now: Time) -> Items {
     let mut found = Items::new();
     let mut cursor = 0;
@@ -29,8 +29,8 @@ pub(crate) fn items(node: &Node, range: Range, now: Time) -> Items {
 }
 
 impl World {
-    /// After `settle`: each copy holds what its primary does, deadlines differ by at most so much, and
-    /// nobody else holds anything.
+    /// Asserts, after `settle`, that each copy equals its primary, that deadlines differ by at most
+    /// `deadline_slack_ms`, and that no other node holds items.
     pub(crate) fn assert_copies_equal(&mut self, deadline_slack_ms: u64) {
         for range in self.ranges.clone() {
             let copies = self.newest.copies(range).clone();
@@ -64,7 +64,7 @@ impl World {
         self.assert_states();
     }
 
-    /// Each copy is in a state that can be.
+    /// Asserts that each copy is in a valid state.
     pub(crate) fn assert_states(&self) {
         for shard in self.nodes.iter().flat_map(|node| &node.shards) {
             let replication = shard.replication().expect("it is replicated");

@@ -10,21 +10,21 @@ use crate::world::{TAGS, World};
 
 /// Keys of each kind under each tag.
 const KEYS_COUNT: usize = 12;
-/// Writes that are remembered, to see whether they are where they were acknowledged.
+/// The most writes recorded for checking that the followers that acknowledged them have them.
 const RECORDED_MAX: usize = 64;
 
-/// A write whose value tells its version.
+/// A write whose value encodes its version.
 pub(crate) struct Recorded {
     pub(crate) write: Write,
     pub(crate) key: Vec<u8>,
     pub(crate) version: u64,
 }
 
-/// What a run of commands knows.
+/// The state of the command generator.
 pub(crate) struct Client {
     version: u64,
     pub(crate) recorded: Vec<Recorded>,
-    /// From which version on a key may be missing.
+    /// By key: the version from which it may be missing.
     pub(crate) absent: BTreeMap<Vec<u8>, u64>,
     flushed: u64,
     pub(crate) value_bytes_max: usize,
@@ -45,7 +45,7 @@ impl Client {
         }
     }
 
-    /// From which version on `key` may be missing.
+    /// The version from which `key` may be missing.
     pub(crate) fn absent_from(&self, key: &[u8]) -> u64 {
         self.absent.get(key).copied().unwrap_or(0).max(self.flushed)
     }

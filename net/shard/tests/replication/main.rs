@@ -1,4 +1,4 @@
-//! Tests of replication with real engines: a seeded simulation, and cases of their own.
+//! Tests of replication with real engines: a seeded simulation and targeted cases.
 
 mod cases;
 mod check;

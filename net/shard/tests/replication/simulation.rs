@@ -17,9 +17,9 @@ struct Simulation {
     world: World,
     client: Client,
     random: Random,
-    /// A node that the others cannot reach, and that does not know.
+    /// A node that is partitioned from the others and has not noticed.
     isolated: Option<usize>,
-    /// What happened.
+    /// Event counters.
     acknowledged: u64,
     failovers: u64,
 }
@@ -105,7 +105,7 @@ impl Simulation {
         }
     }
 
-    /// Something of an earlier connection, or a repeated message, arrives.
+    /// Delivers a message from an earlier connection, or a duplicate.
     fn deliver_late(&mut self) {
         let all: Vec<_> = self.world.pipes.keys().copied().collect();
         let Some(&pair) = self.random.pick(&all) else {
@@ -164,7 +164,7 @@ impl Simulation {
         }
     }
 
-    /// The others decide without the accused: seals, positions, the best holder takes over.
+    /// The other nodes seal the accused node's streams, compare positions and promote the best copy.
     fn fail_over(&mut self, accused: usize) {
         self.failovers += 1;
         let accused_id = self.world.nodes[accused].id;
@@ -196,7 +196,7 @@ impl Simulation {
         });
     }
 
-    /// Primaries move to followers that have everything.
+    /// Hands ranges over to followers that have caught up.
     fn hand_over(&mut self) {
         self.world.decide(|world, range, copies| {
             let replication = world.nodes[world.index_of(copies.primary)].replication(range);
@@ -213,14 +213,14 @@ impl Simulation {
         });
     }
 
-    /// Whole learners become replicas, and ranges with too few copies get learners.
+    /// Learners with complete copies become replicas, and ranges with too few copies get learners.
     fn complete(&mut self) {
         let isolated = self.isolated;
         self.world
             .decide(|world, range, copies| add_copies(world, range, copies, COPIES, isolated));
     }
 
-    /// Whoever is said to have acknowledged a write has it, or a later one of the key.
+    /// Checks that each follower counted as acknowledging a write has it, or a later write of the key.
     fn check_acknowledged(&mut self) {
         let world = &self.world;
         let newest = world.newest.epoch();
@@ -259,7 +259,7 @@ impl Simulation {
         }
     }
 
-    /// Faults end: everything is passed on, and all copies are equal.
+    /// Ends all faults and replicates everything, so that the copies converge.
     fn finish(&mut self) {
         self.isolated = None;
         for _ in 0..2 {
@@ -269,7 +269,7 @@ impl Simulation {
                 .decide(|world, range, copies| add_copies(world, range, copies, count, None));
         }
         self.world.settle();
-        // What was to expire soon has expired everywhere.
+        // Lets all short TTLs expire on every node.
         self.world.advance_ms(100_000);
         self.world.settle();
         self.world.assert_integrity();
@@ -370,7 +370,7 @@ fn little_memory_loses_items_but_no_order() {
         println!("seed {seed}");
         let mut simulation = Simulation::new(seed, &[1, 1, 1], sizes);
         simulation.client.value_bytes_max = 300_000;
-        // What is evicted is not acknowledged less.
+        // An evicted write still counts as acknowledged, so acknowledgements are not checked here.
         simulation.client.recorded.clear();
         for _ in 0..4_000 {
             simulation.run(1, true);
@@ -384,8 +384,7 @@ fn little_memory_loses_items_but_no_order() {
 }
 
 impl Simulation {
-    /// What a follower has, the primary has had as well: no version is newer than the primary's, and
-    /// none older, where both have the key.
+    /// Asserts that a follower and its primary have the same version of every key that both hold.
     fn assert_no_item_is_older(&self, range: Range) {
         let world = &self.world;
         let copies = world.newest.copies(range);

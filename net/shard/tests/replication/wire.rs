@@ -1,11 +1,11 @@
-//! Messages on their way: owned copies of what replication says.
+//! Owned copies of replication messages in flight.
 
 use fulmar_cluster::replication::{
     Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Fork, Header, StartFrom,
 };
 use fulmar_cluster::{Range, Seq, Term};
 
-/// An entry on its way.
+/// An entry in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnedEntry {
     range: Range,
@@ -124,7 +124,7 @@ impl OwnedEntry {
     }
 }
 
-/// A batch on its way.
+/// A batch in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnedBatch {
     pub(crate) header: Header,
@@ -141,7 +141,7 @@ impl EntrySink for Entries {
     }
 }
 
-/// A follower's message on its way.
+/// A follower's message in flight.
 #[derive(Clone, Debug)]
 pub(crate) enum OwnedControl {
     Ack(Vec<CopyPosition>),
@@ -187,7 +187,7 @@ impl OwnedControl {
     }
 }
 
-/// Messages that were told together.
+/// A follower's messages that were sent together.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnedReply {
     pub(crate) header: Header,

@@ -20,7 +20,7 @@ use fulmar_shard::{Now, Placement, RangeOf, Shard, ShardStore, execute};
 use crate::held::Held;
 use crate::wire::{Controls, Entries, OwnedBatch, OwnedReply};
 
-/// A process, or what is left of it.
+/// A process, alive or dead.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) incarnation: Incarnation,
@@ -31,21 +31,21 @@ pub(crate) struct Node {
     hasher: KeyHasher,
 }
 
-/// A connection from a primary's core to a follower's, and what is on its way.
+/// A connection from a primary's core to a follower's, with its messages in flight.
 #[derive(Default)]
 pub(crate) struct Pipe {
     pub(crate) is_open: bool,
     pub(crate) batches: VecDeque<OwnedBatch>,
     pub(crate) replies: VecDeque<OwnedReply>,
-    /// What was sent on earlier connections, or twice, and may still arrive.
+    /// Duplicates and messages from earlier connections that may still arrive.
     pub(crate) late_batches: Vec<OwnedBatch>,
     pub(crate) late_replies: Vec<OwnedReply>,
 }
 
-/// Hash tags of the keys: six ranges, on both cores of a node of two.
+/// Hash tags of the keys: six ranges, spread over both cores of a two-core node.
 pub(crate) const TAGS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
-/// How big things are.
+/// Memory and replication limits.
 #[derive(Clone, Copy)]
 pub(crate) struct Sizes {
     pub(crate) memory_bytes: usize,
@@ -66,13 +66,13 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) pipes: BTreeMap<(RemoteCore, RemoteCore), Pipe>,
     pub(crate) newest: Rc<Topology>,
-    /// The ranges that have copies; the others stay where they were.
-    /// Nodes that the next topology does not name.
+    /// Nodes to leave out of the next topology.
     pub(crate) absent: Vec<NodeId>,
+    /// The ranges that are replicated; the others never move.
     pub(crate) ranges: Vec<Range>,
     pub(crate) now: Now,
     pub(crate) sizes: Sizes,
-    /// Counts what happened, to see that a test tests something.
+    /// Event counters, to verify that a test exercises the intended path.
     pub(crate) syncs: u64,
     pub(crate) item_bytes: u64,
     pub(crate) entries: u64,
@@ -127,7 +127,7 @@ impl Node {
 }
 
 impl World {
-    /// Nodes 1, 2 and so on, with so many cores each; the first one holds everything.
+    /// Creates nodes 1, 2 and so on with the given core counts; the first holds all ranges.
     pub(crate) fn new(cores: &[u16], sizes: Sizes) -> Self {
         let nodes: Vec<Node> = (1..)
             .zip(cores)
@@ -202,7 +202,7 @@ impl World {
         self.found_branch_with(ids, &[]);
     }
 
-    /// So do these, and `others` are there and follow nobody.
+    /// Like `found_branch`, but `others` are in the branch too and follow no primary.
     pub(crate) fn found_branch_with(&mut self, ids: &[u64], others: &[u64]) {
         let founder = NodeId(ids[0]);
         let mut parts = self.newest.to_parts();
@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    /// Decides what this node's branch says.
+    /// Adopts this node's branch as the next decided topology.
     pub(crate) fn adopt(&mut self, index: usize) {
         let branch = self.nodes[index].topology.as_ref();
         let mut parts = branch.expect("it has one").to_parts();
@@ -253,7 +253,7 @@ impl World {
         (0..self.nodes.len()).for_each(|index| self.learn(index));
     }
 
-    /// The process dies; what it sent may still arrive.
+    /// Kills the process; messages that it sent may still arrive.
     pub(crate) fn kill(&mut self, index: usize) {
         self.nodes[index].is_alive = false;
         let id = self.nodes[index].id;
@@ -265,7 +265,7 @@ impl World {
         }
     }
 
-    /// The process starts again, and holds nothing.
+    /// Restarts the process with no data.
     pub(crate) fn restart(&mut self, index: usize) {
         self.kill(index);
         let old = &self.nodes[index];
@@ -281,7 +281,7 @@ impl World {
         self.nodes[self.index_of(id)].is_alive
     }
 
-    /// The connection breaks; of what is on its way only the first `kept` batches may still arrive.
+    /// Breaks the connection; only the first `kept` batches in flight may still arrive.
     pub(crate) fn cut(&mut self, from: RemoteCore, to: RemoteCore, kept: usize) {
         let Some(pipe) = self.pipes.get_mut(&(from, to)).filter(|pipe| pipe.is_open) else {
             return;
@@ -299,8 +299,7 @@ impl World {
         }
     }
 
-    /// The connection by which the follower answers breaks, and the primary's core does not notice: what
-    /// was told and is on its way is lost.
+    /// Breaks the follower's reply connection without the primary's core noticing; replies in flight are lost.
     pub(crate) fn cut_back(&mut self, from: RemoteCore, to: RemoteCore) {
         if let Some(pipe) = self.pipes.get_mut(&(from, to)).filter(|pipe| pipe.is_open)
             && self
@@ -326,7 +325,7 @@ impl World {
         shard.replicate(now, act).expect("it is replicated")
     }
 
-    /// All pairs of cores of which the first has something for the second to follow.
+    /// All pairs of a primary's core and a live follower's core.
     pub(crate) fn wanted(&self) -> Vec<(RemoteCore, RemoteCore)> {
         let mut wanted = Vec::new();
         for node in self.nodes.iter().filter(|node| node.is_alive) {
@@ -381,7 +380,7 @@ impl World {
         true
     }
 
-    /// Lets `to` tell `from` what it has to say; false if there is nothing.
+    /// Lets `to` send its pending messages to `from`; false if there are none.
     pub(crate) fn send_reply(&mut self, from: RemoteCore, to: RemoteCore) -> bool {
         let mut controls = Controls::default();
         let header = self.on_core(to, |replication, _| {
@@ -396,7 +395,7 @@ impl World {
         true
     }
 
-    /// A batch arrives. If its receiver is to learn of a newer topology first, that happens.
+    /// Delivers a batch. If the receiver needs a newer topology for it, installs that first.
     pub(crate) fn deliver_batch(&mut self, batch: &OwnedBatch) {
         let to = batch.header.to.core;
         if !self.is_alive(to.node) {
@@ -449,7 +448,7 @@ impl World {
         topology.as_ref().map_or(Epoch(0), |one| one.epoch())
     }
 
-    /// Background work of all cores; true if there is more.
+    /// Runs background work on all cores; true if more remains.
     pub(crate) fn advance(&mut self) -> bool {
         let now = self.now;
         let time = fulmar_cluster::Time(now.time.0);
@@ -464,7 +463,7 @@ impl World {
         is_more
     }
 
-    /// Passes everything on until nothing moves.
+    /// Delivers messages until replication is idle.
     pub(crate) fn settle(&mut self) {
         self.learn_all();
         for _ in 0..20_000 {
@@ -499,7 +498,7 @@ impl World {
         !pipe.batches.is_empty() || !pipe.replies.is_empty()
     }
 
-    /// Executes a command on a node, and gives its reply.
+    /// Executes a command on a node and returns its reply.
     pub(crate) fn run(&mut self, index: usize, args: &[&[u8]]) -> Vec<u8> {
         let now = self.now;
         let node = &mut self.nodes[index];

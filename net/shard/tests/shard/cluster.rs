@@ -1,5 +1,4 @@
-//! What a node of a cluster tells its clients. Shapes are those of redis-server 7.0.15 with
-//! `--cluster-enabled yes`.
+//! A cluster node's replies to clients. Their formats match redis-server 7.0.15 with `--cluster-enabled yes`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -28,7 +27,7 @@ const NOW: Now = Now {
     unix_ms: 1_700_000_000_000,
 };
 
-/// A node of a cluster, or of none, with one shard.
+/// A single-shard node, clustered or standalone.
 struct ClusterNode {
     view: Option<Arc<ClusterView>>,
     shard: Shard,
@@ -95,9 +94,8 @@ impl Node for ClusterNode {
     }
 }
 
-/// Members 1, 2 and 3 of two replicas each at most: node 1 has ranges 0 to 3, node 2 the ranges 4
-/// to 2,047 but for 8, which node 1 has again. Node 3 is primary of none, replica of ranges 2 to 8,
-/// and a learner of 9.
+/// Members 1, 2 and 3, with at most two replicas per range. Node 1 is primary of ranges 0 to 3 and 8, node 2 of the
+/// rest up to 2,047. Node 3 is a replica of ranges 2 to 8 and a learner of range 9.
 fn topology() -> Topology {
     let member = |id| Member {
         id: NodeId(id),
@@ -237,7 +235,7 @@ fn slots_lists_both_endpoints_in_runs_of_the_same_holders() {
         let rendered = view([true; 3]).render(ClusterMap::Slots, version);
         let rendered = String::from_utf8(rendered).expect("text");
         assert_eq!(rendered, format!("*5\r\n{}", expected.concat()));
-        // A replica that is not heard is left out, and runs grow together.
+        // An unreachable replica is omitted, and adjacent slot runs merge.
         let rendered = view([true, true, false]).render(ClusterMap::Slots, version);
         let expected = [
             run(0, 31, 1, false),
@@ -343,7 +341,7 @@ fn a_replica_endpoint_is_itself_in_nodes() {
     }
 }
 
-/// Copies are spread over all, and each endpoint is listed once: a client that reads replicas finds some for all keys.
+/// Copies are spread over all nodes and each endpoint is listed once, yet a client finds a replica for every key.
 #[test]
 fn each_primary_has_a_replica() {
     for count in 2..=9 {
@@ -379,7 +377,7 @@ fn each_primary_has_a_replica() {
     }
 }
 
-/// Clusters of older releases, whose names are any, keep to the ports that they had.
+/// Clusters founded by older releases have arbitrary ids and keep their old ports.
 #[test]
 fn the_name_tells_whether_clients_have_ports_of_their_own() {
     let with_port = |number, is_heard| {
@@ -408,7 +406,7 @@ fn the_name_tells_whether_clients_have_ports_of_their_own() {
     }
 }
 
-/// The most entries a map can have: no two neighbours have the same holders.
+/// The largest possible map: no two adjacent ranges are on the same nodes.
 #[test]
 fn a_map_has_at_most_an_entry_for_each_range() {
     let mut parts = topology().to_parts();
@@ -587,7 +585,7 @@ fn keys_of_a_slot_are_counted_and_listed() {
         range_of: RangeOf::Tag,
     };
     let keys_count = SLOT_KEYS_MAX + 5;
-    // `c` is in the range of `foo`, but in another slot.
+    // A key in the same range as `foo`, but in another slot.
     let neighbour = (0..100_000)
         .map(|number| format!("n{number}"))
         .find(|key| Range::of(key.as_bytes()) == Range::of(b"foo") && slot(key) != slot("foo"))

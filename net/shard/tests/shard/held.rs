@@ -1,10 +1,10 @@
-//! Several held shards, by rising index; perhaps all.
+//! Some or all shards, held together, in ascending index order.
 
 use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_engine::{Database, Key};
 use fulmar_shard::{Placement, Shard, ShardSet};
 
-/// `'l` is the list's lifetime, `'s` that of the holds.
+/// `'l` is the lifetime of the list, `'s` that of the shard borrows.
 pub(crate) struct Held<'l, 's> {
     shards: &'l mut [&'s mut Shard],
     placement: Placement<'l>,

@@ -1,4 +1,4 @@
-//! Random commands against a model: a map with deadlines. Time is set, keys lie in several shards.
+//! Random commands against a model: a map with deadlines. Time is virtual, and keys span several shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,7 +160,7 @@ fn array(items: &[Vec<u8>]) -> Vec<u8> {
     [format!("*{}\r\n", items.len()).into_bytes(), items.concat()].concat()
 }
 
-/// The node under test beside the model.
+/// The node under test and its model.
 struct Pair {
     rig: Rig,
     client: Client,
@@ -207,7 +207,7 @@ impl Pair {
         }
     }
 
-    /// Does one step on both sides; gives both replies.
+    /// Runs one step on the node and the model; returns both replies.
     fn step(&mut self, step: &Step) -> (Vec<u8>, Vec<u8>) {
         match step {
             Step::Get { key } => (self.run(&[b"GET", &name(*key)]), self.model.bulk(*key)),
@@ -352,7 +352,7 @@ impl Pair {
         }
     }
 
-    /// SCAN from its start to its end, and KEYS: both find all live keys and no other.
+    /// Checks that a full SCAN and KEYS both return exactly the live keys.
     fn walk(&mut self, count: u8) -> (Vec<u8>, Vec<u8>) {
         let mut found = BTreeSet::new();
         let mut cursor = b"0".to_vec();
@@ -369,7 +369,7 @@ impl Pair {
             let mut strings = bulks(&reply).into_iter();
             cursor = strings.next().expect("a cursor comes first");
             found.extend(strings);
-            // Clients that keep it as a double give it back.
+            // The cursor must survive clients that store it as a double.
             assert!(cursor.len() <= 15, "{}", cursor.escape_ascii());
             if cursor == b"0" {
                 break;

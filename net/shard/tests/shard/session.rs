@@ -1,4 +1,4 @@
-//! Commands of the connection and the node.
+//! Connection and server commands.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -59,7 +59,7 @@ fn hello_introduces_and_switches_the_version() {
         text(&rig.run(&mut client, &words("HELLO"))),
         format!("%7\r\n{}", fields(3))
     );
-    // There is one user, and no password: Redis takes any for it then.
+    // The only user has no password, in which case Redis accepts any.
     assert!(
         rig.run(&mut client, &words("HELLO 2 AUTH default any"))
             .starts_with(b"*14")
@@ -170,7 +170,7 @@ fn config_shows_what_exists_and_refuses_what_cannot_change() {
     assert_eq!(run("CONFIG SET maxclients 5"), "+OK\r\n");
     assert_eq!(run("CONFIG SET appendonly no"), "+OK\r\n");
     assert_eq!(run("CONFIG SET loglevel VERBOSE"), "+OK\r\n");
-    // Texts of redis-server 7.0.15.
+    // The error messages of redis-server 7.0.15.
     let failed = "-ERR CONFIG SET failed (possibly related to argument";
     for (line, reply) in [
         (

@@ -2,9 +2,9 @@
 
 use crate::support::{Client, Rig, encode, words};
 
-/// Longer than what the decoder gives as a slice.
+/// Too long for the decoder to return as a slice.
 const VALUE_BYTES: usize = 20_000;
-/// So many values would not fit into the shards together.
+/// This many values would not fit in the shards at once.
 const ROUNDS: usize = 2_500;
 
 fn long(byte: u8) -> Vec<u8> {
@@ -18,7 +18,7 @@ fn pages_in_use(rig: &Rig) -> u64 {
         .sum()
 }
 
-/// Runs `round` many times, and checks that nothing piles up.
+/// Runs `round` many times and checks that no memory leaks.
 fn repeat(mut round: impl FnMut(&mut Rig, &mut Client)) {
     let mut rig = Rig::new(2);
     let mut client = rig.client();
@@ -77,7 +77,7 @@ fn values_of_discarded_transactions_are_freed() {
         rig.run(client, &[b"MULTI"]);
         assert_eq!(rig.run(client, &[b"SET", b"a", &value]), b"+QUEUED\r\n");
         assert_eq!(rig.run(client, &[b"DISCARD"]), b"+OK\r\n");
-        // An aborted one, which does not even keep what comes after the error.
+        // An aborted transaction, which does not even queue the commands after the error.
         rig.run(client, &[b"MULTI"]);
         rig.run(client, &[b"SET", b"a", &value]);
         rig.run(client, &[b"NOSUCH"]);

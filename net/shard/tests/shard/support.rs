@@ -26,7 +26,7 @@ pub(crate) const DATABASES_COUNT: u8 = 3;
 /// Longest value of the test nodes.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// A node of several shards, and the moment it lives in.
+/// A node with several shards, and its current time.
 pub(crate) struct Rig {
     pub(crate) shards: Vec<Shard>,
     pub(crate) now: Now,
@@ -34,7 +34,7 @@ pub(crate) struct Rig {
     hasher: KeyHasher,
 }
 
-/// One connection to it.
+/// One connection to the node.
 pub(crate) struct Client {
     state: ClientState,
     transaction: Transaction,
@@ -91,21 +91,21 @@ impl Rig {
             .for_each(|shard| shard.cache.check_integrity());
     }
 
-    /// The client's connection breaks.
+    /// Simulates a broken client connection.
     pub(crate) fn vanish(&mut self, mut client: Client) {
         self.free(&mut client);
         let leftovers = client.transaction.abandon();
         self.hold(&leftovers.shards(), |shards, _| leftovers.release(shards));
     }
 
-    /// Sends one command; gives its reply.
+    /// Sends one command and returns its reply.
     pub(crate) fn run(&mut self, client: &mut Client, args: &[&[u8]]) -> Vec<u8> {
         let mut reply = Vec::new();
         self.feed(client, &encode(args), &mut reply);
         reply
     }
 
-    /// Gives `input` to the connection; appends what it replies.
+    /// Feeds `input` to the connection and appends the replies to `out`.
     pub(crate) fn feed(&mut self, client: &mut Client, input: &[u8], out: &mut Vec<u8>) {
         client.kept.extend_from_slice(input);
         let input = std::mem::take(&mut client.kept);
@@ -304,7 +304,7 @@ impl Rig {
     }
 }
 
-/// The user that may do everything.
+/// The user with all permissions.
 pub(crate) fn anybody() -> Arc<User> {
     Arc::clone(Users::default().default_user())
 }
@@ -343,7 +343,7 @@ impl Replay for Answerer<'_> {
     fn count(&mut self, _: CommandId, _: Outcome) {}
 }
 
-/// A node that has little to tell.
+/// A minimal stub of a node.
 pub(crate) struct TestNode;
 
 impl Node for TestNode {

@@ -1,4 +1,4 @@
-//! What operators ask a node, beyond Redis.
+//! Operator commands that Redis does not have.
 
 use fulmar_cluster::message::Moves;
 use fulmar_cluster::replication::{Limits, Replication};
@@ -121,7 +121,7 @@ fn without_a_cluster_nothing_is_operated() {
     assert_eq!(Progress::default().lags, []);
 }
 
-/// Two shards of a node that has all ranges, or that has no replication.
+/// Two shards of a node that either owns all ranges or has no replication.
 fn shards(hasher: KeyHasher, is_replicated: bool) -> Vec<Shard> {
     let homes = HomeTable::even(2);
     let own = Member {
@@ -150,7 +150,7 @@ fn shards(hasher: KeyHasher, is_replicated: bool) -> Vec<Shard> {
     (0..2).map(shard).collect()
 }
 
-/// The replies to `lines`, and the number of slices that the last one took.
+/// Runs `lines`; returns the last reply and the number of slices executed.
 fn run(shards: &mut [Shard], hasher: KeyHasher, lines: &[String]) -> (String, usize) {
     let homes = HomeTable::even(2);
     let placement = Placement {
@@ -208,7 +208,7 @@ fn digests_are_taken_in_slices_and_agree_whatever_the_index() {
         other,
         &sets(&mut (0..5_000).rev()),
     );
-    // Positions agree, because each range had as many writes.
+    // The positions match because each range had the same number of writes.
     assert_eq!(first, second);
     let without = |skipped: usize| (0..5_000).filter(move |&number| number != skipped);
     let (third, _) = run(&mut shards(one, true), one, &sets(&mut without(17)));

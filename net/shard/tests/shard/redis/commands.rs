@@ -1,4 +1,4 @@
-//! Random commands for the referee: mostly sensible, on few keys, with values that matter.
+//! Random commands to compare with Redis: mostly valid, on few keys, with interesting values.
 
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use proptest::sample::select;
@@ -38,7 +38,7 @@ fn value() -> impl Strategy<Value = Vec<u8>> + Clone {
     ]
 }
 
-/// A value where it is stored: perhaps so long that it is streamed.
+/// A value to store, sometimes long enough to be streamed.
 fn stored() -> impl Strategy<Value = Vec<u8>> + Clone {
     prop_oneof![
         9 => value(),
@@ -56,7 +56,7 @@ fn number() -> impl Strategy<Value = Vec<u8>> + Clone {
     ]
 }
 
-/// That of a database, mostly one that there is.
+/// A database index, usually valid.
 fn index() -> BoxedStrategy<Vec<u8>> {
     prop_oneof![
         9 => text(&["0", "1", "2"]),
@@ -76,8 +76,8 @@ fn copy_options() -> impl Strategy<Value = Args> {
     })
 }
 
-/// An increment of at most 15 digits, and finite: others are cut or refused before the value is
-/// looked at, because the parser reads an `f64`.
+/// A finite increment of at most 15 digits. The parser reads an `f64`, so it rounds or rejects others before the stored
+/// value is read.
 fn increment() -> impl Strategy<Value = Vec<u8>> + Clone {
     value().prop_filter("short and finite", |text| {
         let is_number = text.iter().all(|byte| b"-.0123456789".contains(byte));
@@ -156,7 +156,7 @@ fn command<const N: usize>(
         .boxed()
 }
 
-/// Not in the past: Redis counts a key that was born expired in DBSIZE until it finds it.
+/// Never in the past: Redis's DBSIZE counts a key that is created expired until Redis notices the expiry.
 fn expiry_option() -> impl Strategy<Value = Args> + Clone {
     let unix_seconds = text(&["4000000000", "4000000001", "0", "-1", "9223372036854775807"]);
     let unix_milliseconds = text(&["4000000000000", "4000000000499", "4000000000500", "0"]);
@@ -186,7 +186,7 @@ fn get_ex() -> impl Strategy<Value = Args> {
     let option = prop_oneof![
         Just(Vec::new()),
         Just(vec![b"PERSIST".to_vec()]),
-        // A bad time on a missing key is refused here, and by Redis only if the key exists.
+        // Fulmar rejects an invalid time even for a missing key; Redis does so only if the key exists.
         (cased("EX"), text(&["100", "1000"])).prop_map(|(option, time)| vec![option, time]),
         (cased("PXAT"), text(&["4000000000000", "1"])).prop_map(|(o, time)| vec![o, time]),
     ];
@@ -207,7 +207,7 @@ fn lcs() -> impl Strategy<Value = Args> {
     })
 }
 
-/// Redis answers for a key that is not there before it reads ranges, and of reversed ones no unit.
+/// Redis replies for a missing key before it parses the range, and does not parse the unit of a reversed range.
 fn bit_range() -> impl Strategy<Value = Args> + Clone {
     let unit = proptest::option::of(text(&["BIT", "bit", "BYTE"]));
     let range = (number(), number(), unit);
@@ -256,7 +256,7 @@ fn bit_field(overflow: &'static [&'static str]) -> impl Strategy<Value = Args> +
     ]
 }
 
-/// Commands on bits. `overflow`: what BITFIELD may do when a number has no room.
+/// Bit commands. `overflow` lists the overflow modes that BITFIELD may use.
 pub(super) fn bits(overflow: &'static [&'static str]) -> BoxedStrategy<Args> {
     let fields = proptest::collection::vec(bit_field(overflow), 0..4);
     let with = |names: &'static [&'static str], rest: BoxedStrategy<Args>| {
@@ -296,7 +296,7 @@ fn expire() -> impl Strategy<Value = Args> {
     })
 }
 
-/// Names of commands whose replies are the same whatever their arguments.
+/// Commands whose replies match Redis's for any arguments.
 const COMPARABLE: &[&str] = &[
     "GET",
     "SET",
@@ -349,7 +349,7 @@ const COMPARABLE: &[&str] = &[
     "KEYS",
 ];
 
-/// Any command with any number of arguments that hardly ever fit.
+/// A random command with random arguments, which are rarely valid.
 fn unfit() -> impl Strategy<Value = Args> {
     let argument = prop_oneof![
         key(),
@@ -360,7 +360,7 @@ fn unfit() -> impl Strategy<Value = Args> {
     (text(COMPARABLE), proptest::collection::vec(argument, 0..5))
         .prop_map(|(name, rest)| {
             let mut args = vec![name];
-            // KEYS answers in any order, and lists of several cannot be compared.
+            // KEYS replies in arbitrary order, so replies with several keys cannot be compared.
             if args[0] == b"KEYS" && rest.len() == 1 {
                 args[0] = b"EXISTS".to_vec();
             }
@@ -460,7 +460,7 @@ pub(super) fn any_command() -> BoxedStrategy<Args> {
     prop_oneof![
         10 => strings,
         6 => numbers,
-        // Redis makes a value longer for a number that it then does not store, and forgets who watches it.
+        // No OVERFLOW FAIL: Redis extends the value even when it stores nothing, and does not notify watchers.
         5 => bits(&["WRAP", "sat"]),
         6 => keyspace,
         4 => connection,
@@ -470,7 +470,7 @@ pub(super) fn any_command() -> BoxedStrategy<Args> {
     .boxed()
 }
 
-/// One of many writes of few keys, most of which change something.
+/// One of many writes to a few keys; most of them change something.
 fn contended_command() -> impl Strategy<Value = Args> + Clone {
     let lines: &[&str] = &[
         "SET a 1",
@@ -524,7 +524,7 @@ fn contended_command() -> impl Strategy<Value = Args> + Clone {
     select(lines).prop_map(args_of)
 }
 
-/// What goes wrong or ends early, now and then.
+/// An occasional command that fails or ends a transaction early.
 fn disturbance() -> impl Strategy<Value = Args> + Clone {
     let lines: &[&str] = &[
         "UNWATCH", "MULTI", "EXEC", "DISCARD", "WATCH a", "NOSUCH", "EXEC x", "INCR a b", "WATCH",

@@ -1,7 +1,7 @@
-//! The referee: the same random commands to redis-server and to a node of shards, byte for byte.
+//! Differential tests: sends the same random commands to redis-server and to the shards, and compares the reply bytes.
 //!
-//! Skipped, with a message, where there is no redis-server. What legitimately differs is not sent
-//! (RANDOMKEY, the order of SCAN) or compared with tolerance (milliseconds left).
+//! Skipped with a message if redis-server is not installed. Legitimate differences are either avoided (RANDOMKEY, the
+//! order of SCAN) or compared with a tolerance (remaining TTLs).
 
 use std::cell::RefCell;
 use std::fmt;
@@ -21,7 +21,7 @@ use crate::support::{DATABASES_COUNT, Rig, encode, words};
 
 mod commands;
 
-/// Milliseconds by which the two may differ in time left: they do not execute at one moment.
+/// The allowed difference in remaining TTL, since the two sides execute at different times.
 const TOLERANCE_MS: i64 = 2_000;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -53,7 +53,7 @@ struct Connection {
 }
 
 impl Referee {
-    /// Listens on a socket file: a port found free might be another's by the time it is bound.
+    /// Listens on a Unix socket: another process could take a free port before it is bound.
     fn start() -> Option<Self> {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
@@ -83,7 +83,7 @@ impl Referee {
         })
     }
 
-    /// Sends a command from one client; gives its reply.
+    /// Sends a command from one client and returns its reply.
     fn ask(&mut self, client: usize, args: &Args) -> Vec<u8> {
         self.connections[client]
             .ask(std::slice::from_ref(args))
@@ -97,13 +97,13 @@ impl Drop for Referee {
             .kill()
             .and_then(|()| self.process.wait())
             .expect("it is our own process");
-        // Killed, it left its file; the test's result matters more than that.
+        // The killed server leaves its socket file; a failed cleanup must not mask the test's result.
         let _ = std::fs::remove_file(&self.socket);
     }
 }
 
 impl Connection {
-    /// Sends commands in one go; gives a reply for each.
+    /// Pipelines the commands and returns their replies.
     fn ask(&mut self, commands: &[Args]) -> Vec<Vec<u8>> {
         let mut output = Vec::new();
         for args in commands {
@@ -201,7 +201,7 @@ fn integer(reply: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// All integers inside a reply may be times left; everything else must be the same.
+/// Any integer in a reply may be a TTL and gets a tolerance; everything else must match.
 fn agree(ours: &[u8], theirs: &[u8]) -> bool {
     if ours == theirs {
         return true;
@@ -251,7 +251,7 @@ fn compare(referee: &mut Referee, setup: Setup, lines: &[Line]) -> Result<(), St
     }
     rig.now.unix_ms = now_unix_ms();
     let mut theirs = Vec::new();
-    // One after the other where the client changes, else in one go.
+    // Consecutive commands of the same client are pipelined.
     for run in lines.chunk_by(|a, b| a.client == b.client) {
         let commands: Vec<Args> = run.iter().map(|line| line.args.clone()).collect();
         theirs.extend(referee.connections[run[0].client].ask(&commands));
@@ -284,8 +284,8 @@ fn any_sequence() -> impl Strategy<Value = Vec<Line>> {
     proptest::collection::vec(line, 1..60).prop_map(with_times_apart)
 }
 
-/// Relative times of a sequence are at least ten seconds apart: Redis's clock goes on between two commands,
-/// and GT or LT between deadlines that were meant to be the same is anybody's guess.
+/// Spaces a sequence's relative times at least ten seconds apart. Redis's clock advances between commands, so GT or LT
+/// on nominally equal deadlines is unpredictable.
 fn with_times_apart(mut lines: Vec<Line>) -> Vec<Line> {
     for (index, line) in (0u64..).zip(&mut lines) {
         for arg in &mut line.args {
@@ -425,7 +425,7 @@ fn expiry_agrees_with_redis_in_real_time() {
         assert_eq!(ours, server.ask(0, &args_of(line)), "{line}");
     };
     before.iter().for_each(|line| ask_both(line, &mut rig));
-    // The referee's clock cannot be set; 30 ms must pass on it.
+    // Redis's clock cannot be set, so 30 ms must really pass.
     std::thread::sleep(Duration::from_millis(40));
     rig.advance_ms(40);
     after.iter().for_each(|line| ask_both(line, &mut rig));
