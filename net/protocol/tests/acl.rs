@@ -1,9 +1,9 @@
-//! Users and rules. Lines and texts are those of redis-server 7.0.15, single commands in alphabetical order.
+//! ACL users and rules. Listings and messages match redis-server 7.0.15, with individual commands sorted by name.
 
 use fulmar_protocol::acl::{Denied, Password, Users};
 use fulmar_protocol::command::table::lookup;
 
-/// A user's line after these rules; else the error.
+/// The user's ACL line after applying `rules`, or the error.
 fn line(rules: &str) -> String {
     let mut users = Users::default();
     let rules: Vec<&[u8]> = rules.split('|').map(str::as_bytes).collect();

@@ -1,4 +1,4 @@
-//! Typed commands: what each is parsed to, and that no arguments do harm.
+//! Typed commands: what each parses to, and that arbitrary arguments are handled safely.
 
 use fulmar_protocol::command::table::{COMMANDS, CommandId, Scope, lookup};
 use fulmar_protocol::command::{
@@ -535,7 +535,7 @@ fn scopes_follow_from_keys() {
     assert_eq!(keys, [b"a", b"b"]);
 }
 
-/// Words that options are made of, and others.
+/// An option keyword or some other argument.
 fn argument() -> impl Strategy<Value = Vec<u8>> {
     let words = "EX PX EXAT PXAT NX XX GET KEEPTTL PERSIST GT LT MATCH COUNT TYPE AUTH SETNAME ID \
                  0 1 -1 10 9223372036854775807 -9223372036854775808 1.5 inf default ON k";

@@ -1,4 +1,4 @@
-//! Redis's error texts: each request of a list that Redis 7.0.15 was asked gets Redis's answer.
+//! Error messages: each request in a list recorded from Redis 7.0.15 gets the reply that Redis gave.
 
 use fulmar_protocol::command::table::lookup;
 use fulmar_protocol::resp::{Decoded, Decoder, Slices};
@@ -6,7 +6,7 @@ use fulmar_protocol::{Command, CommandError};
 
 const LIST: &str = include_str!("redis_errors.txt");
 
-/// The answer to `line`, as the list spells it.
+/// The reply to `line`, in the list's format.
 fn answer(line: &str) -> String {
     let input = [line.as_bytes(), b"\n"].concat();
     let mut decoder = Decoder::new(1024);
@@ -46,7 +46,7 @@ fn every_error_has_redis_text() {
     assert!(count > 300, "the list is complete");
 }
 
-/// What Redis 7.0.15 says while a command runs, or when it is queued.
+/// The errors that Redis 7.0.15 returns when it executes or queues a command.
 #[test]
 fn errors_of_execution_have_redis_text() {
     for (error, expected) in [

@@ -1,8 +1,8 @@
-//! A caller of the decoder that keeps what it must, and checks what it is promised.
+//! Drives the decoder: keeps unconsumed input and checks the decoder's guarantees.
 
 use fulmar_protocol::resp::{Decoded, Decoder, INPUT_KEPT_MAX, Slices, WireError};
 
-/// What a connection would have seen, with staged values put together again.
+/// A decoding result as a connection sees it, with staged values reassembled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Command(Vec<Vec<u8>>),
@@ -15,7 +15,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Driver {
     pub(crate) decoder: Decoder,
     pub(crate) outcomes: Vec<Outcome>,
-    /// Positions and values of the command under way.
+    /// The positions and staged values of the current command.
     staged: Vec<(usize, Vec<u8>)>,
     kept: Vec<u8>,
     steps_count: usize,
@@ -32,7 +32,7 @@ impl Driver {
         }
     }
 
-    /// All that a stream comes to when it arrives in `chunks`.
+    /// All outcomes of a stream that arrives in `chunks`.
     pub(crate) fn run<'a>(
         value_bytes_max: usize,
         chunks: impl IntoIterator<Item = &'a [u8]>,
@@ -48,7 +48,7 @@ impl Driver {
         matches!(self.outcomes.last(), Some(Outcome::Error(_)))
     }
 
-    /// Takes what comes of a long value past the decoder, every other time.
+    /// On every second call, consumes a long value's bytes directly, bypassing the decoder.
     fn take_directly(&mut self, input: &[u8]) -> usize {
         self.steps_count += 1;
         let count = self.decoder.value_bytes_left().min(input.len());

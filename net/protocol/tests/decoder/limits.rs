@@ -20,7 +20,7 @@ fn frame(args: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// The one outcome of `args`, which is the same however the frame is cut, and a PING behind it.
+/// The outcome of `args` followed by a PING, which must be the same however the input is split.
 fn outcome(args: &[&[u8]]) -> Outcome {
     let stream = [frame(args), b"PING\r\n".to_vec()].concat();
     let expected = reference::parse(&stream, VALUE_BYTES_MAX);
@@ -116,7 +116,7 @@ fn long_arguments_that_are_no_values_are_refused() {
         outcome(&[b"SET", &long, b"v"]),
         refused("ERR key is too long")
     );
-    // That of IFEQ is a value.
+    // The argument of IFEQ counts as a value.
     let if_equal: [&[u8]; 5] = [b"SET", b"k", b"v", b"IFEQ", &long];
     assert!(matches!(outcome(&if_equal), Outcome::Command(_)));
     assert_eq!(
@@ -199,7 +199,7 @@ fn memory_of_a_large_command_is_counted_and_freed() {
 fn a_command_above_what_may_be_held_is_refused() {
     let arg = vec![b'x'; ARGUMENT_BYTES_MAX];
     let each = ARGUMENT_BYTES_MAX + 4;
-    // DEL takes 3 + 4 bytes; so many arguments still fit behind it.
+    // DEL takes 3 + 4 bytes; this many arguments fit after it.
     let fitting = (FRAME_BYTES_MAX - 7) / each;
     for (count, is_held) in [(fitting, true), (fitting + 1, false)] {
         let mut driver = Driver::new(VALUE_BYTES_MAX);

@@ -1,4 +1,4 @@
-//! Random streams, right and mutated, against the naive parser.
+//! Random streams, valid and mutated, against the naive parser.
 
 use proptest::collection::vec;
 use proptest::prelude::{
@@ -37,7 +37,7 @@ fn frame(args_max: usize, bytes_max: usize) -> BoxedStrategy<Vec<u8>> {
         .boxed()
 }
 
-/// A frame with arguments around the length from which they are staged, or refused.
+/// A frame with argument lengths near the thresholds for staging and refusal.
 fn long_frame() -> impl Strategy<Value = Vec<u8>> {
     let long = (
         select(vec![16_383, 16_384, 20_000, 30_000, 30_001]),
@@ -64,7 +64,7 @@ fn piece() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// Cuts a stream at the given places.
+/// Splits a stream at the given positions.
 fn cut<'a>(stream: &'a [u8], cuts: &[Index]) -> Vec<&'a [u8]> {
     let mut places: Vec<_> = cuts.iter().map(|cut| cut.index(stream.len() + 1)).collect();
     places.extend([0, stream.len()]);

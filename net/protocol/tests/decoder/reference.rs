@@ -1,10 +1,10 @@
-//! A naive parser of a whole stream: Redis's rules, one after the other, on a copy of everything.
+//! A naive parser of a whole stream: it applies Redis's rules in order and copies everything.
 
 use fulmar_protocol::resp::{ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, BULK_BYTES_MAX, WireError};
 
 use crate::driver::Outcome;
 
-/// What the complete commands of `stream` come to.
+/// The outcomes of the complete commands in `stream`.
 pub(crate) fn parse(mut stream: &[u8], value_bytes_max: usize) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     while !stream.is_empty() {
@@ -68,7 +68,7 @@ fn multibulk(stream: &[u8], value_bytes_max: usize) -> Parsed<'_, Option<Outcome
     Ok(((!args.is_empty()).then_some(Outcome::Command(args)), rest))
 }
 
-/// Why a long argument is refused; knows the commands that the tests send.
+/// Why a long argument is refused; covers only the commands that the tests send.
 fn refusal(
     args: &[Vec<u8>],
     position: i128,
@@ -137,7 +137,7 @@ fn is_http(name: &[u8]) -> bool {
     name == b"post" || name == b"host:"
 }
 
-/// A line up to its CR, and what follows the byte behind that.
+/// Splits off a line at its CR, skipping the CR and the next byte.
 fn line(stream: &[u8]) -> Parsed<'_, &[u8]> {
     match stream.iter().position(|byte| *byte == b'\r') {
         Some(end) if stream.len() >= end + 2 => Ok((&stream[..end], &stream[end + 2..])),
@@ -145,7 +145,7 @@ fn line(stream: &[u8]) -> Parsed<'_, &[u8]> {
     }
 }
 
-/// A number is what prints as its text.
+/// Accepts only a number's canonical decimal form.
 fn integer(text: &[u8]) -> Option<i128> {
     let text = std::str::from_utf8(text).ok()?;
     let number: i64 = text.parse().ok()?;

@@ -1,4 +1,4 @@
-//! Each stream gives the same whole, split at each byte, and byte by byte.
+//! Each stream decodes the same way whole, split at each byte, and byte by byte.
 
 use fulmar_protocol::resp::WireError;
 

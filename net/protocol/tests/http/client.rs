@@ -1,11 +1,11 @@
-//! A connection's two ends, without one: feeds a decoder as a server would, reads responses.
+//! Both ends of a connection, without a socket: feeds a decoder as a server would, and parses responses.
 
 use std::sync::Arc;
 
 use fulmar_protocol::command::{Deadline, Set, SetExpiry, Value};
 use fulmar_protocol::http::{Config, Decoded, Decoder, KeyCommand, Page, Request};
 
-/// What a decoder returned, without its borrows.
+/// An owned copy of a decoder result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     Continue,
@@ -33,14 +33,14 @@ pub(crate) enum Event {
     },
 }
 
-/// A server's side of a connection: what is unconsumed, and the decoder.
+/// The server side of a connection: the decoder and its unconsumed input.
 pub(crate) struct Server {
     pub(crate) decoder: Decoder,
     unconsumed: Vec<u8>,
     pub(crate) events: Vec<Event>,
-    /// The most that stayed unconsumed.
+    /// The peak size of the unconsumed input.
     pub(crate) unconsumed_bytes_max: usize,
-    /// The most that the decoder held.
+    /// The peak size of the decoder's buffer.
     pub(crate) buffered_bytes_max: usize,
     pub(crate) refusals: Vec<String>,
 }
@@ -57,7 +57,7 @@ impl Server {
         }
     }
 
-    /// Bytes arrive.
+    /// Decodes newly received bytes.
     pub(crate) fn feed(&mut self, bytes: &[u8]) {
         self.unconsumed.extend_from_slice(bytes);
         loop {
@@ -128,15 +128,15 @@ fn event(request: &Request<'_>, keep: bool) -> Event {
     }
 }
 
-/// Everything at once.
+/// Decodes the input in one piece.
 pub(crate) fn decode_whole(config: &Config, input: &[u8]) -> Vec<Event> {
     let mut server = Server::new(config.clone());
     server.feed(input);
     server.events
 }
 
-/// Whole, cut in two at each byte, and byte by byte; the events must be the same each time, but
-/// for the interim replies that depend on whether the body is there.
+/// Decodes the input whole, split at each byte, and byte by byte. The events must match, except for interim responses,
+/// which depend on whether the body has arrived.
 pub(crate) fn decode(input: &[u8]) -> Vec<Event> {
     decode_with(&Config::default(), input)
 }
@@ -171,7 +171,7 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// Reads the one response that `bytes` must be; `has_body` is false for HEAD.
+    /// Parses `bytes` as exactly one response; `has_body` is false for HEAD.
     pub(crate) fn parse(bytes: &[u8], has_body: bool) -> Self {
         let mut headers = [httparse::EMPTY_HEADER; 16];
         let mut response = httparse::Response::new(&mut headers);

@@ -1,4 +1,4 @@
-//! What well-framed requests mean.
+//! Decoding of well-framed requests.
 
 use std::slice;
 use std::sync::Arc;
@@ -373,7 +373,7 @@ fn methods_without_a_body_refuse_one() {
         let input = format!("{chunked}3\r\nabc\r\n0\r\n\r\n") + &request("GET /next");
         assert_eq!(decode(input.as_bytes()), [refuse(400), get("next")]);
         let plain = decode(format!("{line}\r\n").as_bytes());
-        // Nothing is no body, whichever way that is said.
+        // An empty body counts as no body, however it is framed.
         for empty in [
             format!("{line}Content-Length: 0\r\n\r\n"),
             format!("{chunked}0\r\n\r\n"),
@@ -423,7 +423,7 @@ fn hosts() {
             "{host}"
         );
     }
-    // The host in the target goes before the header.
+    // The host in the request target overrides the Host header.
     let input = request("GET http://evil.example/k");
     assert_eq!(decode(input.as_bytes()), [refuse(421)]);
     let input = request("GET http://127.0.0.1/k").replace("localhost", "evil.example");
@@ -531,7 +531,7 @@ fn a_client_that_waits_is_told_to_continue() {
     assert_eq!(server.events, [Event::Continue, set("k", "v", None)]);
     assert_eq!(CONTINUE, b"HTTP/1.1 100 Continue\r\n\r\n");
 
-    // It did not wait.
+    // The client sends the body without waiting.
     assert_eq!(decode(input.as_bytes()), [set("k", "v", None)]);
     // HTTP/1.0 has no interim replies.
     let mut server = Server::new(Config::default());
@@ -561,7 +561,7 @@ fn a_client_that_waits_for_a_refusal_gets_it_at_once() {
         keep: false,
     }];
     assert_eq!(server.events, expected);
-    // The same when it does not wait, as whether it did is not known for sure.
+    // The same if the client does not wait, since the server cannot tell for sure.
     assert_eq!(decode(input.as_bytes()), expected);
 }
 

@@ -17,7 +17,7 @@ fn form(kind: ReplyKind) -> ReplyForm {
 }
 
 fn encode(form: ReplyForm, reply: impl FnOnce(&mut Encoder<'_>)) -> Vec<u8> {
-    // What is already there stays.
+    // Existing output must be preserved.
     let mut out = b"earlier".to_vec();
     reply(&mut Encoder::new(form, &mut out));
     assert_eq!(&out[..7], b"earlier");
@@ -99,7 +99,7 @@ fn parts_are_as_the_whole() {
                 };
                 let whole = encode(form, |e| e.bulk(&bytes));
                 for part_bytes in 1..=bytes.len().max(1) {
-                    // Parts end within characters, too.
+                    // Some parts end in the middle of a character.
                     let mut parts = bytes.chunks(part_bytes);
                     let out = encode(form, |e| e.bulk_parts(bytes.len(), &mut parts));
                     assert_eq!(out, whole);

@@ -1,4 +1,4 @@
-//! Requests whose end two parsers could see in different places, and what is no request at all.
+//! Requests with ambiguous framing, and input that is not a request at all.
 
 use fulmar_protocol::http::Config;
 
@@ -22,7 +22,7 @@ fn stored(value: &str) -> Event {
     }
 }
 
-/// The only event is a refusal that closes.
+/// Asserts that the only event is a refusal that closes the connection.
 fn assert_closes(input: &str, status: u16) {
     let input = format!("{input}{SMUGGLED}{SMUGGLED}");
     assert_eq!(

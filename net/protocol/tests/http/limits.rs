@@ -17,7 +17,7 @@ fn refuse(status: u16, keep: bool) -> Event {
     Event::Refuse { status, keep }
 }
 
-/// So many bytes of a body are not its value.
+/// The bytes of JSON around the value in a body.
 const BESIDE_VALUE: usize = r#"{"value":""}"#.len();
 
 fn body(bytes_count: usize) -> (Vec<u8>, Vec<u8>) {
@@ -63,7 +63,7 @@ fn chunked(body: &[u8], chunk_bytes: usize) -> Vec<u8> {
     input
 }
 
-/// Feeds in pieces as a socket would give them.
+/// Feeds the input in pieces, as a socket would.
 fn serve(config: &Config, input: &[u8], piece_bytes: usize) -> Server {
     let mut server = Server::new(config.clone());
     for piece in input.chunks(piece_bytes) {
@@ -149,7 +149,7 @@ fn what_is_not_worth_draining_closes() {
     assert_eq!(declared(DRAIN_BYTES_MAX + 1), [refuse(413, false)]);
 
     let (body, _) = body(config.value_bytes_max + DRAIN_BYTES_MAX + 100_000);
-    // Chunks declare no sum, so their refusal must not wait for an end that may never come.
+    // A chunked body declares no total length and may never end, so it must be refused before its end.
     let endless = chunked(&body, 65_536);
     let endless = endless.strip_suffix(b"0\r\n\r\n").expect("the last chunk");
     let mut server = serve(&config, endless, 16_384);
@@ -219,7 +219,7 @@ fn head_limit() {
         decode_with(&config, &[&head(101), NEXT].concat()),
         [refuse(431, false)]
     );
-    // One that never ends is refused at the limit.
+    // An endless request head is refused at the limit.
     assert_eq!(decode_with(&config, &[b'A'; 99]), []);
     assert_eq!(decode_with(&config, &[b'A'; 100]), [refuse(431, false)]);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! The HTTP codec from outside: requests in every way they can arrive, and the responses.
+//! Black-box tests of the HTTP codec: requests in every way they can arrive, and responses.
 
 mod client;
 mod decode;

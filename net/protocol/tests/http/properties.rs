@@ -1,4 +1,4 @@
-//! What holds for any key, any value and any way the bytes arrive; and for any bytes at all.
+//! Properties that hold for any key, value and split of the input, and for arbitrary bytes.
 
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::http::{Config, Encoder, Persistence, ReplyForm, ReplyKind};
@@ -9,7 +9,7 @@ use proptest::sample::Index;
 
 use super::client::{Event, Response, Server, decode_whole};
 
-/// Pieces of requests, good and bad, for streams of them.
+/// Valid and invalid request fragments to build streams from.
 const FRAGMENTS: &[&str] = &[
     "GET /k HTTP/1.1\r\nHost: localhost\r\n\r\n",
     "POST /k HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
@@ -32,7 +32,7 @@ fn stream() -> impl Strategy<Value = Vec<u8>> {
         (0..FRAGMENTS.len()).prop_map(|index| FRAGMENTS[index]),
         1..6,
     );
-    // Bytes that have a meaning somewhere, and any others.
+    // Syntactically significant bytes, and arbitrary ones.
     let byte = prop_oneof![
         Just(b'\r'),
         Just(b'\n'),
@@ -72,14 +72,14 @@ fn serve_in_pieces(input: &[u8], lengths: &[usize]) -> Vec<Event> {
     server.events
 }
 
-/// The event of a refusal that ends the connection, of whatever status: which of several mistakes
-/// is found first depends on what is there of the request.
+/// A refusal that closes the connection, with any status: which of several errors is found first depends on how much of
+/// the request has arrived.
 const CLOSES: Event = Event::Refuse {
     status: 0,
     keep: false,
 };
 
-/// The events without what depends on the way the bytes arrived.
+/// Removes the details that depend on how the input was split.
 fn comparable(events: Vec<Event>) -> Vec<Event> {
     let is_refusal = |event: &Event| matches!(event, Event::Refuse { keep: false, .. });
     let events = events.into_iter().filter(|event| *event != Event::Continue);
@@ -96,7 +96,7 @@ proptest! {
     ) {
         let whole = comparable(decode_whole(&Config::default(), &input));
         let mut pieces = comparable(serve_in_pieces(&input, &lengths));
-        // What can never become a request is refused at the latest when its length has doubled.
+        // Input that can never become a request is refused by the time its length has doubled.
         if pieces.len() < whole.len() && whole.last() == Some(&CLOSES) {
             pieces.push(CLOSES);
         }
@@ -165,7 +165,7 @@ proptest! {
     }
 }
 
-/// The naive way, to check the other.
+/// A naive decoder, to check the real encoder.
 fn from_base64(digits: &str) -> Vec<u8> {
     const ALPHABET: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let bits: String = digits

@@ -1,5 +1,5 @@
-//! Input that is no frame: never a panic, never a frame that was not sent, no waiting for more than
-//! a frame may be.
+//! Corrupt input: the decoder never panics, returns a frame that was not sent, or waits for more than the maximum frame
+//! size.
 
 use fulmar_protocol::node::{
     CONTROL_BYTES_MAX, Decoded, Decoder, Frame, HEADER_BYTES, HELLO_BYTES_MAX, WireError,
@@ -21,7 +21,7 @@ proptest! {
             bytes[bit / 8] ^= 1 << (bit % 8);
             match open().decode(&bytes) {
                 Decoded::Error(_) => {}
-                // The length grew.
+                // The flipped bit increased the length field.
                 Decoded::Need(wanted) => prop_assert!(wanted > bytes.len()),
                 other => panic!("bit {bit}: {other:?}"),
             }
@@ -60,7 +60,7 @@ proptest! {
         }
     }
 
-    /// With a checksum that fits, the bodies themselves are put to the test.
+    /// The checksum is valid, so this exercises the parsing of bodies.
     #[test]
     fn any_body_is_refused_or_has_this_one_encoding(
         kind in select(&KINDS[..]),
@@ -79,7 +79,7 @@ proptest! {
         }
     }
 
-    /// Bodies that are nearly right: one byte changed, added or lost, and sealed again.
+    /// Nearly valid bodies: one byte is changed, added or removed, and the checksum recomputed.
     #[test]
     fn nearly_right_bodies_are_refused_or_have_this_one_encoding(
         sample in sample(),
@@ -105,15 +105,15 @@ proptest! {
     }
 }
 
-/// The frame encoded again is what it was decoded from, but for what is behind a greeting; and the
-/// flag that says whether arguments end.
+/// Asserts that encoding the frame again reproduces `bytes`, except for a greeting's trailing bytes and the
+/// end-of-arguments flag.
 fn is_reproduced(frame: &Frame<'_>, bytes: &[u8]) {
     let again = Sample::of(frame).encode();
     match frame {
         Frame::Hello(_) | Frame::HelloReply(_) => {
             assert_eq!(again[HEADER_BYTES..], bytes[HEADER_BYTES..again.len()]);
         }
-        // Whether all arguments are there is not to be seen from the frame alone.
+        // The frame alone does not show whether the arguments are complete.
         Frame::Forward(_) | Frame::Arguments(_) => {
             let _ = format!("{frame:?}");
         }

@@ -1,4 +1,4 @@
-//! Versions that are to understand each other, and strangers that are not heard.
+//! The handshake: version compatibility, and rejection of unauthenticated senders.
 
 use fulmar_protocol::node::{
     Decoded, Decoder, Frame, Goodbye, HEADER_BYTES, HELLO_BYTES_MAX, Hello, Identity, Proof,
@@ -95,7 +95,7 @@ fn before_the_greeting_is_over_nothing_else_is_heard() {
         let bytes = sample.encode();
         assert!(matches!(decoder.decode(&bytes), Decoded::Frame { .. }));
     }
-    // Refused by the header alone: nobody waits for a stranger's body.
+    // Refused on the header alone: the decoder never waits for this body from an unauthenticated sender.
     let control = Sample::Control(vec![0; 100_000]).encode();
     for input in [&control[..], &control[..HEADER_BYTES]] {
         assert_eq!(decoder.decode(input), Decoded::Error(WireError::TooEarly));
@@ -122,7 +122,7 @@ fn unknown_kinds_are_passed_over_only_where_they_say_so() {
     let mut damaged = skippable.clone();
     damaged[HEADER_BYTES] ^= 1;
     assert_eq!(open().decode(&damaged), Decoded::Error(WireError::Checksum));
-    // Flags that a kind does not have, even the one that others may be passed over by.
+    // Flags that the frame kind does not define, including the one that makes unknown kinds skippable.
     for flags in [0x80, 0x40, 1] {
         let ping = seal(5, flags, 0, &[0; 8]);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Every bound, at its most and one beyond.
+//! Every limit at its maximum and one above it.
 
 use fulmar_protocol::node::{
     ARGUMENTS_MAX, BATCH_BYTES_MAX, BATCH_FRAME_BYTES_MAX, Blob, CONTROL_BYTES_MAX, DATA_BYTES_MAX,
@@ -22,7 +22,7 @@ fn is_malformed(bytes: &[u8]) -> bool {
     open().decode(bytes) == Decoded::Error(WireError::Malformed)
 }
 
-/// Fence, options, and so many arguments of which these bytes are the first.
+/// A forward frame's body: fence, options, argument count and the bytes of the first arguments.
 fn forward_body(options: u8, count: usize, arguments: &[u8]) -> Vec<u8> {
     [&[1, 1, 1, options][..], &varint(count as u64), arguments].concat()
 }
@@ -42,7 +42,7 @@ fn an_argument_is_in_the_frame_up_to_its_limit() {
             .clone()
             .all(|argument| argument == Blob::Whole(&longest))
     );
-    // One byte more is no argument in the frame but the announcement of parts.
+    // A length one byte greater announces an argument sent in parts instead of inline.
     let announced = varint(INLINE_BYTES_MAX as u64 + 1);
     let bytes = seal(16, 0, 1, &forward_body(2, 1, &announced));
     let Frame::Forward(forward) = decode_one(&bytes) else {
@@ -52,7 +52,7 @@ fn an_argument_is_in_the_frame_up_to_its_limit() {
         forward.arguments.collect::<Vec<_>>(),
         [Blob::InParts(INLINE_BYTES_MAX + 1)]
     );
-    // Behind an announcement there is nothing in the frame, and no command ends with one.
+    // An announcement must be last in its frame, and that frame cannot end the command.
     assert!(is_malformed(&seal(
         16,
         0,
@@ -83,12 +83,12 @@ fn a_command_has_from_one_to_the_most_arguments() {
         (ARGUMENTS_MAX, true),
         (ARGUMENTS_MAX + 1, false),
     ] {
-        // One empty argument, the others to come.
+        // One empty argument; the rest would follow in later frames.
         let is_last = u8::from(count == 1);
         let bytes = seal(16, is_last, 1, &forward_body(2, count, &[0]));
         assert_eq!(is_malformed(&bytes), !is_right, "{count}");
     }
-    // As many as it says, and not said to be the last; more than it says; fewer, and the last.
+    // All declared arguments but no last flag; more than declared; fewer than declared with the last flag.
     assert!(is_malformed(&seal(16, 0, 1, &forward_body(2, 1, &[0]))));
     assert!(is_malformed(&seal(16, 0, 1, &forward_body(2, 1, &[0, 0]))));
     assert!(is_malformed(&seal(16, 1, 1, &forward_body(2, 2, &[0]))));
@@ -129,7 +129,7 @@ fn a_part_has_from_one_to_the_most_bytes() {
             "{bytes_count} {flags}"
         );
     }
-    // The end of a value is below 2^64.
+    // A value's end offset must be below 2^64.
     let offset = varint(u64::MAX);
     assert!(!is_malformed(&seal(18, 1, 1, &offset)));
     assert!(is_malformed(&seal(18, 1, 1, &[&offset[..], &[0]].concat())));
@@ -178,7 +178,7 @@ fn payloads_have_a_mebibyte_at_most() {
         for input in [&bytes[..], &bytes[..HEADER_BYTES]] {
             assert_eq!(open().decode(input), Decoded::Error(WireError::TooLong));
         }
-        // They belong to no stream.
+        // These frame kinds belong to no stream.
         let bytes = seal(kind, 0, 1, &[7]);
         assert!(is_malformed(&bytes));
     }

@@ -1,4 +1,4 @@
-//! The protocol between nodes: every frame there and back, cut, damaged, and at its limits.
+//! The protocol between nodes: every frame round-tripped, split, corrupted and at its limits.
 
 mod damage;
 mod greeting;

@@ -1,4 +1,4 @@
-//! What is encoded is decoded, whole and cut.
+//! Encoded frames decode unchanged, whole or split.
 
 use fulmar_protocol::node::{Decoded, Encoder};
 use proptest::collection::vec;
@@ -6,7 +6,7 @@ use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, propte
 
 use crate::samples::{Sample, decode_one, open, sample};
 
-/// What a stream comes to when its input comes in these pieces.
+/// The frames decoded from a stream that arrives in `pieces`.
 fn decode_pieces<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
     let decoder = open();
     let mut frames = Vec::new();

@@ -1,5 +1,4 @@
-//! Things that one node says to another, as owned values: how they are made up, encoded, and found
-//! again in what was decoded.
+//! Frames between nodes as owned values: generating them, encoding them, and rebuilding them from decoded frames.
 
 use fulmar_protocol::node::{
     Blob, Decoded, Decoder, Encoder, Fence, Forward, ForwardHead, ForwardOptions, ForwardStatus,
@@ -145,14 +144,14 @@ fn own(blob: Blob<'_>) -> OwnedBlob {
     }
 }
 
-/// A decoder behind the greeting.
+/// A decoder that has completed the handshake.
 pub(crate) fn open() -> Decoder {
     let mut decoder = Decoder::new();
     decoder.open();
     decoder
 }
 
-/// The one frame that `input` is.
+/// Decodes `input` as exactly one frame.
 pub(crate) fn decode_one(input: &[u8]) -> Frame<'_> {
     match open().decode(input) {
         Decoded::Frame { frame, consumed } => {
@@ -163,7 +162,7 @@ pub(crate) fn decode_one(input: &[u8]) -> Frame<'_> {
     }
 }
 
-/// A frame of this kind around a body, whatever it is; flags and stream as given.
+/// Wraps an arbitrary body in a frame with the given kind, flags and stream.
 pub(crate) fn seal(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len()).expect("a few bytes");
     let mut frame = vec![0; 4];
@@ -176,7 +175,7 @@ pub(crate) fn seal(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Numbers of all lengths, small ones above all.
+/// Numbers of all bit lengths, biased towards small ones.
 fn number() -> impl Strategy<Value = u64> {
     (any::<u64>(), 0..64u32).prop_map(|(number, shift)| number >> shift)
 }
@@ -324,12 +323,12 @@ fn replicating() -> impl Strategy<Value = Sample> {
     ]
 }
 
-/// Anything that one frame holds.
+/// Any single frame.
 pub(crate) fn sample() -> impl Strategy<Value = Sample> {
     prop_oneof![greeting(), forwarding(), replicating()]
 }
 
-/// The simplest command there is.
+/// The simplest head of a forwarded command.
 pub(crate) const HEAD: ForwardHead = ForwardHead {
     fence: Fence {
         epoch: 1,
@@ -345,7 +344,7 @@ pub(crate) const HEAD: ForwardHead = ForwardHead {
     copy_reads: None,
 };
 
-/// A value that is always the same.
+/// A strategy that always yields `value`.
 pub(crate) fn constant<T: Clone + std::fmt::Debug>(value: T) -> impl Strategy<Value = T> {
     Just(value)
 }

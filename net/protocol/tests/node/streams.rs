@@ -1,4 +1,4 @@
-//! Commands that take more than one frame, beside each other.
+//! Interleaved commands that span several frames.
 
 use fulmar_protocol::node::{
     Blob, Decoded, Encoder, Frame, INLINE_BYTES_MAX, KEEP_MS_MAX, OutOfStep, PART_BYTES_MAX,
@@ -25,7 +25,7 @@ fn command() -> impl Strategy<Value = Vec<Vec<u8>>> {
     ]
 }
 
-/// The frames of a command, each apart.
+/// Encodes a command, one buffer per frame.
 fn frames(request: u32, arguments: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let blob = |argument: &Vec<u8>| match argument.len() {
         0..=INLINE_BYTES_MAX => OwnedBlob::Whole(argument.clone()),
@@ -64,7 +64,7 @@ fn split(mut stream: &[u8]) -> Vec<Vec<u8>> {
     frames
 }
 
-/// A command as it comes in.
+/// A command being received.
 struct Incoming {
     progress: Progress,
     arguments: Vec<Vec<u8>>,
@@ -116,7 +116,7 @@ proptest! {
             .zip(&commands)
             .map(|(request, arguments)| frames(request, arguments).into_iter())
             .collect();
-        // The streams' frames in a random order, each stream's own kept.
+        // Interleaves the streams' frames at random, keeping the order within each stream.
         let mut stream = Vec::new();
         for index in order {
             let index = index.index(queues.len());
@@ -150,7 +150,7 @@ fn a_small_command_is_one_frame_and_its_arguments_are_slices() {
     let mut out = Vec::new();
     let mut blobs = arguments.iter().map(|argument| Blob::Whole(argument));
     Encoder::new(&mut out).forward(5, &HEAD, &mut blobs);
-    // 14 of the header, 3 of the fence, options, count, and one before each argument.
+    // 14 bytes of header, 3 of fence, 2 for options and count, and a length byte before each argument.
     assert_eq!(out.len(), 14 + 3 + 2 + 3 + 11);
     let Frame::Forward(forward) = decode_one(&out) else {
         panic!("it is a command");
@@ -187,7 +187,7 @@ fn frames_out_of_step_are_refused() {
     assert_eq!(step(&mut progress.clone(), &all[1]), Err(OutOfStep));
     assert_eq!(step(&mut progress, &all[2]), Ok(()));
     assert_eq!(step(&mut progress.clone(), &all[2]), Err(OutOfStep));
-    // An end too early, too many arguments, and arguments that do not say that they end.
+    // A premature end, too many arguments, and arguments without the last flag.
     let early = Sample::Part(1, 0, vec![1], true).encode();
     assert_eq!(step(&mut begun.clone(), &early), Err(OutOfStep));
     let too_many = Sample::Arguments(1, vec![OwnedBlob::Whole(vec![]); 2]).encode();
@@ -198,12 +198,12 @@ fn frames_out_of_step_are_refused() {
     assert_eq!(step(&mut progress, &all[3]), Ok(()));
     assert!(progress.is_complete());
     assert_eq!(step(&mut progress, &all[3]), Err(OutOfStep));
-    // Whoever gives up says so at any point.
+    // The sender may abort at any point.
     let aborted = Sample::Abort(1, 0).encode();
     assert_eq!(step(&mut begun.clone(), &aborted), Ok(()));
 }
 
-/// The bytes of an answer, put together from its frames.
+/// Reassembles a reply from its frames.
 fn answer(stream: &[u8], request: u32) -> Vec<u8> {
     let mut answer = Vec::new();
     let mut begun = 0;

@@ -7,7 +7,7 @@ use fulmar_protocol::resp::RespVersion;
 
 use crate::parser::{Reply, one_reply};
 
-/// The reply to a COMMAND command, which is the same in both versions but for its types.
+/// The reply to a COMMAND request, which differs between the RESP versions only in its types.
 fn ask(line: &str) -> Reply {
     let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     let argv = Argv {

@@ -106,7 +106,7 @@ fn send(reply: &Reply, sink: &mut dyn ReplySink) {
     }
 }
 
-/// What RESP2 makes of a reply.
+/// The RESP2 form of a reply.
 fn flattened(reply: &Reply) -> Reply {
     match reply {
         Reply::Verbatim(text) => Reply::bulk(text),

@@ -3,7 +3,7 @@
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 
-/// A reply of either version.
+/// A RESP2 or RESP3 reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Status(String),
@@ -43,7 +43,7 @@ impl Reply {
     }
 }
 
-/// What `send` replies, which is exactly one reply.
+/// Parses the output of `send`, which must be exactly one reply.
 pub(crate) fn one_reply(version: RespVersion, send: impl FnOnce(&mut dyn ReplySink)) -> Reply {
     let mut bytes = Vec::new();
     send(&mut Encoder::new(&mut bytes, version));
