@@ -1,4 +1,4 @@
-//! The limit is the process: resident memory stays below it through any mix of sizes, ages and keys.
+//! The limit applies to the process: resident memory stays below it for any mix of sizes, ages and keys.
 //!
 //! The only test of this binary, since it reads its own process's memory. The long form runs with
 //! `cargo test --release -p fulmar-engine --test memory_limit -- --ignored --nocapture`.
@@ -6,9 +6,9 @@
 use fulmar_engine::{Cache, Config, Eviction, Expiry, Key, KeyHasher, Populate, Time};
 
 const LIMIT_BYTES: usize = 256 << 20;
-/// What the process uses beside the cache: its code, as far as it ran already, and the stack.
+/// The process's memory outside the cache: the code paged in so far, and the stack.
 const SLACK_BYTES: usize = 512 << 10;
-/// Less than the limit's reserved part can be seen while a huge page is partly unused.
+/// A partly used huge page stays resident, so memory may shrink by less than the reserved amount.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 const KEYS_COUNT: u64 = 6_000_000;
 
@@ -47,8 +47,7 @@ fn length(state: &mut u64, round: u64) -> usize {
     }
 }
 
-/// A key's number. Every other round most calls are about few keys: the share of a number is as the
-/// inverse of its rank (Zipf, with an exponent of 1).
+/// Picks a key. In every second round most calls go to a few keys (Zipf, with an exponent of 1).
 #[expect(
     clippy::cast_possible_truncation,
     reason = "below the number of keys, and rounded down"

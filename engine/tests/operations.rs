@@ -1,10 +1,10 @@
-//! Sequences of calls against a map of what each key must have.
+//! Sequences of calls, checked against a map of each key's expected value.
 //!
-//! The first two bytes choose the memory limit and the policy of eviction, the others the calls and their
-//! arguments; what is missing reads as zero. A key may be gone if anything was evicted; what is there must be right. The
+//! The first two input bytes choose the memory limit and eviction policy, the rest the calls and their arguments;
+//! missing bytes read as zero. A key may be absent after any eviction, but a key that is present must be correct. The
 //! integrity of the whole cache is checked every few calls and at the end.
 //!
-//! The fuzz target `operations` looks for inputs; the test here replays those of its corpus.
+//! The fuzz target `operations` searches for inputs; the test here replays its corpus.
 
 use std::collections::{HashMap, HashSet};
 
@@ -49,7 +49,7 @@ impl Input<'_> {
 
 /// A live key's value and deadline.
 type Entry = (Vec<u8>, Option<Time>);
-/// The last version given for each key, and whether it is right still.
+/// The last version issued for each key, and whether it is still current.
 type Versions = HashMap<u8, (Version, bool)>;
 
 struct Pair {
@@ -135,7 +135,7 @@ impl Pair {
         self.entries.insert(number, (value, deadline));
     }
 
-    /// Compares a key, and takes what is gone out of the map.
+    /// Compares a key with the map, and removes it from the map if the cache no longer has it.
     fn compare(&mut self, number: u8) {
         let bytes = key_bytes(number);
         let key = Key::new(&bytes, range_of(&bytes), HASHER.hash(&bytes));
@@ -166,7 +166,7 @@ impl Pair {
             .entries
             .get(&number)
             .and_then(|(_, deadline)| *deadline);
-        // Of some calls there are two, chosen by what the kind leaves of the byte.
+        // Some calls have two variants, chosen by the rest of the operation byte.
         let is_other = operation / 20 % 2 == 1;
         match operation % 20 {
             4 if is_other => self.ask_version(number, &key),
@@ -190,7 +190,7 @@ impl Pair {
                 {
                     self.store(number, value, expiry);
                 }
-                // An item that gets a deadline may need room, and what is evicted for that may be the item.
+                // Adding a deadline may need more room, and making room may evict the item itself.
                 let is_pinned = !self.leases.is_empty() || !self.chains.is_empty();
                 self.may_miss |= is_pinned || self.cache.stats().pages_total < 8;
             }
@@ -292,7 +292,7 @@ impl Pair {
         self.compare(number);
     }
 
-    /// A version stays the same as long as it is right, and is never given again.
+    /// A version is stable until its key is written, and is never reused.
     fn ask_version(&mut self, number: u8, key: &Key<'_>) {
         match self.cache.version(key, self.now) {
             Ok(None) => assert!(!self.has(key)),
@@ -325,7 +325,7 @@ impl Pair {
         }
     }
 
-    /// The key was written to.
+    /// Marks the key's version as stale after a write.
     fn outdate(&mut self, number: u8) {
         if let Some((_, is_right)) = self.versions.get_mut(&number) {
             *is_right = false;
@@ -365,7 +365,7 @@ impl Pair {
         assert!(held == value, "a leased value changed");
     }
 
-    /// A whole iteration visits each live key.
+    /// Checks that a full scan visits each live key.
     fn scan(&self) {
         let (mut cursor, mut seen) = (0, HashSet::new());
         loop {
