@@ -4,10 +4,10 @@
     bystanders.py                    5 rounds
     bystanders.py --fulmar target/release/fulmar --check
 
-Both servers run on CPU 0, and the clients on CPU 1. loadgen asks for keys in an open loop while 32 MB a second are published
-to one channel: without a subscriber; to one that never reads, and comes again when it is disconnected; and beside a client
-that has subscribed to 100,000 other channels. fulmar also runs scripts without keys that never end, or
-allocate until they are ended; redis-server would serve nobody then. `--check` fails if fulmar's p99 rises to more than 1.5 times the first.
+Both servers run on CPU 0, and the clients on CPU 1. loadgen sends open-loop requests while 32 MB/s are published to one
+channel: with no subscriber; with one that never reads and reconnects when dropped; and with a client subscribed to
+100,000 other channels. fulmar also runs keyless scripts that loop forever or allocate until aborted; these would block
+redis-server entirely. `--check` fails if fulmar's p99 exceeds 1.5 times that of the first case.
 """
 
 import argparse
@@ -46,7 +46,7 @@ def subscribe_to_many(link: socket.socket) -> None:
 
 
 def measure(port: int, case: str, options: argparse.Namespace) -> tuple[float, float, int]:
-    """The others' p99 and longest wait in microseconds, and how often the subscriber was disconnected."""
+    """loadgen's p99 and maximum latency in microseconds, and how often the subscriber was disconnected."""
     message = f"*3\r\n$7\r\nPUBLISH\r\n${len(CHANNEL)}\r\n{CHANNEL}\r\n${MESSAGE_BYTES}\r\n{'x' * MESSAGE_BYTES}\r\n".encode()
     with contextlib.ExitStack() as stack:
         report = stack.enter_context(tempfile.NamedTemporaryFile())
@@ -82,7 +82,7 @@ def measure(port: int, case: str, options: argparse.Namespace) -> tuple[float, f
 
 
 def main() -> int:
-    """The command."""
+    """Entry point."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n")[0])
     parser.add_argument("--rate", default="10k", help="the others' requests a second")
     parser.add_argument("--seconds", default="2", help="of each case in each round")

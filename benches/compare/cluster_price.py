@@ -1,17 +1,17 @@
-"""What replication and forwarding cost: server CPU per operation, beside a single node.
+"""The cost of replication and forwarding: server CPU per operation, compared with a single node.
 
     cluster_price.py target/release/fulmar [--rounds 7] [--value-bytes 32]
 
-Subjects, one shard each, all started once and measured in turn, so that what else the machine does
-meets all alike:
+Subjects, one shard each, all started once and measured in turn, so that background load
+affects all equally:
 
     single      a node without a cluster
-    own         one of two nodes, no replicas, keys that it has: a client that follows MOVED
-    forwarded   the same nodes, keys that the other has: any other client
-    replicated  one of two nodes, one replica, keys that it has
+    own         one of two nodes, no replicas, keys that it owns: a client that follows MOVED
+    forwarded   the same nodes, keys that the other owns: any other client
+    replicated  one of two nodes, one replica, keys that it owns
 
-CPU is utime + stime of the servers' processes out of /proc, by node: the one that the client talks
-to, and the other. What an idle node uses in the same time is subtracted and printed.
+CPU is utime + stime from /proc, per node: the one that the client talks to, and the other. Each node's idle CPU use is
+subtracted and printed.
 """
 
 import argparse
@@ -34,7 +34,7 @@ RANGES = 2048
 
 
 def crc16(data):
-    """CRC-16/XMODEM, by which keys have slots."""
+    """CRC-16/XMODEM, which maps keys to slots."""
     crc = 0
     for byte in data:
         crc ^= byte << 8
@@ -80,7 +80,7 @@ class Server:
             return data
 
     def slots(self):
-        """The slots that this node has, by CLUSTER NODES."""
+        """The slots that this node owns, from CLUSTER NODES."""
         slots = set()
         for line in self.ask("CLUSTER", "NODES").decode().split("\n"):
             if "myself" not in line:
@@ -92,7 +92,7 @@ class Server:
 
 
 def pair(binary, directory, port, replicas):
-    """Two nodes of a cluster that have shared out the ranges."""
+    """Starts a two-node cluster and waits until its ranges are balanced."""
     first = Server(binary, directory, port, 0, "--cluster", "--replicas", str(replicas),
                    "--node-dir", str(directory / f"n{port}"))
     second = Server(binary, directory, port + 2, 1, "--cluster", "--replicas", str(replicas),
@@ -109,7 +109,7 @@ def pair(binary, directory, port, replicas):
 
 
 def keys_of(slots):
-    """Keys of these slots, equally long."""
+    """Keys of equal length in these slots."""
     keys, number = [], 0
     while len(keys) < KEYS:
         key = b"key:%012d" % number
@@ -157,7 +157,7 @@ def main():
 
 
 def measure(subjects, options):
-    """The rounds."""
+    """Runs the rounds and prints the results."""
     os.sched_setaffinity(0, {1})
     for nodes, keys in subjects.values():
         load(nodes[0].port, "set", len(keys) * 4, 16, options.value_bytes, keys)

@@ -7,10 +7,9 @@
     compare.py --only two-shards --shards 1,2 --dispatch borrow,message
     compare.py --echo "target/release/echo {port} {cpu}" --json out.json --check
 
-Servers of a scenario run at once, pinned; each round measures each of them in turn, with the same
-client. What counts is server CPU time per operation (/proc), then throughput and percentiles, as
-ratios to redis-server. Prints a Markdown report. `--check` makes the exit code tell whether the
-limits in scenarios.py hold. Two otherwise idle cores are needed.
+A scenario's servers run at the same time, pinned; each round measures them in turn with the same client. The main
+metric is server CPU time per operation (/proc), then throughput and percentiles, as ratios to redis-server. Prints a
+Markdown report. `--check` fails unless the limits in scenarios.py hold. Needs two idle cores.
 """
 
 import argparse
@@ -75,7 +74,7 @@ def client_command(scenario, running, operation, requests):
 
 
 def measure(scenario, running, operation, requests):
-    """One round of one server: its figures."""
+    """Measures one round on one server."""
     command = client_command(scenario, running, operation, requests)
     counted, used = running.counters(), running.cpu_ns()
     done = subprocess.run(command, capture_output=True, text=True, timeout=CLIENT_SECONDS_MAX)

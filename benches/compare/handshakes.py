@@ -1,4 +1,4 @@
-"""A client that connects by TLS, sends one PING and leaves, again and again.
+"""A client that repeatedly connects over TLS, sends one PING and disconnects.
 
     handshakes.py PORT full|resumed COUNT CONNECTIONS
 
@@ -15,7 +15,7 @@ import time
 
 
 def visit(port: int, context: ssl.SSLContext, count: int, resumes: bool) -> list[float]:
-    """The seconds that each of so many connections took, one after the other."""
+    """Makes `count` connections in sequence; returns the seconds that each took."""
     latencies, session = [], None
     for _ in range(count):
         began = time.perf_counter()

@@ -4,9 +4,9 @@
     hit_ratio.py                     redis-server (allkeys-lru) beside fulmar, each with the same limit
     hit_ratio.py --memory 256MiB --hours 24 --check
 
-Each hour a part of the popular keys is new, and their values have lengths of that hour. Requests come one after
-the other as fast as they are served, so that an hour is a number of requests. Who misses writes the item, as a client
-would. `--check` makes the exit code tell whether fulmar's ratio is at least redis-server's.
+Each hour some popular keys are replaced by new ones, with value sizes specific to that hour. Requests are sent as fast
+as they are served, so an hour is just a number of requests. On a miss the client writes the item. `--check` fails if
+fulmar's hit ratio is below redis-server's.
 """
 
 import argparse
@@ -22,27 +22,27 @@ import report
 from subjects import ROOT
 
 # isort: split
-# Their folder is named by `subjects`.
+# `subjects` adds the directory of these modules to sys.path.
 from harness import Server, rss_bytes, size_bytes
 from resp import Connection, Frames, encode
 
 PIPELINE = 500
-# Values of an hour's new keys: half are shorter than this, one in six is longer than 2.7 times it.
+# The median value size of each hour's new keys; one value in six exceeds 2.7 times the median.
 MEDIAN_BYTES = (300, 3_000, 100, 1_000, 10_000, 40)
 MEAN_BYTES = 4_000
 VALUE_BYTES_MAX = 1_000_000
 VALUE = os.urandom(VALUE_BYTES_MAX)
-# Of the popular keys about a tenth fits. So many of them are new each hour.
+# About a tenth of the popular keys fit in the cache. NEW_SHARE of the popular keys are replaced each hour.
 CACHES_OF_KEYS = 10
 NEW_SHARE = 0.1
 EXPONENT = 0.9
-# Requests an hour, for each item that fits.
+# Requests per hour for each item that fits in the cache.
 TURNS_PER_HOUR = 3
 SEED = 1
 
 
 def length_of(key: int, new_per_hour: int) -> int:
-    """That of a key's value, always the same."""
+    """The length of a key's value, which never changes."""
     median = MEDIAN_BYTES[key // new_per_hour % len(MEDIAN_BYTES)]
     return min(int(random.Random(key).lognormvariate(0, 1) * median) + 1, VALUE_BYTES_MAX)
 
@@ -58,12 +58,12 @@ def requests(hours: int, items: int, new_per_hour: int) -> Iterator[list[int]]:
     for hour in range(hours):
         first = hour * new_per_hour
         drawn = generator.choices(order, cum_weights=weights, k=items * TURNS_PER_HOUR)
-        # A place of the order is the newest key with that remainder: some change hands each hour.
+        # Each position in `order` maps to the newest key with that remainder, so some get a new key each hour.
         yield [first + (place - first) % len(ranks) for place in drawn]
 
 
 def hits(link: Connection, keys: list[int], new_per_hour: int) -> int:
-    """How many of these keys were there; the others are now."""
+    """Reads the keys and stores the missing ones; returns the number of hits."""
     found = 0
     for start in range(0, len(keys), PIPELINE):
         some = keys[start:start + PIPELINE]
@@ -78,7 +78,7 @@ def hits(link: Connection, keys: list[int], new_per_hour: int) -> int:
 
 
 def measured(name: str, command: dict[str, object], binary: str, options: argparse.Namespace) -> float:
-    """Runs the traffic against a fresh server and prints a line; the ratio after the first quarter."""
+    """Runs the traffic against a fresh server and prints a row; returns the hit ratio without the first quarter."""
     items = size_bytes(options.memory) // MEAN_BYTES
     new_per_hour = int(items * CACHES_OF_KEYS * NEW_SHARE)
     server = Server.start(binary, max_memory=options.memory, **command)

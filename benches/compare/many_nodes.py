@@ -27,21 +27,21 @@ from cluster_load import keys_of_ranges
 from harness import cpu_ns, raise_nofile_limit, require, rss_bytes, wait_until
 
 REPLICAS = 2
-# One more than are killed at once.
+# One more than the number of nodes killed at once.
 JOIN_TARGETS = 6
 STILL_SECONDS = 2
 STEPS = ("idle", "kill1", "kill5", "rolling")
 
 
 def info_of(node: Node) -> dict[str, str]:
-    """INFO cluster; empty if it does not answer."""
+    """INFO cluster; empty if the node does not answer."""
     with contextlib.suppress(*NO_ANSWER):
         return node.info("cluster")
     return {}
 
 
 def is_whole(node: Node) -> bool:
-    """Whether it is ready and knows of no missing copy."""
+    """Whether the node is ready and reports no missing copy."""
     with contextlib.suppress(*NO_ANSWER):
         return node.is_ready() and node.metrics()["fulmar_cluster_shortage_copies"] == 0
     return False
@@ -57,7 +57,7 @@ class Bench:
         self.lost = 0
 
     def agreed_epoch(self) -> str | None:
-        """The epoch in which all are ready. Asks no further than the first that is not."""
+        """The epoch in which all nodes are ready, or None. Stops at the first node that is not."""
         wanted = {"cluster_epoch": info_of(self.nodes[0]).get("cluster_epoch"), "cluster_ready": "1",
                   "cluster_provisional": "0", "cluster_members_heard": str(len(self.nodes))}
         agree = all(wanted.items() <= info_of(node).items() for node in self.nodes)
@@ -82,7 +82,7 @@ class Bench:
         print(f"{len(nodes)} started in {time.monotonic() - began:.1f} s: {self.settle()}", flush=True)
 
     def idle(self, seconds: float) -> None:
-        """CPU time while nobody asks anything."""
+        """Measures CPU time without client requests."""
         epoch = self.agreed_epoch()
         before = [cpu_ns(node.pid) for node in self.nodes]
         time.sleep(seconds)
@@ -92,7 +92,7 @@ class Bench:
               f"epoch {epoch} to {self.agreed_epoch()}", flush=True)
 
     def missing(self, node: Node) -> set[bytes]:
-        """Asks one node until each key has answered; those without their value."""
+        """Reads through one node until no key gives an error; returns the keys that lost their value."""
         keys, end = self.keys, time.monotonic() + self.patience
         found: dict[bytes, object] = {}
         while True:
@@ -126,7 +126,7 @@ class Bench:
         self.lost += len((missing | later) - without_copy)
 
     def rolling(self) -> None:
-        """Restarts each node as docs/operations.md has it."""
+        """Restarts each node as described in docs/operations.md."""
         write_all(self.cluster, self.keys, wait=REPLICAS)
         times = [time.monotonic()]
         for node in self.nodes:

@@ -4,10 +4,9 @@
     memory.py                        2 million items, redis-server and memcached beside fulmar
     memory.py --items 200000 --check
 
-For each kind of item a fresh server: VmRSS is read when it has started, all the time while it is
-filled (the most per item from half full on: tables that have just grown are part of that), and when
-it is full. Fulmar is then filled again with a limit that holds about so many items, and overwritten
-by three times as many new ones. `--check` makes the exit code tell whether the limits hold.
+Each kind of item gets a fresh server. VmRSS is read at startup, while filling (the peak per item from half full on,
+which includes tables that have just grown), and when full. Fulmar is then refilled with a memory limit that fits about
+that many items, followed by three times as many new ones. `--check` fails unless the limits hold.
 """
 
 import argparse
@@ -20,14 +19,14 @@ import report
 from scenarios import MEMCACHED, ONE, REDIS
 from subjects import ROOT, fill, start_by_port
 
-from harness import Server, rss_bytes  # noqa: E402 (subjects names its folder)
+from harness import Server, rss_bytes  # noqa: E402 (subjects adds its directory to sys.path)
 from resp import Connection  # noqa: E402
 
 KEY_BYTES = 16
 STEPS_COUNT = 40
 TURNOVERS_COUNT = 3
 DAY_SECONDS = 86_400
-# (title, value bytes, TTL in seconds, most bytes per item that fulmar may add)
+# (title, value bytes, TTL in seconds, fulmar's maximum overhead in bytes per item)
 KINDS = (("32 B values", 32, 0, 36.0),
          ("32 B values, TTL", 32, DAY_SECONDS, 40.0),
          ("1 KiB values", 1024, 0, 0.06 * 1024))
@@ -44,7 +43,7 @@ def started(subject, memory_mib, options):
 
 @contextlib.contextmanager
 def running(subject, memory_mib, options):
-    """It is killed at the end."""
+    """Runs a server and kills it on exit."""
     server = started(subject, memory_mib, options)
     try:
         yield server
@@ -53,7 +52,7 @@ def running(subject, memory_mib, options):
 
 
 def held(subject, server):
-    """Items in it."""
+    """The number of items in the server."""
     with Connection(server.port, timeout=30) as link:
         if subject.kind != "memcached":
             return link.call("DBSIZE")
@@ -64,13 +63,13 @@ def held(subject, server):
 
 
 def overhead(subject, server, before, value_bytes):
-    """Bytes per item beside key and value."""
+    """Bytes per item, excluding key and value."""
     count = held(subject, server)
     return (rss_bytes(server.pid) - before) / count - KEY_BYTES - value_bytes
 
 
 def filled(subject, kind, options):
-    """Bytes per item when full, and the most from half full on."""
+    """The overhead per item when full, and its peak from half full on."""
     _, value_bytes, ttl_seconds, _ = kind
     protocol = "memcached" if subject.kind == "memcached" else "resp"
     memory_mib = options.items * (value_bytes + 200) // 2**20 + 64
@@ -88,7 +87,7 @@ def filled(subject, kind, options):
 
 
 def turned_over(kind, options):
-    """Bytes per item in a fulmar that is full, after so many turnovers."""
+    """The overhead per item in a full fulmar, after TURNOVERS_COUNT turnovers."""
     _, value_bytes, ttl_seconds, _ = kind
     memory_mib = options.items * (KEY_BYTES + value_bytes + 24) // 2**20
     with running(ONE, memory_mib, options) as server:

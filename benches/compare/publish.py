@@ -4,8 +4,8 @@
     publish.py                       1,000 subscribers, 5 rounds
     publish.py --fulmar target/release/fulmar --check
 
-Both servers run on CPU 0, and the clients on CPU 1. In each round one client publishes messages, each when the one
-before is answered, until all subscribers have all of them. `--check` fails if fulmar is slower or needs more CPU.
+Both servers run on CPU 0, and the clients on CPU 1. In each round one client publishes without pipelining; the round
+ends when every subscriber has every message. `--check` fails if fulmar is slower or needs more CPU.
 """
 
 import argparse
@@ -28,7 +28,7 @@ WAIT_SECONDS_MAX = 60
 
 
 def subscribe(port: int, count: int) -> list[socket.socket]:
-    """Connections that listen to the channel."""
+    """Opens `count` connections subscribed to the channel."""
     subscribers = []
     for _ in range(count):
         link = socket.create_connection(("127.0.0.1", port), 30)
@@ -41,7 +41,7 @@ def subscribe(port: int, count: int) -> list[socket.socket]:
 
 
 def drain(subscribers: list[socket.socket], bytes_count: int, failures: list[str]) -> None:
-    """Reads until so many bytes have come, to all of them together."""
+    """Reads until the subscribers have received `bytes_count` bytes in total."""
     deadline = time.monotonic() + WAIT_SECONDS_MAX
     with selectors.DefaultSelector() as selector:
         for link in subscribers:
@@ -56,7 +56,7 @@ def drain(subscribers: list[socket.socket], bytes_count: int, failures: list[str
 
 
 def measure(running: Running, subscribers: list[socket.socket], messages_count: int) -> tuple[float, float]:
-    """CPU microseconds of the server, and microseconds that pass, for each message to each subscriber."""
+    """Server CPU time and wall time per delivered message, in microseconds."""
     frame = f"*3\r\n$7\r\nmessage\r\n${len(CHANNEL)}\r\n{CHANNEL}\r\n${len(MESSAGE)}\r\n{MESSAGE}\r\n"
     deliveries = messages_count * len(subscribers)
     failures: list[str] = []
@@ -78,7 +78,7 @@ def measure(running: Running, subscribers: list[socket.socket], messages_count: 
 
 
 def main() -> int:
-    """The command."""
+    """Entry point."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n")[0])
     parser.add_argument("--subscribers", type=int, default=1_000)
     parser.add_argument("--messages", type=int, default=300)

@@ -26,7 +26,7 @@ def machine(options):
                          ("memcached", shutil.which("memcached")), ("fulmar", options.fulmar)):
         if found := version(kind, binary):
             lines.append(found)
-    # What else ran in the last minute shares caches and cores with what was measured.
+    # Other processes that ran in the last minute shared caches and cores with the benchmark.
     lines.append(f"load average at the end of the run {os.getloadavg()[0]:.1f}")
     return lines
 

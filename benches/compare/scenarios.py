@@ -21,7 +21,7 @@ class Subject:
 
     @property
     def name(self):
-        """As it stands in the tables."""
+        """The name shown in the tables."""
         if self.kind != "fulmar":
             return {"redis": "redis-server", "echo": "bare echo"}.get(self.kind, self.kind)
         shards = f"{self.shards} shard" + ("s" if self.shards > 1 else "")
@@ -51,19 +51,19 @@ class Scenario:
 REDIS, MEMCACHED, ECHO, ONE = (Subject("redis"), Subject("memcached"), Subject("echo"),
                                Subject("fulmar"))
 EPOLL = Subject("fulmar", io="epoll")
-# Needs no shard: what it rises by is the price of the arrangement, not of reaching a shard.
+# The control needs no shard, so any rise in its cost comes from the setup, not from reaching a shard.
 CONTROL = "ping_mbulk"
 P1_REQUESTS, P16_REQUESTS = 200_000, 2_000_000
 # Operations by EVALSHA: the script, its key and its arguments.
 SCRIPTS = {
-    # The key is there and has another owner, so that all rounds find the same.
+    # The key exists and has another owner, so every round sees the same state.
     "compare-and-delete": (
         "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0",
         "key:__rand_int__", "owner"),
     "window": (
         "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('expire', KEYS[1], ARGV[1]) end return n",
         "window:__rand_int__", "60"),
-    # As the fixed window of the package `limits` counts.
+    # Counts like the fixed window of the `limits` package.
     "window-by-amount": (
         "local amount = tonumber(ARGV[2]) local n = redis.call('incrby', KEYS[1], amount) "
         "if tonumber(n) == amount then redis.call('expire', KEYS[1], ARGV[1]) end return n",

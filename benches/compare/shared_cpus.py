@@ -55,7 +55,7 @@ def compare(case: str, loadgen: Path, ports: list[int], rounds: int) -> None:
 
 
 def main() -> None:
-    """The command."""
+    """Entry point."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--fulmar", type=Path, default=ROOT / "target/release/fulmar", help="loadgen is beside it")
     parser.add_argument("--rounds", type=int, default=5)

@@ -1,4 +1,4 @@
-"""Starting and filling the servers that are compared, and reading what they use.
+"""Starts and fills the servers being compared, and reads their resource use.
 
 Starting, stopping and /proc are shared with the black-box checks (cli/tests/clients/harness.py).
 """
@@ -44,7 +44,7 @@ class Running:
         return cpu_ns(self.pid)
 
     def load_script(self, text: str) -> str:
-        """Makes a script known; its SHA-1."""
+        """Loads a script; returns its SHA-1."""
         with Connection(self.port) as link:
             return link.ok("SCRIPT", "LOAD", text).decode()
 
@@ -62,7 +62,7 @@ class Running:
 
 
 def start(subject, cpus, options, certificates: Certificates | None = None):
-    """Starts a subject on the given CPUs and stores all keys in it; None if it is not here."""
+    """Starts a subject on the given CPUs and stores all keys in it; returns None if its binary is missing."""
     binary = {"redis": shutil.which("redis-server"), "memcached": shutil.which("memcached"),
               "fulmar": options.fulmar, "echo": options.echo}[subject.kind]
     if not binary or (subject.kind == "fulmar" and not os.access(binary, os.X_OK)):
@@ -89,7 +89,7 @@ def start(subject, cpus, options, certificates: Certificates | None = None):
 
 
 def start_by_port(subject, binary, cpus, memory_mib=1024):
-    """Starts a server that takes a port and says nothing."""
+    """Starts a server that does not announce its port, and waits until it listens."""
     port = free_port()
     if subject.kind == "memcached":
         command = ["taskset", "-c", cpus, binary, "-u", "root", "-l", "127.0.0.1", "-p", str(port),
@@ -146,7 +146,7 @@ def all_running(subjects, cpus, options, tls: bool = False):
 
 
 def version(kind, binary):
-    """What a server calls itself."""
+    """A server's version string."""
     if not binary or kind == "echo":
         return None
     flag = "--version"

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Builds the container image, from a static binary if one is named, and runs it, with limits and without a network.
 
-The seccomp profile is podman's own, which forbids io_uring. It needs podman, runc, nsenter, redis-cli, curl, cargo, and
-root, which enters the container's network. Images and containers live in a directory of their own, which vanishes.
+Uses podman's default seccomp profile, which forbids io_uring. Needs podman, runc, nsenter, redis-cli, curl, cargo, and
+root to enter the container's network namespace. Images and containers live in a temporary directory.
 """
 
 import json
@@ -20,7 +20,7 @@ MEMORY_BYTES = 512 << 20
 START_SECONDS_MAX = 20
 TOOLS = ("cargo", "podman", "runc", "nsenter", "redis-cli", "curl")
 ROOT = Path(__file__).resolve().parents[2]
-# Neither systemd nor a kernel with overlayfs is asked for, and no limits above those that this process has.
+# This configuration needs neither systemd, overlayfs, nor limits above those of this process.
 CONTAINERS_CONF = """
 [containers]
 default_ulimits = ["nofile={files}:{files}", "memlock={locked}:{locked}", "nproc=4096:4096"]
@@ -42,7 +42,7 @@ runroot = "{place}/run"
 
 
 def run(*command: str, expect: int = 0, seconds: float | None = 60) -> str:
-    """What the command prints, on both outputs; its exit code must be the expected one."""
+    """Runs a command and returns its stdout and stderr; the exit code must be `expect`."""
     done = subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                           timeout=seconds)
     if done.returncode != expect:
@@ -51,14 +51,14 @@ def run(*command: str, expect: int = 0, seconds: float | None = 60) -> str:
 
 
 class Container:
-    """A server in a container of its own, on the ports that are usual, which nobody else sees."""
+    """A server in its own container, on the default ports of an isolated network."""
 
     def __init__(self, *options: str) -> None:
         self.id = run("podman", "run", "--detach", "--network=none", "--memory=512m", "--cpus=0.5",
                       *options, "fulmar").splitlines()[-1]
         self.pid = run("podman", "inspect", "--format={{.State.Pid}}", self.id)
         deadline = time.monotonic() + START_SECONDS_MAX
-        # What the image declares as its health check.
+        # The health check that the image declares.
         healthcheck = ("podman", "healthcheck", "run", self.id)
         while subprocess.run(healthcheck, check=False, capture_output=True).returncode != 0:
             if time.monotonic() > deadline:
@@ -66,7 +66,7 @@ class Container:
             time.sleep(0.1)
 
     def client(self, *command: str) -> str:
-        """What a client on the container's loopback prints."""
+        """Runs a client in the container's network namespace; returns its output."""
         return run("nsenter", f"--net=/proc/{self.pid}/ns/net", *command)
 
     def info(self, field: str, port: int = 6379) -> str | None:
@@ -82,13 +82,13 @@ class Container:
         return int(status.split("Uid:")[1].split()[0])
 
     def stop(self) -> int:
-        """Its exit code."""
+        """Stops the container; returns its exit code."""
         run("podman", "stop", "--time=20", self.id)
         return int(run("podman", "inspect", "--format={{.State.ExitCode}}", self.id))
 
 
 def check() -> Iterator[tuple[str, object, bool]]:
-    """Yields what was looked at and what came, and whether it is right."""
+    """Yields (description, observed value, whether it is correct)."""
     server = Container()
     stored = server.client("redis-cli", "SET", "greeting", "hello")
     yield "SET", stored, stored == "OK"
@@ -119,7 +119,7 @@ def check() -> Iterator[tuple[str, object, bool]]:
     code = other.stop()
     yield "exit code 0 of a node", code, code == 0
 
-    # The static binary finds names without /etc/nsswitch.conf. Nobody listens there.
+    # The static binary resolves names without /etc/nsswitch.conf. Nothing listens at that address.
     refused = run("podman", "run", "--rm", "--no-healthcheck", "--network=none", "--add-host=neighbour:127.0.0.1",
                   "fulmar", "ping", "--node=neighbour:7000", expect=3)
     yield "a name in /etc/hosts", refused, "refused" in refused

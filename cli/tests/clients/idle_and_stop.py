@@ -1,4 +1,4 @@
-"""Idle cost, SIGSTOP and SIGCONT under load, and the orderly end by SIGTERM and SIGINT."""
+"""Idle cost, SIGSTOP and SIGCONT under load, and graceful shutdown on SIGTERM and SIGINT."""
 
 import random
 import os
@@ -18,9 +18,9 @@ from resp import Closed, Connection, bulk, decode, encode, frame_end
 IDLE_SHARE_MAX = 0.005
 # A core ticks ten times a second.
 IDLE_WAKES_PER_SECOND_MAX = 30
-# A thread that spins never sleeps, so it is not woken either.
+# A spinning thread never sleeps, so the wakeup count would not reveal it.
 SPINNING_SHARE = 0.05
-# After this time the server gives up on its clients: an earlier end has not waited for that.
+# The server's shutdown timeout for clients: an earlier exit shows that it did not wait for the timeout.
 END_SECONDS_MAX = 5.0
 
 
@@ -31,7 +31,7 @@ def wakes_count(pid):
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def idle_costs_nothing(context):
-    """After work, with 100 connections open: it wakes for little but its ticks, which take 0.5 % of a core at most."""
+    """An idle server with 100 connections wakes mostly for its ticks, which use at most 0.5 % of a core."""
     seconds, shards = 30 if context.long else 2, context.configuration.shards
     with context.serve() as server:
         crowd = [Connection(server.port) for _ in range(100)]
@@ -54,7 +54,7 @@ def idle_costs_nothing(context):
 
 @check(timeout=60)
 def stopped_and_continued(context):
-    """SIGSTOP and SIGCONT at random moments under load: every reply comes, right and in order."""
+    """SIGSTOP and SIGCONT at random moments under load: every reply arrives, correct and in order."""
     rounds = 1000 if context.long else 150
     generator = random.Random(context.seed)
     with context.serve(max_memory="1GiB") as server:
@@ -103,7 +103,7 @@ def stopped_while_idle(context):
 
 
 def talk(port, results):
-    """Pipelines until the server goes; what came must be whole, right replies in order."""
+    """Sends pipelines until the server exits; the replies must be complete, correct and in order."""
     sent = answered = 0
     link = Connection(port)
     name = f"{os.getpid()}:{id(link)}"
@@ -132,7 +132,7 @@ def talk(port, results):
 
 
 def ends_under_load(context, number, clients):
-    """Signals a server that so many clients load and sees how it goes; the seconds it took."""
+    """Signals a server under load from `clients` clients and checks its shutdown; returns the seconds taken."""
     server = Server.start(context.server, shards=context.configuration.shards,
                           max_memory="256MiB")
     try:
@@ -163,8 +163,8 @@ def ends_under_load(context, number, clients):
 
 @check(timeout=40, shards=(1, 2))
 def ends_in_order(context):
-    """SIGTERM and SIGINT under load: no reply cut in the middle, exit code 0, soon."""
-    # One client alone leaves cores without any, whose shards it goes on using.
+    """SIGTERM and SIGINT under load: a prompt exit with code 0, and no truncated reply."""
+    # With a single client, some cores have no connection while their shards are still in use.
     for number, clients in ((signal.SIGTERM, 8), (signal.SIGINT, 8), (signal.SIGTERM, 1)):
         seconds = ends_under_load(context, number, clients)
         context.target(seconds < 2 or clients > 1, f"one client kept it for {seconds:.2f} s")
@@ -173,7 +173,7 @@ def ends_in_order(context):
 
 @check(timeout=40, shards=(2,))
 def ends_despite_its_clients(context):
-    """Clients that never read, are idle, or are in the middle of something don't keep it alive."""
+    """Clients that never read, are idle, or are inside a command or transaction do not prevent shutdown."""
     server = Server.start(context.server, shards=context.configuration.shards,
                           max_memory="256MiB")
     try:
@@ -196,7 +196,7 @@ def ends_despite_its_clients(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def half_a_command_is_not_waited_for(context):
-    """What no client can finish any more does not delay the end."""
+    """Incomplete commands do not delay shutdown."""
     server = Server.start(context.server, shards=context.configuration.shards,
                           max_memory="256MiB")
     try:
@@ -232,7 +232,7 @@ def starts_again_at_once(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def serves_by_itself(context):
-    """`fulmar` alone serves with its defaults (if their ports are free) and says how to try it."""
+    """`fulmar` without arguments serves on the default ports (if they are free) and prints usage hints."""
     for port in (6379, 8379):
         with socket.socket() as probe:
             if probe.connect_ex(("127.0.0.1", port)) == 0:
@@ -250,7 +250,7 @@ def serves_by_itself(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def slow_system_calls(context):
-    """It starts, serves and ends though each io_uring_enter returns 20 ms late: a machine may have no time for it."""
+    """The server starts, serves and exits even if each io_uring_enter returns 20 ms late, as on a busy machine."""
     strace = shutil.which("strace")
     if strace is None or subprocess.run([strace, "-o", "/dev/null", "true"]).returncode != 0:
         raise Skip("no strace, or it may not trace")

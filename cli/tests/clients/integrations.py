@@ -1,7 +1,7 @@
-"""Packages that applications use a Redis through, unmodified: caches, sessions, locks, rate limiters, results of tasks.
+"""Unmodified packages built on Redis: caches, sessions, locks, rate limiters and task results.
 
-Each is used as an application does: through its own interface, and where that makes a difference by two clients at once.
-In a cluster these come in at different nodes. What packages send that are not here stands in cases/integrations.txt.
+Each is used as an application would use it: through its own API and, where it matters, by two clients at once. In a
+cluster the two connect to different nodes. The commands of other packages are in cases/integrations.txt.
 """
 
 import concurrent.futures
@@ -31,12 +31,12 @@ except ImportError:
 HERE = os.path.dirname(os.path.abspath(__file__))
 PYTHON_PACKAGES = ("celery", "django", "django_redis", "limits", "redis")
 VISITS = 40
-# Of a session that nobody visits, in seconds.
+# The lifetime of an idle session, in seconds.
 LIFETIME = 3
 
 
 def url(port):
-    """Where packages find a server."""
+    """The URL of the server on `port`."""
     return f"redis://127.0.0.1:{port}"
 
 
@@ -44,11 +44,11 @@ def url(port):
 
 
 def django_caches(ports):
-    """Django's own cache and django-redis, as `CACHES` of an application's settings names them."""
+    """Django's built-in cache and django-redis, configured through the `CACHES` setting."""
     from django.conf import settings
     from django.core.cache import caches
     backends = {"django": "django.core.cache.backends.redis.RedisCache", "django-redis": "django_redis.cache.RedisCache"}
-    # The first is written to, the others are read from.
+    # Writes go to the first location, reads to the others.
     settings.configure(CACHES={name: {"BACKEND": backend, "LOCATION": [url(port) for port in ports], "KEY_PREFIX": name}
                                for name, backend in backends.items()})
     for name in backends:
@@ -76,17 +76,17 @@ def django_caches(ports):
 
 
 def locks(kind, ports):
-    """redis-py's lock, by clients of different nodes."""
+    """redis-py's lock, used by clients of different nodes."""
     clients = itertools.cycle([kind(host="127.0.0.1", port=port) for port in (ports[0], ports[-1])])
     excludes(lambda: next(clients).lock(f"lock:{kind.__name__}", timeout=60, blocking_timeout=0))
 
 
 def excludes(make):
-    """A lock of redis-py is held by one, and released only by that one."""
+    """A redis-py lock has one holder at a time, and only the holder can release it."""
     mine, theirs = make(), make()
     equal([mine.acquire(), theirs.acquire(), mine.owned(), theirs.owned()], [True, False, True, False], "a lock")
     equal([mine.extend(30), mine.reacquire()], [True, True], "to extend it")
-    # Its lease ends, and somebody else takes it.
+    # The lease expires, and the other client takes the lock.
     mine.extend(0.3, replace_ttl=True)
     wait_until(theirs.acquire, 10, "a lease ends")
     raises(redis.exceptions.LockNotOwnedError, mine.release)
@@ -96,11 +96,11 @@ def excludes(make):
 
 
 def rate_limits(storages):
-    """`limits`, of which Flask-Limiter and slowapi are made: as many as are allowed, by two processes, and again later."""
+    """`limits` (used by Flask-Limiter and slowapi): two clients share one quota, which is renewed later."""
     from limits import parse
     from limits.storage import storage_from_string
     from limits.strategies import FixedWindowRateLimiter, SlidingWindowCounterRateLimiter
-    # Others use the same servers.
+    # Other jobs use the same servers.
     prefix = storages[0].partition(":")[0]
     clients = [storage_from_string(storage, key_prefix=prefix) for storage in (storages[0], storages[-1])]
     equal([client.check() for client in clients], [True, True], "to connect")
@@ -120,7 +120,7 @@ def rate_limits(storages):
 
 
 def celery_results(ports):
-    """Celery keeps results where those who ask, here through another node, wait for them."""
+    """Celery stores task results, and the caller waits for them through another node."""
     from celery import Celery, group
     from celery.contrib.testing.worker import start_worker
     shop, worker = (Celery("shop", broker="memory://", backend=url(port), set_as_current=False)
@@ -145,7 +145,7 @@ def celery_results(ports):
 
 
 def sessions(ports, handler="redis"):
-    """PHP's sessions: requests to two machines share one, and none loses what another one writes."""
+    """PHP sessions: requests to two web servers share a session, and no update is lost."""
     places = {"redis": "tcp://127.0.0.1:{}", "rediscluster": "seed[]=127.0.0.1:{}&timeout=5&read_timeout=5"}
     settings = {"session.save_handler": handler, "session.gc_maxlifetime": LIFETIME, "redis.session.locking_enabled": 1,
                 "redis.session.lock_retries": -1}
@@ -181,7 +181,7 @@ def sessions(ports, handler="redis"):
 
 
 def npm(kind, ports):
-    """What integrations.cjs does, by clients of one node each (`plain`) or of a cluster."""
+    """Runs integrations.cjs with single-node (`plain`) or cluster clients."""
     run_tool("node", f"{HERE}/integrations.cjs", npm_folder(), kind, *ports, timeout=40)
 
 
@@ -189,7 +189,7 @@ def npm(kind, ports):
 
 
 def require_packages():
-    """Skips the check unless all is installed."""
+    """Skips the check unless all packages are installed."""
     missing = [name for name in PYTHON_PACKAGES if not importlib.util.find_spec(name)]
     if missing:
         raise Skip(f"not installed for this Python: {', '.join(missing)}")
@@ -199,19 +199,19 @@ def require_packages():
 
 
 def at_work(jobs):
-    """Does all jobs at the same time."""
+    """Runs all jobs concurrently."""
     parallel(lambda job, *arguments: job(*arguments), jobs, 50)
 
 
 def plain_jobs(ports):
-    """Those of clients that know no clusters."""
+    """The jobs whose clients are not cluster-aware."""
     return [(django_caches, ports), (locks, redis.Redis, ports), (rate_limits, [url(port) for port in ports]),
             (celery_results, ports), (sessions, ports), (npm, "plain", ports)]
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def one_node(context):
-    """All of them on one server."""
+    """All packages against one server."""
     require_packages()
     with context.serve() as server:
         at_work(plain_jobs([server.port]))
@@ -219,14 +219,14 @@ def one_node(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",))
 def three_nodes(context):
-    """All of them on a cluster: by its clients where a package has those, and by any node."""
+    """All packages against a cluster: with cluster clients where available, and with plain clients."""
     require_packages()
     with Cluster(context, 3) as cluster:
         ports = [node.port for node in cluster.nodes[:3]]
         places = ",".join(f"127.0.0.1:{port}" for port in ports)
         jobs = [(locks, RedisCluster, ports), (rate_limits, [f"redis+cluster://{places}"]),
                 (sessions, ports, "rediscluster"), (npm, "cluster", ports)]
-        # To plain clients a Redis Cluster says MOVED.
+        # Redis Cluster answers plain clients with MOVED.
         at_work(jobs if context.is_redis else jobs + plain_jobs(ports))
 
 

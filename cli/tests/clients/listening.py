@@ -1,5 +1,4 @@
-"""Where a server listens (several addresses, a Unix socket), and what it does on SIGHUP, and
-what it tells a service manager."""
+"""Listeners (several addresses, a Unix socket), reloading on SIGHUP, and service manager notifications."""
 
 import contextlib
 import os
@@ -23,13 +22,13 @@ from resp import Connection
 
 CLONE_NEWNET = 0x40000000
 LISTENING = re.compile(r"(?m)^(resp|http) listening on (\S+):(\d+)$")
-# For documentation (RFC 5737): no machine has it.
+# Reserved for documentation (RFC 5737), so no machine has this address.
 MISSING = "192.0.2.1"
 
 
 @contextlib.contextmanager
 def serving(context, *arguments, variables=(), memory=("--max-memory", "256MiB")):
-    """A server with these arguments; what it listens on stands in `places`: (service, host, port)."""
+    """Runs a server with these arguments; its `places` lists its listeners as (service, host, port)."""
     command = ["env", *variables, context.server, "serve", *memory, "--port", "0",
                "--shards", str(context.configuration.shards), "--http-port", str(free_port()), *arguments]
     with running(Server.spawn(command)) as server:
@@ -47,13 +46,13 @@ def serving(context, *arguments, variables=(), memory=("--max-memory", "256MiB")
 
 
 def config(port, name, **options):
-    """What CONFIG GET says."""
+    """A parameter's value, from CONFIG GET."""
     with Connection(port, **options) as link:
         return link.ok("CONFIG", "GET", name)[1].decode()
 
 
 def has_ipv6():
-    """Whether ::1 can be listened at."""
+    """Whether ::1 can be bound."""
     try:
         with socket.create_server(("::1", 0), family=socket.AF_INET6):
             return True
@@ -66,7 +65,7 @@ def has_ipv6():
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def several_addresses(context):
-    """RESP and HTTP at each address that the machine has, by flag, environment and file."""
+    """RESP and HTTP listen on each listed address that exists, configured by flag, environment or file."""
     listed = ["127.0.0.1", "127.0.0.2", "-::1", f"-{MISSING}"]
     hosts = ["127.0.0.1", "127.0.0.2"] + ["::1"] * has_ipv6()
     with tempfile.TemporaryDirectory() as directory:
@@ -91,7 +90,7 @@ def several_addresses(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def addresses_that_cannot_be(context):
-    """A missing address, none at all, one twice, and a port that is taken at the second only."""
+    """Startup fails if a required address is missing, none exists, or the port is taken on the second address."""
     for bind, word in ((MISSING, "no such address"), (f"-{MISSING}", "none of these addresses"),
                        (f"127.0.0.1,{MISSING}", "no such address")):
         refuses(context, word, command=[context.server, "serve", "--bind", bind, "--port", "0"])
@@ -103,7 +102,7 @@ def addresses_that_cannot_be(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def all_addresses(context):
-    """0.0.0.0 and :: together and apart, where nobody else is: in a network namespace."""
+    """0.0.0.0 and ::, together and separately, in a private network namespace."""
     if LIBC.unshare(CLONE_NEWNET) != 0 or not shutil.which("ip"):
         raise Skip("no network namespace here (it needs root and iproute2)")
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True, timeout=10)
@@ -123,7 +122,7 @@ def all_addresses(context):
 
 
 def unix_connection(path):
-    """A connection of redis-py's."""
+    """A redis-py client for the Unix socket."""
     if redis is None:
         raise Skip("redis-py is not installed for this Python (pip install redis)")
     return redis.Redis(unix_socket_path=path, socket_timeout=10)
@@ -163,7 +162,7 @@ def unix_socket_clients(context):
 
 @check(timeout=30, shards=(2, 4), dispatch=("borrow",), only="fulmar")
 def unix_socket_spread(context):
-    """On CPUs that are the server's own connections come to all cores alike."""
+    """With dedicated CPUs, connections are spread evenly over the cores."""
     shards = context.configuration.shards
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "fulmar.sock")
@@ -171,14 +170,14 @@ def unix_socket_spread(context):
             before = accepted(server)
             links = [unix_connection(path) for _ in range(13 * shards)]
             require(all(link.ping() for link in links), "no PONG")
-            # Those who look at the metrics come over TCP, wherever the kernel puts them.
+            # The metrics request uses TCP, so the kernel chooses its core.
             spread = [now - then for now, then in zip(accepted(server), before)]
             context.note(f"{len(links)} connections: {spread}, with 1 over TCP")
             require(max(spread) <= 14 and sum(spread) <= len(links) + 1, f"spread {spread}")
 
 
 def accepted(server):
-    """Connections that each core was given."""
+    """The number of connections accepted by each core."""
     with Connection(server.http_port) as link:
         link.send(b"GET /-/metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         with contextlib.suppress(Exception):
@@ -190,7 +189,7 @@ def accepted(server):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def unix_socket_files(context):
-    """A killed server's file is replaced; a living one's, and what is no socket, is left alone."""
+    """A killed server's socket file is replaced; a running server's socket and regular files are left alone."""
     shards = context.configuration.shards
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "fulmar.sock")
@@ -219,7 +218,7 @@ def protected_mode(context):
     """Without a password clients of other machines are refused; loopback is not."""
     if os.geteuid():
         raise Skip("needs root")
-    # Whoever speaks from this address is no client of loopback.
+    # A client from this address does not count as a loopback client.
     address = "192.0.2.1"
     script = f'ip link set lo up && ip address add {address}/32 dev lo && exec "$0" "$@"'
     command = ["unshare", "--net", "sh", "-c", script, context.server, "serve", "--bind", f"127.0.0.1,{address}", "--port", "7000",
@@ -249,7 +248,7 @@ def protected_mode(context):
 
 
 def reload(server, *words):
-    """Sends SIGHUP; what is logged after it, which must hold these words."""
+    """Sends SIGHUP and returns the new log output, which must contain `words`."""
     before = len(server.output("stderr"))
     server.signal(signal.SIGHUP)
 
@@ -262,7 +261,7 @@ def reload(server, *words):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def reloading(context):
-    """The file is read again: what can change does, the rest is named, and a broken file changes nothing."""
+    """A reload applies the settings that can change and logs the others; an invalid file changes nothing."""
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "fulmar.toml")
 
@@ -310,7 +309,7 @@ def reloading(context):
 
 
 def heat(link):
-    """Reads a key until it is hot, which it would not be by the limit at the start."""
+    """Reads a key until it is hot, at a rate below the threshold that the server started with."""
     def is_hot():
         for _ in range(3):
             link.ok("GET", "color")
@@ -321,7 +320,7 @@ def heat(link):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def reloading_nothing(context):
-    """Without a file SIGHUP changes nothing, also when a closed terminal sends it; SIGTERM still ends."""
+    """Without a configuration file SIGHUP does nothing, even from a closed terminal; SIGTERM still works."""
     with context.serve() as server:
         reload(server, "no configuration file")
         still_serves(server.port)
@@ -352,7 +351,7 @@ def reloading_nothing(context):
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def notifying(context):
-    """Ready when it serves, around a reload, and stopping: at a path and at an abstract name."""
+    """READY, RELOADING and STOPPING are sent to a notify socket with a path or an abstract name."""
     with tempfile.TemporaryDirectory() as directory:
         for name in (os.path.join(directory, "notify"), f"@fulmar-check-{os.getpid()}"):
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
@@ -380,7 +379,7 @@ def notifying(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def notifying_of_a_drain(context):
-    """A node that an operator drains over RESP tells it as one that a signal ends."""
+    """A node drained over RESP reports STOPPING, as it does on a signal."""
     with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         name = os.path.join(directory, "notify")
         manager.bind(name)
@@ -390,7 +389,7 @@ def notifying_of_a_drain(context):
         try:
             port = re.search(r"RESP on 127.0.0.1:(\d+)", manager.recv(4096).decode())[1]
             with Connection(int(port)) as link:
-                # It knows no cluster before it has founded its own.
+                # The command fails until the node has founded its cluster.
                 wait_until(lambda: link.call("CLUSTER", "DRAIN") == b"OK", 10, "a drain")
             require(b"STOPPING=1" in manager.recv(4096), "stopping")
             require(server.wait(10) == 0, "its end")

@@ -16,13 +16,13 @@ from resp import Connection
 
 
 def objects(server: Server) -> list[dict[str, Any]]:
-    """What was logged as JSON, which all lines must be."""
+    """The parsed log lines, all of which must be JSON."""
     return [json.loads(line) for line in server.output("stderr").splitlines()]
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def json_lines(context: Context) -> None:
-    """Every line is an object with time, level, message and fields, also that of a start that fails."""
+    """Every line is an object with time, level, message and fields, even when startup fails."""
     port = str(free_port())
     command = [context.server, "serve", "--log-format", "json", "--http-port", "0", "--max-memory"]
     with running(Server.spawn([*command, "64MiB", "--port", port])) as server:
@@ -40,7 +40,7 @@ def json_lines(context: Context) -> None:
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def levels(context: Context) -> None:
-    """By flag, environment, file and FULMAR_LOG; CONFIG SET changes them, and SIGHUP."""
+    """The level is set by flag, environment, file or FULMAR_LOG, and changed by CONFIG SET or SIGHUP."""
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "fulmar.toml")
 
@@ -69,7 +69,7 @@ def levels(context: Context) -> None:
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def levels_of_modules(context: Context) -> None:
-    """FULMAR_LOG sets them, whatever the level of all others is."""
+    """FULMAR_LOG sets per-module levels, regardless of the global level."""
     of_others = "cannot notify"
     variables = ["NOTIFY_SOCKET=/nonexistent/notify"]
     with serving(context, "--log-level", "error", variables=[*variables, "FULMAR_LOG=fulmar::settings=info"]) as server:

@@ -1,6 +1,6 @@
-"""The memory limit: VmRSS under it at all times, and exactly the least recently used are gone.
+"""The memory limit: VmRSS always stays under it, and eviction follows exact LRU order.
 
-Replies to SET are checked by the whole pipeline, so that millions of them cost little here.
+Replies to SET are checked a pipeline at a time, so that millions of them are cheap.
 """
 
 import os
@@ -22,7 +22,7 @@ SET_WITH_TTL = [SET.replace(b"*3", b"*5") + b"$2\r\nPX\r\n$%d\r\n%b\r\n" % (len(
 # Sizes and their weights: mostly small, so that most bytes are in few large ones.
 SIZES = ((1, 32, 40), (32, 128, 25), (128, 512, 20), (512, 2048, 10), (2048, 16384, 4.7),
          (16384, 100_000, 0.28), (100_000, 1_000_000, 0.02))
-# Allowance for a server that prints no base (the referee).
+# Allowance for a server that does not print its base memory (redis-server).
 BASE_BYTES_DEFAULT = 32 << 20
 
 
@@ -51,9 +51,7 @@ class RssSampler:
 
 
 def fill(port, name, count, ttl_share, seed):
-    """SETs of mixed sizes, each answered OK, of keys whose share is as the inverse of their rank (Zipf);
-    returns the bytes of keys and values sent.
-    """
+    """Sends SETs of mixed sizes to Zipf-distributed keys; all must succeed. Returns the key and value bytes sent."""
     generator = random.Random(f"{seed} {name}")
     ranges, weights = [s[:2] for s in SIZES], [s[2] for s in SIZES]
     total = 0
@@ -101,7 +99,7 @@ def come_and_go(port, count, seed):
 
 
 def every_size_fits(port):
-    """After all that, an item of any size is still taken and read back."""
+    """An item of any size can still be stored and read back."""
     with Connection(port) as link:
         for size in (0, 1, 10, 60, 100, 200, 500, 1000, 3000, 8000, 16_384, 16_385, 40_000,
                      65_536, 100_000, 300_000, 1 << 20):
@@ -179,15 +177,15 @@ def pipelined(link, commands, reply_bytes):
 def present(link, keys):
     """Which of the keys exist (EXISTS does not touch them).
 
-    Newest first: were the oldest asked first, some could be evicted between their answer and the
-    next one's, since replies take memory too.
+    Queries the newest first. Replies take memory too, so with the oldest first, keys could be evicted between one
+    answer and the next.
     """
     replies = pipelined(link, [encode("EXISTS", key) for key in reversed(keys)], 4)
     return [replies[i * 4 + 1:i * 4 + 2] == b"1" for i in reversed(range(len(keys)))]
 
 
 def survivors_are_newest(link, order, what):
-    """Fails unless the keys that exist are exactly the last ones of `order`; their number."""
+    """Fails unless the existing keys are exactly the last ones of `order`; returns their count."""
     alive = present(link, order)
     count = sum(alive)
     require(0 < count < len(order), f"{what}: {count} of {len(order)} keys left: no eviction")
@@ -201,7 +199,7 @@ def survivors_are_newest(link, order, what):
 def least_recently_used_go(context):
     """Items of one size: survivors are exactly the most recently written and read.
 
-    (The referee samples, so it is no model here. One shard: its order is the client's.)
+    redis-server's LRU is sampled, so it is no reference here. With one shard, LRU order is the client's order.
     """
     count = 600_000
     for value_bytes in (100, 3000):
@@ -228,13 +226,13 @@ def least_recently_used_go(context):
                         "GET of survivors")
                 chosen = set(read)
                 order = [key for key in alive if key not in chosen] + read
-                # New ones push out about half of the rest.
+                # New keys evict about half of the rest.
                 new = keys[number:number + kept // 3]
                 write(new)
                 order += new
                 kept = survivors_are_newest(link, order, "after reading every third")
                 require(kept >= len(new) + len(read) * 9 // 10, "the read ones are gone")
-                # Overwriting touches too; reading what is gone, and deleting, do not disturb.
+                # Overwriting a key also counts as a use.
                 rewritten = order[-kept::2][:kept // 4]
                 write(rewritten)
                 chosen = set(rewritten)
@@ -248,7 +246,7 @@ def least_recently_used_go(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def memory_comes_back(context):
-    """What was deleted, flushed or has expired is not used any more, and soon the system has it again."""
+    """Deleted, flushed and expired items free their memory, which soon returns to the OS."""
     keys, value = [b"%d" % i for i in range(100_000)], bytes(1000)
     with context.serve(max_memory="256MiB", return_memory_after=1) as server, Connection(server.port) as link:
         before = rss_bytes(server.pid)
@@ -267,14 +265,14 @@ def memory_comes_back(context):
 
 
 def used_memory(link):
-    """What INFO says."""
+    """The `used_memory` field of INFO."""
     lines = link.call("INFO", "memory").decode().splitlines()
     return int(next(line for line in lines if line.startswith("used_memory:")).partition(":")[2])
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def slow_readers_push_nothing_out(context):
-    """Replies that wait for their clients are no reason to evict while there is room, whichever core has them."""
+    """Replies buffered for slow clients, on any core, cause no eviction while memory is free."""
     keys = [b"%d" % i for i in range(100_000)]
     with context.serve(shards=8, max_memory="256MiB") as server, Connection(server.port) as link:
         for start in range(0, len(keys), 1000):

@@ -1,4 +1,4 @@
-"""What loadgen's open loop sees: a stopped server, and a million keys that end at once."""
+"""Open-loop latency, measured by loadgen, while the server is stopped and while a million keys expire."""
 
 import json
 import os
@@ -15,7 +15,7 @@ from ttl import expiring_count, load_in_time
 RATE = 10_000
 KEYS_COUNT = 10_000
 STOP_SECONDS = 0.5
-# What counts is the long form, on a machine of its own: the short one shares it with whatever builds.
+# This target is for the long form on a dedicated machine; the short form shares its machine with builds.
 SLOWER_NS_MAX = 2_000_000
 
 
@@ -35,7 +35,7 @@ class OpenLoop:
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
     def latencies(self, seconds):
-        """Waits for its end; latencies in ns of all requests. Fails unless it kept its rate."""
+        """Waits for loadgen to exit; returns the latencies in ns. Fails unless it kept its rate."""
         try:
             printed, _ = self.process.communicate(timeout=seconds)
         finally:
@@ -56,7 +56,7 @@ def shown(latency):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar", measures=True)
 def a_stop_is_seen_as_long_as_it_was(context):
-    """SIGSTOP for 500 ms: the requests due meanwhile are late by up to that, and none is lost."""
+    """SIGSTOP for 500 ms: requests due during the stop are up to 500 ms late, and none is lost."""
     with context.serve() as server, Connection(server.port) as link:
         load = OpenLoop(context, server, 4.0)
         wait_until(lambda: b"keyspace_hits:0\r" not in link.ok("INFO", "stats"), 15, "the load begins")
@@ -79,7 +79,7 @@ def a_stop_is_seen_as_long_as_it_was(context):
 
 @check(timeout=240, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def a_million_keys_end_unnoticed(context):
-    """Requests are not slower while a million keys expire, and those are gone within 2 s."""
+    """Latency does not rise while a million keys expire, and the keys are gone within 2 s."""
     with context.serve(max_memory="512MiB") as server, Connection(server.port) as link:
         quiet = OpenLoop(context, server, 4.0 if context.long else 0.5).latencies(30)
         link.ok("FLUSHALL")

@@ -1,8 +1,8 @@
-"""Replies are right and in order: pipelines of mixed keys over all shards, values unique.
+"""Replies are correct and in order: pipelines of mixed keys over all shards, with unique values.
 
-A client owns its keys, so it knows every reply byte before it asks (`Model`). Several processes
-with several connections each send pipelines at once, cut at random places, with values from 0 B
-to 1 MiB; a reply that is wrong, late by one, or another client's shows at once.
+Each client owns its keys, so it can predict every reply byte (`Model`). Several processes with several connections each
+send pipelines concurrently, split at random offsets, with values from 0 B to 1 MiB. A reply that is wrong, off by one,
+or meant for another client is detected at once.
 """
 
 import itertools
@@ -39,7 +39,7 @@ class Model:
         self.large_keys = [f"{name}:large:{i}".encode() for i in range(LARGE_KEYS_PER_CONNECTION)]
 
     def value(self, size):
-        """A value of `size` bytes that no other command wrote (if there is room to say so)."""
+        """A value of `size` bytes, unique if it is long enough for its serial number."""
         self.serial += 1
         start = self.random.randrange(1 << 20)
         return (b"%s#%d#" % (self.name.encode(), self.serial) + PADDING[start:start + size])[:size]
@@ -51,7 +51,7 @@ class Model:
         return self.random.choice(self.keys), self.value(self.random.choice(SMALL_SIZES))
 
     def command(self):
-        """One random command and its reply (bytes, or a judge of a line)."""
+        """One random command and its expected reply (bytes, or a function that validates a line)."""
         key, value = self.key_and_value()
         make = self.random.choices(
             [self.set, self.get, self.mget, self.mset, self.delete, self.append, self.incr,
@@ -174,7 +174,7 @@ class Model:
         return write + encode("DBSIZE") + read, [OK, size, read_reply]
 
     def pipeline(self):
-        """A random pipeline and what it must be answered."""
+        """A random pipeline and its expected replies."""
         payload, expected = [], Expected()
         for _ in range(self.random.choice((1, 2, 16, COMMANDS_MAX))):
             sent, replies = self.command()
@@ -185,7 +185,7 @@ class Model:
 
 
 def cuts(generator):
-    """Sizes to cut a stream at: whole, in large pieces, or in crumbs."""
+    """Fragment sizes for a stream: unsplit, large or tiny."""
     kind = generator.random()
     if kind < 0.5:
         return None
@@ -208,7 +208,7 @@ def client(port, name, connections, seed, seconds, kind=Model, host="127.0.0.1")
             jobs.append(Exchange(links[index], payload, expected, cuts(generator)))
         exchange_all(jobs)
         if generator.random() < 0.02:
-            # Another connection of another core goes on with the same keys.
+            # Continue with the same keys on a new connection, possibly on another core.
             index = generator.randrange(connections)
             links[index].close()
             links[index] = Connection(port, 20, host)
@@ -221,7 +221,7 @@ def client(port, name, connections, seed, seconds, kind=Model, host="127.0.0.1")
 
 @check(timeout=60)
 def pipelines_in_order(context):
-    """Many clients at once, each with its own keys: every reply byte is as foreseen."""
+    """Many concurrent clients, each with its own keys: every reply byte matches the model."""
     seconds = 60 if context.long else 4
     with context.serve(max_memory="1GiB") as server:
         counts = parallel(client, [(server.port, f"p{i}", 6, context.seed, seconds)
@@ -257,7 +257,7 @@ def size_of_all_shards(context):
 
 
 def adder(port, name, seconds):
-    """Adds keys; the size of all shards never falls, and always includes one's own."""
+    """Adds keys; DBSIZE never decreases and always includes this client's keys."""
     last, own, end = 0, 0, time.monotonic() + seconds
     with Connection(port) as connection:
         while time.monotonic() < end:
@@ -275,7 +275,7 @@ def adder(port, name, seconds):
 
 @check(timeout=30)
 def size_never_falls(context):
-    """Several clients add keys: DBSIZE is one moment of all shards, so it never goes back."""
+    """Several clients add keys: DBSIZE is a snapshot of all shards, so it never decreases."""
     with context.serve() as server:
         counts = parallel(adder, [(server.port, f"a{i}", 3) for i in range(4)], 20)
         with Connection(server.port) as connection:
@@ -284,7 +284,7 @@ def size_never_falls(context):
 
 
 def writer_and_readers(port, seed, seconds):
-    """Writes on one connection, then reads the same key on others: an answered write is seen."""
+    """Writes on one connection, then reads the key on others: an acknowledged write is visible."""
     generator = random.Random(seed)
     links = [Connection(port) for _ in range(6)]
     serial, end = 0, time.monotonic() + seconds
@@ -304,7 +304,7 @@ def writer_and_readers(port, seed, seconds):
 
 @check(timeout=30)
 def answered_writes_are_seen(context):
-    """What one connection was told is stored, every other connection reads."""
+    """A write acknowledged on one connection is visible on all others."""
     with context.serve() as server:
         counts = parallel(writer_and_readers, [(server.port, i, 3) for i in range(3)], 20)
     context.note(f"{sum(counts)} writes")

@@ -1,4 +1,4 @@
-"""CONFIG: what each parameter tells is what is in force, and one that cannot change says so."""
+"""CONFIG: each parameter reports the value in effect, and immutable ones reject changes."""
 
 import os
 import resource
@@ -20,14 +20,14 @@ CHANGED = {
 
 
 def parameters(link: Connection) -> dict[str, str]:
-    """All that CONFIG GET tells."""
+    """All parameters, from CONFIG GET."""
     words = [word.decode() for word in link.ok("CONFIG", "GET", "*")]
     return dict(zip(words[::2], words[1::2]))
 
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def all_parameters(context: Context) -> None:
-    """Each is what the server was started with, and then what it was set to or cannot be set to."""
+    """Each parameter reports its startup value; CONFIG SET either changes it or is rejected."""
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "fulmar.sock")
         with context.serve(max_memory="128MiB", max_value_size="5MiB", maxclients=200, eviction="s3-fifo", databases=5,
@@ -58,7 +58,7 @@ def all_parameters(context: Context) -> None:
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def of_a_node_without_a_cluster(context: Context) -> None:
-    """A node that has yet to join its cluster is one of a cluster."""
+    """A node reports cluster-enabled even before it has joined its cluster."""
     nobody = f"127.0.0.1:{free_port()}"
     with serving(context, "--cluster", "--cluster-port", str(free_port()), "--join", nobody) as server:
         require(config(server.port, "cluster-enabled") == "yes", "cluster-enabled")
@@ -66,7 +66,7 @@ def of_a_node_without_a_cluster(context: Context) -> None:
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def most_clients(context: Context) -> None:
-    """As many as there may be open files, whatever the start said; the refusal names the number."""
+    """maxclients can be raised as far as the open-file limit allows; the error states the maximum."""
     def limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (256, 2000))
     with context.serve(maxclients=10, preexec=limit) as server, Connection(server.port) as link:

@@ -1,4 +1,4 @@
-"""--requirepass: who has the password gets in, as in Redis; nobody else does, and it is shown nowhere."""
+"""--requirepass: as in Redis, only clients with the password get in, and the password is never shown."""
 
 import base64
 import contextlib
@@ -23,7 +23,7 @@ except ImportError:
     redis = None
 
 PASSWORD = "open: sesame"
-# Each on a connection of its own; the replies are redis-server's, byte by byte, but for HELLO's.
+# Each dialogue uses its own connection. Replies must match redis-server's byte for byte, except HELLO's.
 DIALOGUES = (
     [("GET", "k"), ("PING",), ("MULTI",), ("NOSUCH",), ("GET",), ("AUTH",), ("AUTH", "a", "b", "c"),
      ("AUTH", "wrong"), ("AUTH", "other", PASSWORD), ("AUTH", "default", "wrong"), ("GET", "k"),
@@ -51,14 +51,14 @@ def talk(port, dialogue):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def as_redis_does(context):
-    """AUTH, HELLO, RESET and what is refused before them: redis-server's replies."""
+    """AUTH, HELLO, RESET and unauthenticated commands get the same replies as from redis-server."""
     with context.serve_referee(requirepass=PASSWORD) as referee, context.serve(requirepass=PASSWORD) as server:
         for dialogue in DIALOGUES:
             wanted, got = talk(referee.port, dialogue), talk(server.port, dialogue)
             for command, *replies in zip(dialogue, wanted, got):
                 equal(replies[1], replies[0], f"{command}")
             equal(len(got), len(wanted), f"replies to {dialogue}")
-        # Redis ends the connection here; so do we only where such a command does not come in one piece.
+        # Redis closes the connection here; Fulmar does so only if the command arrives in pieces.
         equal(talk(server.port, [("MGET", *"abcdefghijkl")]), [b"-NOAUTH Authentication required.\r\n"])
 
 
@@ -81,7 +81,7 @@ def strangers_hold_nothing(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def strangers_are_sent_away(context):
-    """Who does not find the password is disconnected, and named in the log, but not for each attempt."""
+    """A client that fails to authenticate is disconnected and logged, but not once per attempt."""
     with (context.serve(requirepass=PASSWORD) as server, Connection(server.port) as inside,
           Connection(server.port, timeout=40) as silent, Connection(server.port, timeout=40) as guessing):
         inside.ok("AUTH", PASSWORD)
@@ -95,7 +95,7 @@ def strangers_are_sent_away(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def open_metrics(context):
-    """--open-metrics opens that page, and no key."""
+    """--open-metrics exempts the metrics page from authentication, but not the keys."""
     with context.serve(requirepass=PASSWORD, wrapper=("env", "FULMAR_OPEN_METRICS=true")) as server:
         equal([curl(f"http://127.0.0.1:{server.http_port}{path}")[0] for path in ("/-/metrics", "/key")], [200, 401])
 
@@ -119,7 +119,7 @@ def over_http(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def shown_nowhere(context):
-    """Not in the process list, nor in the log, INFO or CONFIG; and `fulmar ping` knows it from the environment."""
+    """The password is not in the process list, log, INFO or CONFIG; `fulmar ping` reads it from the environment."""
     with context.serve(requirepass=PASSWORD) as server, Connection(server.port) as link:
         link.ok("AUTH", PASSWORD)
         with open(f"/proc/{server.pid}/cmdline", "rb") as file:
@@ -134,7 +134,7 @@ def shown_nowhere(context):
             require(b"sesame" not in (text if isinstance(text, bytes) else repr(text).encode()), f"{text!r:.300}")
         node = ["--node", f"127.0.0.1:{server.port}"]
         own, given = {"FULMAR_REQUIREPASS": PASSWORD}, {"FULMAR_PASSWORD": PASSWORD}
-        # The local server's own password is not sent to a node that is named.
+        # The local server's password is not sent to a node given with --node.
         for options, environment, code in (([], own, 0), ([], {}, 3), (node, own, 3), (node, given, 0)):
             done = subprocess.run([context.server, "ping", *options], timeout=10, check=False, capture_output=True,
                                   env={**os.environ, "FULMAR_PORT": str(server.port), **environment})
@@ -143,7 +143,7 @@ def shown_nowhere(context):
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def changed_while_running(context):
-    """By CONFIG SET, and by SIGHUP from a file; who is in stays in."""
+    """CONFIG SET and SIGHUP change the password; authenticated clients stay authenticated."""
     directory = tempfile.TemporaryDirectory()
     path = os.path.join(directory.name, "fulmar.toml")
 
@@ -169,7 +169,7 @@ def changed_while_running(context):
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def strangers_evict_nothing(context):
-    """Who sends without the password and never reads takes no memory from the keys."""
+    """An unauthenticated client that sends and never reads causes no eviction."""
     with context.serve(requirepass=PASSWORD, max_memory="64MiB") as server, contextlib.ExitStack() as stack:
         link = stack.enter_context(Connection(server.port))
         link.ok("AUTH", PASSWORD)
@@ -185,7 +185,7 @@ def strangers_evict_nothing(context):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def changed_in_its_file(context):
-    """SIGHUP has the file read again that a flag names, also without a configuration file; a mistake changes nothing."""
+    """SIGHUP reloads --requirepass-file, even without a configuration file; an invalid file changes nothing."""
     with tempfile.TemporaryDirectory() as directory:
         path = os.path.join(directory, "password")
 
@@ -204,7 +204,7 @@ def changed_in_its_file(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def in_a_cluster(context):
-    """Nodes pass commands on without it; redis-py's cluster client and `fulmar cluster` give it."""
+    """Nodes forward commands without the password; redis-py's cluster client and `fulmar cluster` send it."""
     if redis is None:
         raise Skip("redis-py is not installed for this Python (pip install redis)")
     with Cluster(context, 3, start=False) as cluster:

@@ -1,4 +1,4 @@
-"""Publish and subscribe: who hears what in which order, through cores and nodes, and who does not listen.
+"""Pub/sub: delivery and ordering across cores and nodes, and subscribers that do not read.
 
 Replies of single commands are compared with redis-server's in cases/pubsub.txt.
 """
@@ -22,7 +22,7 @@ try:
 except ImportError:
     redis = None
 
-# As redis-server 7.0.15 tells of them, for a client that hears of all that happens to keys.
+# Commands whose keyspace notifications, with all events enabled, must match those of redis-server 7.0.15.
 KEY_EVENTS = """SET k v; SET k v EX 100; SET k v KEEPTTL; DEL k; GET k; SETNX k v; SETNX k v; SETEX k 100 v;
 PSETEX k 100000 v; GETSET k w; GETSET none w; SET k w GET; SET k w XX; SET no w XX; MSET a 1 b 2 a 3; MSETNX c 1 d 2;
 MSETNX c 1 e 2; APPEND k x; APPEND fresh x; SETRANGE k 1 y; SETRANGE k2 3 y; INCR n; INCR n; DECRBY n 5; INCR k;
@@ -34,7 +34,7 @@ MULTI; SET m v; INCR m2; EXEC; EVAL return(redis.call('SET','l','v')) 0; FLUSHAL
 
 
 def subscribe(port, *channels, command="SUBSCRIBE", protocol=2):
-    """A connection that has subscribed to these."""
+    """A connection subscribed to `channels`."""
     link = Connection(port)
     if protocol == 3:
         link.ok("HELLO", 3)
@@ -46,7 +46,7 @@ def subscribe(port, *channels, command="SUBSCRIBE", protocol=2):
 
 @check(timeout=60)
 def order(context):
-    """All hear the messages of a channel in the same order, and those of each publisher in the order in which they were sent."""
+    """All subscribers get a channel's messages in the same order, which preserves each publisher's order."""
     publishers, count = 4, 400
     with context.serve() as server, contextlib.ExitStack() as stack:
         links = [stack.enter_context(subscribe(server.port, "news", protocol=2 + number % 2)) for number in range(6)]
@@ -89,7 +89,7 @@ def clients_library(context):
 
 
 async def with_asyncio(port, protocol):
-    """The same by coroutines."""
+    """Subscribes and publishes with the asyncio client."""
     client = redis.asyncio.Redis(port=port, protocol=protocol)
     async with client.pubsub() as listener:
         await listener.subscribe("a")
@@ -106,7 +106,7 @@ async def with_asyncio(port, protocol):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def slow_subscribers(context):
-    """Who does not read is disconnected at the hard limit at once and at the soft one after its time; others wait for nobody."""
+    """A stalled subscriber is dropped at the hard limit, or after the soft limit's delay, and blocks no others."""
     message = "x" * 10_000
     with context.serve() as server, Connection(server.port) as publisher, subscribe(server.port, "news") as reader:
         for limit, seconds in (("pubsub 2mb 0 0", 0), ("pubsub 0 1mb 1", 1)):
@@ -132,7 +132,7 @@ def slow_subscribers(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def never_read(context):
-    """With the default limits, three times the memory is published to clients that never read: they go, the limit holds."""
+    """Subscribers that never read are sent 3 times maxmemory: the default limits drop them, and maxmemory holds."""
     message, limit = b"x" * 10_000, 64 << 20
     with (context.serve(max_memory=f"{limit >> 20}MiB") as server, Connection(server.port) as publisher,
           subscribe(server.port, "news") as reader, contextlib.ExitStack() as stack):
@@ -149,7 +149,7 @@ def never_read(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def many_subscriptions(context):
-    """A hundred thousand channels and patterns of one client: messages to others are as quick, and its end frees all."""
+    """One client's 100,000 channels and patterns do not slow PUBLISH, and are freed when it disconnects."""
     count = 100_000
     with context.serve() as server, Connection(server.port) as publisher:
         before = rss_bytes(server.pid)
@@ -164,7 +164,7 @@ def many_subscriptions(context):
             equal([publisher.ok("PUBLISH", "user:77:x", number) for number in range(300)], [1] * 300)
             context.target(time.monotonic() - started < 2, "300 messages in two seconds")
             equal(publisher.ok("PUBLISH", "channel:5", "m"), 1)
-            # redis-server takes some more.
+            # redis-server uses somewhat more.
             used = rss_bytes(server.pid) - before
             require(used < 2 * count * 600, f"{used} bytes")
         wait_until(lambda: publisher.ok("PUBSUB", "NUMPAT") == 0, 10, "all ends")
@@ -173,7 +173,7 @@ def many_subscriptions(context):
 
 @check(timeout=30, shards=(1, 2))
 def rights(context):
-    """Who may not hear a channel any more is disconnected; who still may stays."""
+    """A subscriber that loses access to its channel is disconnected; the others stay."""
     with context.serve() as server, Connection(server.port) as judge:
         judge.ok("ACL", "SETUSER", "ann", "on", "nopass", "+@all", "resetchannels", "&a*", "&b")
         links = []
@@ -192,7 +192,7 @@ def rights(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def key_events(context):
-    """What happens to keys, as redis-server tells it; and what ends by itself."""
+    """Keyspace notifications match redis-server's; expiry and eviction are reported too."""
     with context.serve_referee() as referee, context.serve(max_memory="32MiB") as server:
         told = []
         for port in (referee.port, server.port):
@@ -207,7 +207,7 @@ def key_events(context):
                         while not events or events[-1][2] != b"__key__:":
                             events.append(listener.reply())
                         events.append([b"", b"", b""])
-                    # Nobody reads x again.
+                    # x expires without being read again.
                     events += [listener.reply(), listener.reply()]
                     told.append([event[2:] for event in events])
         for want, got in zip(*told):
@@ -222,7 +222,7 @@ def key_events(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def monitor(context):
-    """What MONITOR shows, line by line as redis-server does, but for times and ports."""
+    """MONITOR output matches redis-server's line by line, except for times and ports."""
     commands = """SET k "\r\n\\é\x00; get k; AUTH x y; HELLO 2 AUTH default p; MULTI; SET a b; EXEC; nosuch; GET; CONFIG GET port;
         ACL SETUSER u >secret; CLIENT ID; SUBSCRIBE c; GET k; UNSUBSCRIBE c; EVAL redis.call('set','l',1) 0; MONITOR; PING end"""
     with context.serve_referee() as referee, context.serve() as server:
@@ -245,7 +245,7 @@ def monitor(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def through_a_cluster(context):
-    """What is published at any node is heard at all, from the moment in which SUBSCRIBE is answered, also when one is killed."""
+    """Once SUBSCRIBE is answered, messages from any node are delivered, even after a node is killed."""
     with Cluster(context, 3) as cluster, contextlib.ExitStack() as stack:
         ports = [node.port for node in cluster.nodes]
         publishers = [stack.enter_context(Connection(port)) for port in ports]
@@ -255,7 +255,7 @@ def through_a_cluster(context):
                     publishers[there].ok(command + "PUBLISH", "news", message)
                     equal(link.reply()[-1] == message, True, f"{len(message)} bytes from {there} at {here}")
         links = [stack.enter_context(subscribe(port, "news")) for port in ports]
-        # As Celery stores a result: the key is one node's, who subscribes is at another.
+        # Celery stores a result this way: the key is on one node, the subscriber on another.
         for number in range(30):
             publisher = publishers[number % 3]
             for command in (("MULTI",), ("SET", f"key:{number}", "v"), ("PUBLISH", "news", number), ("EXEC",)):

@@ -1,8 +1,8 @@
 """Random commands, pipelined to redis-server and to the server under test; replies compared.
 
-Few keys and few values, so that every command meets every state; three connections, so that
-transactions, WATCH and QUIT meet each other. Deadlines are far away or have passed: time itself is
-the matter of ttl.py. A difference prints the seed and the commands since the last flush.
+Few keys and values are used, so that every command meets every state, and three connections, so that transactions and
+WATCH interact. Expiry times are far in the future or already past; ttl.py tests timing. A mismatch prints the seed and
+the most recent commands.
 """
 
 import collections
@@ -20,15 +20,15 @@ VALUES = [b"", b"0", b"1", b"-1", b"10", b"abc", b"3.5", b"1e3", b" 1", b"922337
 NUMBERS = [b"0", b"1", b"-1", b"5", b"100", b"-100", b"9223372036854775807",
            b"-9223372036854775808", b"9223372036854775808", b"abc", b"", b"1.5"]
 BITS = [b"0", b"1", b"7", b"8", b"100", b"4000", b"131073", b"400000", b"-1"]
-# What redis-server 7.0 made of -5, 1000, 70000, 100 times `x` and `abc`; the last is damaged.
+# redis-server 7.0's DUMP payloads for -5, 1000, 70000, 100 times `x` and `abc`; the last entry is corrupt.
 DUMPS = [b'\x00\xc0\xfb\n\x00I\xc4\xc6\xf4\xd7&?h',
          b'\x00\xc1\xe8\x03\n\x00\x89\xd1G\x8e\xba\xc4\xb7d',
          b'\x00\xc2p\x11\x01\x00\n\x00\x01\xa4\x08\xfe\x950\x95\xa5',
          b'\x00\xc3\t@d\x01xx\xe0W\x00\x01xx\n\x00]\xb7\xf6c\xbb\x08b_',
          b'\x00\x03abc\n\x00\xd9\xac0=Ar\xa2\xe2', b'\x00\x03abc\n\x00\xd9\xac0=Ar\xa2\x00']
-# Far away as seconds and as milliseconds, and refused ones.
+# TTLs that are long both as seconds and as milliseconds.
 FAR = [b"1000000", b"1000000000"]
-# Of databases, mostly few.
+# Database indexes, mostly the first three.
 INDEXES = [b"0", b"1", b"2"] * 5 + [b"15", b"16", b"-1", b"abc"]
 REFUSED = [b"0", b"-1", b"abc", b"9223372036854775807"]
 FLOATS = [b"0.1", b"0.2", b"-0.3", b"1.25", b"100", b"1e3", b"3.14159", b"-2.5", b"1e-5", b"abc"]
@@ -52,7 +52,7 @@ class Generator:
         return [self.key() for _ in range(self.random.randint(1, 5))]
 
     def one(self, choices):
-        """Any of them."""
+        """A random element of `choices`."""
         return self.random.choice(choices)
 
     def maybe(self, *arguments):
@@ -65,7 +65,7 @@ class Generator:
         return flat[:-1] if self.random.random() < 0.05 else flat
 
     def set_options(self):
-        """Options of SET, mostly in a lawful choice."""
+        """SET options, usually a valid combination."""
         options = self.maybe(b"GET") + self.maybe(self.one((b"NX", b"XX")))
         options += self.maybe(self.one((b"EX", b"PX", b"ex")), self.one(FAR * 2 + REFUSED))
         options += self.maybe(b"KEEPTTL") if self.random.random() < 0.5 else []
@@ -73,16 +73,16 @@ class Generator:
         return options
 
     def bit_range(self):
-        """Where bits are counted or looked for."""
+        """An optional range for BITCOUNT or BITPOS."""
         return self.maybe(self.one(NUMBERS), self.one(NUMBERS), *self.maybe(self.one((b"BIT", b"byte"))))
 
     def fields(self):
         """Subcommands of BITFIELD."""
         for _ in range(self.random.randint(0, 4)):
             field = self.one((b"u1", b"i5", b"u8", b"i32", b"u63", b"i64")), self.one(BITS + [b"#0", b"#3"])
-            # FAIL lengthens a value that it does not write to, and does not count as a change.
+            # FAIL is omitted: it extends a value without writing to it, which does not count as a change.
             yield from self.maybe(b"OVERFLOW", self.one((b"WRAP", b"SAT")))
-            # Redis saturates the least numbers to the greatest.
+            # Redis saturates the most negative numbers to the maximum.
             number = self.one([number for number in NUMBERS if number != b"-9223372036854775808"])
             yield from (self.one((b"SET", b"INCRBY")), *field, number) if self.random.random() < 0.6 else (
                 b"GET", *field)
@@ -154,7 +154,7 @@ class Generator:
 
 
 def same(want, got, how):
-    """Whether two replies say the same, given that the two servers' clocks are moments apart."""
+    """Whether two replies are equivalent, given that the servers run the command moments apart."""
     if want == got or how == "exact":
         return want == got
     if how == "sorted":
@@ -163,7 +163,7 @@ def same(want, got, how):
 
 
 def near(want, got):
-    """Equal, but for the last digits of far deadlines and the order of arrays of names."""
+    """Whether two values are equal, ignoring the last digits of expiry times and the order of key names."""
     if isinstance(want, list) and isinstance(got, list):
         if want and all(isinstance(item, bytes) for item in want + got):
             return sorted(want) == sorted(got)

@@ -14,7 +14,7 @@ except ImportError:
 
 
 def client(server, **options):
-    """A client with redis-py's defaults, but for a timeout."""
+    """A client with redis-py's defaults, plus a timeout."""
     if redis is None:
         raise Skip("redis-py is not installed for this Python (pip install redis)")
     return redis.Redis(host="127.0.0.1", port=server.port, socket_timeout=10, **options)
@@ -141,7 +141,7 @@ def keys(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def slow_commands(context):
-    """What monitors ask for: SLOWLOG, LATENCY, and how long commands took."""
+    """Commands used by monitoring tools: SLOWLOG, LATENCY and command timings."""
     with context.serve() as server:
         for r in both_protocols(server):
             r.flushall()
@@ -154,7 +154,7 @@ def slow_commands(context):
                 pipeline.execute()
             r.config_set("slowlog-log-slower-than", 0)
             keys = r.keys("key:1*9")
-            # Others may be there, too: a machine with much to do interrupts what is fast.
+            # The log may have other entries: a busy machine delays fast commands too.
             logged = [entry["duration"] for entry in r.slowlog_get(10)
                       if entry["command"].upper() == b"KEYS KEY:1*9"]
             r.config_set("slowlog-log-slower-than", 10_000)
@@ -257,7 +257,7 @@ def watch_loops(context):
         in_threads(threads, work)
         equal(r.mget("a", "b"), [b"%d" % (threads * rounds), b"-%d" % (threads * rounds)])
         lock = r.lock("lock", timeout=5)
-        # Its release is a script, which a cache of strings does not run; taking it is SET NX PX.
+        # Acquiring is SET NX PX. Releasing is a script, which scripts.py tests.
         equal(lock.acquire(blocking=False), True)
         equal(client(server).lock("lock").acquire(blocking=False), False)
 
@@ -322,7 +322,7 @@ def many_threads(context):
 
 @check(timeout=20, shards=(1, 2), dispatch=("borrow",))
 def ends_and_beginnings(context):
-    """A connection killed under the client is replaced by it; a pub/sub client gets an error."""
+    """The client replaces a broken connection; an unsupported command gets an error."""
     with context.serve() as server:
         r = client(server)
         r.set("k", "v")

@@ -17,7 +17,7 @@ TESTS_COUNT = 6
 
 
 def tool(server, name, *arguments, stdin=None, timeout=30, exit_code=0):
-    """Runs a tool against the server; its output. It must end in time, with that exit code."""
+    """Runs a tool against the server and returns its output. It must exit in time with `exit_code`."""
     if not shutil.which(name):
         raise Skip(f"{name} is not installed")
     command = [name, "-h", "127.0.0.1", "-p", str(server.port), *map(str, arguments)]
@@ -63,7 +63,7 @@ def redis_benchmark(context):
 
 @check(timeout=30, dispatch=("borrow",))
 def redis_benchmark_of_words(context):
-    """A command given as words, with random keys and large values."""
+    """A command given on the command line, random keys, and large values."""
     with context.serve() as server:
         for words in (("SET", "k:__rand_int__", "v", "EX", "100"), ("GETEX", "k:__rand_int__"),
                       ("GET", "k:__rand_int__"), ("DEL", "k:__rand_int__")):
@@ -134,7 +134,7 @@ def redis_cli_info(context):
             connection.ok("SET", "with-ttl", "v", "EX", 100)
             connection.ok("GET", "k1")
             connection.ok("GET", "none")
-        # Figures of other cores may be a moment old.
+        # Counters of other cores may be slightly stale.
         wait_until(lambda: "keyspace_misses:1" in redis_cli(server, "INFO", "stats")
                    and "keys=11" in redis_cli(server, "INFO", "keyspace"), 10, "INFO adds up")
         text = redis_cli(server, "INFO")

@@ -1,8 +1,8 @@
 """A raw RESP client: encoding, frame scanning, decoding, and byte-exact exchanges.
 
-Replies are compared as bytes wherever possible: `Expected` holds what must come, and `exchange`
-sends and receives at once, so that a long pipeline cannot deadlock and any split of the stream is
-exercised. Nothing here retries or reconnects.
+Replies are compared as bytes wherever possible: `Expected` holds the expected replies, and `exchange` sends and
+receives concurrently, so that a long pipeline cannot deadlock and any split of the stream is exercised. Nothing here
+retries or reconnects.
 """
 
 import collections
@@ -24,7 +24,7 @@ class ErrorReply(str):
 
 
 class Closed(Exception):
-    """The server closed the connection; `partial` is what came of an unfinished frame."""
+    """The server closed the connection; `partial` holds the bytes of an incomplete frame."""
 
     def __init__(self, partial, was_reset):
         how = "reset" if was_reset else "closed"
@@ -200,7 +200,7 @@ class Connection:
         return value
 
     def is_closed(self):
-        """Whether the server has ended this connection."""
+        """Whether the server has closed this connection."""
         try:
             self.call("PING")
         except (Closed, ConnectionError):
@@ -227,7 +227,7 @@ class Exchange:
         self.hand_over()
 
     def hand_over(self):
-        """Gives what the connection has received to `expected`."""
+        """Passes the received bytes to `expected`."""
         self.expected.feed(self.connection.buffer)
         self.connection.buffer = bytearray()
 
@@ -289,15 +289,15 @@ class Frames:
         self.buffer = bytearray()
 
     def is_done(self):
-        """All have come."""
+        """Whether all replies have arrived."""
         return len(self.frames) >= self.count
 
     def describe(self):
-        """For messages."""
+        """The progress so far, for error messages."""
         return f"{len(self.frames)} of {self.count} replies came"
 
     def feed(self, data):
-        """Cuts what came into replies."""
+        """Splits received bytes into replies."""
         self.buffer += data
         position = 0
         while position < len(self.buffer) and (end := frame_end(self.buffer, position)) >= 0:
@@ -307,9 +307,9 @@ class Frames:
 
 
 class Expected:
-    """What must come back, in order: exact bytes, and one-line replies judged by a function.
+    """The expected replies, in order: exact bytes, and one-line replies validated by a function.
 
-    A judge gets the line without CR LF and returns None, or the reason why it is wrong.
+    A `judge` function gets the line without CR LF and returns None, or the reason why it is wrong.
     """
 
     def __init__(self):
@@ -331,15 +331,15 @@ class Expected:
         return self
 
     def is_done(self):
-        """All has come."""
+        """Whether all replies have arrived."""
         return not self.parts
 
     def describe(self):
-        """For messages."""
+        """The progress so far, for error messages."""
         return f"{self.consumed} bytes right so far, {len(self.parts)} parts still to come"
 
     def feed(self, data):
-        """Compares what came; fails the check at the first difference."""
+        """Compares received bytes; fails the check at the first difference."""
         if not data:
             return
         self.buffer += data

@@ -6,10 +6,9 @@
     run.py --server /usr/bin/redis-server differential     the referee against itself
     run.py --list
 
-Each check module can be run by itself with the same options. With --jobs, what fails runs once more at the
-end, alone: a machine that is busy with other checks makes deadlines pass. Both results are printed. The last
-line is `N passed, N failed` (and `, N skipped` if some were); the exit code is 0 only if none failed and at
-least one passed.
+Each check module can be run by itself with the same options. With --jobs, failed checks are rerun alone at the end,
+since a busy machine can cause timeouts. Both results are printed. The last line of the output is `N passed, N failed`
+(and `, N skipped` if some were); the exit code is 0 only if none failed and at least one passed.
 """
 
 import argparse
@@ -40,7 +39,7 @@ MODULES = ["differential", "random_commands", "redis_py", "redis_tools", "order_
            "cluster_pause", "cluster_resync", "cluster_memory", "cluster_hot_keys", "cluster_tls"]
 SKIP_EXIT_CODE = 77
 POLL_SECONDS = 0.02
-# Of checks beside clusters: a third of the usual weight.
+# For checks that run alongside cluster checks: a third of the default scheduling weight.
 NICENESS = 5
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
 
@@ -71,9 +70,9 @@ def parse_options(arguments):
 
 
 def configurations(options):
-    """Each number of shards in each dispatch mode; one shard has nobody to dispatch to.
+    """Each shard count in each dispatch mode; a single shard needs only one mode.
 
-    The short form takes the last number in the first mode only.
+    The short form runs the last shard count in the first mode only.
     """
     modes, counts = options.dispatch.split(","), [int(n) for n in options.shards.split(",")]
     for shards in counts:
@@ -85,7 +84,7 @@ def configurations(options):
 def selected(options, module):
     """The (check, configuration) pairs to run, in order.
 
-    In the short form, what runs everywhere is spared the two shards that borrow: four do, too.
+    In the short form, unrestricted checks skip two shards in borrow mode: four shards cover that mode.
     """
     redis = is_redis(options.server)
     wanted = [Configuration(1, "none")] if redis else list(configurations(options))
@@ -104,10 +103,10 @@ def selected(options, module):
 
 
 class Job:
-    """One check that runs, in a child with a session of its own.
+    """A running check, in a child process with its own session.
 
-    The child is forked, since an interpreter's start and imports cost more than most checks do; so this process
-    must have no threads. `place` tells it from those that run at the same time.
+    The child is forked, since starting an interpreter and importing cost more than most checks; so this process must
+    have no threads. `place` distinguishes the job from concurrent ones.
     """
 
     def __init__(self, check, configuration, options, place):
@@ -124,7 +123,7 @@ class Job:
         if not check.is_of_cluster and not runs_alone(check, options):
             give_way()
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        # Collections would copy all inherited pages.
+        # Garbage collection would copy all inherited pages.
         gc.freeze()
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         for stream in (1, 2):
@@ -143,11 +142,11 @@ class Job:
             sys.exit(1)
 
     def is_over(self):
-        """Whether it has ended, or its time has."""
+        """Whether the check has exited or timed out."""
         return not self.child.is_alive() or time.monotonic() > self.deadline
 
     def end(self):
-        """Ends its session: the check, its workers and its servers, and nothing else. Returns what `report` takes."""
+        """Kills the session (only the check, its workers and its servers). Returns the arguments for `report`."""
         code = self.child.exitcode
         self.child.kill()
         with contextlib.suppress(ProcessLookupError):
@@ -167,30 +166,30 @@ def runs_alone(check, options):
 
 
 def give_way():
-    """Lets clusters go before this session: their nodes suspect each other if they wait for a core."""
+    """Lowers this session's priority: cluster nodes suspect each other if they have to wait for a CPU."""
     os.nice(NICENESS)
-    # A kernel that shares the cores by session compares this one.
+    # With autogroup scheduling, the kernel uses the session's nice value.
     with contextlib.suppress(OSError), open("/proc/self/autogroup", "w") as file:
         file.write(str(NICENESS))
 
 
 def judged(pairs, options):
-    """Runs the checks; gives what came of each when it ends. Those that need the machine alone come last."""
+    """Runs the checks and yields each result when it is ready. Checks that must run alone come last."""
     alone, clusters, others = [], [], []
     for check, configuration in pairs:
         queue = alone if runs_alone(check, options) else clusters if check.is_of_cluster else others
         queue.append((check, configuration))
     for queue in (clusters, others):
-        # The configurations of a check apart, and the longest first, going by their timeouts.
+        # Spread out the configurations of each check, and start with the longest timeouts.
         random.Random(0).shuffle(queue)
         queue.sort(key=lambda pair: -pair[0].timeout)
-    # Clusters mostly wait for their timers. With places of their own there is always a mix of both kinds.
+    # Cluster checks mostly wait for timers. Separate job slots keep a mix of both kinds running.
     yield from drain([[others, clusters], [clusters, others]] * options.jobs, options)
     yield from drain([[alone]], options)
 
 
 def drain(places, options):
-    """Runs one check at a time in each place, which is a list of the queues that it takes from, in that order."""
+    """Runs one check at a time in each job slot of `places`; a slot is a list of queues in priority order."""
     jobs = {}
     try:
         while jobs or any(map(any, places)):
@@ -206,7 +205,7 @@ def drain(places, options):
 
 
 def run_all(pairs, options, counts):
-    """Runs checks, reports and counts what comes, and returns the titles of those that failed."""
+    """Runs checks, reports and counts the results, and returns the titles of the failed ones."""
     failed = []
     with contextlib.closing(judged(pairs, options)) as results:
         for verdict, title, seconds, text in results:
@@ -220,7 +219,7 @@ def run_all(pairs, options, counts):
 
 
 def title_of(check, configuration):
-    """What a check in a configuration is called."""
+    """The display name of a check in a configuration."""
     return f"{check.name} [{configuration}]"
 
 

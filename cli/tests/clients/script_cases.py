@@ -1,4 +1,4 @@
-"""Lua scripts for scripts.py: given ones, those of locks and rate limits, and random ones."""
+"""Lua scripts for scripts.py: fixed cases, locks and rate limiters, and random scripts."""
 
 import hashlib
 import random
@@ -7,8 +7,8 @@ import shlex
 
 from acl_rules import without
 
-# Before each: SET s str, SET n 10. Behind ` <- ` stand its keys and, after a comma, its arguments; lines that are
-# indented belong to the script above. What C leaves open is not here, such as the integer that 2^63 becomes.
+# Each script runs after SET s str, SET n 10. Its keys follow ` <- `, and its arguments follow a comma. Indented lines
+# continue the script above. Behaviour that C leaves undefined, such as converting 2^63 to an integer, is omitted.
 GIVEN = {
     "replies": r"""
 return 1
@@ -696,12 +696,12 @@ CONFIG SET busy-reply-threshold 5000
 
 
 def sha(script):
-    """What EVALSHA calls a script."""
+    """The script's SHA-1, for EVALSHA."""
     return hashlib.sha1(script.encode()).hexdigest()
 
 
 def given(text):
-    """The commands that run the scripts of a text."""
+    """Yields an EVAL command for each script in `text`."""
     for entry in re.split(r"\n(?=\S)", text.strip()):
         script, _, rest = entry.partition(" <- ")
         keys, _, arguments = rest.partition(",")
@@ -709,7 +709,7 @@ def given(text):
 
 
 def commands():
-    """Those of COMMANDS."""
+    """Yields the parsed lines of COMMANDS."""
     for line in COMMANDS.strip().splitlines():
         words = [word.replace("\\n", "\n") for word in shlex.split(line)]
         hashed = {"sha:": lambda word: sha(word[4:]), "SHA:": lambda word: sha(word[4:]).upper()}
@@ -724,7 +724,7 @@ GET, SET = "return redis.call('get', KEYS[1])", "return redis.call('set', KEYS[1
 ATTEMPTS = ("get a", "get b", "get r", "get w", "set r 1", "set w 1", "getset w 1", "mget a b", "mget a r", "incr a",
             "incr b", "incr", "nosuch", "config get x", "keys none", "del a b", "touch b", "exists b")
 ANN = ("AUTH", "ann", "")
-# Each on a connection of its own; `other:` is another client.
+# Each dialogue uses its own connection; `other:` marks a second client's command.
 TALKS = [
     [("MULTI",), ("EVAL", SET, 1, "a", "1"), ("GET", "a"), ("EVAL", "return redis.call('incr', 'a')", 0), ("EXEC",)],
     [("MULTI",), ("EVAL", "return nosuch", 0), ("EVAL", "return +", 0), ("EVALSHA", "f" * 40, 0), ("SET", "a", 9),
@@ -752,9 +752,9 @@ TALKS = [
      ("SCRIPT", "LOAD", GET), ("SCRIPT", "EXISTS", "x"), ("SCRIPT", "KILL"), ("SCRIPT", "FLUSH")],
 ]
 
-# ---- what integrations have scripts do
+# ---- scripts used by integrations
 
-# Locks and changes with a condition, each in the way of one or more of them.
+# Locks and conditional updates, each modelled on one or more integrations.
 LOCKS = {
     "release": """
         if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end
@@ -832,7 +832,7 @@ LOCKS = {
         return #keys""",
 }
 
-# The same of rate limits.
+# Rate limiters, also modelled on integrations.
 LIMITS = {
     "window": """
         local count = redis.call('INCRBY', KEYS[1], ARGV[2])
@@ -866,7 +866,7 @@ LIMITS = {
         redis.call('setex', KEYS[1], ttl, tokens)
         redis.call('setex', KEYS[2], ttl, now)
         return {allowed and 1 or 0, tokens}""",
-    # As the generic cell rate algorithm does: the key holds the time at which all will be allowed again.
+    # The generic cell rate algorithm: the key holds the time at which the full burst is allowed again.
     "cell rate": """
         redis.replicate_commands()
         local burst, interval, time = ARGV[1], ARGV[3] / ARGV[2], redis.call('TIME')
@@ -878,9 +878,9 @@ LIMITS = {
         return {1, room, '-1'}""",
 }
 
-# ---- moves between accounts, whose sum never changes
+# ---- transfers between accounts, whose sum never changes
 
-# Its keys are declared, or else made of its arguments.
+# The script's keys are either declared or built from its arguments.
 NAMES = """
 local names = {unpack(KEYS)}
 if #names == 0 then for i = 2, #ARGV do names[i - 1] = 'account:' .. ARGV[i] end end
@@ -913,7 +913,7 @@ until cursor == '0'
 return sum
 """
 
-# ---- random ones
+# ---- random scripts
 
 KEYS = ["a", "b", "c", "{a}d", "n", "m", ""]
 WORDS = ["x", "ab", "7", "42", "-3", "a b", "", "1.5", "é\r\n", "0"]
@@ -922,8 +922,8 @@ WORDS = ["x", "ab", "7", "42", "-3", "a b", "", "1.5", "é\r\n", "0"]
 class Generator:
     """Random scripts from one seed.
 
-    Each is a list of statements, so that one that fails can be made shorter. Numbers stay small and are whole, values
-    are short, and what depends on time is a multiple of 100 s, rounded when it is read.
+    Each is a list of statements, so that a failing script can be shrunk. Numbers are small integers, values are short,
+    and TTLs are multiples of 100 s, rounded when read.
     """
 
     def __init__(self, seed):
@@ -938,7 +938,7 @@ class Generator:
         return self.one((2, 3)), statements, self.keys, self.words
 
     def fill(self, forms, depth):
-        """One of the forms, in which letters stand for what they name: Key, String, Number, Condition, Write, Block."""
+        """Picks a template and expands its placeholders: Key, String, Number, Condition, Write, Block."""
         parts = {"K": self.key, "S": self.string, "N": self.number, "C": self.condition, "W": self.write,
                  "B": self.statement}
         words = self.one(forms).split("`")
@@ -946,13 +946,13 @@ class Generator:
         return "".join(words)
 
     def key(self, _):
-        """One that is declared, or seldom another."""
+        """A declared key, or occasionally an undeclared one."""
         if self.random.random() < 0.05:
             return self.one(("'a'", "'made:' .. ARGV[1]"))
         return f"KEYS[{self.random.randint(1, len(self.keys))}]"
 
     def string(self, depth):
-        """An expression."""
+        """A string expression."""
         if depth <= 0:
             return self.one((f"ARGV[{self.random.randint(1, len(self.words))}]", self.key(0), "'x'", "'12'", "'aXbX'"))
         return self.fill((
@@ -963,7 +963,7 @@ class Generator:
             "redis.call('getrange', `K`, 1, `N`)", "cmsgpack.unpack(cmsgpack.pack(`S`))", "tostring(`C`)"), depth)
 
     def number(self, depth):
-        """An expression."""
+        """A numeric expression."""
         if depth <= 0:
             return self.one(("0", "1", "7", "100", "-5", "#ARGV[1]", "#KEYS"))
         return self.fill((
@@ -973,7 +973,7 @@ class Generator:
             "bit.band(`N`, 255)", "select('#', unpack(ARGV))"), depth)
 
     def condition(self, depth):
-        """An expression."""
+        """A boolean expression."""
         return self.fill((
             "redis.call('exists', `K`) == 1", "redis.call('get', `K`) == `S`", "not redis.call('get', `K`)",
             "`N` > `N`", "`S` == `S`", "`S` < `S`", "string.find(`S`, 'a', 1, true) ~= nil",
@@ -983,7 +983,7 @@ class Generator:
     def write(self, depth):
         """A command that writes; its value is at most 60 bytes."""
         value = f"string.sub({self.string(depth)}, 1, 60)"
-        # Commands that end the script where the value is no number come less often.
+        # Commands that abort the script on a non-numeric value are chosen less often.
         form = self.fill((
             f"('set', `K`, {value})", f"('set', `K`, {value})", "('set', `K`, `N`)", "('set', `K`, `N`)",
             f"('set', `K`, {value}, 'EX', 100)", f"('set', `K`, {value}, 'PX', 200000, 'NX')",
@@ -996,7 +996,7 @@ class Generator:
         return self.one(("redis.call", "redis.pcall", "redis.pcall" if "incr" in form else "redis.call")) + form
 
     def statement(self, depth):
-        """One line."""
+        """A one-line statement."""
         if depth <= 0:
             return self.fill(("`W`", "out[#out + 1] = `S`", "out[#out + 1] = `N`"), 1)
         return self.fill((
@@ -1009,12 +1009,12 @@ class Generator:
 
 
 def text_of(statements):
-    """The script."""
+    """The source of a script with these statements."""
     return "\n".join(["local out = {}", *statements, "return out"])
 
 
 def shortest(steps, fails):
-    """The steps without those, and without those of their statements, that a failure does not need."""
+    """Shrinks a failure by removing the steps and statements that it does not need."""
     steps = without(steps, fails)
     for place, (protocol, statements, *rest) in enumerate(steps):
         def still_fails(fewer, before=steps[:place], protocol=protocol, rest=rest, after=steps[place + 1:]):

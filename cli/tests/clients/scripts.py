@@ -1,4 +1,4 @@
-"""Lua scripts, as Redis 7 runs them: what they may call, their replies and errors, their atomicity and their bounds."""
+"""Lua scripts, as in Redis 7: allowed calls, replies, errors, atomicity and resource limits."""
 
 import collections
 import contextlib
@@ -27,24 +27,24 @@ FRESH = encode("FLUSHALL") + encode("MSET", "s", "str", "n", "10")
 KILLED = "ERR Script killed by user with SCRIPT KILL... script: "
 LATE = "ERR Script ended, since it ran for longer than script-time-limit allows. script: "
 BUSY = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
-# After so many milliseconds a script is ended.
+# The time limit for scripts, in milliseconds.
 PATIENCE = 100
 
 
 def evaluate(link, script, keys=(), *arguments):
-    """The reply to a script, asked for as clients do: by its SHA-1, and as a whole where that is not known."""
+    """Runs a script as clients do, with EVALSHA and then EVAL on NOSCRIPT; returns the reply."""
     reply = link.call("EVALSHA", cases.sha(script), len(keys), *keys, *arguments)
     if str(reply).startswith("NOSCRIPT"):
         reply = link.call("EVAL", script, len(keys), *keys, *arguments)
     return reply
 
 
-# ---- given scripts
+# ---- fixed scripts
 
-# What these scripts try differs on purpose, or is not there: see docs/differences.md.
+# Scripts with these substrings use features that differ on purpose or are missing: see docs/differences.md.
 DIFFERENT = ("cjson.new", "cjson.encode_", "cjson.decode_", "in pairs(", "'info'", "'@named'", "{err = 5}",
              "'markdown'")
-# Of these only whether they fail is compared: the words are ours.
+# In these groups any two errors match, because Fulmar words its own messages.
 OWN_WORDS = ("cjson", "cmsgpack", "struct", "numbers", "errors", "tables")
 
 
@@ -59,13 +59,13 @@ def is_same(group, want, got):
 
 
 class Side:
-    """One server and what it answers."""
+    """One of the two servers being compared."""
 
     def __init__(self, server, protocol=2):
         self.port, self.protocol, self.link = server.port, protocol, None
 
     def answer(self, payload, skipped=0):
-        """The reply to a command, after as many others; or what happened instead."""
+        """The reply that follows `skipped` other replies, or a description of the failure."""
         try:
             if self.link is None:
                 self.link = Connection(self.port)
@@ -79,7 +79,7 @@ class Side:
 
 @check(timeout=90, shards=(1, 2))
 def dialogues(context):
-    """Given scripts, and commands about scripts: redis-server's replies, byte for byte."""
+    """Fixed scripts and scripting commands: the replies match redis-server's byte for byte."""
     differences = collections.defaultdict(dict)
     with context.serve_referee() as referee, context.serve() as server:
         def compare(group, command, fresh):
@@ -107,11 +107,11 @@ def dialogues(context):
 
 @check(timeout=60)
 def pipelined(context):
-    """The same scripts at once, between other commands and cut at random places: all replies, in their order."""
+    """The same scripts, pipelined between other commands and split at random: all replies arrive in order."""
     generator = random.Random(context.seed)
     with context.serve_referee() as referee, context.serve() as server:
         for group in sorted(cases.GIVEN.keys() - set(OWN_WORDS)):
-            # The referee's clock stands still in a pipeline.
+            # redis-server's clock does not advance within a pipeline.
             scripts = [script for script in given(cases.GIVEN[group]) if "'px', 20" not in script[1]]
             payload = b"".join(FRESH + encode(*script) + encode("MGET", "s", "n", "k") for script in scripts)
             with Connection(referee.port) as model, Connection(server.port, timeout=20) as link:
@@ -126,7 +126,7 @@ def pipelined(context):
 
 @check(timeout=30)
 def known_to_all(context):
-    """What one client sent or loaded others may call by its SHA-1, whichever core serves them, until SCRIPT FLUSH."""
+    """A script sent or loaded by one client can be called by SHA-1 on any core, until SCRIPT FLUSH."""
     with context.serve() as server, contextlib.ExitStack() as stack:
         links = [stack.enter_context(Connection(server.port)) for _ in range(12)]
         for number, link in enumerate(links):
@@ -146,7 +146,7 @@ def known_to_all(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def long_values(context):
-    """Keys, arguments and values of any bytes and length go in and out; redis.log writes to the server's log."""
+    """Long and binary keys, arguments and values round-trip; redis.log writes to the server's log."""
     blob = bytes(range(256)) * 20_000
     with context.serve(max_memory="512MiB") as server, Connection(server.port) as link:
         script = "redis.call('set', KEYS[1], ARGV[1] .. ARGV[2]) return {KEYS[1], redis.call('get', KEYS[1]), #ARGV}"
@@ -163,12 +163,12 @@ def long_values(context):
         require("not this" not in server.output("stdout") + server.output("stderr"), "LOG_DEBUG is logged")
 
 
-# ---- what integrations have scripts do
+# ---- scripts used by integrations
 
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def integrations(context):
-    """Locks and changes with a condition: who may, and who may not."""
+    """Locks and conditional updates succeed only with the right owner or value."""
     with context.serve() as server, Connection(server.port) as link:
         def does(name, keys, arguments, want):
             keys, arguments = keys.split(), arguments.split()
@@ -238,7 +238,7 @@ def integrations(context):
             does("delete by pattern", "", "page:x*", 0)
             does("delete all of a pattern", "", "page:*", 12_001 - 3111)
             equal(link.call("EXISTS", "pages", "page:x:keep"), 1)
-            # Two locks that end, and one that is extended meanwhile.
+            # Two locks expire, and a third is extended in time.
             does("take", "short", "ann 600 new", b"OK")
             does("take all", "short2 short3", "ann 600", 2)
             does("extend", "short3", "ann 90000", 1)
@@ -252,7 +252,7 @@ def integrations(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def rate_limits(context):
-    """As many as are allowed in a window get through, and as many again in the next."""
+    """Rate limiters admit their quota in one window, and again in the next."""
     def asks(name, keys, *arguments):
         return evaluate(link, cases.LIMITS[name], [f"{key}:{protocol}" for key in keys.split()], *arguments)
 
@@ -269,7 +269,7 @@ def rate_limits(context):
             equal([reply[:2] for reply in replies], [[1, 3], [1, 2], [1, 1], [1, 0], [0, 0]], "the cell rate")
             require(1 < float(replies[4][2]) <= 2, f"when to ask again: {replies[4]}")
             require(5 <= link.call("TTL", f"c:{protocol}") <= 8, "its key lasts until all are allowed")
-            # The key of a window without an end gets one.
+            # A window key without a TTL gets one.
             link.ok("SET", f"endless:{protocol}", 6)
             equal(asks("points", "endless", 1, 50), [7, 50_000], "points of an endless window")
             equal(asks("token bucket", "tokens stamp", 1, 30, 25), [1, 5], "a full bucket")
@@ -292,7 +292,7 @@ def count_with_locks(port, rounds):
 
 @check(timeout=60, shards=(1, 2))
 def integrations_themselves(context):
-    """The scripts of redis-py's Lock, word for word, also by several at once. More packages: integrations.py."""
+    """The actual scripts of redis-py's Lock, also under contention. For more packages, see integrations.py."""
     with context.serve() as server:
         r = client(server)
         mine, theirs = (r.lock("l", timeout=60, blocking_timeout=0) for _ in range(2))
@@ -320,7 +320,7 @@ def integrations_themselves(context):
 
 
 class Twins:
-    """The referee and the server under test, asked alike in both protocols."""
+    """Sends the same commands to redis-server and the server under test, in both protocols."""
 
     STATE = (("KEYS", "*"), ("MGET", *cases.KEYS, "made:x"), *(("PTTL", key) for key in cases.KEYS))
 
@@ -329,12 +329,12 @@ class Twins:
         self.errors = 0
 
     def clear(self):
-        """No keys are left."""
+        """Flushes both servers."""
         for side in self.sides[2]:
             side.answer(encode("FLUSHALL"))
 
     def difference(self, protocol, *command):
-        """What the servers disagree in, or None."""
+        """How the servers' replies differ, or None."""
         want, got = (side.answer(encode(*command)) for side in self.sides[protocol])
         self.errors += want[:1] == b"-"
         if want != got and command[0] == "KEYS":
@@ -345,11 +345,11 @@ class Twins:
         return None if want == got else f"{command[:2]}:\n  want {want!r:.600}\n  got  {got!r:.600}"
 
     def step(self, protocol, statements, keys, arguments):
-        """The difference that a random script makes."""
+        """Runs a random script; returns how the replies differ, or None."""
         return self.difference(protocol, "EVAL", cases.text_of(statements), len(keys), *keys, *arguments)
 
     def differ(self, steps):
-        """The first difference of all that these scripts do to an empty server, or None."""
+        """Runs the scripts on empty servers; returns the first difference in replies or state, or None."""
         self.clear()
         differences = itertools.chain((self.step(*step) for step in steps),
                                       (self.difference(2, *command) for command in self.STATE))
@@ -404,7 +404,7 @@ def move(port, name, seconds, declared):
 
 
 def audit(port, name, seconds, declared):
-    """Reads all accounts, by MGET, by scripts and in transactions: what they hold together never changes."""
+    """Reads all accounts with MGET, scripts and transactions: the total never changes."""
     generator, count, end = random.Random(name), 0, time.monotonic() + seconds
     links = [Connection(port) for _ in range(4)]
     while time.monotonic() < end:
@@ -429,7 +429,7 @@ def audit(port, name, seconds, declared):
 
 
 def moves_and_audits(context, declared):
-    """Both at once, for some seconds."""
+    """Runs transfers and audits concurrently for some seconds."""
     seconds = 60 if context.long else 4
     with context.serve() as server, Connection(server.port) as link:
         link.ok("MSET", *(word for name in ACCOUNTS for word in (name, FUNDS)))
@@ -444,13 +444,13 @@ def moves_and_audits(context, declared):
 
 @check(timeout=45)
 def atomic_under_load(context):
-    """Scripts move amounts between declared keys, of several shards: no reader sees one on its way."""
+    """Scripts transfer amounts between declared keys on several shards: no reader sees a partial transfer."""
     moves_and_audits(context, True)
 
 
 @check(timeout=45)
 def keys_that_are_not_declared(context):
-    """Scripts find keys by KEYS and SCAN, and make them of arguments: they are atomic, too."""
+    """Scripts that find keys with KEYS or SCAN, or build them from arguments, are atomic too."""
     moves_and_audits(context, False)
     script = "for i = 1, ARGV[1] do redis.call(ARGV[2], ARGV[3] .. i, i) end return redis.call('dbsize')"
     with context.serve() as server, Connection(server.port) as link:
@@ -464,7 +464,7 @@ def keys_that_are_not_declared(context):
 
 @check(timeout=60)
 def bounds_of_time(context):
-    """Who waits for a script gets an answer in time: a script that goes on for too long is ended."""
+    """A script that runs too long is aborted, so clients waiting for it get their replies in time."""
     endless = ("while true do end", "while true do pcall(function() while true do end end) end",
                "while true do redis.pcall('get', 'k') end", "coroutine.wrap(function() while true do end end)()",
                "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
@@ -486,14 +486,14 @@ def bounds_of_time(context):
             equal(link.reply(), f"{LATE}{cases.sha(script)}, on @user_script:1.", script)
             equal(link.call("GET", "k"), b"w", "the same client afterwards")
         equal(str(link.call("SCRIPT", "KILL"))[:8], "NOTBUSY ")
-        # In a transaction, the rest takes place.
+        # The rest of a transaction still runs.
         replies = execute(link, [("SET", "n", 5), ("EVAL", endless[0], 0), ("INCR", "n")])
         equal([replies[0], str(replies[1])[:len(LATE)], replies[2]], [b"OK", LATE, 6], "the transaction")
-        # There its core can't answer BUSY, so it ends at that time.
+        # In a transaction the core cannot answer BUSY, so the script is aborted at lua-time-limit.
         link.ok("CONFIG", "SET", "script-time-limit", 0, "lua-time-limit", PATIENCE)
         require("lua-time-limit" in execute(link, [("EVAL", endless[0], 0)])[0], "the limit in a transaction")
         link.ok("CONFIG", "SET", "script-time-limit", PATIENCE, "lua-time-limit", 0)
-        # Who sent it need not be there any more.
+        # The script's client may already have disconnected.
         with Connection(server.port) as leaving:
             leaving.send(encode("EVAL", endless[0], 0))
         still_serves(server.port)
@@ -501,7 +501,7 @@ def bounds_of_time(context):
 
 @check(timeout=30)
 def busy_and_killed(context):
-    """Who needs the keys of a long script gets BUSY. SCRIPT KILL ends the script, and its client goes on."""
+    """Clients that need a long script's keys get BUSY. SCRIPT KILL aborts the script, and its client continues."""
     with context.serve() as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
         crowd = [stack.enter_context(Connection(server.port)) for _ in range(8)]
         link.ok("CONFIG", "SET", "busy-reply-threshold", PATIENCE)
@@ -521,7 +521,7 @@ def busy_and_killed(context):
 
 @check(timeout=30, only="fulmar")
 def others_go_on(context):
-    """Endless scripts hold up nobody who needs other shards. One that has written ends only at the time limit."""
+    """Endless scripts do not block other shards. A script that has written stops only at the time limit."""
     with context.serve() as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
         crowd = [stack.enter_context(Connection(server.port)) for _ in range(3)]
         hearing = stack.enter_context(Connection(server.port))
@@ -539,7 +539,7 @@ def others_go_on(context):
         wait_until(lambda: str(link.call("SCRIPT", "KILL")).startswith("UNKILLABLE "), 10, "UNKILLABLE")
         link.ok("CONFIG", "SET", "script-time-limit", 1)
         equal(str(crowd[0].reply())[:len(LATE)], LATE)
-        # Nor does one keep the server from stopping.
+        # An endless script does not prevent shutdown either.
         link.ok("CONFIG", "SET", "script-time-limit", 0)
         crowd[0].send(encode("EVAL", "redis.call('publish', 'begun', 1) while true do end", 1, "k"))
         hearing.reply()
@@ -547,7 +547,7 @@ def others_go_on(context):
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def long_in_a_cluster(context):
-    """A node that runs a long script stays a member, and a script that another node sent can be long, too."""
+    """A node that runs a long script stays a member, and forwarded scripts can run long too."""
     script = ("local function ms() local t = redis.call('time') return t[1] * 1000 + t[2] / 1000 end "
               "local over = ms() + ARGV[1] while ms() < over do end return redis.call('incr', KEYS[1])")
     with Cluster(context, 3) as cluster:
@@ -563,17 +563,17 @@ def long_in_a_cluster(context):
 
 @check(timeout=90, shards=(1, 2), dispatch=("borrow",))
 def bounds_of_memory(context):
-    """A script that allocates for ever ends with an error, and the server lives, within its limit."""
+    """A script that allocates forever fails with an error, and the server survives within its memory limit."""
     greedy = ["local s = 'x' while true do s = s .. s end"]
     if not context.is_redis:
-        # Of these, redis-server itself would die.
+        # These scripts would crash redis-server.
         greedy += ["local t = {} for i = 1, 1e9 do t[i] = {} end",
                    "local t = {} while true do t[#t + 1] = ('x'):rep(1000) .. #t end",
                    "local t = {} while true do t[#t + 1] = cjson.encode(t) end",
                    "local t = {} while true do t[#t + 1] = redis.call('keys', '*') end"]
 
     def limit():
-        # What bounds redis-server's scripts is only what the system gives.
+        # Only the OS limits the memory of redis-server's scripts.
         resource.setrlimit(resource.RLIMIT_AS, (700 << 20, 700 << 20))
 
     with (context.serve(max_memory="128MiB", preexec=limit if context.is_redis else None) as server,
@@ -587,7 +587,7 @@ def bounds_of_memory(context):
             equal(link.call("EVAL", "local t = {} for i = 1, 1000 do t[i] = i end return #t", 0), 1000, "afterwards")
             still_serves(server.port)
             require(link.ok("DBSIZE") > 0, "nothing is left")
-        # Without the program itself, which is larger in a debug build.
+        # Excludes the executable, which is larger in a debug build.
         peak = status_field(server.pid, "VmHWM") - status_field(server.pid, "RssFile")
         context.note(f"{peak >> 20} MiB at most with --max-memory 128MiB, base {(server.base_bytes or 0) >> 20} MiB")
         require(context.is_redis or peak <= (128 << 20) + (server.base_bytes or 0), "the limit is exceeded")
@@ -595,7 +595,7 @@ def bounds_of_memory(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def bounds_of_depth(context):
-    """Recursion and replies without an end: an error, and the server lives."""
+    """Infinite recursion and infinitely nested replies give an error, and the server survives."""
     recursive = ("local function f(n) return 1 + f(n + 1) end return f(1)",
                  "local function f() return (string.gsub('a', 'a', f)) end return f()",
                  "local t = {} setmetatable(t, {__index = function(t, k) return t[k + 1] end}) return t[1]",
@@ -624,7 +624,7 @@ def bounds_of_depth(context):
 
 
 def talk(server, commands, protocol):
-    """The replies on one connection; that of `other:` is another client's."""
+    """Runs commands on one connection, or a second one for `other:`; returns the replies."""
     with Connection(server.port) as link, Connection(server.port) as other:
         link.ok("HELLO", protocol)
         replies = []
@@ -637,7 +637,7 @@ def talk(server, commands, protocol):
 
 @check(timeout=30, shards=(1, 2))
 def in_multi_and_by_users(context):
-    """Scripts in MULTI and under WATCH, and what users may do by them: redis-server's replies, byte by byte."""
+    """Scripts with MULTI, WATCH and ACLs: the replies match redis-server's byte for byte."""
     with context.serve_referee() as referee, context.serve() as server:
         for side in (referee, server):
             with Connection(side.port) as link:
@@ -656,7 +656,7 @@ def in_multi_and_by_users(context):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def in_a_cluster(context):
-    """A script runs where its keys are, whichever node is asked, and what it wrote outlives that node."""
+    """A script sent to any node runs on the owner of its keys, and its writes survive the loss of the owner."""
     write = ("redis.call('set', KEYS[1], ARGV[1], 'EX', 1000) redis.call('set', KEYS[1] .. ':gone', 1) "
              "redis.call('del', KEYS[1] .. ':gone') return redis.call('append', KEYS[1], '!')")
     read = "return redis.call('get', KEYS[1])"
@@ -687,7 +687,7 @@ def in_a_cluster(context):
             reply = link.call("EVAL", "return redis.call('get', ARGV[1])", 1, here, there)
             require(isinstance(reply, ErrorReply) or reply == link.call("GET", there), f"a key elsewhere: {reply!r}")
             equal(execute(link, [("SET", f"{here}x", "v"), ("EVAL", read, 1, f"{here}x")]), [b"OK", b"v"], "in MULTI")
-        # A user's rights go with the script.
+        # The user's permissions are forwarded with the script.
         links[0].ok("ACL", "SETUSER", "reader", "on", "nopass", "~*", "+@all", "-set")
         with cluster.nodes[0].connect() as link:
             link.ok("AUTH", "reader", "")
@@ -699,7 +699,7 @@ def in_a_cluster(context):
                         equal(replies, links[0].call("MGET", *some) * 2, "what the user may do")
                     else:
                         require(all("can't run this command" in str(reply) for reply in replies), f"{replies}")
-        # Who asked for the map is sent to the owner.
+        # A client that has asked for the slot map is redirected to the owner.
         with cluster.nodes[0].connect() as link:
             link.ok("CLUSTER", "SLOTS")
             key = next(key for key in keys if owners[key] is not cluster.nodes[0])
@@ -742,7 +742,7 @@ def long_ones_in_a_cluster(context):
 
 @check(timeout=60, shards=(2,), only="fulmar")
 def a_long_one_holds_up_no_link(context):
-    """Beside a script that does not end, other nodes reach the other shard, and learn that nothing else was executed."""
+    """During an endless script, forwarded commands reach the other shard; blocked ones are reported as not run."""
     with Cluster(context, 2, replicas=1) as cluster, contextlib.ExitStack() as stack:
         other, owner = cluster.nodes
         owners = cluster.slots()
@@ -772,7 +772,7 @@ def a_long_one_holds_up_no_link(context):
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
 def a_killed_client_is_listed_while_its_command_runs(context):
-    """Who retries a write learns from CLIENT LIST when the first attempt can't be executed any more."""
+    """A client that retries a write can tell from CLIENT LIST when the first attempt can no longer run."""
     with context.serve() as server, Connection(server.port) as runner, Connection(server.port) as link:
         number = runner.call("CLIENT", "ID")
         link.ok("SUBSCRIBE", "begun")
@@ -789,7 +789,7 @@ def a_killed_client_is_listed_while_its_command_runs(context):
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
 def watch_waits_for_a_long_one(context):
-    """WATCH gets no BUSY, after which a pipelined transaction would run unguarded."""
+    """WATCH waits instead of getting BUSY, which would let a pipelined transaction run unguarded."""
     with context.serve() as server, contextlib.ExitStack() as stack:
         runner, watcher, link = (stack.enter_context(Connection(server.port)) for _ in range(3))
         link.ok("CONFIG", "SET", "busy-reply-threshold", 20)

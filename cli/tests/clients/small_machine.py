@@ -1,8 +1,7 @@
-"""Users without rights, and machines and containers with little to give: the server serves, or says in one line
-what to do.
+"""Unprivileged users, small machines and containers: the server either works or says in one line what to do.
 
-Each server runs as an ordinary user, in a working directory that it cannot write to. What it is denied is denied to
-the child alone: nothing on the machine is changed.
+Each server runs as an ordinary user in a read-only working directory. Restrictions apply only to the child process:
+nothing on the machine is changed.
 """
 
 import contextlib
@@ -24,7 +23,7 @@ from granted import by_default, joining, outlives_twice_its_memory, real_group
 from harness import Skip, die_with_parent, fulmar_command, require, wait_until
 from resp import Connection
 
-# "nobody", who owns no file; one that was never used does as well.
+# "nobody", which owns no files; any unused UID would do.
 ORDINARY_USER = 65534
 WRITABLE = "writable"
 A_NODE = ("env", "FULMAR_CLUSTER=true")
@@ -32,10 +31,10 @@ A_NODE = ("env", "FULMAR_CLUSTER=true")
 
 @contextlib.contextmanager
 def ordinary_user(context):
-    """A context whose server is a copy that such a user can reach, and what makes a child that user.
+    """Yields a context with a copy of the server that an ordinary user can run, and a factory for `preexec` hooks.
 
-    The latter is for `preexec`; it takes what is to be done before, with the rights that the checks have. The user
-    can write to the folder WRITABLE of the working directory, and to nothing else there.
+    A hook runs the given steps with the checks' privileges, then switches to that user. In the working directory the
+    user can write only to WRITABLE.
     """
     with tempfile.TemporaryDirectory() as folder:
         shutil.copy(context.server, f"{folder}/fulmar")
@@ -48,7 +47,7 @@ def ordinary_user(context):
             def become():
                 for step in steps:
                     step()
-                # The folders above need not be open to all for what is named from here.
+                # Relative paths work even if the user cannot access the parent directories.
                 os.chdir(folder)
                 if os.geteuid() == 0:
                     os.setgroups([])
@@ -69,13 +68,13 @@ def locked_memory(kibibytes):
 
 
 def is_ready(server):
-    """A node that has just started founds its cluster first."""
+    """Whether /-/readyz succeeds; a new node has to found its cluster first."""
     with contextlib.suppress(urllib.error.HTTPError):
         return urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/readyz", timeout=5).status == 200
 
 
 def serves(server):
-    """RESP and HTTP are answered. Returns None, or why it is by epoll: the one line that the log has of it."""
+    """Checks that RESP and HTTP work. Returns the log line that explains the fallback to epoll, or None."""
     wait_until(lambda: is_ready(server), 10, "readyz")
     still_serves(server.port)
     with Connection(server.port) as link:
@@ -90,7 +89,7 @@ def serves(server):
         require(not reasons, f"served by io_uring, and the log says {reasons}")
         return None
     require("\r\nmultiplexing_api:epoll\r\n" in info, info)
-    # No reason is given for what was asked for.
+    # No reason is logged if epoll was requested.
     if not reasons and os.environ.get("FULMAR_IO") == "epoll":
         return None
     require(len(reasons) == 1, f"{len(reasons)} lines say why by epoll:\n{server.log_tail()}")
@@ -112,9 +111,9 @@ def epoll_serves_where_io_uring_is_forbidden(context):
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def locked_memory_is_short(context):
-    """Too little for one shard's ring, and enough for one but not, on newer kernels, for sixteen."""
+    """Too little locked memory for one shard's ring; then enough for one but, on newer kernels, not sixteen."""
     with ordinary_user(context) as (theirs, becoming):
-        # With 4 KiB, as where other processes of the user have locked the rest, there is no ring at all.
+        # With 4 KiB, as when the user's other processes have locked the rest, no ring can be created.
         for kib in 4, 64:
             with theirs.serve(preexec=becoming(locked_memory(kib)), io="auto") as server:
                 why = serves(server)
@@ -135,7 +134,7 @@ def address_space_is_short(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow", "message"), only="fulmar")
 def one_cpu_is_enough(context):
-    """By default for one shard; more are allowed."""
+    """On one CPU the default is one shard, but more are allowed."""
     cpu = min(os.sched_getaffinity(0))
     with ordinary_user(context) as (theirs, becoming):
         on_one = becoming(lambda: os.sched_setaffinity(0, {cpu}))
@@ -148,7 +147,7 @@ def one_cpu_is_enough(context):
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def a_thread_is_refused(context):
-    """`ulimit -u`, set when the user has changed, since the user's other processes count."""
+    """`ulimit -u`, applied after switching user, since the user's other processes count towards it."""
     with ordinary_user(context) as (theirs, becoming):
         for io in "uring", "epoll":
             command = ["prlimit", "--nproc=1", *fulmar_command(theirs.server, {"io": io})]
@@ -167,7 +166,7 @@ def a_node_needs_a_directory_to_write_to(context):
 
 @check(timeout=240, shards=(1,), only="fulmar")
 def a_small_group_is_enough_by_epoll_and_for_a_node(context):
-    """256 MiB for everything, of which the kernel's buffers of sockets are a part that differs by back end."""
+    """A 256 MiB cgroup is enough, including the kernel's socket buffers, whose size depends on the back end."""
     with ordinary_user(context) as (theirs, becoming):
         for wrapper, options in ((), {}), (A_NODE, {"node_dir": f"{WRITABLE}/node"}):
             with real_group() as folders:

@@ -1,4 +1,4 @@
-"""Clients move between cores: no more of these serve than the load needs, and nobody notices."""
+"""Connections migrate between cores transparently, so that only as many cores serve as the load needs."""
 
 import contextlib
 import os
@@ -32,19 +32,19 @@ def shares(pid, seconds=0.5):
 
 
 def busy(pid):
-    """How many threads have much to do."""
+    """The number of busy threads."""
     return sum(share >= BUSY for share in shares(pid))
 
 
 def serves_alone(pid):
-    """Whether one thread has nearly all there is to do."""
+    """Whether one thread does nearly all the work."""
     used = shares(pid, 1)
     return used[1] < used[0] / 4
 
 
 @contextlib.contextmanager
 def work_that_gives_way():
-    """As much of it as there are CPUs."""
+    """Runs one low-priority busy loop per CPU."""
     command = ["nice", "-n", "19", sys.executable, "-c", "while True: pass"]
     running = [subprocess.Popen(command) for _ in os.sched_getaffinity(0)]
     try:
@@ -57,8 +57,11 @@ def work_that_gives_way():
 
 @check(timeout=120, shards=(2, 4), dispatch=("borrow",), only="fulmar", alone=True)
 def cores_join_and_leave(context):
-    """One core serves a light load. Others join when it is full, and leave again; each client has all its replies, in
-    order, whatever was under way. Processes that give way to others keep no core from joining."""
+    """One core serves a light load; others join when it is saturated, and leave afterwards.
+
+    Each client gets all its replies in order, even with requests in flight. Low-priority processes do not keep a core
+    from joining.
+    """
     rounds = 8 if context.long else 2
     with context.serve(cpus=None) as server, work_that_gives_way():
         with Connection(server.port) as link:
@@ -72,7 +75,7 @@ def cores_join_and_leave(context):
                 with Connection(server.port, timeout=30) as link:
                     count = 0
                     while not is_over.is_set():
-                        # One after the other, and many at once.
+                        # Both single commands and pipelines.
                         depth = 1 + count % 7
                         commands = [("INCR", b"count%d" % number)] * depth
                         if is_heavy.is_set():

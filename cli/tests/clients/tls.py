@@ -1,4 +1,4 @@
-"""TLS: common clients in both versions, however their bytes come; wrong certificates, and new ones under load."""
+"""TLS 1.2 and 1.3: common clients, fragmented records, invalid certificates, and certificate rotation under load."""
 
 import concurrent.futures
 import contextlib
@@ -45,13 +45,13 @@ AUTH_CLIENTS = ("yes", "no", "optional")
 SIZES = (0, 16_384, 16_385, 5_000_000)
 CROWD = 300
 HANDSHAKE_SECONDS_MAX = 10.0
-# Within these, a server that looks after its files has seen that one has changed.
+# The server must notice a changed file within this time.
 CHANGED_FILE_SECONDS_MAX = 20.0
 ENDED = (ssl.SSLError, ConnectionError, Closed)
 
 
 def trusting(made, pair=None, version=None):
-    """What a client believes, and shows of itself."""
+    """A client's TLS context: the trusted CA and, optionally, its certificate and TLS version."""
     trust = ssl.create_default_context(cafile=made.authority)
     if pair:
         trust.load_cert_chain(*pair)
@@ -61,7 +61,7 @@ def trusting(made, pair=None, version=None):
 
 
 class TlsConnection(Connection):
-    """A connection over TLS, with the calls of a plain one but for `exchange`."""
+    """A TLS connection with all methods of a plain one except `exchange`."""
 
     def __init__(self, port, trust, session=None):
         super().__init__(port)
@@ -75,12 +75,12 @@ def place_of(link):
 
 @contextlib.contextmanager
 def serving(context, made, **options):
-    """A server with a port for TLS beside the plain one."""
+    """Runs a server with both a TLS port and a plain port."""
     options = {"tls_port": free_port(), "tls_cert_file": made.server.certificate, "tls_key_file": made.server.key,
                "tls_ca_cert_file": made.authority, **options}
     with context.serve(**options) as server:
         server.tls_port = options["tls_port"]
-        # The referee listens on the plain port first.
+        # redis-server opens the plain port first.
         wait_until(lambda: listens(server.tls_port), 5, "the port for TLS")
         yield server
 
@@ -92,7 +92,7 @@ def listens(port):
 
 
 def refused(port, trust, session=None):
-    """Fails if a client is let in; its address."""
+    """Fails if the client is accepted; returns the client's address."""
     with Connection(port) as link:
         place = place_of(link)
         with contextlib.suppress(*ENDED):
@@ -102,7 +102,7 @@ def refused(port, trust, session=None):
 
 
 def each_client(made, auth_clients):
-    """(version, the client's certificate or None, whether it is to be let in)."""
+    """Yields (version, client certificate or None, whether the client must be accepted)."""
     for version, pair in itertools.product(VERSIONS, (None, made.client)):
         yield version, pair, pair is not None or auth_clients != "yes"
 
@@ -137,7 +137,7 @@ def clients(context):
 
 
 def raw_client(port, trust, version):
-    """Values of all sizes both ways, pipelines, and an end that the server announces."""
+    """Round-trips values of all sizes and pipelines, and expects close_notify at the end."""
     with TlsConnection(port, trust) as link:
         equal(link.socket.version(), version.name.replace("_", "."), "version")
         for size in SIZES:
@@ -145,7 +145,7 @@ def raw_client(port, trust, version):
             require(link.ok("GET", size) == body(size), f"{size} B")
         link.send(b"".join(encode("SET", f"k{i}", i) + encode("GET", f"k{i}") for i in range(500)))
         equal([link.reply() for _ in range(1000)], [x for i in range(500) for x in (b"OK", b"%d" % i)], "a pipeline")
-        # More than fits in between, to a client that takes its time.
+        # More than the socket buffers hold, sent to a slow reader.
         link.send(encode("GET", SIZES[-1]) * 4)
         time.sleep(0.1)
         for _ in range(4):
@@ -157,7 +157,7 @@ def raw_client(port, trust, version):
 
 
 def redis_py_client(r):
-    """The same by redis-py."""
+    """Round-trips values of all sizes and a pipeline with redis-py."""
     for size in SIZES:
         equal(r.set("k", body(size)), True)
         require(r.get("k") == body(size), f"{size} B by redis-py")
@@ -193,7 +193,7 @@ def tools(context):
 
 
 def s_client(port, made, pair, option, is_let_in):
-    """A value both ways by `openssl s_client`; it verifies the server."""
+    """Round-trips a value with `openssl s_client`, which verifies the server."""
     command = ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-CAfile", made.authority,
                "-verify_return_error", "-verify_ip", "127.0.0.1", "-quiet", option, "-cipher", "DEFAULT@SECLEVEL=0"]
     command += ["-cert", pair.certificate, "-key", pair.key] if pair else []
@@ -223,7 +223,7 @@ def redis_tools(place, is_let_in):
 
 @check(timeout=30, shards=(1,), only="fulmar")
 def pinged(context):
-    """`fulmar ping` speaks TLS to a server that understands nothing else, as that server's environment has it."""
+    """`fulmar ping` reaches a TLS-only server, using the server's environment variables."""
     with Certificates() as made:
         port = free_port()
         with serving(context, made, port=port, tls_port=port):
@@ -246,7 +246,7 @@ def node_clients(context):
 
 
 def npm_clients(folder, port, made, auth_clients, kind="plain"):
-    """What tls_client.cjs does, by clients of one node or of a `cluster`."""
+    """Runs tls_client.cjs with single-node or `cluster` clients."""
     for name in ("ioredis", "redis"):
         code, got, errors = output_of("node", f"{HERE}/tls_client.cjs", folder, name, port,
                                       made.authority, *made.client, kind)
@@ -259,7 +259,7 @@ def npm_clients(folder, port, made, auth_clients, kind="plain"):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def https(context):
-    """curl, with and without a certificate; the plain HTTP port is as it was."""
+    """curl, with and without a certificate; the plain HTTP port is unaffected."""
     port = free_port()
     with Certificates() as made:
         for auth_clients in AUTH_CLIENTS:
@@ -295,11 +295,11 @@ def https(context):
                 still_serves(server.port)
 
 
-# ---- what comes over the wire
+# ---- bytes on the wire
 
 
 class Pieces:
-    """A TLS client whose encrypted bytes are cut into pieces of these sizes, and after them no more."""
+    """A TLS client that sends its ciphertext in pieces of the given sizes, and the rest unsplit."""
 
     def __init__(self, port, trust, sizes=()):
         self.link = Connection(port)
@@ -310,7 +310,7 @@ class Pieces:
         self.until_done(self.tls.do_handshake)
 
     def until_done(self, step):
-        """What `step` returns once enough has come for it."""
+        """Retries `step` until it has received enough input; returns its result."""
         while True:
             try:
                 return step()
@@ -321,7 +321,7 @@ class Pieces:
                 self.link.buffer.clear()
 
     def flush(self):
-        """Sends what is due; the server has time to read each piece by itself."""
+        """Sends the pending bytes, pausing so that the server reads each piece separately."""
         data = self.outgoing.read()
         while data:
             self.left = self.left or next(self.sizes, 1 << 30)
@@ -338,7 +338,7 @@ class Pieces:
             data = data[self.tls.write(data):]
 
     def ask(self, commands, replies):
-        """Fails unless these bytes are answered by those."""
+        """Sends `commands`; fails unless the answer is `replies`."""
         self.write(commands)
         got = b""
         while len(got) < len(replies):
@@ -348,7 +348,7 @@ class Pieces:
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",))
 def records(context):
-    """The encrypted bytes, those of the handshake too, cut at each place, in single bytes and at random."""
+    """The ciphertext, including the handshake, is split at each offset, into single bytes, and at random."""
     chooser = random.Random(context.seed)
     few = [("SET", "k", "v"), ("GET", "k"), ("NOSUCH",)]
     long = [*few, ("SET", "long", body(100_000)), ("GET", "long"), ("STRLEN", "long"), ("GET", "long")]
@@ -357,7 +357,7 @@ def records(context):
         for version in VERSIONS:
             trust, known = trusting(made, None, version), trusting(made, made.client, version)
             total = converse(server.tls_port, trust, few, itertools.repeat(1))
-            # The single bytes have had a cut at each place; the short form tries some of them as the only one.
+            # Single bytes have covered every offset; the short form tries only some offsets as the sole split.
             step = 1 if context.long else 5
             for cut in range(chooser.randint(1, step), total, step):
                 converse(server.tls_port, trust, few, [cut])
@@ -378,7 +378,7 @@ def plain_dialogue(port, commands):
 
 
 def converse(port, trust, dialogue, sizes):
-    """The dialogue over TLS on a new connection; how many bytes were sent."""
+    """Runs the dialogue on a new TLS connection; returns the number of bytes sent."""
     client = Pieces(port, trust, sizes)
     with client.link:
         client.ask(*dialogue)
@@ -386,7 +386,7 @@ def converse(port, trust, dialogue, sizes):
 
 
 def explained(server, place, words):
-    """Fulmar's log says, with the client's address, why its connection has ended."""
+    """Waits until Fulmar logs the client's address and why its connection was closed."""
     if not server.is_redis:
         wait_until(lambda: any(place in line and re.search(words, line.lower())
                                for line in server.output("stderr").splitlines()),
@@ -394,14 +394,14 @@ def explained(server, place, words):
 
 
 def await_end(link):
-    """Returns when the server has ended the connection, whatever it says before."""
+    """Reads until the server closes the connection."""
     with contextlib.suppress(*ENDED):
         while True:
             link.fill()
 
 
 def has_ended(link):
-    """Whether the server has ended the connection."""
+    """Whether the server has closed the connection."""
     link.socket.setblocking(False)
     try:
         return not link.socket.recv(1 << 16)
@@ -413,7 +413,7 @@ def has_ended(link):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def wrong_certificates(context):
-    """Expired, of an unknown CA, or missing where one is demanded: sent away, while others go on."""
+    """Expired, untrusted and missing (if required) certificates are rejected; other clients are unaffected."""
     with Certificates() as made:
         for auth_clients in ("yes", "optional"):
             with (serving(context, made, tls_auth_clients=auth_clients) as server,
@@ -429,7 +429,7 @@ def wrong_certificates(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def wrong_words(context):
-    """Plain commands to the port for TLS, TLS to the plain one, and ends without a word."""
+    """Plaintext sent to the TLS port, TLS sent to the plain port, and disconnects without close_notify."""
     with (Certificates() as made, serving(context, made) as server,
           TlsConnection(server.tls_port, trusting(made, made.client)) as other):
         for data in (encode("PING"), b"PING\r\n", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"):
@@ -452,7 +452,7 @@ def wrong_words(context):
 
 
 def hello(trust):
-    """The first bytes of a client."""
+    """The bytes of a ClientHello."""
     outgoing = ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
         trust.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost").do_handshake()
@@ -475,7 +475,7 @@ def ends_without_a_word(server, trust):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def half_a_handshake(context):
-    """Who does not come to its end is sent away in time, also if a byte comes now and then."""
+    """An unfinished handshake times out, even if bytes keep trickling in."""
     with (Certificates() as made, serving(context, made) as server,
           TlsConnection(server.tls_port, trusting(made, made.client)) as other):
         if server.is_redis:  # Its limit is that of idle clients, which is off by default.
@@ -509,7 +509,7 @@ def half_a_handshake(context):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def broken_records(context):
-    """What looks like the beginning of TLS and is none ends that connection alone."""
+    """A malformed handshake closes only its own connection."""
     generator = random.Random(context.seed)
     with Certificates() as made, serving(context, made) as server:
         first = hello(trusting(made))
@@ -548,13 +548,13 @@ def first_of(pair):
 
 
 def put(source, target):
-    """Replaces a file at once by a copy of another."""
+    """Atomically replaces `target` with a copy of `source`."""
     shutil.copy(source, f"{target}.new")
     os.replace(f"{target}.new", target)
 
 
 def go_on(port, trust, name, done, is_new_each_time):
-    """Sets and gets until `done`, on one connection or on a new one each time; how often."""
+    """Runs SET and GET until `done`, on one connection or a new one each time; returns the number of rounds."""
     link = TlsConnection(port, trust)
     for count in itertools.count():
         if done.is_set():
@@ -569,13 +569,13 @@ def go_on(port, trust, name, done, is_new_each_time):
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",))
 def reload_under_load(context):
-    """CONFIG SET of a certificate and its key: no connection ends or fails, and the next one is shown the new."""
+    """CONFIG SET of a certificate and key: no connection closes or fails, and new ones get the new certificate."""
     with Certificates() as made, serving(context, made) as server, Connection(server.port) as operator:
         trust, done = trusting(made, made.client), threading.Event()
         live = Pair(made.file("live.crt", ""), made.file("live.key", ""))
 
         def use(pair, shown):
-            """Sets it; several look, since each core may have its own."""
+            """Sets `pair` and checks several connections, since each core may have its own copy."""
             reply = operator.call("CONFIG", "SET", "tls-cert-file", pair.certificate, "tls-key-file", pair.key)
             for _ in range(4):
                 require(presented(server.tls_port, trust) == first_of(shown), f"{pair} set, {shown} not shown")
@@ -604,7 +604,7 @@ def reload_under_load(context):
 
 @check(timeout=90, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def changed_files(context):
-    """New files are taken by SIGHUP and without it, but not while certificate and key do not fit."""
+    """Changed files are reloaded with or without SIGHUP, but only once certificate and key match."""
     with Certificates() as made:
         live = Pair(made.file("live.crt", ""), made.file("live.key", ""))
         for source, target in zip(made.server, live):
@@ -636,7 +636,7 @@ def changed_files(context):
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))
 def another_authority(context):
-    """Who had a certificate of the old CA is not let in by a session of before."""
+    """After the CA changes, a client of the old CA cannot get in by resuming a session."""
     with Certificates() as made, serving(context, made) as server, Connection(server.port) as operator:
         for version in VERSIONS:
             operator.ok("CONFIG", "SET", "tls-ca-cert-file", made.authority)
@@ -651,15 +651,15 @@ def another_authority(context):
                 equal(inside.ok("PING"), b"PONG", "who was in")
 
 
-# ---- many
+# ---- many clients
 
 
 @check(timeout=90, shards=(1, 2), dispatch=("borrow",), alone=True)
 def many_connect(context):
-    """300 at once, twice, the second time by the sessions of the first; one who is in is answered all the time."""
+    """300 clients connect at once, then resume their sessions; an existing client is served throughout."""
     with Certificates() as made, serving(context, made) as server:
         trusts = [trusting(made, made.client, version) for version in VERSIONS]
-        # In processes of their own, so that none waits for the other's.
+        # Separate processes, so that neither side delays the other.
         (reused, seconds), (longest, answers) = parallel(
             lambda function: function(server.tls_port, trusts), [(come_at_once,), (ask_until_done,)], 60)
         context.note(f"{CROWD} in {seconds[0]:.2f} s, then in {seconds[1]:.2f} s; the longest of {answers} waits "
@@ -670,7 +670,7 @@ def many_connect(context):
 
 
 def come_at_once(port, trusts):
-    """The crowd's part: how many sessions were taken up in each version, and the seconds, of both times."""
+    """Connects CROWD clients twice; returns each round's resumed sessions per TLS version, and its seconds."""
     start, sessions = threading.Barrier(CROWD), [None] * CROWD
     reused, seconds = [], []
 
@@ -695,7 +695,7 @@ def come_at_once(port, trusts):
 
 
 def ask_until_done(port, trusts):
-    """The part of the one who is in: the longest wait for an answer, and how many there were."""
+    """Pings on an established connection; returns the longest wait and the number of replies."""
     longest, answers, end = 0.0, 0, time.monotonic() + 50
     with TlsConnection(port, trusts[1]) as link:
         while link.ok("GET", "done") != b"2":
@@ -707,12 +707,12 @@ def ask_until_done(port, trusts):
     return longest, answers
 
 
-# ---- starts
+# ---- startup
 
 
 @check(timeout=30, shards=(1,))
 def files_of_editors(context):
-    """CRLF, a byte-order mark, text around and no last newline are no reason to refuse a file."""
+    """Files with CRLF, a byte-order mark, surrounding text or no final newline are accepted."""
     with Certificates() as made:
         for number, change in enumerate((lambda text: text.replace("\n", "\r\n"), lambda text: "\ufeff" + text,
                                          lambda text: f"Issued to: server\n\n{text}\n# end\n", str.rstrip)):
@@ -727,7 +727,7 @@ def files_of_editors(context):
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def bad_start(context):
-    """Files that are missing, do not fit or are something else: the message names them."""
+    """Missing, mismatched or invalid files: the error message names the file."""
     with Certificates() as made:
         right = {"tls_port": free_port(), "tls_cert_file": made.server.certificate, "tls_key_file": made.server.key,
                  "tls_ca_cert_file": made.authority, "shards": 1}
@@ -739,7 +739,7 @@ def bad_start(context):
                 refuses(context, path.lower(), **{**right, option: path})
             if option != "tls_ca_cert_file":
                 refuses(context, "--" + option.replace("_", "-"), **{**right, option: None})
-        # Of the same kind and of another one.
+        # Mismatched keys, of the same type and of another type.
         for pair in (made.client, made.renewed):
             refuses(context, pair.key.lower(), **{**right, "tls_key_file": pair.key})
         refuses(context, made.server.key.lower(), **{**right, "tls_cert_file": made.server.key})

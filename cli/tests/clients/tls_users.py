@@ -1,4 +1,4 @@
-"""Users that are taken from the names in clients' certificates."""
+"""Authentication by the name in a client certificate."""
 
 import sys
 
@@ -15,7 +15,7 @@ PASSWORD = "open: sesame"
 
 @check(timeout=60, shards=(1, 2), dispatch=("borrow",), only="fulmar")
 def by_common_name(context):
-    """Who shows a certificate is the user of that name, with those rights, by RESP and HTTP, also when it comes back."""
+    """A certificate logs its client in as the user it names, over RESP and HTTP and in resumed sessions."""
     port = free_port()
     with (Certificates() as made,
           serving(context, made, requirepass=PASSWORD, tls_auth_clients="optional", tls_auth_clients_user="CN",
@@ -52,7 +52,7 @@ def by_common_name(context):
 
 
 def as_app(link, operator):
-    """Fails unless a connection is that of the user `app`; its session."""
+    """Fails unless the connection is authenticated as `app`; returns its TLS session."""
     equal(link.ok("ACL", "WHOAMI"), b"app")
     clients = operator.ok("CLIENT", "LIST").decode().splitlines()
     (line,) = (line for line in clients if f" addr={place_of(link)} " in line)
@@ -65,7 +65,7 @@ def as_app(link, operator):
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def without_such_a_user(context):
-    """A certificate that names nobody, or somebody who is off, leaves its client the default user; that is noted."""
+    """If a certificate names an unknown or disabled user, the client stays the default user, and this is logged."""
     with (Certificates() as made,
           serving(context, made, tls_auth_clients_user="cn") as server,
           Connection(server.port) as operator):

@@ -1,4 +1,4 @@
-"""Client-side caching: what clients are told of keys whose values they keep, beside redis-server and under load."""
+"""Client-side caching: invalidation messages, compared with redis-server's and checked under load."""
 
 import collections
 import random
@@ -18,10 +18,10 @@ try:
 except ImportError:
     redis = None
 
-# More than are read at a time.
+# More keys than the server reads at a time.
 MANY = [f"x{number}" for number in range(1200)]
-# `a: GET k` sends one command on connection a; {b} stands for the id of connection b. What comes on any connection behind
-# that is compared.
+# `a: GET k` sends one command on connection a; {b} stands for the id of connection b. Everything that then arrives on
+# any connection is compared.
 SESSIONS = {
     "what is read": """
         a: HELLO 3; a: CLIENT TRACKING on; a: CLIENT TRACKINGINFO; a: CLIENT GETREDIR; b: SET k 1; a: GET k; b: SET k 2; b: SET k 3;
@@ -82,7 +82,7 @@ SHOWN = re.compile(rb"\b(?:flags|redir)=\S+|tracking_\w+:\d+")
 
 
 class Transcript:
-    """What comes on the connections to one server."""
+    """The replies and pushes on the connections to one server."""
 
     def __init__(self, port):
         self.links = {name: Connection(port) for name in "abc"}
@@ -92,7 +92,7 @@ class Transcript:
         wait_until(lambda: b"tracking_clients:0" in self.links["c"].ok("INFO", "clients"), 5, "the last ones are gone")
 
     def step(self, text):
-        """Everything that one command brings, by connection."""
+        """Sends one command; returns what each connection receives."""
         name, command = text.split(": ", 1)
         words = command.format(**self.ids).split(" ")
         self.links[name].send(encode(*words))
@@ -104,7 +104,7 @@ class Transcript:
         return came
 
     def messages(self, name):
-        """What has come for a client beside replies. This command changes nothing for it."""
+        """Yields a client's pending pushes. CLIENT ID marks their end without changing the client's state."""
         link, own = self.links[name], b":%d\r\n" % self.ids[name]
         try:
             link.send(encode("CLIENT", "ID"))
@@ -116,7 +116,7 @@ class Transcript:
             time.sleep(0.05)
 
     def shown(self, reply, words):
-        """A reply without what servers differ in."""
+        """A reply without its server-specific parts."""
         if words[0] == "HELLO":
             return "greeting"
         if isinstance(reply, bytes) and words[0] in ("INFO", "CLIENT"):
@@ -135,14 +135,14 @@ class Transcript:
         return names.get(reply, reply) if isinstance(reply, int) else reply
 
     def close(self):
-        """Ends the connections."""
+        """Closes the connections."""
         for link in self.links.values():
             link.close()
 
 
 @check(timeout=60)
 def as_redis(context):
-    """All that clients are told, and when, as redis-server tells them."""
+    """Replies and invalidations match redis-server's, in content and order."""
     differences = []
     with context.serve_referee() as referee, context.serve() as server:
         for name, text in SESSIONS.items():
@@ -157,7 +157,7 @@ def as_redis(context):
 
 
 class Keeper:
-    """A client that keeps what it reads until it is told that it is out of date."""
+    """A client that caches the values it reads until they are invalidated."""
 
     def __init__(self, port, *options):
         self.link = Connection(port)
@@ -167,31 +167,31 @@ class Keeper:
         self.told = 0
 
     def read(self, keys):
-        """Asks for some keys in one go, and takes what comes until all are answered."""
+        """Reads keys in one pipeline, and handles frames until all are answered."""
         self.send(keys, [("GET", key) for key in keys])
 
     def write(self, pairs):
-        """Sets keys itself."""
+        """Sets keys on the tracking connection."""
         self.send([None] * len(pairs), [("SET", *pair) for pair in pairs])
 
     def send(self, keys, commands):
-        """Sends commands, the replies to which are the values of these keys."""
+        """Sends commands and caches their replies under `keys`."""
         self.link.send(b"".join(encode(*command) for command in commands))
         self.asked.extend(keys)
         while self.asked:
             self.take(self.link.frame())
 
     def listen(self, seconds):
-        """Takes what comes until nothing has for so long."""
+        """Handles frames until none has arrived for `seconds`."""
         while self.link.buffer or select.select([self.link.socket], [], [], seconds)[0]:
             self.take(self.link.frame())
 
     def forgets_all(self, what):
-        """Waits until it has been told of each key that it keeps."""
+        """Waits until every cached key has been invalidated."""
         wait_until(lambda: self.listen(0) or not self.values, 10, what)
 
     def take(self, frame):
-        """A reply, or a message."""
+        """Handles a reply or an invalidation."""
         value = decode(frame)
         if not frame.startswith(b">"):
             if key := self.asked.popleft():
@@ -208,20 +208,20 @@ KEYS = [f"key:{number}" for number in range(60)]
 
 
 def keep(port, options, until):
-    """Reads at random until then, and tells what is kept some time later, and how often it was told something."""
+    """Reads random keys until `until`; returns the cache a moment later, and the number of invalidations."""
     keeper, generator = Keeper(port, *options), random.Random()
     while time.monotonic() < until + 0.2:
         missing = [key for key in generator.sample(KEYS, 20) if key not in keeper.values]
         keeper.read(missing)
         keeper.listen(0 if missing else 0.001)
-    # Whoever was late has read nothing yet since the last write.
+    # A delayed client may not have read anything since the last write.
     keeper.read([key for key in KEYS if key not in keeper.values])
     keeper.listen(0.5)
     return keeper.values, keeper.told
 
 
 def change(port, number, until):
-    """Writes in all ways until then."""
+    """Sends all kinds of writes until `until`."""
     with Connection(port) as link:
         generator, count = random.Random(), 0
         while time.monotonic() < until:
@@ -240,7 +240,7 @@ def change(port, number, until):
 
 @check(timeout=60)
 def current_after_writes(context):
-    """Some time after the last write all who keep values have current ones, whatever cores served them."""
+    """Soon after the last write every client's cache is current, whichever cores served the clients."""
     with context.serve() as server:
         until = time.monotonic() + (20 if context.long else 3)
         keepers = [(server.port, options, until) for options in ((), (), ("NOLOOP",), ("BCAST", "PREFIX", "key:"))]
@@ -259,7 +259,7 @@ def current_after_writes(context):
 
 @check(timeout=30, shards=(2,), only="fulmar")
 def bounded_table(context):
-    """Beyond tracking-table-max-keys keys are dropped, and their readers told."""
+    """Keys beyond tracking-table-max-keys are dropped from the table and invalidated."""
     with context.serve(max_memory="64MiB") as server, Connection(server.port) as link:
         def total():
             return int(re.search(rb"tracking_total_keys:(\d+)", link.ok("INFO", "stats"))[1])
@@ -271,7 +271,7 @@ def bounded_table(context):
             wait_until(is_settled, 10, f"the table and its reader have the same {least} to {most} keys")
 
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 100)
-        # It drops them by its own reads, and is told all the same.
+        # The client's own reads displace the keys, and it gets invalidations despite NOLOOP.
         keeper = Keeper(server.port, "NOLOOP")
         keeper.read([f"k{number}" for number in range(1000)])
         require(total() <= 100, "the table is above its limit")
@@ -282,7 +282,7 @@ def bounded_table(context):
         # Keys are dropped at random, so any number of the short ones would stay among the long ones.
         link.ok("FLUSHALL")
         settles_at(0, 0)
-        # No limit but that of the memory: an eighth.
+        # Without a key limit, the table may use an eighth of the memory.
         link.ok("CONFIG", "SET", "tracking-table-max-keys", 0)
         for start in range(0, 1000, 100):
             keeper.read([f"{number}{'x' * 16000}" for number in range(start, start + 100)])
@@ -295,7 +295,7 @@ def bounded_table(context):
 
 @check(timeout=30, shards=(2,), only="fulmar")
 def evicted(context):
-    """Who pushes keys out hears of them, even if it does not want to hear of its own writes."""
+    """A client whose writes evict keys gets their invalidations, even with NOLOOP."""
     with context.serve(max_memory="32MiB") as server:
         keeper = Keeper(server.port, "NOLOOP")
         keeper.write([(key, "old") for key in KEYS])
@@ -310,7 +310,7 @@ def redis_py_cache(context):
     """redis-py's own client-side cache."""
     if redis is None:
         return
-    # It refuses servers that say that they are older than 7.4, redis-server 7.0 too.
+    # redis-py rejects servers that report a version below 7.4, including redis-server 7.0.
     CacheProxyConnection.MIN_ALLOWED_VERSION = "7.0.0"
     with context.serve() as server, Connection(server.port) as link:
         client = redis.Redis(port=server.port, protocol=3, cache_config=CacheConfig(), decode_responses=True)
@@ -326,7 +326,7 @@ def redis_py_cache(context):
 
 @check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar")
 def in_a_cluster(context):
-    """Whatever becomes of the nodes, nobody keeps what is out of date; only what a node owns is kept there."""
+    """No cache stays stale when nodes fail or return; a client caches only keys that its node owns."""
     with Cluster(context, 3) as cluster:
         writer = cluster.nodes[0]
 
@@ -343,7 +343,7 @@ def in_a_cluster(context):
         keepers = {node: Keeper(node.port) for node in cluster.nodes}
         for node, keeper in keepers.items():
             keeper.read(KEYS)
-            # Its reply comes after the messages about these reads.
+            # The PING reply follows the invalidations for these reads.
             keeper.send([None], [("PING",)])
             own = [key for key in KEYS if cluster.owner_of(key) == node]
             require(sorted(keeper.values) == sorted(own), f"{node}: {sorted(keeper.values)} kept, it owns {own}")
@@ -351,7 +351,7 @@ def in_a_cluster(context):
         for keeper in keepers.values():
             keeper.forgets_all("it is told of what was written")
 
-        # One stands still, and the others take over.
+        # One node is paused, and the others take over.
         victim = cluster.nodes[2]
         for keeper in keepers.values():
             keeper.read(KEYS)
@@ -362,7 +362,7 @@ def in_a_cluster(context):
         wait_until(lambda: victim.call("GET", KEYS[0]) == b"3", 20, "it is back")
         expect_current(keepers, "3", "after a silence")
 
-        # One dies, and gets its ranges again later.
+        # One node is killed, and later gets its ranges back.
         victim.kill()
         keepers.pop(victim)
         write("4")

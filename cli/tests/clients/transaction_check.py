@@ -1,8 +1,7 @@
-"""Nothing is torn: MULTI/EXEC, WATCH and multi-key commands over several shards, under load.
+"""Atomicity of MULTI/EXEC, WATCH and multi-key commands over several shards, under load.
 
-Writers and readers are processes of their own on connections of all cores. Keys are many, so that
-each transaction touches every shard and takes long enough for another core to come in between,
-if the server let it.
+Writers and readers are separate processes with connections on all cores. With many keys, each transaction touches every
+shard and takes long enough for another core to interleave, if the server allowed it.
 """
 
 import random
@@ -44,7 +43,7 @@ def execute(connection, commands):
 
 
 def write_equal(port, name, seconds, stop_at):
-    """Sets all keys to one number, in every way that must be atomic."""
+    """Sets all keys to the same value, with each kind of atomic write."""
     generator, count, end = random.Random(name), 0, time.monotonic() + seconds
     links = [Connection(port) for _ in range(3)]
     while time.monotonic() < end and count < stop_at:
@@ -59,7 +58,7 @@ def write_equal(port, name, seconds, stop_at):
 
 
 def read_equal(port, name, seconds):
-    """Reads all keys, in every way that must be atomic: one number, whatever it is."""
+    """Reads all keys with each kind of atomic read: the values must all be equal."""
     generator, count, end = random.Random(name), 0, time.monotonic() + seconds
     links = [Connection(port) for _ in range(3)]
     for link in links[1:]:
@@ -96,11 +95,11 @@ def no_torn_reads(context):
 
 
 def race_for_keys(port, name, rounds):
-    """MSETNX of overlapping sets of keys, one generation after the other: who won which."""
+    """Runs MSETNX on overlapping key sets, round by round; returns the rounds won and their keys."""
     generator, won = random.Random(name), []
     with Connection(port) as link:
         for number in range(rounds):
-            # Every set of 5 out of 8 meets every other, so at most one of them can win.
+            # Any two sets of 5 out of 8 overlap, so at most one can win.
             keys = [f"race:{number}:{i}" for i in generator.sample(range(8), 5)]
             if link.call("MSETNX", *(x for key in keys for x in (key, name))) == 1:
                 won.append((number, keys))
@@ -109,7 +108,7 @@ def race_for_keys(port, name, rounds):
 
 @check(timeout=30)
 def msetnx_has_one_winner(context):
-    """Overlapping MSETNX: exactly one wins, and all its keys are its own."""
+    """Overlapping MSETNX: exactly one wins, and all its keys hold its value."""
     rounds = 20_000 if context.long else 1500
     with context.serve() as server:
         names = [f"n{i}" for i in range(3)]
@@ -255,7 +254,7 @@ def transfers_keep_the_sum(context):
 
 
 def vanish(port, name, seconds):
-    """Goes away in the middle of transactions, in every ungraceful way."""
+    """Disconnects in the middle of transactions, in every ungraceful way."""
     generator, count, end = random.Random(name), 0, time.monotonic() + seconds
     while time.monotonic() < end:
         count += 1
@@ -273,7 +272,7 @@ def vanish(port, name, seconds):
             link.send(encode("WATCH", *KEYS))
             link.frame()
         if generator.random() < 0.5:
-            # A reset instead of an orderly end.
+            # A TCP reset instead of a graceful close.
             link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         link.close()
     return count
@@ -281,7 +280,7 @@ def vanish(port, name, seconds):
 
 @check(timeout=45)
 def vanished_clients_hold_nothing(context):
-    """Ghosts between MULTI and EXEC change nothing and stop nobody."""
+    """Clients that disconnect between MULTI and EXEC change nothing and block no one."""
     seconds = 30 if context.long else 3
     with context.serve() as server:
         with Connection(server.port) as link:
@@ -299,7 +298,7 @@ def vanished_clients_hold_nothing(context):
 
 @check(timeout=30)
 def exec_without_reading(context):
-    """A whole transaction whose sender leaves at once takes place entirely or not at all."""
+    """A complete transaction whose client disconnects at once runs entirely or not at all."""
     with context.serve() as server:
         with Connection(server.port) as link:
             for number in range(200):
@@ -313,7 +312,7 @@ def exec_without_reading(context):
 
 @check(timeout=30)
 def transaction_across_a_closing_pipeline(context):
-    """QUIT inside a pipeline with transactions: what stands before it is answered, no more."""
+    """QUIT inside a pipeline with transactions: commands before it are answered, later ones are not."""
     with context.serve() as server, Connection(server.port) as link:
         link.send(transaction([("SET", key, "1") for key in KEYS]) + encode("MULTI")
                   + encode("SET", KEYS[0], "2") + encode("QUIT") + encode("PING"))

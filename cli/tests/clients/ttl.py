@@ -1,4 +1,4 @@
-"""Deadlines: nothing is served after its own, nothing ends early, and the expired are reclaimed.
+"""Expiry: no key is served after its deadline, none expires early, and expired keys are reclaimed.
 
 All arithmetic is on this machine's monotonic clock, in a way that cannot raise a false alarm: a
 value's deadline lies between `sent + ttl` and `answered + ttl`, whatever the scheduler does here.
@@ -13,7 +13,7 @@ from harness import Skip, require, wait_until
 from resp import Connection, ErrorReply, bulk, encode
 
 LATE_NS_MAX = 100_000
-# The server counts in whole milliseconds, so that a deadline may be up to one earlier.
+# The server counts whole milliseconds, so a deadline may be up to 1 ms early.
 EARLY_NS_MAX = 1_000_000
 # redis-server reads its clock once per turn of its loop and serves until the millisecond is over.
 REFEREE_LATE_NS_MAX = 3_000_000
@@ -21,7 +21,7 @@ MS = 1_000_000
 
 
 def hunt(port, name, seconds, late_max, form):
-    """Writes keys with short deadlines and reads them around these; (reads, closest miss in ns)."""
+    """Writes keys with short TTLs and reads them until they expire; returns (reads, smallest margin in ns)."""
     generator = random.Random(name)
     end = time.monotonic() + seconds
     reads, closest = 0, 10**12
@@ -62,7 +62,7 @@ def hunt(port, name, seconds, late_max, form):
 
 
 def burden(port, seconds):
-    """Long turns for the server: large pipelines all the time."""
+    """Sends large pipelines continuously, to lengthen the server's event loop iterations."""
     end = time.monotonic() + seconds
     payload = b"".join(encode("SET", f"burden:{i}", "x" * 50) + encode("GET", f"burden:{i}")
                        for i in range(500))
@@ -76,7 +76,7 @@ def burden(port, seconds):
 
 @check(timeout=40, measures=True)
 def never_after_the_deadline(context):
-    """Idle and under load: no key is served later than 0.1 ms after its deadline, or ends early."""
+    """Idle and under load: no key is served more than 0.1 ms after its deadline, or expires early."""
     late = REFEREE_LATE_NS_MAX if context.is_redis else LATE_NS_MAX
     seconds = 20 if context.long else 2
     with context.serve() as server:
@@ -92,7 +92,7 @@ def never_after_the_deadline(context):
 
 @check(timeout=30, shards=(1, 2), measures=True)
 def deadlines_of_every_kind(context):
-    """Relative and absolute, set at once or later, removed or moved: each ends when it should."""
+    """Keys expire on time whether the deadline is relative or absolute, set at once or later, removed or changed."""
     ending = ["pxat", "pexpireat", "getex", "psetex", "kept"]
     staying = ["persisted", "overwritten", "moved"]
 
@@ -135,8 +135,8 @@ def deadlines_of_every_kind(context):
 
 
 def load_expiring(port, name, count, unix_ms):
-    """Keys that all end within one second after `unix_ms`."""
-    # Formatted as one, which is several times faster than argument by argument.
+    """Stores keys that all expire within one second after `unix_ms`."""
+    # One format string is several times faster than encoding each argument.
     key_bytes = len(name) + 9
     form = (b"*5\r\n$3\r\nSET\r\n$%d\r\n%s:%%08d\r\n$8\r\nexpiring\r\n$4\r\nPXAT\r\n$13\r\n%%d\r\n"
             % (key_bytes, name.encode()))
@@ -148,17 +148,17 @@ def load_expiring(port, name, count, unix_ms):
 
 
 def expired_keys(link):
-    """As INFO counts them."""
+    """The `expired_keys` field of INFO."""
     return int(link.ok("INFO", "stats").decode().split("expired_keys:")[1].split()[0])
 
 
 def expiring_count(context):
-    """How many keys end within one second."""
+    """The number of keys that expire within one second."""
     return 1_000_000 if context.long else 200_000
 
 
 def load_in_time(server, link, count):
-    """Loads keys that all end in the second after the returned (monotonic) moment."""
+    """Loads keys that all expire in the second after the returned monotonic time."""
     for life in (3.0 + 6e-6 * count, 20.0, 45.0):
         first, due = int((time.time() + life) * 1000), time.monotonic() + life
         parallel(load_expiring, [(server.port, f"e{i}", count // 2, first) for i in range(2)], 60)
@@ -166,19 +166,19 @@ def load_in_time(server, link, count):
             held = link.call("DBSIZE")
             require(held == count, f"{held} of {count} keys: evicted before their time")
             return due
-        # A slow or busy machine: they began to end while they were loaded.
+        # A slow or busy machine: the keys began to expire during loading.
         link.ok("FLUSHALL")
     raise Skip(f"loading {count} keys takes longer than {life} s here")
 
 
 @check(timeout=150, shards=(2,), dispatch=("borrow",), measures=True)
 def a_million_in_one_second(context):
-    """They are reclaimed within 2 s of their end (open_loop.py tells who waits for it)."""
+    """Keys are reclaimed within 2 s of expiring (open_loop.py measures the effect on latency)."""
     count = expiring_count(context)
     with context.serve(max_memory="512MiB") as server, Connection(server.port) as link:
         due = load_in_time(server, link, count)
         time.sleep(max(0.0, due - time.monotonic()))
-        # The last ends at due + 1 s. (redis-server samples, and takes longer.)
+        # The last key expires at due + 1 s. (redis-server samples, and takes longer.)
         patience = 20.0 if context.is_redis else context.patience(2.0)
         while size := link.call("DBSIZE"):
             require(time.monotonic() < due + 1.0 + patience,
