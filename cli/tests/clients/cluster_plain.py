@@ -371,7 +371,7 @@ def pipelines_keep_their_order_while_ranges_move(context):
                             require(replies == [b"OK", 2, b"2"], f"SET 1, INCR and GET of {key}: {replies}")
 
 
-@check(timeout=90, shards=(2,), only="fulmar")
+@check(timeout=90, shards=(2,), dispatch=("message",), only="fulmar")
 def writes_of_cluster_clients_are_never_forwarded(context):
     """While ranges move they are executed here or redirected. A forwarded copy could undo the client's retry."""
     with Cluster(context, 3, replicas=1) as cluster:
