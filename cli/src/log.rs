@@ -16,10 +16,10 @@ use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Format {
-    /// A line for people
+    /// Human-readable lines
     #[default]
     Text,
-    /// A JSON object in one line
+    /// One JSON object per line
     Json,
 }
 
@@ -27,21 +27,21 @@ pub(crate) enum Format {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(try_from = "String")]
 pub(crate) enum Level {
-    /// None
+    /// No logging
     #[value(alias = "nothing")]
     Off,
-    /// What somebody must do something about
+    /// Problems that require action
     Error,
-    /// What may become that
+    /// Conditions that may lead to errors
     #[value(alias = "warning")]
     Warn,
-    /// What happens seldom
+    /// Infrequent, notable events
     #[value(alias = "notice")]
     Info,
-    /// What helps to find a fault
+    /// Details for troubleshooting
     #[value(alias = "verbose")]
     Debug,
-    /// All there is
+    /// Everything
     Trace,
 }
 

@@ -8,19 +8,19 @@ use redis::{ConnectionAddr, IntoConnectionInfo};
 
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Login {
-    /// User to be at the server [default: default]
+    /// User to authenticate as [default: default]
     #[arg(long, value_name = "NAME", env = "FULMAR_USER")]
     pub(crate) user: Option<String>,
-    /// Its password
+    /// Password to authenticate with
     #[arg(long, env = "FULMAR_PASSWORD", hide_env_values = true)]
     pub(crate) password: Option<String>,
-    /// Speak TLS, as with rediss://
+    /// Connect with TLS; implied by a rediss:// URL
     #[arg(long)]
     pub(crate) tls: bool,
-    /// File with the certificates of the authorities that the server is checked by
+    /// CA certificates used to verify the server (PEM)
     #[arg(long, value_name = "FILE", env = "FULMAR_TLS_CA_CERT_FILE")]
     pub(crate) tls_ca_cert_file: Option<PathBuf>,
-    /// File with the own certificate, where the server asks for one
+    /// Client certificate, for servers that ask for one (PEM)
     #[arg(
         long,
         value_name = "FILE",
@@ -28,7 +28,7 @@ pub(crate) struct Login {
         requires = "tls_key_file"
     )]
     pub(crate) tls_cert_file: Option<PathBuf>,
-    /// File with its key
+    /// Private key for --tls-cert-file (PEM)
     #[arg(
         long,
         value_name = "FILE",

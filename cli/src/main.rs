@@ -28,7 +28,7 @@ use signal_hook::iterator::Signals;
 use crate::log::{Format, Log};
 use crate::settings::{Reloader, Settings, defaults};
 
-/// A distributed in-memory cache. Without a command it serves with the defaults.
+/// A distributed in-memory cache. With no command, runs a server with default settings.
 #[derive(Parser)]
 #[command(version, about)]
 struct Arguments {
@@ -38,23 +38,23 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Serve RESP and HTTP until SIGTERM or SIGINT; a second one does not wait for the cluster. SIGHUP reads the
-    /// configuration file again.
+    /// Serve RESP and HTTP until SIGTERM or SIGINT; a second signal exits without waiting for the cluster. SIGHUP
+    /// reloads the configuration file.
     Serve(Box<Settings>),
-    /// Look at a running cluster, or change it.
+    /// Inspect or manage a running cluster.
     Cluster(cluster::Arguments),
-    /// Tell how many nodes a load needs.
+    /// Estimate how many nodes a workload needs.
     Plan(plan::Arguments),
-    /// Ask a server whether it answers: exit code 0 if it does, 3 if not.
+    /// Check whether a server responds; exit with 0 if it does, 3 if not.
     Ping(ping::Arguments),
-    /// Print the script by which a shell completes this command.
+    /// Print a shell completion script.
     Completions {
-        /// The shell
+        /// Shell to generate completions for
         shell: Shell,
     },
-    /// Write the manual pages of this command.
+    /// Generate manual pages.
     Man {
-        /// Where to, such as ~/.local/share/man/man1
+        /// Output directory, such as ~/.local/share/man/man1
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },

@@ -11,10 +11,10 @@ use crate::settings::Settings;
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Its RESP address [default: that of a server started with the same environment variables]
+    /// RESP address of the server [default: that of a server started with the same environment variables]
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<String>,
-    /// Without --node the password and the files for TLS are the server's own, unless others are given
+    /// Without --node, the password and TLS files default to the server's own
     #[command(flatten)]
     login: Login,
 }

@@ -48,12 +48,12 @@ const CLIENT_BUFFER_DIVISOR: u64 = 4;
 #[derive(Args, Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Settings {
-    /// TOML file with any of these settings.
+    /// Read settings from this TOML file; flags and environment variables override it
     #[arg(long, value_name = "FILE", env = "FULMAR_CONFIG")]
     #[serde(skip)]
     config: Option<PathBuf>,
-    /// Addresses to listen on, such as 127.0.0.1,-::1; * and ::* are all of IPv4 and of IPv6, and one behind a -
-    /// may be missing [default: 127.0.0.1]
+    /// Addresses to listen on, such as 127.0.0.1,-::1; * means all IPv4 addresses and ::* all IPv6 addresses; an
+    /// address prefixed with - is skipped if unavailable [default: 127.0.0.1]
     #[arg(
         long,
         value_name = "IP",
@@ -62,17 +62,18 @@ pub(crate) struct Settings {
     )]
     #[serde(deserialize_with = "file::bind", serialize_with = "file::bind_text")]
     bind: Option<Bind>,
-    /// RESP port; 0 takes a free one, or with --tls-port that alone [default: 6379]
+    /// Port for RESP, the Redis protocol; 0 picks a free port or, with --tls-port, disables plaintext RESP
+    /// [default: 6379]
     #[arg(long, env = "FULMAR_PORT")]
     port: Option<u16>,
-    /// Serve RESP over a Unix socket, too, with this file
+    /// Also serve RESP on a Unix socket at this path
     #[arg(long, value_name = "PATH", env = "FULMAR_UNIX_SOCKET")]
     #[serde(serialize_with = "file::path_text")]
     unix_socket: Option<PathBuf>,
-    /// Permissions of that file, such as 770 [default: what the umask leaves]
+    /// Permissions of the Unix socket in octal, such as 770 [default: set by the umask]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNIX_SOCKET_PERM")]
     unix_socket_perm: Option<Permissions>,
-    /// What clients must prove themselves by: with AUTH, or in HTTP's Authorization
+    /// Password that clients must send with AUTH or in the HTTP Authorization header
     #[arg(
         long,
         value_name = "PASSWORD",
@@ -80,36 +81,36 @@ pub(crate) struct Settings {
         hide_env_values = true
     )]
     requirepass: Option<Secret>,
-    /// The same, from a file of one line
+    /// Read the password from this one-line file instead of --requirepass
     #[arg(long, value_name = "FILE", env = "FULMAR_REQUIREPASS_FILE")]
     #[serde(serialize_with = "file::path_text")]
     requirepass_file: Option<PathBuf>,
-    /// File with users and their rights, as Redis writes it
+    /// File of users and their permissions, in Redis ACL format
     #[arg(long, value_name = "FILE", env = "FULMAR_ACLFILE")]
     #[serde(serialize_with = "file::path_text")]
     aclfile: Option<PathBuf>,
-    /// RESP port for clients that speak TLS, beside --port
+    /// Port for RESP over TLS, in addition to --port
     #[arg(long, value_name = "PORT", env = "FULMAR_TLS_PORT")]
     tls_port: Option<u16>,
-    /// HTTPS port
+    /// Port for HTTPS
     #[arg(long, value_name = "PORT", env = "FULMAR_TLS_HTTP_PORT")]
     tls_http_port: Option<u16>,
-    /// File with the server's certificate, in PEM, and with those up to the authority's
+    /// Server certificate, followed by any intermediate certificates (PEM)
     #[arg(long, value_name = "FILE", env = "FULMAR_TLS_CERT_FILE")]
     #[serde(serialize_with = "file::path_text")]
     tls_cert_file: Option<PathBuf>,
-    /// File with its key, in PEM, without a passphrase
+    /// Private key for --tls-cert-file (PEM, without a passphrase)
     #[arg(long, value_name = "FILE", env = "FULMAR_TLS_KEY_FILE")]
     #[serde(serialize_with = "file::path_text")]
     tls_key_file: Option<PathBuf>,
-    /// File with the certificates of the authorities that clients and nodes are checked by
+    /// CA certificates used to verify clients and other nodes (PEM)
     #[arg(long, value_name = "FILE", env = "FULMAR_TLS_CA_CERT_FILE")]
     #[serde(serialize_with = "file::path_text")]
     tls_ca_cert_file: Option<PathBuf>,
-    /// Whether clients must have a certificate [default: yes]
+    /// Whether TLS clients must present a certificate [default: yes]
     #[arg(long, value_name = "WHEN", env = "FULMAR_TLS_AUTH_CLIENTS")]
     tls_auth_clients: Option<tls::Asked>,
-    /// What in a client's certificate is the name of its user [default: off]
+    /// Client certificate field to use as the user name [default: off]
     #[arg(
         long,
         value_name = "FIELD",
@@ -117,22 +118,22 @@ pub(crate) struct Settings {
         ignore_case = true
     )]
     tls_auth_clients_user: Option<tls::Field>,
-    /// TLS between the nodes of a cluster [default: no]
+    /// Whether to use TLS between cluster nodes [default: no]
     #[arg(long, value_name = "HOW", env = "FULMAR_TLS_CLUSTER")]
     tls_cluster: Option<tls::Nodes>,
-    /// The same as --tls-cluster; of both, the stricter counts
+    /// Same as --tls-cluster; if both are set, the stricter one applies
     #[arg(long, value_name = "HOW", env = "FULMAR_TLS_REPLICATION")]
     tls_replication: Option<tls::Nodes>,
-    /// Refuse clients of other machines while the default user has no password [default: no]
+    /// Refuse clients from other machines while the default user has no password [default: no]
     #[arg(long, value_name = "WHEN", env = "FULMAR_PROTECTED_MODE")]
     protected_mode: Option<Switch>,
-    /// Let everybody read the metrics, with a password or without
+    /// Serve /-/metrics without authentication
     #[arg(long, env = "FULMAR_OPEN_METRICS")]
     open_metrics: bool,
-    /// HTTP port; 0 turns HTTP off [default: 8379]
+    /// Port for HTTP; 0 disables it [default: 8379]
     #[arg(long, env = "FULMAR_HTTP_PORT")]
     http_port: Option<u16>,
-    /// Host names that HTTP requests may name, beside localhost and the bound addresses
+    /// Names to accept in the HTTP Host header, in addition to localhost and the bound addresses
     #[arg(
         long,
         value_name = "NAME",
@@ -140,49 +141,48 @@ pub(crate) struct Settings {
         env = "FULMAR_HTTP_HOSTS"
     )]
     http_hosts: Option<Vec<String>>,
-    /// Number of shards, each with a thread of its own [default: one per CPU that is granted]
+    /// Number of shards, each with its own thread [default: one per available CPU]
     #[arg(long, value_name = "N", env = "FULMAR_SHARDS")]
     shards: Option<u16>,
-    /// CPUs that are the server's own, such as 0,2-5: the shards' threads are pinned to them, in turn [default:
-    /// threads run on any CPU that is allowed]
+    /// Pin shard threads round-robin to these dedicated CPUs, such as 0,2-5 [default: threads run on any allowed CPU]
     #[arg(long, value_name = "LIST", env = "FULMAR_CPUS")]
     cpus: Option<String>,
-    /// Limit of memory for data and connections, such as 512MiB [default: half of what is granted]
+    /// Memory limit for data and connections, such as 512MiB [default: half of the machine's memory or cgroup limit]
     #[arg(long, value_name = "SIZE", env = "FULMAR_MAX_MEMORY")]
     max_memory: Option<Size>,
-    /// Databases that clients can SELECT, at most 31; a node of a cluster has one [default: 16]
+    /// Number of databases for SELECT, at most 31; a cluster node always has one [default: 16]
     #[arg(long, value_name = "N", env = "FULMAR_DATABASES")]
     databases: Option<u8>,
-    /// Longest value [default: 64MiB]
+    /// Maximum size of a value [default: 64MiB]
     #[arg(long, value_name = "SIZE", env = "FULMAR_MAX_VALUE_SIZE")]
     max_value_size: Option<Size>,
-    /// Seconds after which free memory that nobody needed goes back to the system; 0: it never does [default: 10]
+    /// Return free memory to the operating system after it has been unused for this long; 0 means never [default: 10]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_RETURN_MEMORY_AFTER")]
     return_memory_after: Option<u32>,
-    /// Most that is held for a client that sends commands and takes no replies, before it is disconnected [default: a
-    /// quarter of --max-memory]
+    /// Disconnect a client that does not read its replies once this much is buffered for it
+    /// [default: a quarter of --max-memory]
     #[arg(long, value_name = "SIZE", env = "FULMAR_CLIENT_OUTPUT_BUFFER_LIMIT")]
     client_output_buffer_limit: Option<Size>,
-    /// Most clients at once [default: 10000]
+    /// Maximum number of connected clients [default: 10000]
     #[arg(long, value_name = "N", env = "FULMAR_MAXCLIENTS")]
     maxclients: Option<usize>,
-    /// How a core reaches another core's shard [default: borrow]
+    /// How a core runs commands on another core's shard [default: borrow]
     #[arg(long, value_name = "MODE", env = "FULMAR_DISPATCH")]
     dispatch: Option<DispatchMode>,
-    /// What to reach the network by; auto: io_uring where it can be had, else epoll [default: auto]
+    /// Network I/O backend; auto uses io_uring if available, otherwise epoll [default: auto]
     #[arg(long, value_name = "WAY", env = "FULMAR_IO")]
     io: Option<IoChoice>,
-    /// Which items go when memory is needed [default: lru]
+    /// Which keys to evict when memory is full [default: lru]
     #[arg(long, value_name = "POLICY", env = "FULMAR_EVICTION")]
     eviction: Option<EvictionPolicy>,
-    /// Reads and writes a second from which on a key is hot; 0: none is [default: 1000]
+    /// Reads and writes per second at which a key counts as hot; 0 disables detection [default: 1000]
     #[arg(long, value_name = "N", env = "FULMAR_HOT_KEY_RPS")]
     hot_key_rps: Option<u32>,
-    /// For how long, at most 1000, other nodes may answer reads of a hot key by themselves, which may be so old
-    /// then; 0: never [default: 250]
+    /// How long other nodes may serve a copy of a hot key, and thus how stale reads may be; at most 1000, 0 disables
+    /// copies [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_HOT_COPY_MS")]
     hot_copy_ms: Option<u16>,
-    /// What lines of the log look like [default: text]
+    /// Log format [default: text]
     #[arg(
         long,
         value_name = "FORMAT",
@@ -190,7 +190,7 @@ pub(crate) struct Settings {
         env = "FULMAR_LOG_FORMAT"
     )]
     log_format: Option<log::Format>,
-    /// Which events are logged; FULMAR_LOG sets that of single modules [default: info]
+    /// Log level; use FULMAR_LOG to set per-module levels [default: info]
     #[arg(
         long,
         value_name = "LEVEL",
@@ -198,16 +198,16 @@ pub(crate) struct Settings {
         env = "FULMAR_LOG_LEVEL"
     )]
     log_level: Option<log::Level>,
-    /// Be a node of a cluster; the flags below say of which
+    /// Run as a cluster node; required by the options below
     #[arg(long, env = "FULMAR_CLUSTER")]
     cluster: bool,
-    /// Port of the nodes' own protocol, TCP and UDP [default: the RESP port + 10000]
+    /// TCP and UDP port for traffic between nodes [default: the RESP port + 10000]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_PORT")]
     cluster_port: Option<u16>,
-    /// Port that cluster clients are sent to; 0: they share the RESP port [default: the RESP port + 10001]
+    /// Port advertised to cluster clients; 0 advertises the RESP port [default: the RESP port + 10001]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_CLIENT_PORT")]
     cluster_client_port: Option<u16>,
-    /// Cluster ports of nodes to join; without it the node is a cluster of its own
+    /// Nodes to join, by host and cluster port; if omitted, a new node creates its own cluster
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -215,32 +215,33 @@ pub(crate) struct Settings {
         env = "FULMAR_JOIN"
     )]
     join: Option<Vec<String>>,
-    /// Found the cluster once so many nodes have come together: the first that --join names does, or who names the others
+    /// Create the cluster once N nodes have met. The founder is the first node in --join, or a node whose --join lists
+    /// only the others
     #[arg(long, value_name = "N", env = "FULMAR_BOOTSTRAP_EXPECT")]
     bootstrap_expect: Option<u16>,
-    /// Replicas of each range, 0 to 3; what the founder says counts [default: 1]
+    /// Replicas per key range, 0 to 3; the founding node's value applies to the whole cluster [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_REPLICAS")]
     replicas: Option<u8>,
-    /// Host, and port, that clients and nodes reach this node by [default: the first of --bind]
+    /// Address to advertise to clients and other nodes [default: the first --bind address]
     #[arg(long, value_name = "HOST[:PORT]", env = "FULMAR_ANNOUNCE")]
     announce: Option<String>,
-    /// What may fail together with this node: copies are spread over zones
+    /// Failure domain of this node, such as a rack; copies are spread across zones
     #[arg(long, value_name = "NAME", env = "FULMAR_ZONE")]
     zone: Option<String>,
-    /// Share of the keys, relative to the other nodes' [default: 1]
+    /// This node's share of the keys, relative to other nodes [default: 1]
     #[arg(long, value_name = "N", env = "FULMAR_WEIGHT")]
     weight: Option<u16>,
-    /// Where the node's name and votes are kept, never data [default: fulmar-PORT]
+    /// Directory for the node's identity and votes; cached data is never stored there [default: fulmar-PORT]
     #[arg(long, value_name = "DIR", env = "FULMAR_NODE_DIR")]
     #[serde(serialize_with = "file::path_text")]
     node_dir: Option<PathBuf>,
-    /// What to do without a quorum of the cluster [default: serve]
+    /// What to do when this node cannot reach a quorum [default: serve]
     #[arg(long, value_name = "MODE", env = "FULMAR_MINORITY")]
     minority: Option<MinorityMode>,
-    /// Seconds until lost copies are made anew elsewhere [default: 60]
+    /// Delay before lost copies are rebuilt on other nodes [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
-    /// File with what all nodes of the cluster know and nobody else
+    /// File containing the secret shared by all nodes of the cluster
     #[arg(long, value_name = "FILE", env = "FULMAR_CLUSTER_SECRET_FILE")]
     #[serde(serialize_with = "file::path_text")]
     cluster_secret_file: Option<PathBuf>,
@@ -250,9 +251,9 @@ pub(crate) struct Settings {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum MinorityMode {
-    /// Serve what is here, and take over what is not
+    /// Keep serving, and take over the ranges of unreachable nodes
     Serve,
-    /// Refuse writes
+    /// Serve reads of local data, and refuse writes
     Refuse,
 }
 
@@ -268,9 +269,9 @@ enum Switch {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum DispatchMode {
-    /// Execute in place, holding the shard's token
+    /// Borrow the shard and run the command on the current core
     Borrow,
-    /// Hand over to the shard's home core
+    /// Send the command to the shard's home core
     Message,
 }
 
@@ -278,11 +279,11 @@ enum DispatchMode {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum IoChoice {
-    /// io_uring where all that it needs is allowed and there, else epoll
+    /// Use io_uring if all required features are available and permitted, otherwise epoll
     Auto,
-    /// io_uring, or no start
+    /// Use io_uring; fail to start if it is unavailable
     Uring,
-    /// epoll
+    /// Use epoll
     Epoll,
 }
 
@@ -290,21 +291,21 @@ enum IoChoice {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 enum EvictionPolicy {
-    /// Exactly the least recently used of a size class
+    /// Evict the least recently used key of a size class (exact LRU)
     #[serde(alias = "allkeys-lru", alias = "allkeys-random")]
     #[value(aliases = ["allkeys-lru", "allkeys-random"])]
     Lru,
-    /// Those that are not used again soon after they came: keeps what is popular through scans
+    /// Evict keys that are not reused soon after insertion; popular keys survive scans
     #[serde(rename = "s3-fifo", alias = "allkeys-s3-fifo", alias = "allkeys-lfu")]
     #[value(name = "s3-fifo", aliases = ["allkeys-s3-fifo", "allkeys-lfu"])]
     S3Fifo,
-    /// As lru, but only keys with a TTL
+    /// Like lru, but evict only keys with a TTL
     #[serde(alias = "volatile-lfu", alias = "volatile-random")]
     #[value(aliases = ["volatile-lfu", "volatile-random"])]
     VolatileLru,
-    /// Only keys with a TTL, those that end soon first
+    /// Evict only keys with a TTL, those closest to expiry first
     VolatileTtl,
-    /// None: what finds no memory is refused
+    /// Never evict; refuse writes that do not fit
     Noeviction,
 }
 

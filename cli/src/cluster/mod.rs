@@ -31,53 +31,53 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show members, moves, shortages and lags
+    /// Show members, range moves, missing copies and replication lag
     Status {
         #[command(flatten)]
         target: Target,
-        /// Print the node's JSON as it is
+        /// Print the node's raw JSON status
         #[arg(long)]
         json: bool,
     },
-    /// Compare the digests of all copies of all ranges; exit code 1 if some differ
+    /// Compare the digests of all copies of every range; exit with 1 if any differ
     Verify {
         #[command(flatten)]
         target: Target,
-        /// How often a range that differs or is being written is looked at
+        /// Maximum number of times to check a range that differs or is being written to
         #[arg(long, default_value_t = 10)]
         attempts: u32,
     },
-    /// Let the cluster take over what this node has, then stop it
+    /// Hand a node's ranges over to the rest of the cluster, then stop the node
     Drain {
         #[command(flatten)]
         target: Target,
-        /// Only begin
+        /// Start draining and return immediately
         #[arg(long)]
         no_wait: bool,
     },
-    /// Make this node the primary of all ranges that it has replicas of
+    /// Promote a node to primary of every range that it replicates
     Failover {
         #[command(flatten)]
         target: Target,
-        /// Only begin
+        /// Start the failover and return immediately
         #[arg(long)]
         no_wait: bool,
     },
-    /// Move ranges to where they belong now, or begin no moves any more
+    /// Rebalance ranges across nodes now, or pause rebalancing
     Rebalance {
         #[command(flatten)]
         target: Target,
-        /// Copies that a node fills at a time
+        /// Maximum number of copies that each node fills at a time
         #[arg(long, value_name = "N")]
         limit: Option<u16>,
-        /// Begin nothing new; what is being filled goes on. Without it, moves are resumed
+        /// Start no new moves, but finish those in progress; run again without --cancel to resume
         #[arg(long, conflicts_with = "limit")]
         cancel: bool,
-        /// Only begin
+        /// Send the request and return immediately
         #[arg(long)]
         no_wait: bool,
     },
-    /// Make the side of a partition that lost its quorum for good a cluster of its own
+    /// Turn the side of a partition that has permanently lost its quorum into a separate cluster
     Adopt {
         #[command(flatten)]
         target: Target,
@@ -87,7 +87,7 @@ enum Command {
 /// Whom to ask.
 #[derive(Args)]
 struct Target {
-    /// RESP address of a node, or its redis:// or rediss:// URL; several are tried in turn
+    /// RESP address of a node, or its redis:// or rediss:// URL; several are tried in order
     #[arg(
         long,
         value_name = "HOST:PORT",

@@ -25,21 +25,20 @@ const PIPELINE_MAX: i64 = 4_096;
 
 /// Load generator for caches that speak RESP (Redis) or HTTP.
 ///
-/// With --rate it is an open loop: requests are due at fixed times, and latency is counted from
-/// the moment a request was due, so a stall of the target shows in full (no coordinated
-/// omission). Without --rate it is a closed loop: each connection sends its next request when a
-/// reply comes; latency is counted from the send.
+/// With --rate, runs an open loop: requests follow a fixed schedule, and latency is measured from the scheduled time,
+/// so server stalls count in full (no coordinated omission). Without --rate, runs a closed loop: each connection sends
+/// its next request when a reply arrives, and latency is measured from the time of sending.
 ///
-/// Sizes are in bytes and take B, KiB, MiB, GiB; durations are in seconds and take us, ms, s, m, h.
+/// Sizes are in bytes, or take a suffix: B, KiB, MiB, GiB. Durations are in seconds, or take a suffix: us, ms, s, m, h.
 ///
-/// Exit codes: 0 all went well; 1 the target failed (refused, closed, hung, answered errors or
-/// wrong values), results so far are printed; 2 bad flags; 130 and 143 stopped by a signal, with
-/// results.
+/// Exit codes: 0 on success; 1 if the target failed (refused or closed a connection, hung, or returned errors or wrong
+/// values); 2 on invalid usage; 130 or 143 if stopped by a signal. After a failure or a signal, the results so far are
+/// printed.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "loadgen", version)]
 pub(crate) struct Args {
-    /// The server to load, or several nodes of one: connections are spread over them; IPv6 addresses in
-    /// brackets. Given several times, the targets are loaded in turn, and compared by their names.
+    /// Server to test, or a list of nodes to spread connections across; put IPv6 addresses in brackets. Repeat the
+    /// option to test several targets in turn and compare them by name.
     #[arg(
         long = "target",
         value_name = "[NAME=]HOST:PORT,...",
@@ -47,96 +46,95 @@ pub(crate) struct Args {
     )]
     pub(crate) targets: Vec<String>,
 
-    /// With several targets: how often each has its turn, which lasts as long as a run of one.
+    /// With several targets: number of full-length runs per target.
     #[arg(long, value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX))]
     pub(crate) rounds: u32,
 
-    /// Protocol spoken with the target.
+    /// Protocol to use.
     #[arg(long, value_enum, default_value_t = Protocol::Resp)]
     pub(crate) protocol: Protocol,
 
-    /// Go through the client library: the target's nodes are where it begins, and it finds the others. Each
-    /// connection is --pipeline callers then, and a call that fails ends nothing.
+    /// Use the cluster client library, which discovers all nodes from those in --target. Each connection becomes
+    /// --pipeline concurrent callers, and failed calls do not end the run.
     #[arg(long)]
     pub(crate) cluster: bool,
 
-    /// With --cluster: gather writes for so long; their latency is that of the buffer.
+    /// With --cluster: batch writes for this long; write latency then covers only buffering.
     #[arg(long, value_name = "SECONDS", value_parser = parse_duration_nonzero)]
     pub(crate) batch: Option<Duration>,
 
-    /// With --cluster: split each counter over so many keys.
+    /// With --cluster: split each counter across N keys.
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=COUNTER_PARTS_MAX))]
     pub(crate) counter_parts: u32,
 
-    /// Connections in total, spread evenly over the threads.
+    /// Total number of connections, spread evenly across threads.
     #[arg(long, short = 'c', value_name = "N", default_value_t = 50,
           value_parser = clap::value_parser!(u32).range(1..=CONNECTIONS_MAX))]
     pub(crate) connections: u32,
 
-    /// Threads, each with an event loop of its own.
+    /// Number of threads, each with its own event loop.
     #[arg(long, short = 't', value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=THREADS_MAX))]
     pub(crate) threads: u32,
 
-    /// Requests in flight on each connection: kept full in a closed loop, the maximum in an open
-    /// loop.
+    /// Requests in flight per connection: constant in a closed loop, the maximum in an open loop.
     #[arg(long, short = 'P', value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u32).range(1..=PIPELINE_MAX))]
     pub(crate) pipeline: u32,
 
-    /// Requests per second over all connections (open loop); takes k and M; 0 = closed loop.
+    /// Total requests per second (open loop), with an optional k or M suffix; 0 runs a closed loop.
     #[arg(long, short = 'r', value_name = "R", default_value = "0", value_parser = parse_rate)]
     pub(crate) rate: RateFlag,
 
-    /// How long requests are sent and measured; 10 s unless --requests is given.
+    /// How long to send and measure requests; defaults to 10 s unless --requests is given.
     #[arg(long, short = 'd', value_name = "SECONDS", value_parser = parse_duration_nonzero)]
     pub(crate) duration: Option<Duration>,
 
-    /// Exact number of measured requests; with --duration, whichever ends first.
+    /// Stop after exactly N measured requests, or after --duration if that comes first.
     #[arg(long, short = 'n', value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) requests: Option<u64>,
 
-    /// Distinct keys.
+    /// Number of distinct keys.
     #[arg(long, value_name = "N", default_value_t = 100_000,
           value_parser = clap::value_parser!(u64).range(1..=u64::MAX / 2))]
     pub(crate) keys: u64,
 
-    /// Length of every key, in bytes.
+    /// Key size in bytes.
     #[arg(long, value_name = "BYTES", default_value = "16",
           value_parser = crate::units::parse_size)]
     pub(crate) key_size: u64,
 
-    /// Length of values, in bytes: 32 | uniform:LOW..HIGH | exp:MEAN | zipf:THETA:LOW..HIGH |
-    /// weighted list SIZE:WEIGHT,SIZE:WEIGHT,...
+    /// Value size in bytes: 32 | uniform:LOW..HIGH | exp:MEAN | zipf:THETA:LOW..HIGH | weighted list
+    /// SIZE:WEIGHT,SIZE:WEIGHT,...
     #[arg(long, value_name = "SPEC", default_value = "32", value_parser = ValueSizes::parse)]
     pub(crate) value_size: ValueSizes,
 
-    /// How requests spread over keys: uniform | zipf:THETA (0 < THETA < 2).
+    /// Distribution of requests over keys: uniform | zipf:THETA (0 < THETA < 2).
     #[arg(long, value_name = "SPEC", default_value = "uniform",
           value_parser = Distribution::parse)]
     pub(crate) distribution: Distribution,
 
-    /// Keys that --hot-share percent of all requests are for; 0: none.
+    /// Number of hot keys, which receive --hot-share percent of all requests; 0 means none.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) hot_keys: u64,
 
-    /// Percent of all requests that are for the hot keys, each as often as the others.
+    /// Percentage of requests that go to the hot keys, divided evenly among them.
     #[arg(long, value_name = "PERCENT", default_value = "90", value_parser = parse_percent)]
     pub(crate) hot_share: f64,
 
-    /// How long the same keys are hot; then it is the next ones.
+    /// Switch to a new set of hot keys at this interval.
     #[arg(long, value_name = "SECONDS", value_parser = parse_duration_nonzero)]
     pub(crate) hot_shift: Option<Duration>,
 
-    /// Writes to reads to increments of counters (`counter:N`, N below --keys); 0:1 only reads, 0:0:1 only
-    /// increments.
+    /// Ratio of writes to reads to counter increments (on `counter:N`, N below --keys); 0:1 sends only reads, 0:0:1
+    /// only increments.
     #[arg(long, value_name = "SET:GET[:INCR]", default_value = "1:10", value_parser = Ratio::parse)]
     pub(crate) ratio: Ratio,
 
-    /// Time to live of every written key, in seconds (or e.g. 500ms).
+    /// Time to live of written keys, such as 60 or 500ms.
     #[arg(long, value_name = "SECONDS", value_parser = parse_duration_nonzero)]
     pub(crate) ttl: Option<Duration>,
 
@@ -151,44 +149,44 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) login: Login,
 
-    /// Seed of keys, values and the mix of operations.
+    /// Random seed for keys, values and the mix of operations.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) seed: u64,
 
-    /// Check the value of every GET that hits; a wrong one is an error.
+    /// Check every value that GET returns, and count mismatches as errors.
     #[arg(long)]
     pub(crate) verify: bool,
 
-    /// Give up when a connection with requests in flight gets no byte for this long.
+    /// Give up when a connection with requests in flight receives nothing for this long.
     #[arg(long, value_name = "SECONDS", default_value = "10",
           value_parser = parse_duration_nonzero)]
     pub(crate) timeout: Duration,
 
-    /// Open loop: how long after the end requests that are late may still be sent.
+    /// With --rate: keep sending overdue requests for up to this long after the run ends.
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = parse_duration)]
     pub(crate) grace: Duration,
 
-    /// Write an HdrHistogram interval log (V2, compressed; one interval a second; in ns).
+    /// Write an HdrHistogram interval log (V2, compressed, one-second intervals, values in nanoseconds).
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr: Option<PathBuf>,
 
-    /// Write the report with plots as one HTML page.
+    /// Write a single-page HTML report with plots.
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
 
-    /// Write all figures as JSON.
+    /// Write all results as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
 
-    /// Print progress once a second on standard error even when it is no terminal.
+    /// Print progress to standard error every second, even if it is not a terminal.
     #[arg(long)]
     pub(crate) progress: bool,
 
-    /// Only print the script by which a shell completes this command.
+    /// Print a shell completion script and exit.
     #[arg(long, value_name = "SHELL", exclusive = true, hide_short_help = true)]
     pub(crate) completions: Option<Shell>,
 
-    /// Only write the manual page into this directory.
+    /// Write the manual page to this directory and exit.
     #[arg(long, value_name = "DIR", exclusive = true, hide_short_help = true)]
     pub(crate) man: Option<PathBuf>,
 }

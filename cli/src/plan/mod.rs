@@ -26,43 +26,43 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 /// What is to be stored, and on what.
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Keys and values that live at a time, such as 1TB
+    /// Total size of the keys and values stored at any one time, such as 1TB
     #[arg(long, value_name = "SIZE")]
     data: Size,
-    /// Requests a second, such as 100000 or 100k
+    /// Requests per second, such as 100000 or 100k
     #[arg(long, value_name = "N", value_parser = parse_rate)]
     rps: f64,
-    /// Mean size of a value
+    /// Average value size
     #[arg(long, value_name = "SIZE")]
     value_size: Size,
-    /// Mean size of a key
+    /// Average key size
     #[arg(long, value_name = "SIZE", default_value = "32")]
     key_size: Size,
-    /// Replicas of each range
+    /// Replicas per key range
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=3))]
     replicas: u64,
-    /// Memory of a node that Fulmar may take in all
+    /// Total memory available to Fulmar on each node
     #[arg(long, value_name = "SIZE", default_value = "64GiB")]
     node_memory: Size,
-    /// Cores of a node that Fulmar may take
+    /// Cores available to Fulmar on each node
     #[arg(long, value_name = "N", default_value_t = 8)]
     node_cores: u64,
-    /// Network of a node in Gbit/s
+    /// Network bandwidth of each node, in Gbit/s
     #[arg(long, value_name = "GBIT", default_value_t = 10.0)]
     node_network: f64,
-    /// Share of the requests that write, from 0 to 1
+    /// Fraction of requests that are writes, from 0 to 1
     #[arg(long, value_name = "SHARE", default_value_t = 0.1)]
     write_share: f64,
-    /// Share of the items with a TTL, from 0 to 1
+    /// Fraction of keys that have a TTL, from 0 to 1
     #[arg(long, value_name = "SHARE", default_value_t = 1.0)]
     ttl_share: f64,
-    /// Clients send batches of 16 or so
+    /// Assume that clients pipeline about 16 commands at a time
     #[arg(long)]
     pipelined: bool,
-    /// Clients do not follow the cluster's map: nodes forward for them
+    /// Assume that clients are not cluster-aware, so nodes forward their requests
     #[arg(long)]
     forwarded: bool,
-    /// Zones that nodes are spread over; with more than one, a whole zone may be lost
+    /// Number of zones that the nodes span; with more than one, plan for the loss of a whole zone
     #[arg(long, value_name = "N", default_value_t = 1)]
     zones: u64,
 }

@@ -11,22 +11,22 @@ use crate::login::Login;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Asked {
-    /// They must
+    /// Require a certificate
     Yes,
-    /// They are not asked for one
+    /// Do not ask for a certificate
     No,
-    /// They may; a wrong one is refused
+    /// Accept clients without a certificate, but reject invalid certificates
     Optional,
 }
 
 /// What in a client's certificate is the name of its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize, Serialize)]
 pub(super) enum Field {
-    /// Nothing
+    /// Do not take the user name from the certificate
     #[value(name = "off")]
     #[serde(rename = "off")]
     Off,
-    /// The common name
+    /// Use the common name
     #[value(name = "CN")]
     #[serde(rename = "CN", alias = "cn")]
     CommonName,
@@ -36,11 +36,11 @@ pub(super) enum Field {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Nodes {
-    /// This one begins without TLS; with a certificate it understands others who begin with it
+    /// Connect in plaintext; also accept TLS if a certificate is configured
     No,
-    /// It begins with TLS, and understands others who begin without
+    /// Connect with TLS to nodes that support it; also accept plaintext
     Yes,
-    /// It refuses others who begin without
+    /// Require TLS on all connections between nodes
     Only,
 }
 

@@ -19,7 +19,7 @@ const REPLY_BYTES_MAX: usize = 512 << 20;
 /// The protocol spoken with the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Protocol {
-    /// RESP2, the protocol of Redis: GET, SET and INCR commands.
+    /// RESP2, the Redis protocol: GET, SET and INCR commands.
     Resp,
     /// HTTP/1.1: `GET /KEY` and `POST /KEY` with a JSON body.
     Http,
