@@ -4,8 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// The field of `/proc/PID/stat` with the address of the arguments, counted from the one behind the process's
-/// name.
+/// The index of the arguments' address in `/proc/PID/stat`, counted from the field after the process name.
 const ARGUMENTS_FIELD: usize = 45;
 
 /// Overwrites the values of these flags, and the users and passwords in URLs, where `ps` reads them.

@@ -1,4 +1,4 @@
-//! The log: one line of text or one JSON object an event, on stderr.
+//! Logging to stderr: one line of text or one JSON object per event.
 
 use std::io::{IsTerminal, stderr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,7 +23,7 @@ pub(crate) enum Format {
     Json,
 }
 
-/// Which events are logged; redis.conf's words are understood, too.
+/// The log level. The names used in redis.conf are accepted too.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
 #[serde(try_from = "String")]
 pub(crate) enum Level {
@@ -80,12 +80,12 @@ pub(crate) fn start(format: Format, level: LogLevel) -> Arc<Log> {
     let events = fmt::layer()
         .with_writer(stderr)
         .with_ansi(stderr().is_terminal())
-        // Otherwise such an error would be written to stderr, which panics if that is a closed terminal.
+        // Otherwise a failed write is reported on stderr, which panics if stderr is a closed terminal.
         .log_internal_errors(false);
     let events = match format {
         Format::Text => events.boxed(),
         Format::Json => {
-            // With JSON a panic must not produce other lines.
+            // Log panics as JSON too, so that every line stays parsable.
             panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
             events.json().flatten_event(true).boxed()
         }
@@ -126,7 +126,7 @@ pub(crate) fn level(asked: Option<Level>) -> LogLevel {
     asked.or(of_all).unwrap_or(Level::Info).into()
 }
 
-/// Selects the events of this level, and for modules in FULMAR_LOG those of their own levels.
+/// Filters events by `level`, except in modules that have their own level in `FULMAR_LOG`.
 fn filter(level: LogLevel) -> EnvFilter {
     let level = match level {
         LogLevel::Nothing => LevelFilter::OFF,
@@ -141,7 +141,7 @@ fn filter(level: LogLevel) -> EnvFilter {
     all.unwrap_or_else(|_| EnvFilter::new(level.to_string()))
 }
 
-/// The levels of single modules, such as `fulmar_server::cluster=debug`.
+/// Per-module levels, such as `fulmar_server::cluster=debug`.
 fn modules() -> String {
     env::var("FULMAR_LOG").unwrap_or_default()
 }

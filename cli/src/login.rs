@@ -46,8 +46,7 @@ pub(crate) struct Certificates {
 }
 
 impl Login {
-    /// Returns the address in a text that may be a URL. The URL's user and its use of TLS replace earlier
-    /// settings.
+    /// Returns the address in `text`, which may be a URL. A URL's credentials and TLS scheme override earlier settings.
     pub(crate) fn take_from(&mut self, text: &str) -> Result<String, String> {
         if !text.contains("://") {
             return Ok(text.to_owned());

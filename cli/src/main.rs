@@ -101,7 +101,7 @@ fn environment() -> Settings {
     }
 }
 
-/// Runs a server with `settings`. `started` also has those of the configuration file.
+/// Runs a server. `started` is `settings` merged with the configuration file.
 fn serve(settings: Settings, started: Settings, log: &Arc<Log>) -> Result<(), Box<dyn Error>> {
     let config = started.resolve();
     let mut config = config.map_err(|error| settings.locate(error))?;
@@ -171,7 +171,7 @@ fn status(summary: &Summary) -> String {
     status
 }
 
-/// The first lines that a person sees.
+/// The startup banner.
 fn greeting(server: &Server) -> String {
     let summary = server.summary();
     let mut text = format!(

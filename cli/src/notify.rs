@@ -1,7 +1,7 @@
-//! Informs a service manager, by datagrams like those of systemd's `sd_notify`.
+//! Notifies a service manager, using systemd's `sd_notify` protocol.
 //!
-//! Nothing is sent if `NOTIFY_SOCKET` is not set. If the manager can't be reached, that is logged, and the
-//! server continues. This is not done by the crate `sd-notify` (0.5), because it lacks abstract socket names.
+//! Nothing is sent if `NOTIFY_SOCKET` is not set. If the manager can't be reached, the server logs that and continues.
+//! The `sd-notify` crate (0.5) is not used because it lacks abstract socket names.
 
 use std::ffi::OsStr;
 use std::io;
@@ -11,12 +11,12 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// All cores serve, possibly after [`reloading`]. `status` is a text for people.
+/// Reports that all cores are serving, at startup or after [`reloading`]. `status` is human-readable.
 pub(crate) fn ready(status: &str) {
     send_state(&format!("READY=1\nSTATUS={status}"));
 }
 
-/// The configuration is being read again, until [`ready`] is called.
+/// Reports that the configuration is being reloaded, until [`ready`] is called.
 pub(crate) fn reloading() {
     let now = clock_gettime(ClockId::Monotonic);
     let now_us = now.tv_sec * 1_000_000 + now.tv_nsec / 1_000;
@@ -25,7 +25,7 @@ pub(crate) fn reloading() {
     ));
 }
 
-/// The server stops as soon as all received commands are answered.
+/// Reports that the server will stop once all received commands are answered.
 pub(crate) fn stopping() {
     send_state("STOPPING=1\nSTATUS=Draining");
 }
@@ -39,7 +39,7 @@ fn send_state(message: &str) {
     }
 }
 
-/// If the name begins with `@`, it is an abstract one.
+/// A name that starts with `@` denotes an abstract socket.
 fn send(socket: &OsStr, message: &str) -> io::Result<()> {
     let address = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,

@@ -41,7 +41,7 @@ const RETURN_MEMORY_AFTER: u32 = 10;
 const CLIENTS_MAX: usize = 10_000;
 const DATABASES: u8 = 16;
 const VALUE_BYTES_MAX: usize = 64 << 20;
-/// By default at most this fraction of the limit is used for one client that does not read its replies.
+/// By default, a client that does not read its replies may buffer the memory limit divided by this.
 const CLIENT_BUFFER_DIVISOR: u64 = 4;
 
 /// Settings of `fulmar serve`; also the keys of the TOML file, with `_` for `-`.
@@ -257,7 +257,7 @@ enum MinorityMode {
     Refuse,
 }
 
-/// A setting that is on or off, in Redis's words.
+/// A boolean setting, spelled `yes` or `no` as in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum Switch {
@@ -458,7 +458,7 @@ impl Settings {
         self.config.as_ref().map(absolute).transpose()
     }
 
-    /// Adds the line in the configuration file to an error about a setting from there.
+    /// Adds the line number to an error about a setting that came from the configuration file.
     pub(crate) fn locate(&self, error: SettingsError) -> SettingsError {
         match &self.config {
             Some(path) => file::locate(self, path, error),
@@ -488,7 +488,7 @@ impl Settings {
         Ok(SocketAddr::new(ip, settings.resp_port()))
     }
 
-    /// The port for RESP. As in redis.conf, 0 means that there is none if there is one for TLS.
+    /// The RESP port. As in redis.conf, 0 disables the plaintext port if there is a TLS port.
     fn resp_port(&self) -> u16 {
         match (self.port.unwrap_or(PORT), self.tls_port) {
             (0, Some(tls_port)) => tls_port,
@@ -628,7 +628,7 @@ impl Settings {
                 shards,
             });
         }
-        // The limit of a group can be raised while the server runs, and the cache need not become full.
+        // Exceeding a cgroup limit is not an error: that limit can be raised later, and the cache may never fill up.
         if limit.0 > granted.memory_bytes && !granted.is_memory_of_group {
             return Err(SettingsError::MemoryTooLarge {
                 limit,

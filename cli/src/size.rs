@@ -1,4 +1,4 @@
-//! Sizes as people write them.
+//! Human-readable sizes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Size(pub(crate) u64);
 
-/// Why a text is not a size.
+/// Why a string is not a valid size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SizeError {
     #[error("not a size; write for example 512MiB, 2GiB or a number of bytes")]

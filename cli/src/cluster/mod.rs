@@ -18,7 +18,7 @@ pub(crate) use node::{Node, NodeError};
 
 /// The cluster is unhealthy: copies differ, or the requested operation did not complete.
 const UNWELL: u8 = 1;
-/// A node can't be reached, or refuses. 2 is for mistakes in the arguments.
+/// A node is unreachable or refuses the request. Exit code 2 is for usage errors.
 pub(crate) const FAILED: u8 = 3;
 /// Ctrl-C: the operation continues in the cluster.
 const INTERRUPTED: u8 = 130;
@@ -84,7 +84,7 @@ enum Command {
     },
 }
 
-/// Whom to ask.
+/// The node to connect to.
 #[derive(Args)]
 struct Target {
     /// RESP address of a node, or its redis:// or rediss:// URL; several are tried in order

@@ -9,7 +9,7 @@ use super::status::Status;
 use crate::login::{Certificates, Login};
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Longest wait for a reply: digests of many items take their time.
+/// The reply timeout. Digests of many items are slow to compute.
 const REPLY_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for the answer to a PING.
 const PONG_MAX: Duration = Duration::from_secs(3);
@@ -17,16 +17,16 @@ const PONG_MAX: Duration = Duration::from_secs(3);
 /// Why a request to a node failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {
-    /// Not `HOST:PORT`, or a host without an address.
+    /// Not `HOST:PORT`, or the host does not resolve.
     #[error("--node {0}: write HOST:PORT with a host that has an address")]
     Address(String),
     /// The user or TLS options are invalid.
     #[error("{0}")]
     Login(String),
-    /// It can't be reached, or the connection ended.
+    /// The node is unreachable, or the connection was closed.
     #[error("{address}: {error}")]
     Connection { address: String, error: RedisError },
-    /// It answered an error.
+    /// The node replied with an error.
     #[error("{address} refuses: {text}")]
     Refused { address: String, text: String },
     /// This version of the program does not understand the reply.

@@ -13,7 +13,7 @@ use super::node::{Node, NodeError};
 use super::status::{self, Status};
 
 const LOOK: Duration = Duration::from_millis(200);
-/// Draining ends after half a minute in any case; then connections are given some seconds.
+/// Draining takes at most 30 seconds; connections then get a few more seconds to finish.
 const DRAIN_MAX: Duration = Duration::from_secs(45);
 /// A node repeats its failover request for ten seconds.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
@@ -77,7 +77,7 @@ impl Line {
     }
 }
 
-/// CLUSTER DRAIN, seen from another member.
+/// Sends CLUSTER DRAIN, and watches its progress from another member.
 pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     let status = node.status()?;
     let own = status.node.clone();
@@ -124,7 +124,7 @@ fn look(node: &Node, addresses: &[String]) -> Option<Status> {
         .find_map(|address| node.another(address).ok()?.status().ok())
 }
 
-/// CLUSTER FAILOVER, at the node's endpoint for replicas.
+/// Sends CLUSTER FAILOVER to the node's replica port.
 pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
     let before = node.status()?;
     let own = before.node.clone();
@@ -202,7 +202,7 @@ pub(super) fn rebalance(mut node: Node, wanted: &Moves, waits: bool) -> Result<E
     }
 }
 
-/// CLUSTER ADOPT, at the founder of the branch.
+/// Sends CLUSTER ADOPT. The node must be the founder of the branch.
 pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
     let status = node.status()?;
     let founder = status.branch_founder.as_ref();

@@ -116,7 +116,7 @@ const HEADINGS: [&str; 8] = [
     "state",
 ];
 
-/// The report for people, as the node at `seen_by` sees it.
+/// The human-readable report, as the node at `seen_by` sees the cluster.
 pub(super) fn table(status: &Status, seen_by: &str) -> String {
     let mut rows = vec![HEADINGS.map(str::to_owned)];
     for member in &status.members {

@@ -11,7 +11,7 @@ use super::Ending;
 use super::node::{Node, NodeError};
 
 const RANGES: u16 = 2_048;
-/// Ranges asked for at a time, so that no reply takes long.
+/// Ranges per request, so that no reply takes long.
 const RANGES_PER_QUESTION: usize = 128;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of ranges listed; the rest are only counted.

@@ -1,6 +1,6 @@
 //! The command line: every flag with its unit, its default and its bounds.
 //!
-//! Flags are only read here; what they mean together is decided in `config`.
+//! Flags are only parsed here; `config` combines them and checks them against each other.
 
 use crate::login::Login;
 use crate::units::{parse_duration, parse_duration_nonzero};
@@ -12,15 +12,15 @@ use clap_complete::Shell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Most connections, over all threads.
+/// The maximum number of connections, over all threads.
 const CONNECTIONS_MAX: i64 = 1_000_000;
-/// Most threads.
+/// The maximum number of threads.
 const THREADS_MAX: i64 = 1_024;
-/// Most keys of a counter.
+/// The maximum number of keys that a counter is split across.
 const COUNTER_PARTS_MAX: i64 = 1_024;
-/// Most turns of each target.
+/// The maximum number of runs per target.
 const ROUNDS_MAX: i64 = 1_000;
-/// Most requests in flight on one connection.
+/// The maximum number of requests in flight on one connection.
 const PIPELINE_MAX: i64 = 4_096;
 
 /// Load generator for caches that speak RESP (Redis) or HTTP.
@@ -208,7 +208,7 @@ fn one_line(message: &str) -> String {
     line.strip_prefix("error: ").unwrap_or(&line).to_owned()
 }
 
-/// `--rate`: `None` is a closed loop. (A type of its own: clap takes `Option` for "may be absent".)
+/// `--rate`: `None` is a closed loop. A newtype, because clap treats `Option` as an optional flag.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RateFlag(pub(crate) Option<Rate>);
 
@@ -227,11 +227,11 @@ fn parse_rate(text: &str) -> Result<RateFlag, String> {
 /// The mix of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ratio {
-    /// Parts that are writes.
+    /// The weight of writes.
     pub(crate) sets: u32,
-    /// Parts that are reads.
+    /// The weight of reads.
     pub(crate) gets: u32,
-    /// Parts that are increments.
+    /// The weight of increments.
     pub(crate) increments: u32,
 }
 

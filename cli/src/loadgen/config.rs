@@ -9,7 +9,7 @@ use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a run lasts when neither --duration nor --requests says.
+/// The duration of a run if neither --duration nor --requests is given.
 const DURATION_DEFAULT: Duration = Duration::from_secs(10);
 /// Requests in flight per connection while prefilling, unless --pipeline is deeper.
 const PREFILL_PIPELINE: usize = 16;
@@ -37,13 +37,13 @@ pub(crate) struct Config {
     pub(crate) requests: Option<u64>,
     /// Time before measuring, in nanoseconds.
     pub(crate) warmup_ns: u64,
-    /// How long a connection may owe replies without sending a byte, in nanoseconds.
+    /// How long a connection with requests in flight may receive nothing, in nanoseconds.
     pub(crate) timeout_ns: u64,
     /// How long after the end late requests may be sent, in nanoseconds.
     pub(crate) grace_ns: u64,
     /// Distinct keys.
     pub(crate) keys: u64,
-    /// How many keys and how long keys and values are, for people.
+    /// A human-readable summary of the key count, key size and value sizes.
     pub(crate) data: String,
     /// Whether every key is written first.
     pub(crate) prefill: bool,
@@ -59,19 +59,19 @@ pub(crate) struct Config {
     pub(crate) key_chooser: KeyChooser,
     /// Draws operations.
     pub(crate) operations: OperationChooser,
-    /// Knows every key's value.
+    /// Generates each key's value.
     pub(crate) values: Values,
     pub(crate) request_encoder: Requests,
-    /// If the load goes through the client library: how.
+    /// The client library's settings, if it is used.
     pub(crate) library: Option<Library>,
-    /// Whether there are plots, for which each second is kept.
+    /// Whether per-second results are kept for plots.
     pub(crate) plots: bool,
     /// Whether progress is printed without a terminal too.
     pub(crate) progress: bool,
 }
 
 impl Config {
-    /// Checks the flags against each other; one for each target. The error is one line for the user.
+    /// Validates the flags and returns one configuration per target. The error is one line for the user.
     pub(crate) fn each(args: &Args) -> Result<Vec<Self>, String> {
         let several = args.targets.len() > 1;
         if several && args.hdr.is_some() {
@@ -88,7 +88,7 @@ impl Config {
         Ok(configs)
     }
 
-    /// As [`each`](Self::each), of one target.
+    /// Like [`each`](Self::each), for one target.
     fn new(args: Args, target: &str) -> Result<Self, String> {
         // A URL's password may have a `=`.
         let named = target
@@ -227,7 +227,7 @@ impl Config {
 /// How the client library is used.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Library {
-    /// Time to live of what is written.
+    /// The time to live of written keys.
     pub(crate) ttl: Option<Duration>,
     /// How long writes are buffered.
     pub(crate) batch_window: Option<Duration>,

@@ -1,8 +1,7 @@
-//! `loadgen`: a load generator for caches that speak RESP or HTTP, which measures honestly.
+//! `loadgen`: a load generator for caches that speak RESP or HTTP.
 //!
-//! In an open loop (`--rate`) latency counts from the moment a request was due, so that what a
-//! stalled target does to waiting clients is in the figures (no coordinated omission). See
-//! docs/loadgen.md for the flags and the method.
+//! In an open loop (`--rate`) latency counts from the moment a request was due, so the results include the time that
+//! clients wait for a stalled target (no coordinated omission). See docs/loadgen.md for the flags and the method.
 //!
 //! ```text
 //!   args -> config -> drive (threads, sockets) -> report (tally -> figures -> table, JSON, log)
@@ -10,8 +9,8 @@
 //!                       +-> workload (keys, values, schedule), wire (requests, replies)
 //! ```
 //!
-//! `workload`, `wire` and `report` are pure except for writing their output; `drive` is the only
-//! part that touches sockets, clocks and threads. Of the project's crates it uses the client's alone.
+//! `workload`, `wire` and `report` are pure except for writing their output; `drive` is the only part that touches
+//! sockets, clocks and threads. The only workspace crate that loadgen uses is the client library.
 
 mod args;
 mod config;
@@ -43,7 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 /// The target failed or gave wrong answers, or a report could not be written.
 const EXIT_FAILED: u8 = 1;
-/// The flags cannot be used.
+/// The flags are invalid.
 const EXIT_USAGE: u8 = 2;
 /// A signal's number is added to this.
 const EXIT_SIGNAL: u8 = 128;
@@ -127,7 +126,7 @@ fn run_in_turns(
     Ok(runs)
 }
 
-/// The files for reports beside the terminal.
+/// The report files, written in addition to the terminal output.
 struct ReportFiles {
     json: Option<File>,
     html: Option<File>,
@@ -202,12 +201,12 @@ fn create(path: Option<&Path>) -> Result<Option<File>, String> {
         .map_err(|error| format!("cannot create '{}': {error}", path.display()))
 }
 
-/// Returns a number that becomes that of SIGINT or SIGTERM. A second signal ends the process at once.
+/// Returns an atomic that receives the signal number on SIGINT or SIGTERM. A second signal ends the process at once.
 fn watch_signals() -> io::Result<Arc<AtomicUsize>> {
     let signal = Arc::new(AtomicUsize::new(0));
     let is_second = Arc::new(AtomicBool::new(false));
     for number in [SIGINT, SIGTERM] {
-        // The order matters: the first signal finds the switch off, and turns it on.
+        // The order matters: the first signal must find `is_second` unset before setting it.
         signal_hook::flag::register_conditional_default(number, Arc::clone(&is_second))?;
         signal_hook::flag::register(number, Arc::clone(&is_second))?;
         let value = usize::try_from(number).expect("signal numbers are positive");
@@ -227,7 +226,7 @@ fn write_json(figures: &[&Figures], mut file: File) -> io::Result<()> {
 }
 
 fn print(text: &str) {
-    // If the reader has gone, the exit code stays the same.
+    // A closed pipe does not change the exit code.
     let _ = io::stdout().lock().write_all(text.as_bytes());
 }
 

@@ -1,7 +1,7 @@
 //! How quantities are written on the command line and in reports: sizes, durations, rates.
 //!
-//! Pure text to number and back. Every parser takes the whole text or answers one sentence that
-//! says what is accepted; clap puts the flag's name before it.
+//! Pure conversions between text and numbers. Each parser consumes the whole string, or returns one sentence that says
+//! what is accepted; clap prefixes the flag's name.
 
 use std::time::Duration;
 

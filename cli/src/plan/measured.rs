@@ -4,10 +4,10 @@
 
 /// Ranges of a cluster: `net/cluster/src/slot.rs`.
 pub(super) const RANGES: u64 = 2_048;
-/// Most members: `net/cluster/src/topology`.
+/// The maximum number of members: `net/cluster/src/topology`.
 pub(super) const NODES_MAX: u64 = 256;
-/// Bytes of an item beside key and value, and those that a TTL adds: a little above docs/performance.md,
-/// "Memory per item", for sizes that fit their class worse.
+/// Per-item overhead, and the bytes that a TTL adds. Slightly above docs/performance.md, "Memory per item", to allow
+/// for sizes that fit their class less well.
 pub(super) const ITEM_BYTES: f64 = 26.0;
 pub(super) const TTL_BYTES: f64 = 8.0;
 /// Up to this size the steps between classes are included in `ITEM_BYTES`. Above it, this is the most that is
@@ -22,7 +22,7 @@ pub(super) const SEGMENT_HEAD_BYTES: f64 = 12.0;
 pub(super) const LAST_SEGMENT_WASTE_MAX: f64 = 0.06 * 4_096.0;
 /// One shard's cache: docs/engine.md, "Memory".
 pub(super) const SHARD_BYTES_MAX: u64 = (32 << 30) - (64 << 10);
-/// The memory of a process beside its limit: `net/server/src/start.rs`.
+/// The memory that a process uses on top of its limit: `net/server/src/start.rs`.
 pub(super) const BASE_BYTES: u64 = 24 << 20;
 pub(super) const BASE_BYTES_PER_SHARD: u64 = 12 << 20;
 /// The replication log's share of a shard's memory: `net/cluster/src/replication/limits.rs`.
@@ -76,7 +76,7 @@ pub(super) const COST_P16: Cost = Cost {
 /// The number of commands in a batch of a client with pipelining.
 pub(super) const PIPELINE: f64 = 16.0;
 
-/// Ethernet, IPv4 and TCP with timestamps, a packet.
+/// Header bytes per packet: Ethernet, IPv4, and TCP with timestamps.
 pub(super) const TCP_HEAD_BYTES: f64 = 14.0 + 20.0 + 32.0;
 /// The largest payload of a packet with the usual MTU of 1,500.
 pub(super) const PACKET_BYTES: f64 = 1_448.0;
@@ -85,18 +85,18 @@ pub(super) const GET_BYTES: f64 = 22.0;
 pub(super) const GOT_BYTES: f64 = 10.0;
 pub(super) const SET_BYTES: f64 = 32.0;
 pub(super) const STORED_BYTES: f64 = 5.0;
-/// An entry of a batch between nodes, beside key and value: `ENTRY_OVERHEAD_BYTES`, an estimate.
+/// Per-entry overhead in a batch between nodes: `ENTRY_OVERHEAD_BYTES`, an estimate.
 pub(super) const ENTRY_BYTES: f64 = 24.0;
 
 /// A heartbeat's datagram with Ethernet, IPv4 and UDP: 84 B of message, 25 B of kind, cluster and code.
 pub(super) const HEARTBEAT_BYTES: f64 = 84.0 + 25.0 + 42.0;
-/// To each other member, up to this number of members.
+/// The heartbeat rate to each other member, in clusters of up to `DIRECT_MEMBERS_MAX` members.
 pub(super) const HEARTBEATS_PER_SECOND: f64 = 5.0;
 pub(super) const DIRECT_MEMBERS_MAX: u64 = 10;
-/// In larger clusters all heartbeats together are this many. Each has 4 B more, and 1 B for each member.
+/// A node's total heartbeat rate in larger clusters. Each heartbeat is then longer by 4 B plus 1 B per member.
 pub(super) const RELAYED_HEARTBEATS_PER_SECOND: f64 = 40.0;
-/// The most gossip: messages to 3 nodes every 200 ms while there is news, probes, and requests to 2 nodes for
-/// all members every 2 s, each in the longest datagrams. `net/cluster/src/membership/config.rs`.
+/// The upper bound on gossip: messages to 3 nodes every 200 ms while there are updates, probes, and member list
+/// requests to 2 nodes every 2 s, all in maximum-size datagrams. `net/cluster/src/membership/config.rs`.
 pub(super) const GOSSIP_PER_SECOND: f64 = 15.0 + 4.0 + 2.0;
 pub(super) const GOSSIP_BYTES: f64 = 1_200.0 + 42.0;
 

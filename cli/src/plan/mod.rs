@@ -1,4 +1,4 @@
-//! `fulmar plan`: how many nodes a load needs, and what decides it.
+//! `fulmar plan`: how many nodes a workload needs, and which resource is the limit.
 
 mod measured;
 mod model;
@@ -23,7 +23,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     rate.ok_or_else(|| "it is not a number of requests, such as 100000 or 100k".to_owned())
 }
 
-/// What is to be stored, and on what.
+/// The workload and the hardware.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Total size of the keys and values stored at any one time, such as 1TB

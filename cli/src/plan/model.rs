@@ -57,7 +57,7 @@ pub(super) enum NoPlan {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Plan {
     pub(super) nodes: u64,
-    /// The number that is left when one node or zone is lost.
+    /// The number of nodes left after one node or zone is lost.
     pub(super) nodes_left: u64,
     pub(super) decided_by: Limit,
     pub(super) items: u64,
@@ -73,7 +73,7 @@ pub(super) struct Plan {
 /// The usage of the busiest node, averaged over time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Usage {
-    /// The fewest and the most ranges of a node, as their primary and in any role.
+    /// The minimum and maximum number of ranges per node: as primary, and in any role.
     pub(super) primaries: (u64, u64),
     pub(super) copies: (u64, u64),
     /// The memory of items on the fullest node, and the usage of its fullest core.
@@ -239,7 +239,7 @@ impl Load {
         }
     }
 
-    /// Share of the busiest node's cores. Requests meet any core and its shard is another's mostly.
+    /// CPU utilization of the busiest node. A request arrives at any core, usually not its shard's home core.
     fn cpu_share(&self, nodes: u64, primaries: u64, copies: u64) -> f64 {
         let cost = self.cost();
         let crossing = 1.0 - 1.0 / self.node_cores as f64;
@@ -254,7 +254,7 @@ impl Load {
         us += own_share * writes * replicas * cost.replicated_primary * cost.set_us;
         us += replica_share * writes * cost.replicated_replica * cost.set_us;
         if self.is_forwarded {
-            // All but one in `nodes` come to another node first, evenly over all.
+            // Requests arrive evenly at all nodes, so all but one in `nodes` are forwarded.
             let away = 1.0 - 1.0 / nodes as f64;
             let first = away / nodes as f64 * cost.forwarded_first;
             let second = own_share * away * (cost.forwarded_second - 1.0);
@@ -323,7 +323,7 @@ mod tests {
         assert!(plan.after_loss.memory_share <= 1.0);
         assert!(load.usage(plan.nodes_left - 1).memory_share > 1.0);
         assert!(plan.whole.memory_share <= plan.after_loss.memory_share);
-        // 947 million items of about 1.18 KB, twice, on nodes of 60.7 GiB: 36 if all were even.
+        // Two copies of 947 million items of about 1.18 KB need 36 nodes of 60.7 GiB if perfectly balanced.
         assert_eq!(plan.items, 946_969_697);
         assert!((44..=56).contains(&plan.nodes), "{}", plan.nodes);
         let one_core = Load {

@@ -10,7 +10,7 @@ use fulmar_server::{ClusterConfig, Minority, ZONE_BYTES_MAX, Zone};
 
 use super::{MinorityMode, Settings};
 
-/// The difference between the RESP port and the port between nodes, as in Redis.
+/// The default offset of the cluster port from the RESP port, as in Redis.
 const CLUSTER_PORT_OFFSET: u16 = 10_000;
 const REPLICAS_MAX: u8 = 3;
 const REBUILD_DELAY_SECONDS: u64 = 60;

@@ -1,8 +1,8 @@
-//! The default number of shards and the default memory limit, by the resources that the server may use.
+//! The default shard count and memory limit, derived from the resources that the server may use.
 //!
-//! Half of the memory is for data and connections. The other half is for the process itself, and for what the
-//! system counts as its memory: socket buffers and files. The process needs more with more shards, so their
-//! number is limited to what fits into a quarter.
+//! Half of the memory is for data and connections. The other half is for the process itself and for the socket buffers
+//! and files that the kernel charges to it. The process's overhead grows with each shard, so the shard count is capped
+//! to keep that overhead within a quarter of the memory.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -42,8 +42,8 @@ pub(crate) fn shards(granted: &Granted, cpus_count: usize) -> (u16, String) {
     (least.0.clamp(1, SHARDS_MAX), least.1)
 }
 
-/// Begins with a random CPU. If there is a quota, other processes usually have quotas on the same CPUs, and
-/// not all should use the socket of the first ones.
+/// Rotates the list to start at a random CPU. Under a quota, other processes usually share the same CPUs, and they
+/// should not all crowd onto the first CPU socket.
 pub(super) fn begin_anywhere(cpus: &mut [usize]) {
     // This is the standard library's only source of random numbers.
     let random = RandomState::new().hash_one(()) % cpus.len().max(1) as u64;
@@ -67,7 +67,7 @@ pub(crate) fn max_memory(granted: &Granted, shards: u16) -> (Size, String) {
     (Size(limit), format!("what is left of {memory}"))
 }
 
-/// Explains the number of shards and the memory limit, as far as they are defaults.
+/// Explains the shard count and the memory limit, where they equal the defaults.
 pub(crate) fn explain(
     granted: &Granted,
     cpus_count: usize,
@@ -148,7 +148,7 @@ mod tests {
         }
     }
 
-    /// As in a container that has a limit of CPU time only.
+    /// As in a container that only has a CPU quota.
     #[test]
     fn a_shard_gets_no_more_than_it_can_have() {
         let (limit, _) = max_memory(&granted(256 << 10, Some(1.0)), 1);

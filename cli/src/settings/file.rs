@@ -25,7 +25,7 @@ pub(super) fn read(path: &Path) -> Result<Settings, SettingsError> {
         let start = error.span().map_or(0, |span| span.start);
         let (before, rest) = text.split_at_checked(start).unwrap_or_default();
         let mut message = error.message().trim().replace('\n', ", ");
-        // Such a character comes with text that is copied from a web page, and is invisible.
+        // No-break spaces are invisible, and common in text copied from a web page.
         let line = [before.rsplit('\n').next(), rest.split('\n').next()];
         if line
             .into_iter()
@@ -38,7 +38,7 @@ pub(super) fn read(path: &Path) -> Result<Settings, SettingsError> {
     })
 }
 
-/// Keys may have hyphens, as flags and redis.conf have them. All places in the text stay the same.
+/// Replaces hyphens in keys, which may be spelled as in flags and redis.conf. Preserves all byte offsets.
 fn with_underscores(text: &str) -> String {
     let table = DeTable::parse(text).map(Spanned::into_inner);
     let mut changed = text.to_owned();
@@ -48,8 +48,7 @@ fn with_underscores(text: &str) -> String {
     changed
 }
 
-/// If an error begins with the name of a flag, adds the place of that setting in the file, if it comes from
-/// there.
+/// Adds the line and column to an error that starts with a flag's name, if that setting came from the file.
 pub(super) fn locate(given: &Settings, path: &Path, error: SettingsError) -> SettingsError {
     let what = error.to_string();
     let flag = what.split([' ', ':']).next().unwrap_or_default();
@@ -65,7 +64,7 @@ pub(super) fn locate(given: &Settings, path: &Path, error: SettingsError) -> Set
     }
 }
 
-/// An error at the end of this part of a file.
+/// An error located right after `before`, a prefix of the file.
 fn mistake(path: &Path, before: &str, what: String) -> SettingsError {
     SettingsError::Toml {
         path: path.into(),
@@ -75,8 +74,8 @@ fn mistake(path: &Path, before: &str, what: String) -> SettingsError {
     }
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte-order mark, as Windows saves it. Otherwise the valid
-/// text before the first error, and what to do.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark as Windows saves it. On failure, returns the valid text before the
+/// first error and a hint for the user.
 fn decode(bytes: &[u8]) -> Result<String, (String, &'static str)> {
     const NOT_UTF8: &str = "not UTF-8; save the file as UTF-8";
     let (unit, bytes): (fn([u8; 2]) -> u16, _) = match bytes {
@@ -85,7 +84,7 @@ fn decode(bytes: &[u8]) -> Result<String, (String, &'static str)> {
         _ => {
             let bytes = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(bytes);
             let valid = { bytes.utf8_chunks().next() }.map_or("", |chunk| chunk.valid());
-            // UTF-16 without a mark has many zero bytes.
+            // UTF-16 without a byte-order mark contains zero bytes.
             let text = valid.split('\0').next().unwrap_or_default();
             return match text.len() == bytes.len() {
                 true => Ok(text.into()),
@@ -103,7 +102,7 @@ fn decode(bytes: &[u8]) -> Result<String, (String, &'static str)> {
     })
 }
 
-/// Accepts one address, several in one text, or a list.
+/// Accepts one address, several in one string, or a list.
 pub(super) fn bind<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bind>, D::Error> {
     struct Addresses;
 

@@ -1,4 +1,4 @@
-//! A file's permissions in the form of `chmod` and redis.conf.
+//! File permissions, written as for `chmod` and redis.conf.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Permissions(pub(crate) u32);
 
-/// The text is no octal number, or above 777.
+/// The string is not an octal number, or is above 777.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not permissions; write octal digits, from 0 to 777, such as 770")]
 pub(crate) struct NoPermissions;
@@ -27,7 +27,7 @@ impl FromStr for Permissions {
 }
 
 impl<'de> Deserialize<'de> for Permissions {
-    /// Only accepts a text: TOML reads the number 770 as a decimal one, and returns 0o770 as 504.
+    /// Only accepts a string: TOML reads the number 770 as decimal, and returns 0o770 as 504.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Digits;
 

@@ -1,4 +1,4 @@
-//! Reading the configuration file again while the server runs.
+//! Reloads the configuration file while the server runs.
 
 use std::mem;
 
@@ -22,7 +22,7 @@ pub(super) struct Tunable {
     pub(super) eviction: Eviction,
 }
 
-/// Their names in the file.
+/// The names of the tunable settings in the file.
 const TUNABLE: [&str; 9] = [
     "maxclients",
     "hot_key_rps",
@@ -58,8 +58,8 @@ impl Reloader {
         })
     }
 
-    /// Reads the file and the password's file again, and applies what can be changed. Logs this, and which settings
-    /// need a restart. After an error nothing changes.
+    /// Reloads the configuration and password files, and applies the tunable settings. Logs the changes, and which
+    /// settings need a restart. After an error the settings stay as they were.
     pub(crate) fn reload(&mut self, server: &Tuner) {
         server.reload_tls();
         if self.given.config.is_none() && self.given.requirepass_file.is_none() {
@@ -89,7 +89,7 @@ impl Reloader {
         }
     }
 
-    /// The file's present settings, and the names of changed ones that need a restart.
+    /// The current tunable settings, and the names of changed settings that need a restart.
     fn read(&self) -> Result<(Tunable, Vec<String>), SettingsError> {
         let settings = self.given.with_file()?;
         let tunable = settings.tunable()?;

@@ -19,7 +19,7 @@ pub(super) enum Asked {
     Optional,
 }
 
-/// What in a client's certificate is the name of its user.
+/// The client certificate field that holds the user name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize, Serialize)]
 pub(super) enum Field {
     /// Do not take the user name from the certificate
@@ -32,7 +32,7 @@ pub(super) enum Field {
     CommonName,
 }
 
-/// How nodes speak to each other.
+/// Whether connections between nodes use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Nodes {

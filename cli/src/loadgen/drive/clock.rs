@@ -3,7 +3,7 @@
 use rustix::time::{ClockId, Timespec, clock_gettime};
 use std::fs;
 
-/// CLOCK_MONOTONIC in nanoseconds: comparable between threads, and what timers are set by.
+/// `CLOCK_MONOTONIC` in nanoseconds: comparable between threads, and the clock that timers use.
 pub(super) fn now_ns() -> u64 {
     to_ns(clock_gettime(ClockId::Monotonic))
 }
@@ -23,7 +23,7 @@ pub(super) fn thread_cpu_wait_ns() -> u64 {
         .unwrap_or(0)
 }
 
-/// A moment of `now_ns` as a timer wants it.
+/// Converts a `now_ns` timestamp for use with a timer.
 pub(super) fn to_timespec(ns: u64) -> Timespec {
     let part = |ns: u64| i64::try_from(ns).expect("292 years of nanoseconds");
     Timespec {

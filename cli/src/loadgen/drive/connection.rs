@@ -1,4 +1,4 @@
-//! One non-blocking TCP connection: what is in flight on it and what the socket did not take yet.
+//! One non-blocking TCP connection, with its requests in flight and its unsent bytes.
 
 use super::exchange::Exchange;
 use super::transport::{Beginning, Transport};
@@ -7,7 +7,7 @@ use mio::{Interest, Registry, Token};
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 
-/// A buffer of unsent bytes larger than this is given back once it is empty.
+/// The buffer of unsent bytes shrinks to this size once it is empty.
 const KEPT_BYTES_MAX: usize = 16 * 1024;
 
 /// A connection and its state.
@@ -19,8 +19,8 @@ pub(super) struct Connection {
     /// Encoded requests that the socket had no room for, from `unsent_from` on.
     unsent: Vec<u8>,
     unsent_from: usize,
-    /// When the last byte came, or when a request was sent with none in flight. While
-    /// connecting: when that began.
+    /// When the last byte arrived, or when a request was sent with none in flight. While connecting: when the attempt
+    /// started.
     pub(super) progress_ns: u64,
     /// Whether the connection is established.
     pub(super) is_open: bool,
@@ -33,14 +33,14 @@ pub(super) struct Connection {
 pub(super) enum ReadEnd {
     /// The number of bytes, above zero.
     Bytes(usize),
-    /// Nothing there at present.
+    /// No data is available now.
     Empty,
     /// The target closed its side.
     Closed,
 }
 
 impl Connection {
-    /// Begins to connect; `token`'s events tell the outcome (see `finish_connect`).
+    /// Starts connecting; an event for `token` reports the outcome (see `finish_connect`).
     pub(super) fn connect(
         address: SocketAddr,
         registry: &Registry,
@@ -50,7 +50,7 @@ impl Connection {
         now_ns: u64,
     ) -> io::Result<Self> {
         let mut stream = beginning.connect(address)?;
-        // Edge-triggered, so interest in both from the start costs nothing later.
+        // Edge-triggered, so registering for both reads and writes up front costs nothing later.
         let both = Interest::READABLE | Interest::WRITABLE;
         stream.socket().register(registry, token, both)?;
         Ok(Self {
@@ -95,12 +95,12 @@ impl Connection {
         }
     }
 
-    /// Whether the socket took everything so far.
+    /// Whether all bytes have been written to the socket.
     pub(super) fn is_flushed(&self) -> bool {
         self.unsent.is_empty() && !self.stream.has_unsent()
     }
 
-    /// Sends `bytes`; what the socket does not take is kept for `flush`.
+    /// Sends `bytes`, and buffers any that the socket does not accept for `flush`.
     ///
     /// To be called only while `is_flushed`, so that at most one buffer's worth is ever kept.
     pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -110,7 +110,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends what was kept; to be called when the socket has room again.
+    /// Sends the buffered bytes. Call this when the socket is writable again.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         match self.stream.flush() {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
@@ -128,7 +128,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes until the socket is full; answers how many bytes it took.
+    /// Writes until the socket is full, and returns the number of bytes written.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut taken = 0;
         while taken < bytes.len() {

@@ -1,5 +1,5 @@
-//! The main thread's part: prepares the system, starts the workers, leads them through the
-//! phases, collects what they count, and ends everything in bounded time.
+//! The main thread: prepares the system, starts the workers, steps them through the phases, collects their counts, and
+//! shuts down in bounded time.
 
 use super::clock::now_ns;
 use super::intervals::Intervals;
@@ -18,9 +18,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
-/// Events that may wait for the main thread, beside one for each worker.
+/// The capacity of the main thread's event queue, in addition to one slot per worker.
 const EVENTS_WAITING_MAX: usize = 64;
-/// How often signals are looked for.
+/// How often to check for signals.
 const SIGNAL_POLL: Duration = Duration::from_millis(50);
 /// How long before its start the load phase is announced, so that all workers see it in time.
 const START_DELAY_NS: u64 = 10_000_000;
@@ -29,18 +29,18 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The results of a run.
 #[derive(Debug)]
 pub(crate) struct RunEnd {
-    /// All that was counted.
+    /// The total counts.
     pub(crate) tally: Tally,
-    /// The same, second by second, if it is to be plotted.
+    /// Per-second results, if plots are requested.
     pub(crate) timeline: Timeline,
-    /// All else that is reported.
+    /// The remaining data for the report.
     pub(crate) facts: RunFacts,
     /// The interval log could not be written.
     pub(crate) log_error: Option<io::Error>,
 }
 
 impl RunEnd {
-    /// Whether it ended by a failure or a signal.
+    /// Whether a failure or a signal ended the run.
     pub(crate) fn is_early(&self) -> bool {
         self.facts.failure.is_some() || self.facts.signal.is_some()
     }
@@ -68,8 +68,8 @@ impl RunEnd {
     }
 }
 
-/// Runs the load to its end, a prefill before it if it `is_first` and one is asked for. `signal` becomes the
-/// number of a signal that asks to stop.
+/// Runs the load to completion, after a prefill if one is requested and `is_first` is set. Stops early when `signal` is
+/// set to a signal number.
 ///
 /// Errors are failures before the first request; later ones are in `RunEnd::facts`.
 pub(crate) fn run(
@@ -154,7 +154,7 @@ struct Coordinator {
 }
 
 impl Coordinator {
-    /// Leads the workers until all are ready for the load (or have ended).
+    /// Steps the workers through the phases until all are ready for the load or have ended.
     fn connect_and_prefill(&mut self, signal: &AtomicUsize) {
         let mut connected = 0;
         let mut prefilled = 0;
@@ -202,8 +202,7 @@ impl Coordinator {
         )
     }
 
-    /// Begins the load; answers when that is on the monotonic clock, and when measuring begins
-    /// on the wall clock.
+    /// Starts the load. Returns its start on the monotonic clock, and the start of measurement on the wall clock.
     fn begin_load(&self) -> (u64, SystemTime) {
         let start_ns = now_ns() + START_DELAY_NS;
         self.shared.begin(Phase::Load, start_ns);
@@ -283,7 +282,7 @@ impl Coordinator {
         }
     }
 
-    /// The next event, if there is one in a while; also looks for signals and lost workers.
+    /// Waits briefly for the next event. Also checks for signals and lost workers.
     fn next_event(&mut self, signal: &AtomicUsize) -> Option<Event> {
         if self.signal.is_none() {
             self.signal = i32::try_from(signal.load(Ordering::Relaxed))
@@ -297,14 +296,14 @@ impl Coordinator {
             Ok(event) => Some(event),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
-                // Workers end by an event, unless they panic.
+                // A worker always sends `Ended`, unless it panics.
                 self.end_worker(LoadEnd::default(), Err(Failure::Panicked));
                 None
             }
         }
     }
 
-    /// Notes a worker's end; the first failure stops the others.
+    /// Records that a worker has ended. The first failure stops the other workers.
     fn end_worker(&mut self, mut end: LoadEnd, result: Result<(), Failure>) {
         if let Some(tally) = end.tally.take() {
             self.total.add(&tally);

@@ -32,13 +32,13 @@ pub(super) struct InFlight {
 /// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// A write, or an increment, was made.
+    /// A write or an increment succeeded.
     Done,
     /// A read found the right value.
     Hit,
     /// A read found nothing.
     Miss,
-    /// A read found another value.
+    /// A read found a wrong value.
     WrongValue,
     /// Anything else.
     Error,
@@ -75,7 +75,7 @@ pub(super) enum Broken {
     Wire(WireError),
     /// An error reply while nothing is in flight.
     Refused(String),
-    /// Another reply while nothing is in flight.
+    /// Any other reply while nothing is in flight.
     Unsolicited,
 }
 
@@ -90,7 +90,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// `depth`: most requests that will be in flight (memory is taken for all of them now).
+    /// `depth` is the maximum number of requests in flight; space for them is allocated up front.
     pub(super) fn new(protocol: Protocol, verify: bool, depth: usize) -> Self {
         Self {
             decoder: Decoder::new(protocol, verify),
@@ -105,7 +105,7 @@ impl Exchange {
         self.in_flight.len()
     }
 
-    /// Notes a request that is being sent.
+    /// Records a request that is being sent.
     pub(super) fn begin(&mut self, request: InFlight) {
         debug_assert!(
             self.in_flight.len() < self.in_flight.capacity(),
@@ -114,8 +114,7 @@ impl Exchange {
         self.in_flight.push_back(request);
     }
 
-    /// Takes bytes that arrived at `now_ns`, records the replies they complete, answers their
-    /// number.
+    /// Consumes bytes that arrived at `now_ns`, records the replies they complete, and returns the number of replies.
     pub(super) fn receive(
         &mut self,
         mut input: &[u8],
@@ -234,7 +233,7 @@ mod tests {
         reply
     }
 
-    /// Counts `reply` to one request, cut at every byte; the tallies must be the same.
+    /// Tallies `reply` to one request, split at each byte in turn; all splits must give the same tally.
     fn tally_of(request: InFlight, reply: &[u8]) -> Tally {
         let mut first = None;
         for cut in 0..reply.len() {

@@ -3,7 +3,7 @@
 use crate::wire::WireError;
 use std::io;
 
-/// What went wrong with the target (or with the machine the load comes from).
+/// A failure of the target, or of the machine that generates the load.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error("cannot resolve '{target}': {reason}")]
@@ -54,7 +54,7 @@ pub(crate) enum Failure {
     EventLoop(#[from] io::Error),
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
-    /// A defect of this program.
+    /// A bug in loadgen.
     #[error("a worker thread panicked")]
     Panicked,
 }

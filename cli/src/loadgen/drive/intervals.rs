@@ -1,9 +1,9 @@
-//! The seconds of a run, merged from the counts of all workers. Pure.
+//! Merges the per-second counts of all workers. Pure.
 
 use crate::report::Tally;
 use std::collections::BTreeMap;
 
-/// Seconds of intervals kept until every worker has handed in its part.
+/// The maximum number of intervals that wait for every worker to report.
 const INTERVALS_PENDING_MAX: usize = 8;
 
 /// The intervals of all workers, merged by their numbers and returned in order.
@@ -26,7 +26,7 @@ impl Intervals {
         }
     }
 
-    /// Adds what a worker counted in interval `index`, which closes it and all before for it.
+    /// Adds a worker's counts for interval `index`, which closes this and all earlier intervals for that worker.
     pub(super) fn add(&mut self, thread: usize, index: u64, tally: &Tally) {
         self.pending
             .entry(index)
@@ -45,7 +45,7 @@ impl Intervals {
         self.taken_until
     }
 
-    /// The next interval that is complete, or for which there is no room.
+    /// Returns the oldest interval if it is complete, or if too many are pending.
     pub(super) fn next_complete(&mut self) -> Option<(u64, Tally)> {
         let closed_by_all = self.closed.iter().min().copied().unwrap_or(u64::MAX);
         let is_full = self.pending.len() > INTERVALS_PENDING_MAX;

@@ -350,8 +350,8 @@ impl LibraryWorker {
     }
 }
 
-/// A timer with an accuracy of about 10 us. That of the runtime rounds up to a millisecond, which an open
-/// loop would measure as latency. It uses a thread, which ends with it.
+/// A timer accurate to about 10 us. The runtime's timer rounds up to a millisecond, which an open loop would measure as
+/// latency. Its thread exits when the timer is dropped.
 struct Timer {
     wanted: mpsc::Sender<u64>,
     expired: Arc<Notify>,

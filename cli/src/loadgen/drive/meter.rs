@@ -5,7 +5,7 @@ use super::{Event, LoadEnd};
 use crate::report::Tally;
 use std::sync::mpsc::{SyncSender, TrySendError};
 
-/// The time after which counts are passed on.
+/// How often counts are sent to the coordinator.
 const INTERVAL_NS: u64 = 1_000_000_000;
 
 /// One thread's counts of a phase.
@@ -15,7 +15,7 @@ pub(super) struct Meter {
     /// Replies since the phase began, or since the warm-up ended.
     pub(super) replies: u64,
     pub(super) last_reply_ns: u64,
-    /// Open loop: most requests that were due and unsent at one time.
+    /// Open loop: the peak number of requests that were due but unsent.
     pub(super) backlog_max: u64,
     /// When measuring begins; `None` while prefilling.
     measure_from_ns: Option<u64>,
@@ -54,13 +54,13 @@ impl Meter {
         }
     }
 
-    /// A load begins that is measured from `measure_from_ns` on.
+    /// Starts a load that is measured from `measure_from_ns`.
     pub(super) fn begin_load(&mut self, measure_from_ns: u64) {
         self.measure_from_ns = Some(measure_from_ns);
         self.interval_end_ns = measure_from_ns.saturating_add(INTERVAL_NS);
     }
 
-    /// Takes what the prefill counted.
+    /// Takes the counts of the prefill.
     pub(super) fn take_prefill(&mut self) -> Box<Tally> {
         Box::new(std::mem::replace(&mut self.tally, Tally::new()))
     }
@@ -74,7 +74,7 @@ impl Meter {
         }
     }
 
-    /// Passes the counts on when their second has passed.
+    /// Sends the counts to the coordinator once their interval has ended.
     pub(super) fn hand_over(&mut self, now: u64, thread: usize, coordinator: &SyncSender<Event>) {
         let Some(from_ns) = self.measure_from_ns else {
             return;

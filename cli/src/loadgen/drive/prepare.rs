@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// Longest wait for a name to be resolved, and for one of several addresses to answer.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// File descriptors that the process needs beside connections: standard streams, files, and
-/// what a resolver uses; and for each thread: poll and timer.
+/// File descriptors needed besides connections: standard streams, files and the resolver's, plus a poll and a timer
+/// descriptor per thread.
 const FILES_BASE: u64 = 32;
 const FILES_PER_THREAD: u64 = 2;
 
@@ -46,7 +46,7 @@ pub(super) fn raise_file_limit(connections: usize, threads: usize) -> Result<(),
     })
 }
 
-/// Finds the address to connect to; of several the first that accepts a connection.
+/// Resolves the target. If it has several addresses, returns the first that accepts a connection.
 pub(super) fn resolve(target: &str) -> Result<SocketAddr, Failure> {
     let failed = |reason: String| Failure::Resolve {
         target: target.to_owned(),
@@ -54,7 +54,7 @@ pub(super) fn resolve(target: &str) -> Result<SocketAddr, Failure> {
     };
     let (sender, answer) = sync_channel(1);
     let name = target.to_owned();
-    // The system's resolver has no time limit of its own that one could set.
+    // The system resolver takes no timeout, so it runs on its own thread.
     thread::Builder::new()
         .name("resolver".to_owned())
         .spawn(move || sender.send(name.to_socket_addrs().map(Vec::from_iter)))

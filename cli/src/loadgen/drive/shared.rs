@@ -1,13 +1,13 @@
-//! What the coordinator and the workers tell each other.
+//! State and events shared between the coordinator and the workers.
 
 use super::failure::Failure;
 use crate::report::Tally;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-/// Most requests that a thread claims from the budget at once.
+/// The maximum number of requests that a thread claims from the budget at once.
 const CLAIM_MAX: u64 = 256;
 
-/// The part of a run that workers may be in.
+/// A phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(super) enum Phase {
@@ -51,7 +51,7 @@ impl Shared {
         self.phase.store(phase as u8, Ordering::Release);
     }
 
-    /// When `phase` begins, once it was begun.
+    /// The start time of `phase`, once it has been announced.
     pub(super) fn start_of(&self, phase: Phase) -> Option<u64> {
         (self.phase.load(Ordering::Acquire) >= phase as u8)
             .then(|| self.start_ns.load(Ordering::Relaxed))
@@ -76,7 +76,7 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// `None`: without limit (and never asked).
+    /// With `None` there is no limit, and `claim` is never called.
     pub(super) fn new(requests: Option<u64>, threads: usize) -> Self {
         let threads = u64::try_from(threads).expect("usize has at most 64 bits");
         Self {
@@ -85,7 +85,7 @@ impl Budget {
         }
     }
 
-    /// Takes some of what is left, smaller parts towards the end; 0 when nothing is left.
+    /// Claims some of the remaining requests, fewer towards the end. Returns 0 when none are left.
     pub(super) fn claim(&self) -> u64 {
         let part = |left: u64| (left / (4 * self.threads)).clamp(1, CLAIM_MAX).min(left);
         let taken = self
@@ -97,20 +97,20 @@ impl Budget {
     }
 }
 
-/// What a worker tells the coordinator.
+/// A message from a worker to the coordinator.
 #[derive(Debug)]
 pub(super) enum Event {
     /// All its connections are open.
     Connected,
     /// Its share of the keys is written.
     Prefilled(Box<Tally>),
-    /// What it counted in second `index` of the measurement.
+    /// The worker's counts for second `index` of the measurement.
     Interval {
         thread: usize,
         index: u64,
         tally: Box<Tally>,
     },
-    /// It ended; nothing follows.
+    /// The worker has ended; this is its last event.
     Ended {
         thread: usize,
         end: Box<LoadEnd>,
@@ -118,7 +118,7 @@ pub(super) enum Event {
     },
 }
 
-/// What a worker knows at its end.
+/// A worker's final results.
 #[derive(Debug, Default)]
 pub(super) struct LoadEnd {
     /// Counts since the last interval.
@@ -127,9 +127,9 @@ pub(super) struct LoadEnd {
     pub(super) unanswered: u64,
     /// Open loop: scheduled requests never sent.
     pub(super) unsent: u64,
-    /// Open loop: when the oldest of those was due (monotonic).
+    /// Open loop: when the oldest unsent request was due (monotonic).
     pub(super) unsent_due_ns: Option<u64>,
-    /// Open loop: most requests that were due and unsent at one time.
+    /// Open loop: the peak number of requests that were due but unsent.
     pub(super) backlog_max: u64,
     /// When the last reply came (monotonic; 0: none).
     pub(super) last_reply_ns: u64,

@@ -1,4 +1,4 @@
-//! Which request comes next, for one thread and one phase of a run. Pure: `now` comes in.
+//! Generates the requests of one thread in one phase of a run. Pure: `now` is an argument.
 
 use super::exchange::{InFlight, Purpose};
 use super::shared::Budget;
@@ -160,7 +160,7 @@ impl Source {
         })
     }
 
-    /// Whether `next` will never answer a request again.
+    /// Whether `next` will never return another request.
     pub(super) fn is_exhausted(&self, now_ns: u64, config: &Config) -> bool {
         match &self.kind {
             Kind::Prefill { next, .. } => *next >= config.keys,

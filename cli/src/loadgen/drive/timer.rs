@@ -1,5 +1,5 @@
-//! A timer that wakes an event loop with nanosecond aim; `epoll_wait` alone rounds up to a
-//! millisecond, which an open loop would report as latency.
+//! A timer that wakes an event loop with nanosecond resolution. `epoll_wait` alone rounds up to a millisecond, which an
+//! open loop would report as latency.
 
 use super::clock::to_timespec;
 use mio::unix::SourceFd;
@@ -43,7 +43,7 @@ impl Timer {
         Ok(())
     }
 
-    /// To be called when the event came.
+    /// Call this when the timer's event arrives.
     pub(super) fn expired(&mut self) {
         self.armed_ns = None;
     }

@@ -13,7 +13,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::login::Certificates;
 
-/// The longest time for a TLS handshake and for the reply to the password.
+/// The timeout for the TLS handshake and for the reply to AUTH.
 const BEGIN_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(super) enum Transport {
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
-/// What is needed to open a connection.
+/// The credentials and TLS settings for new connections.
 #[derive(Debug)]
 pub(super) struct Beginning {
     login: Option<(String, String)>,
@@ -49,7 +49,7 @@ impl Beginning {
         })
     }
 
-    /// Connects. If TLS or a password is needed, this waits until that is done.
+    /// Connects. Blocks until the TLS handshake and authentication are done, if either is needed.
     pub(super) fn connect(&self, address: SocketAddr) -> io::Result<Transport> {
         if self.login.is_none() && self.tls.is_none() {
             return TcpStream::connect(address).map(Transport::Plain);
@@ -153,7 +153,7 @@ impl Write for Transport {
         match self {
             Self::Plain(socket) => socket.write(bytes),
             Self::Tls(stream) => match stream.write(bytes)? {
-                // Its buffer is full until the socket accepts more bytes.
+                // The TLS buffer stays full until the socket accepts more bytes.
                 0 if !bytes.is_empty() => Err(io::ErrorKind::WouldBlock.into()),
                 count => Ok(count),
             },

@@ -30,9 +30,9 @@ use std::time::Duration;
 const CONNECTING_MAX: usize = 64;
 /// Longest wait for a connection to open.
 const CONNECT_TIMEOUT_NS: u64 = 5_000_000_000;
-/// How often hangs and stops are looked for, at least.
+/// The longest interval between checks for hangs and stop requests.
 const HOUSEKEEPING_NS: u64 = 100_000_000;
-/// How often workers that are done with a phase look whether the next one began.
+/// How often a worker that has finished a phase checks whether the next one has started.
 const PHASE_POLL_NS: u64 = 2_000_000;
 /// No further request is added to a write that is this long, in bytes.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -52,7 +52,7 @@ pub(super) struct Worker {
     poll: Poll,
     timer: Timer,
     connections: Vec<Connection>,
-    /// Open loop: connections that can take a request, in turn.
+    /// Open loop: connections that can take a request, in round-robin order.
     queue: VecDeque<usize>,
     read_buffer: Box<[u8]>,
     batch: Vec<u8>,
@@ -66,7 +66,7 @@ pub(super) struct Worker {
 #[derive(Debug)]
 struct Load {
     source: Source,
-    /// Most requests in flight on a connection.
+    /// The maximum number of requests in flight per connection.
     depth: usize,
     is_open_loop: bool,
     is_prefill: bool,
@@ -216,7 +216,7 @@ impl Worker {
         let exchange = Exchange::new(protocol, self.config.verify, depth);
         let token = Token(self.connections.len());
         let registry = self.poll.registry();
-        // In turn over all threads.
+        // Addresses are assigned round-robin across the connections of all threads.
         let number = self.connections.len() * self.config.threads + self.thread;
         let address = self.addresses[number % self.addresses.len()];
         let beginning = &self.beginning;
@@ -226,7 +226,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Waits until the coordinator begins `phase`; `None` when it says stop instead.
+    /// Waits until the coordinator begins `phase`; `None` if it stops the run instead.
     fn wait_for(&mut self, phase: Phase, events: &mut Events) -> Result<Option<u64>, Failure> {
         loop {
             if self.shared.is_stopped() {
@@ -263,7 +263,7 @@ impl Worker {
                 return Ok(());
             }
             match load.source.next_due_ns() {
-                // Without room on any connection only a reply can change anything.
+                // If no connection has room, the timer is useless: only a reply can free one.
                 Some(due_ns) if !self.queue.is_empty() => self.timer.arm(due_ns)?,
                 _ => {}
             }
@@ -287,7 +287,7 @@ impl Worker {
         }
     }
 
-    /// Handles what the poll brought. Without `load` nothing is sent, and replies are an error.
+    /// Handles the polled events. Without `load` nothing is sent, and replies are an error.
     fn handle(&mut self, events: &Events, mut load: Option<&mut Load>) -> Result<(), Failure> {
         for event in events {
             if event.token() == TIMER_TOKEN {
@@ -313,7 +313,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Reads what is there; answers the time if that completed a reply.
+    /// Reads the available bytes. Returns the time if they completed a reply.
     fn receive(&mut self, index: usize, is_closed: bool) -> Result<Option<u64>, Failure> {
         let mut completed_ns = None;
         loop {
@@ -338,7 +338,7 @@ impl Worker {
                 self.meter.last_reply_ns = now;
                 completed_ns = Some(now);
             }
-            // A short read has emptied the socket; only the end may still be there.
+            // A short read has drained the socket; only an EOF may remain.
             if bytes < self.read_buffer.len() && !is_closed {
                 return Ok(completed_ns);
             }
@@ -400,7 +400,7 @@ impl Worker {
         }
     }
 
-    /// Encodes up to `count` requests and sends them in one write; answers how many there were.
+    /// Encodes up to `count` requests, sends them in one write, and returns how many were sent.
     fn send_up_to(
         &mut self,
         count: usize,
@@ -450,9 +450,9 @@ impl Worker {
         Ok(sent)
     }
 
-    /// Looks for connections that owe replies for too long, and reports progress.
+    /// Checks for connections whose replies are overdue, and reports progress.
     ///
-    /// `all_seen`: the poll brought all events there were, so silence is the target's.
+    /// `all_seen`: the poll returned all pending events, so a silent connection is the target's fault.
     fn housekeep(&mut self, now: u64, load: &Load, all_seen: bool) -> Result<(), Failure> {
         if now < self.housekeeping_ns {
             return Ok(());

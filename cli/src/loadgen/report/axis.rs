@@ -5,9 +5,9 @@
 
 use crate::units::grouped;
 
-/// The most parts of a linear axis.
+/// The maximum number of intervals on a linear axis.
 const PARTS_MAX: u32 = 6;
-/// The most steps of 1, 2 and 5 on a logarithmic axis. Beyond this its ticks are powers of ten.
+/// The maximum number of 1-2-5 steps on a logarithmic axis. Beyond this its ticks are powers of ten.
 const STEPS_MAX: usize = 10;
 const STEPS_PER_DECADE: usize = 3;
 /// The minimum widths of a plot: on a phone of 360 pixels, and where page.css uses its wide layout.
@@ -18,7 +18,7 @@ const CHARACTER_PIXELS: f64 = 7.0;
 /// The tolerance for rounding errors of a multiple.
 const ROUNDING: f64 = 1e-9;
 
-/// Units by the end of the axis: from which end on they are used, their size, and the suffix.
+/// Units, chosen by the axis maximum: the threshold for using each, its size, and its suffix.
 type Units = [(f64, f64, &'static str)];
 const SECONDS: &Units = &[
     (0.0, 1e-3, " ms"),

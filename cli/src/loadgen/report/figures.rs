@@ -5,23 +5,23 @@ use crate::config::Config;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 
-/// A thread that was busy for more than this share of its time was itself a limit.
+/// A thread that was busy for more than this share of its time was itself a bottleneck.
 const BUSY_SHARE: f64 = 0.9;
 /// A thread that waited for a CPU for more than this share adds visibly to the latencies.
 const WAITED_SHARE: f64 = 0.1;
 
-/// What happened in a run, beside its tally.
+/// The results of a run that are not in its tally.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunFacts {
     /// Measured time in nanoseconds, from the first due request to the last reply.
     pub(crate) elapsed_ns: u64,
-    /// Requests sent without a reply at the end.
+    /// Requests that were still unanswered at the end.
     pub(crate) unanswered: u64,
     /// Open loop: scheduled requests never sent.
     pub(crate) unsent: u64,
-    /// Open loop: how long the oldest of those had been due at the end, in nanoseconds.
+    /// Open loop: how long the oldest unsent request was overdue at the end, in nanoseconds.
     pub(crate) unsent_age_ns: u64,
-    /// Open loop: most requests due and unsent at one time (sum of the threads' maxima).
+    /// Open loop: the peak number of requests due but unsent (sum of the threads' peaks).
     pub(crate) backlog_max: u64,
     /// CPU time of the generator's threads, in nanoseconds.
     pub(crate) generator_cpu_ns: u64,
@@ -54,7 +54,7 @@ impl RunFacts {
     }
 }
 
-/// Everything that is reported. Serialized as it is by --json; times there say their unit.
+/// Everything that is reported. --json serializes it as is; the names of time fields include their unit.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(crate) struct Figures {
     pub(super) version: &'static str,
@@ -68,12 +68,12 @@ pub(crate) struct Figures {
     pub(super) connections: usize,
     pub(super) threads: usize,
     pub(super) pipeline: usize,
-    /// Keys and values in words; the command line has the flags.
+    /// A description of keys and values; the command line has the exact flags.
     #[serde(skip)]
     pub(super) data: String,
     pub(super) warmup_seconds: f64,
     pub(super) measured_seconds: f64,
-    /// GET, SET, INCR (as far as requested) and `all`.
+    /// GET, SET and INCR (if requested), and `all`.
     pub(super) operations: Vec<OperationFigures>,
     pub(super) open_loop: Option<OpenLoopFigures>,
     pub(super) unanswered: u64,
@@ -90,12 +90,12 @@ pub(crate) struct Figures {
 #[derive(Clone, Debug, serde::Serialize)]
 pub(super) struct OperationFigures {
     pub(super) name: &'static str,
-    /// Right answers; errors are not among them.
+    /// Successful replies, excluding errors.
     pub(super) count: u64,
     pub(super) per_second: f64,
     pub(super) hits: u64,
     pub(super) misses: u64,
-    /// Hits in hits and misses; none without reads.
+    /// Hits divided by hits plus misses; `None` without reads.
     pub(super) hit_ratio: Option<f64>,
     pub(super) errors: u64,
     pub(super) wrong_values: u64,
@@ -210,7 +210,7 @@ impl Figures {
         self.generator.busiest_thread > BUSY_SHARE
     }
 
-    /// Whether too few CPUs for generator and target (on one machine) are in the latencies.
+    /// Whether the latencies include waiting for a CPU, as when generator and target share too few.
     pub(super) fn is_generator_starved(&self) -> bool {
         self.generator.waited_for_cpu > WAITED_SHARE
     }

@@ -1,5 +1,5 @@
-//! The interval log: one HdrHistogram a second and operation, in the format that HdrHistogram's
-//! tools (HistogramLogProcessor, HistogramLogAnalyzer) read.
+//! The interval log: one HdrHistogram per second and operation, in the format that HdrHistogram's tools
+//! (HistogramLogProcessor, HistogramLogAnalyzer) read.
 
 use super::Tally;
 use hdrhistogram::Histogram;
@@ -10,12 +10,12 @@ use hdrhistogram::serialization::interval_log::{
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
-/// Divides the log's readable maximum: nanoseconds become milliseconds, as is usual.
+/// Scales the log's human-readable maximum from nanoseconds to the conventional milliseconds.
 const NS_PER_MS: f64 = 1e6;
 
-/// Takes a run's intervals in order.
+/// Receives a run's intervals in order.
 pub(crate) trait IntervalSink {
-    /// Takes what was counted from `start` to `start + length` of the measurement.
+    /// Receives the counts from `start` to `start + length` of the measurement.
     fn take(&mut self, tally: &Tally, start: Duration, length: Duration) -> io::Result<()>;
 }
 

@@ -12,7 +12,7 @@ use crate::units::human_ns;
 use std::fmt::Write;
 use std::io;
 
-/// The number of points of a line by percentile, less one.
+/// The number of segments in a percentile curve.
 const PERCENTILE_STEPS: u32 = 160;
 /// The fraction of a second that is left free at each end of a turn, so that there is a gap between two
 /// turns.
@@ -98,7 +98,7 @@ fn generation(sides: &[&Figures]) -> String {
     text
 }
 
-/// Turns the lines that `write` writes into paragraphs, each behind the text `whose`.
+/// Turns the lines that `write` writes into paragraphs, each prefixed with `whose`.
 fn paragraphs(
     class: &str,
     whose: &str,
@@ -127,7 +127,7 @@ fn table(title: &str, rows: Vec<(String, &OperationFigures)>) -> String {
     table.push_str("</tr></thead>\n<tbody>\n");
     for (name, row) in rows {
         let cells = row_cells(name, row, human_ns);
-        // "all" is omitted behind a target's name if that has no other row.
+        // "all" is omitted after a target's name if the target has no other row.
         let name = cells[0].strip_suffix(" all").unwrap_or(&cells[0]);
         let _ = write!(table, "<tr><th scope=\"row\">{}</th>", escaped(name));
         for (heading, cell) in HEADINGS.iter().zip(&cells).skip(1) {
@@ -231,12 +231,12 @@ fn lines_of_several(sides: &[Side<'_>]) -> Lines {
     )
 }
 
-/// Latencies exist only for times with answers.
+/// Only spans with replies have latencies.
 fn answered(span: &Span, ns: u64) -> Option<f64> {
     (span.answered > 0).then_some(ns as f64)
 }
 
-/// Latency by rarity, up to the percentile above which there is only the greatest value.
+/// Latency by percentile, up to the percentile above which only the maximum remains.
 fn by_percentile(latencies: &Latencies) -> Pieces {
     let histogram = latencies.histogram();
     if histogram.is_empty() {

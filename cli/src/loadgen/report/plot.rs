@@ -4,10 +4,10 @@
 use super::axis::Axis;
 use std::fmt::Write;
 
-/// The number of colours for lines in page.css, and of patterns of dashes.
+/// The number of line colours, and of dash patterns, in page.css.
 const LOOKS: usize = 8;
 
-/// Points by rising x. There is no line between two pieces.
+/// Runs of points in ascending x. No line connects two pieces.
 pub(super) type Pieces = Vec<Vec<(f64, f64)>>;
 
 /// A curve.
@@ -48,7 +48,7 @@ pub(super) fn plot(frame: &Frame, lines: &[Line]) -> String {
     let y = (frame.y)(least, most);
     let (mut legend, mut curves, mut grid) = (String::new(), String::new(), String::new());
     for (index, line) in lines.iter().enumerate() {
-        // The ninth line has the colour of the first, but other dashes.
+        // The ninth line has the colour of the first, but a different dash pattern.
         let (colour, dashes) = (index % LOOKS, (index + index / LOOKS) % LOOKS);
         let look = format!("style=\"stroke:var(--c{colour});stroke-dasharray:var(--d{dashes})\"");
         let name = escaped(&line.name);

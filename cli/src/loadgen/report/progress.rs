@@ -14,7 +14,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// `is_asked`: shown even without a terminal.
+    /// With `is_asked`, progress is shown even without a terminal.
     pub(crate) fn new(is_asked: bool) -> Self {
         let is_terminal = io::stderr().is_terminal();
         Self {
@@ -45,7 +45,7 @@ impl Progress {
         }
     }
 
-    /// Ends the line, so that what follows stands on its own.
+    /// Ends the progress line, so that later output starts on a clean line.
     pub(crate) fn end(&mut self) {
         if std::mem::take(&mut self.is_line_open) {
             let _ = writeln!(io::stderr());

@@ -1,4 +1,4 @@
-//! The report that people read.
+//! The human-readable report.
 
 use super::{Figures, LatencyFigures, OperationFigures};
 use crate::units::{grouped, human_ns};
@@ -128,7 +128,7 @@ pub(super) fn load(figures: &Figures, is_alone: bool) -> String {
     )
 }
 
-/// How long it was measured, and when latencies begin.
+/// Describes the measured duration, and the moment from which latency is counted.
 pub(super) fn measured(figures: &Figures) -> (String, &'static str) {
     let text = format!(
         "measured {:.2} s after {:.2} s of warm-up",
@@ -193,7 +193,7 @@ pub(super) fn row_cells(
     ]
 }
 
-/// Writes how well the schedule was kept, and what the generator needed.
+/// Writes how well the schedule was kept, and the generator's resource usage.
 pub(super) fn write_generation(figures: &Figures, out: &mut dyn Write) -> io::Result<()> {
     if let Some(open) = &figures.open_loop
         && let Some(delay) = &open.send_delay_ns
@@ -297,7 +297,7 @@ pub(super) fn write_problems(figures: &Figures, out: &mut dyn Write) -> io::Resu
     Ok(())
 }
 
-/// A number per second: whole, unless it is small.
+/// Formats a rate, without decimals unless it is small.
 fn rate(per_second: f64) -> String {
     if per_second < 100.0 {
         return format!("{per_second:.2}");

@@ -62,7 +62,7 @@ impl Latencies {
 /// Counts of one operation.
 #[derive(Clone, Debug)]
 pub(crate) struct OperationTally {
-    /// Latencies of right answers; their number is the number of successes.
+    /// The latencies of successful replies; their count is the number of successes.
     pub(crate) latencies: Latencies,
     /// Reads that found a value.
     pub(crate) hits: u64,
@@ -156,7 +156,7 @@ impl Tally {
         all
     }
 
-    /// Of all operations together.
+    /// The latencies of all operations combined.
     pub(super) fn latencies(&self) -> Latencies {
         self.all().latencies
     }
@@ -176,7 +176,7 @@ impl Tally {
         }
     }
 
-    /// The texts of errors and how often each came; at most 33.
+    /// Error messages and their counts; at most 33.
     pub(crate) fn error_texts(&self) -> BTreeMap<String, u64> {
         let mut texts = self.error_texts.clone();
         if self.other_errors > 0 {
@@ -185,7 +185,7 @@ impl Tally {
         texts
     }
 
-    /// Measured requests that were answered, rightly or not.
+    /// Measured requests that got a reply, including errors.
     pub(crate) fn answered(&self) -> u64 {
         let of = |tally: &OperationTally| tally.latencies.histogram().len() + tally.errors;
         self.operations().iter().map(|(_, tally)| of(tally)).sum()
@@ -213,7 +213,7 @@ impl Tally {
         self.add_error_texts(other);
     }
 
-    /// Adds the error texts of `other` alone.
+    /// Adds only the error messages of `other`.
     pub(crate) fn add_error_texts(&mut self, other: &Self) {
         for (text, count) in &other.error_texts {
             self.count_error_texts(text, *count);

@@ -1,13 +1,12 @@
-//! The results second by second, for plots. The number is limited: in a long run they cover several seconds
-//! each.
+//! Per-second results, for plots. The number of spans is bounded: in a long run each covers several seconds.
 
 use super::{LatencyFigures, Tally};
 use std::time::Duration;
 
-/// The most spans. If there are more, neighbours are merged.
+/// The maximum number of spans. Beyond it, neighbours are merged.
 const SPANS_MAX: usize = 4_096;
-/// The rest after the last whole second is added to that one if it is shorter than this: its few answers are
-/// no meaningful rate.
+/// A final partial second shorter than this is merged into the previous one: it has too few replies for a meaningful
+/// rate.
 const REST_SECONDS_MIN: f64 = 0.1;
 
 /// One second of a run, or several.
@@ -19,7 +18,7 @@ pub(crate) struct Span {
     pub(super) length: f64,
     /// The target's turn, from 0.
     pub(super) turn: u32,
-    /// Right answers.
+    /// Successful replies.
     pub(super) answered: u64,
     /// Error replies and wrong values.
     pub(super) errors: u64,

@@ -4,7 +4,7 @@ use super::http::ResponseParser;
 use super::resp::ReplyParser;
 use super::{Operation, Protocol, Reply, WireError};
 
-/// Takes what was read and says which replies it completes.
+/// Decodes replies incrementally from received bytes.
 #[derive(Debug)]
 pub(crate) struct Decoder(Parser);
 
@@ -24,8 +24,8 @@ impl Decoder {
         }
     }
 
-    /// Takes bytes until the reply to `operation` is complete or `input` is used up; answers how
-    /// many were used and the reply. `sink` gets pieces of the value with their offsets.
+    /// Consumes bytes until the reply to `operation` is complete or `input` is exhausted. Returns the number of bytes
+    /// consumed and the reply. `sink` gets pieces of the value with their offsets.
     ///
     /// After an error the stream cannot be decoded further.
     pub(crate) fn decode(

@@ -1,18 +1,17 @@
 //! HTTP/1.1 responses, parsed from pieces of any size: the head by `httparse`, the body by its
 //! Content-Length (chunked bodies are refused).
 //!
-//! A head that arrives whole is parsed where it lies; one that is cut is gathered first. A body
-//! is skipped, except that values are gathered when they are to be checked, and the first 128
-//! bytes of an error's body for the error's text.
+//! A head that arrives whole is parsed in place; a split one is buffered first. Bodies are skipped, except for values
+//! that must be checked and the first 128 bytes of an error's body, which are kept for the error message.
 
 use super::{ERROR_TEXT_BYTES_MAX, Operation, REPLY_BYTES_MAX, Reply, WireError};
 use std::borrow::Cow;
 
 /// Longest response head, in bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// Most header fields in a response.
+/// The maximum number of header fields in a response.
 const HEADERS_MAX: usize = 32;
-/// Buffers above this size are given back after use, in bytes.
+/// Buffers above this size in bytes are released after use.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
 /// The body that a server sends for a found key: other members are ignored.
@@ -38,9 +37,9 @@ struct Head {
 #[derive(Debug)]
 pub(super) struct ResponseParser {
     state: State,
-    /// Whether values are gathered and handed to the sink.
+    /// Whether values are buffered and passed to the sink.
     check_values: bool,
-    /// A cut head, or the gathered part of a body.
+    /// A partial head, or the buffered part of a body.
     gathered: Vec<u8>,
     text: Vec<u8>,
 }
@@ -60,7 +59,7 @@ impl ResponseParser {
         &self.text
     }
 
-    /// Takes bytes until a response to `operation` is complete or `input` is used up.
+    /// Consumes bytes until a response to `operation` is complete or `input` is exhausted.
     pub(super) fn decode(
         &mut self,
         input: &[u8],
@@ -110,7 +109,7 @@ impl ResponseParser {
         Ok((used, None))
     }
 
-    /// Takes bytes of a head; answers how many belong to it and the head once it is complete.
+    /// Consumes bytes of a head. Returns their number, and the head once it is complete.
     fn take_head(&mut self, rest: &[u8]) -> Result<(usize, Option<Head>), WireError> {
         let before = self.gathered.len();
         let parsed = if before == 0 {
@@ -145,7 +144,7 @@ impl ResponseParser {
         self.gathered.extend_from_slice(&piece[..kept]);
     }
 
-    /// Interprets a complete response; the gathered body is used up.
+    /// Interprets a complete response, consuming the buffered body.
     fn complete(
         &mut self,
         status: u16,
@@ -183,8 +182,8 @@ impl ResponseParser {
     }
 }
 
-/// Parses a response head at the start of `bytes`: its length and what matters of it, or `None`
-/// when its end has not come.
+/// Parses a response head at the start of `bytes`. Returns its length and relevant fields, or `None` if it is
+/// incomplete.
 fn parse_head(bytes: &[u8]) -> Result<Option<(usize, Head)>, WireError> {
     let mut fields = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut fields);

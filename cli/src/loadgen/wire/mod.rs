@@ -1,7 +1,7 @@
 //! The two protocols as bytes: requests out, replies in. Pure: no sockets, no clocks.
 //!
-//! [`Requests`] appends encoded requests to a buffer; a [`Decoder`] per connection takes what was
-//! read, in pieces of any size, and says which reply it completes. Neither allocates per request.
+//! [`Requests`] appends encoded requests to a buffer; a [`Decoder`] per connection decodes replies from pieces of any
+//! size. Neither allocates per request.
 
 mod decoder;
 mod http;
@@ -35,7 +35,7 @@ impl Protocol {
     }
 }
 
-/// What a request asks for.
+/// The type of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     /// Read a key.
@@ -68,7 +68,7 @@ pub(crate) enum Reply {
     Integer,
     /// There is no such key.
     Missing,
-    /// The target answered an error; its text is the decoder's `text()`.
+    /// The target replied with an error; the message is the decoder's `text()`.
     Error,
     /// Well-formed, but not a reply to GET or SET. The text names its type.
     Other(&'static str),

@@ -11,7 +11,7 @@ pub(crate) struct Ttl {
 }
 
 impl Ttl {
-    /// Rounds up to whole milliseconds; zero is no TTL and refused.
+    /// Rounds up to whole milliseconds. Rejects zero.
     pub(crate) fn new(duration: Duration) -> Result<Self, String> {
         let ms = u64::try_from(duration.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
         if ms == 0 {
@@ -116,7 +116,7 @@ impl Requests {
         self.protocol
     }
 
-    /// Appends key number `key` alone.
+    /// Appends just the key with number `key`.
     pub(crate) fn write_key(&self, key: u64, out: &mut Vec<u8>) {
         self.keys.write(key, out);
     }
@@ -128,7 +128,7 @@ impl Requests {
         out.extend_from_slice(&self.get_after_key);
     }
 
-    /// Appends an increment of counter number `key`. RESP alone.
+    /// Appends an increment of counter number `key`. RESP only.
     pub(crate) fn increment(&self, key: u64, out: &mut Vec<u8>) {
         let (mut number, mut length) = (itoa::Buffer::new(), itoa::Buffer::new());
         let number = number.format(key).as_bytes();

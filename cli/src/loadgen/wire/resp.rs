@@ -1,8 +1,8 @@
 //! RESP2 replies, parsed from pieces of any size.
 //!
-//! Only what answers GET and SET is understood: simple strings, errors, integers, bulk strings
-//! and nulls (also RESP3's `_`). A value's bytes go to the caller's sink as they arrive, never to
-//! a buffer; all that is kept between pieces is the start of one line.
+//! Only replies to GET, SET and INCR are understood: simple strings, errors, integers, bulk strings and nulls (also
+//! RESP3's `_`). A value's bytes go to the caller's sink as they arrive, never to a buffer; only the start of one line
+//! is kept between pieces.
 
 use super::{ERROR_TEXT_BYTES_MAX, REPLY_BYTES_MAX, Reply, WireError};
 
@@ -50,10 +50,10 @@ impl ReplyParser {
         &self.text[..self.text_len]
     }
 
-    /// Takes bytes until a reply is complete or `input` is used up.
+    /// Consumes bytes until a reply is complete or `input` is exhausted.
     ///
-    /// Answers how many bytes were used and the reply, if one was completed. `sink` gets the
-    /// bytes of a value and their offset in it.
+    /// Returns the number of bytes consumed and the reply, if one was completed. `sink` gets the bytes of a value and
+    /// their offset in it.
     pub(super) fn decode(
         &mut self,
         input: &[u8],
@@ -103,7 +103,7 @@ impl ReplyParser {
         Ok((used, None))
     }
 
-    /// Keeps a piece of a line whose end has not come.
+    /// Buffers a piece of an incomplete line.
     fn keep(&mut self, piece: &[u8]) {
         let Some(last) = piece.last() else { return };
         self.line_last = *last;
@@ -130,7 +130,7 @@ impl ReplyParser {
         self.interpret(&line[..(line_len - 1).min(LINE_BYTES_MAX)], whole)
     }
 
-    /// Handles a line without its CRLF; `whole` is false when its end was not kept.
+    /// Handles a line without its CRLF; `whole` is false if the line was truncated.
     fn interpret(&mut self, line: &[u8], whole: bool) -> Result<Option<Reply>, WireError> {
         let (&kind, rest) = line.split_first().ok_or(WireError::Line)?;
         match kind {
@@ -184,7 +184,7 @@ fn parse_integer(text: &[u8]) -> Result<i64, WireError> {
             return Err(WireError::Number);
         }
         let digit = i64::from(digit - b'0');
-        // Built up on the negative side, which reaches one further.
+        // Accumulated as a negative number, so that `i64::MIN` fits.
         value = value
             .checked_mul(10)
             .and_then(|value| value.checked_sub(digit))

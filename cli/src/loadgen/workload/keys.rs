@@ -1,4 +1,4 @@
-//! Which key a request is for, and how the key is written.
+//! Chooses and formats the key of each request.
 //!
 //! A key is a number in `0..count`, written with a fixed width: a prefix and the number padded
 //! with zeros. Zipf ranks are mapped to numbers by a bijection, so that hot keys are spread over
@@ -54,9 +54,9 @@ pub(crate) struct KeyChooser {
 #[derive(Clone, Debug)]
 struct HotKeys {
     count: u64,
-    /// A request is for one of them when it is below this, of 0 to 1.
+    /// The probability that a request is for a hot key, from 0 to 1.
     share: f64,
-    /// How long it is these; then the next ones are hot.
+    /// How long one set of keys stays hot before the next set takes over.
     shift_ns: Option<u64>,
     scramble: Scramble,
 }
@@ -81,8 +81,8 @@ impl KeyChooser {
         }
     }
 
-    /// The same, but `percent` of all requests are for `count` keys, which are others after each
-    /// `shift_ns`. None are hot if `count` is 0.
+    /// Directs `percent` of all requests to `count` hot keys, which change every `shift_ns`. No key is hot if `count`
+    /// is 0.
     ///
     /// Panics if there are fewer keys than that.
     pub(crate) fn with_hot(mut self, count: u64, percent: f64, shift_ns: Option<u64>) -> Self {

@@ -1,4 +1,4 @@
-//! How long values are: a fixed length or a distribution.
+//! Value sizes: a fixed length or a distribution.
 //!
 //! A length is a pure function of 64 random bits, so that a key's length can be computed again
 //! when its value is checked.
@@ -11,9 +11,9 @@ use std::fmt;
 
 /// Longest value accepted, in bytes (a request is encoded in memory as a whole).
 pub(crate) const VALUE_BYTES_MAX: u64 = 64 << 20;
-/// Most entries of a weighted list.
+/// The maximum number of entries in a weighted list.
 const WEIGHTS_MAX: usize = 64;
-/// Values of `exp:MEAN` are cut at this multiple of the mean (one in 10^7 is longer).
+/// Sizes from `exp:MEAN` are capped at this multiple of the mean (one in 10^7 would be longer).
 const EXPONENTIAL_CUT: u64 = 16;
 
 /// Lengths of values.
@@ -27,7 +27,7 @@ pub(crate) enum ValueSizes {
     Exponential { mean: u64 },
     /// Short ones most often: length `low + k - 1` proportional to `1 / k^theta`.
     Zipf { low: u64, high: u64, zipf: Zipf },
-    /// Some lengths, each with the sum of weights up to and including its own.
+    /// A list of lengths, each with its cumulative weight.
     Weighted { sizes: Vec<(u64, u64)>, total: u64 },
 }
 

@@ -1,5 +1,5 @@
-//! What values contain: bytes that follow from the seed and the key, so that any reply can be
-//! checked without remembering what was written.
+//! Value contents, derived from the seed and the key, so that any reply can be checked without remembering what was
+//! written.
 //!
 //! A value is cut from a fixed pattern at an offset that depends on the key; its first 8 bytes
 //! are 48 bits of a hash of seed and key, so two keys' values differ (except with chance 2^-48

@@ -63,7 +63,7 @@ fn density(x: f64, theta: f64) -> f64 {
 }
 
 fn integral_inverse(area: f64, theta: f64) -> f64 {
-    // Rounding may push the argument just below -1, where the logarithm ends.
+    // Rounding may push the argument just below -1, outside the logarithm's domain.
     let t = (area * (1.0 - theta)).max(-1.0);
     (ln1p_over(t) * area).exp()
 }
