@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What other clients notice of a subscriber that never reads, of 100,000 channels and of endless scripts, beside redis-server.
+"""Measures how a stalled subscriber, 100,000 channels and endless scripts affect other clients, versus redis-server.
 
     bystanders.py                    5 rounds
     bystanders.py --fulmar target/release/fulmar --check

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares fulmar with redis-server, memcached and a bare echo, side by side on this machine.
+"""Compares fulmar with redis-server, memcached and a bare echo server on this machine.
 
     compare.py                                     all scenarios, 5 rounds
     compare.py --only p1 --only p16                some

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What share of requests finds its item, in traffic whose sizes and popular keys change by the hour.
+"""Measures the hit ratio under traffic whose value sizes and popular keys change by the hour.
 
     hit_ratio.py                     redis-server (allkeys-lru) beside fulmar, each with the same limit
     hit_ratio.py --memory 256MiB --hours 24 --check

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Many real nodes on this machine, one shard each, 2 replicas: forming, idling, kills and a rolling restart.
+"""Runs a large local cluster (one shard per node, 2 replicas) through startup, idling, kills and a rolling restart.
 
     many_nodes.py --nodes 50
     many_nodes.py --nodes 100 --steps idle,kill1
 
-Settled: all nodes are ready and hear each other in one epoch, which lacks no copy and then lasts for 2 s; these are
-not counted. Before each fault a key is written to each range and confirmed by WAIT. The exit code is 1 if a key that
-had a living copy is lost, or if something takes longer than `--patience`.
+The cluster has settled when all nodes are ready and hear each other in one epoch that has no missing copies and then
+lasts for 2 s, which are not counted. Before each fault a key is written to each range and confirmed by WAIT. The exit
+code is 1 if a key that had a surviving copy is lost, or if something takes longer than `--patience`.
 """
 
 import argparse

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Memory per item: what a server's VmRSS grows by beside keys and values.
+"""Measures memory overhead per item: the growth of a server's VmRSS beyond the size of keys and values.
 
     memory.py                        2 million items, redis-server and memcached beside fulmar
     memory.py --items 200000 --check

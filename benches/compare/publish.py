@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What it costs to publish to many subscribers, beside redis-server.
+"""Measures the cost of publishing to many subscribers, versus redis-server.
 
     publish.py                       1,000 subscribers, 5 rounds
     publish.py --fulmar target/release/fulmar --check

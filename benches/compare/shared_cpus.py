@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Latency with default settings where clients use the same CPUs, in turns with redis-server.
+"""Measures latency with default settings when clients share the server's CPUs, alternating with redis-server.
 
     shared_cpus.py                   5 rounds
 
-loadgen asks in an open loop: at steady rates, at the same rates beside a process that keeps CPU 0 busy, and in steps of a
-second after a second of rest. The figures are medians of the rounds.
+loadgen runs an open loop: at steady rates, at the same rates while another process keeps CPU 0 busy, and in one-second
+steps after an idle second. The figures are medians of the rounds.
 """
 
 import argparse
