@@ -74,7 +74,7 @@ impl Cache {
         let flags = self.extensions(deadline, version) | Meta::CHAIN;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
-        self.hold(handle);
+        self.add_lease(handle);
         let allocated = self.allocate_in_place(class);
         self.let_go(handle);
         let new = allocated?;
@@ -96,7 +96,7 @@ impl Cache {
 
     /// Writes bytes at an offset at or behind the end. On error the value is as it was.
     fn grow(&mut self, handle: Handle, offset: usize, bytes: &[u8]) -> Result<(), StoreError> {
-        self.hold(handle);
+        self.add_lease(handle);
         let mut tail = self.take_last(handle);
         let old_len = tail.len();
         let old_class = self.slab.class_of(tail.segments.last);

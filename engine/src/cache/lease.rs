@@ -170,7 +170,7 @@ impl Cache {
         }
         let meta = self.slab.meta(handle);
         self.stats.leased_bytes += ItemValue::new(&self.slab, handle, meta).len() as u64;
-        self.hold(handle);
+        self.add_lease(handle);
         self.pin_segments(handle);
     }
 
@@ -190,7 +190,7 @@ impl Cache {
 
     /// Keeps an item that isn't leased from being evicted, and its own chunk from being moved, until
     /// `let_go`; its segments may move. O(1).
-    pub(super) fn hold(&mut self, handle: Handle) {
+    pub(super) fn add_lease(&mut self, handle: Handle) {
         let meta = self.slab.meta(handle);
         self.slab.set_meta(handle, meta.with(Meta::LEASED));
         self.slab.pin(handle);

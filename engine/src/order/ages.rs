@@ -21,7 +21,7 @@ const MARKS_MAX: usize = 48;
 /// Least number of bytes between two marks, and
 const INTERVAL_MIN: u64 = 64 * 1024;
 /// how many are made in a turn over all items, about.
-const MARKS_PER_TURN: u64 = 32;
+const MARKS_PER_TURNOVER: u64 = 32;
 
 /// Bounds of how many bytes ago (of any items) an item was last used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +41,8 @@ pub(super) struct Ages {
     made: [u64; MARKS_MAX],
     made_in_all: [u64; MARKS_MAX],
     /// The common clock of all caches when it was last observed, and this cache's clock at that moment.
-    told: u64,
-    told_at: u64,
+    reported: u64,
+    reported_at: u64,
     /// The common clock when something was last used here, as far as it is known.
     used_at: u64,
     count: usize,
@@ -61,8 +61,8 @@ impl Ages {
             due: INTERVAL_MIN,
             made: [0; MARKS_MAX],
             made_in_all: [0; MARKS_MAX],
-            told: 0,
-            told_at: 0,
+            reported: 0,
+            reported_at: 0,
             used_at: 0,
             count: 0,
             marks: vec![[Handle::NONE; MARKS_MAX]; lists_count].into_boxed_slice(),
@@ -99,7 +99,7 @@ impl Ages {
             marks[self.count] = head;
         }
         self.count += 1;
-        self.due = self.clock + (bytes as u64 / MARKS_PER_TURN).max(INTERVAL_MIN);
+        self.due = self.clock + (bytes as u64 / MARKS_PER_TURNOVER).max(INTERVAL_MIN);
     }
 
     /// Moves the marks at `from` to `to`; false if there are none.
@@ -142,23 +142,23 @@ impl Ages {
 
     /// The same of all caches together, as far as it is known.
     fn clock_of_all(&self) -> u64 {
-        self.told + (self.clock - self.told_at)
+        self.reported + (self.clock - self.reported_at)
     }
 
     /// Sets the common clock of all caches.
     pub(super) fn observe(&mut self, clock_of_all: u64) {
-        let is_used = self.clock != self.told_at;
-        self.told = clock_of_all.max(self.clock_of_all());
-        self.told_at = self.clock;
+        let is_used = self.clock != self.reported_at;
+        self.reported = clock_of_all.max(self.clock_of_all());
+        self.reported_at = self.clock;
         if is_used {
-            self.used_at = self.told;
+            self.used_at = self.reported;
         }
     }
 
     /// How many bytes were used in all caches since the tail of a list was.
     pub(super) fn tail_idle_in_all(&self, list: ListId) -> u64 {
         let marks = &self.marks[list.index()][..self.count];
-        let used_at = match self.clock == self.told_at {
+        let used_at = match self.clock == self.reported_at {
             true => self.used_at,
             false => self.clock_of_all(),
         };
