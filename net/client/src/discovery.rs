@@ -215,8 +215,8 @@ async fn find(
             },
             () = sleep_until(next_at), if has_next => {
                 // Alternates, beginning with known nodes.
-                let is_seeds_turn = asked_count % 2 == 1;
-                let (first, second) = if is_seeds_turn {
+                let asks_seed = asked_count % 2 == 1;
+                let (first, second) = if asks_seed {
                     (&mut resolved, &mut known)
                 } else {
                     (&mut known, &mut resolved)
@@ -329,7 +329,7 @@ mod tests {
             .reply_timeout(MINUTE);
         let nodes = Nodes::new(Arc::new(options.clone()));
         let slow = Name::new("slow.example:1");
-        let _under_way = slow.hold().await;
+        let _under_way = slow.block_lookups().await;
         let old = Topology::of_one(&node.address);
         let seeds = [slow, Name::new(&*node.address)];
         for (seeds, old) in [(&seeds[..1], Some(&old)), (&seeds, None)] {

@@ -38,7 +38,7 @@ impl Name {
 
     /// Blocks look-ups, as if one were running.
     #[cfg(test)]
-    pub(crate) async fn hold(&self) -> tokio::sync::OwnedMutexGuard<()> {
+    pub(crate) async fn block_lookups(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.lookup).lock_owned().await
     }
 
@@ -83,7 +83,7 @@ mod tests {
     async fn one_look_up_is_under_way_at_a_time() {
         let name = Name::new("localhost:1");
         assert!(!name.resolve().await.expect("known").is_empty());
-        let under_way = name.hold().await;
+        let under_way = name.block_lookups().await;
         let waits = tokio::time::timeout(Duration::from_millis(10), name.resolve());
         assert!(waits.await.is_err());
         drop(under_way);

@@ -62,11 +62,11 @@ impl Pool {
 
     /// An open connection; they take turns. Waits for at most one attempt to open one.
     pub(crate) async fn connection(self: &Arc<Self>) -> Result<Connection, Error> {
-        let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.places.len();
-        if let Some(connection) = self.open_at(turn) {
+        let index = self.next.fetch_add(1, Ordering::Relaxed) % self.places.len();
+        if let Some(connection) = self.open_at(index) {
             return Ok(connection);
         }
-        let attempt = self.begin(turn);
+        let attempt = self.begin(index);
         if let Some(connection) = (0..self.places.len()).find_map(|index| self.open_at(index)) {
             return Ok(connection);
         }

@@ -41,7 +41,7 @@ pub(crate) enum Outcome {
     /// The connection has ended.
     Lost(Lost, Fence),
     /// It was not sent, since an earlier attempt may still be executed.
-    HeldBack,
+    AwaitsFence,
     /// The call's time-out passed.
     TimedOut {
         /// Whether the node may have received the command.
@@ -133,7 +133,7 @@ impl Attempts {
             }
             Outcome::Answered(value) => Decision::Done(Ok(value)),
             Outcome::Unreachable(error) => self.retry(error, options),
-            Outcome::HeldBack => Decision::Retry(backoff(self.retries + 2, options)),
+            Outcome::AwaitsFence => Decision::Retry(backoff(self.retries + 2, options)),
             Outcome::Lost(lost, fence) => {
                 let error = Error::new(ErrorKind::Disconnected(lost.reason));
                 if !lost.was_sent {

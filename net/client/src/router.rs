@@ -72,7 +72,7 @@ impl Router {
             }
             let target = self.target(request, &attempts, named.take(), &self.read_map());
             let outcome = match attempts.must_wait_for(&target.address, target.has_map) {
-                true => Outcome::HeldBack,
+                true => Outcome::AwaitsFence,
                 false => self.attempt(request, &target, deadline).await,
             };
             match attempts.decide(outcome, &target.address, &self.options) {
@@ -170,7 +170,7 @@ impl Router {
         // All wait together, which keeps their order.
         let must_wait = |call: &Call| call.attempts.must_wait_for(&target.address, target.has_map);
         let connection = match calls.iter().any(must_wait) {
-            true => Err(Outcome::HeldBack),
+            true => Err(Outcome::AwaitsFence),
             false => self.connection(target, deadline).await,
         };
         let connection = match connection {
