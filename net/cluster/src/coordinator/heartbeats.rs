@@ -83,8 +83,8 @@ impl Coordinator {
         };
         let first = self.next_neighbour;
         self.next_neighbour = (first + count) % neighbours.len().max(1);
-        let turns = neighbours.iter().cycle().skip(first).take(count);
-        let mut targets: Vec<NodeId> = turns.copied().collect();
+        let due = neighbours.iter().cycle().skip(first).take(count);
+        let mut targets: Vec<NodeId> = due.copied().collect();
         targets.extend(
             self.others()
                 .filter(|&id| self.liveness.takes_no_relayed(id)),

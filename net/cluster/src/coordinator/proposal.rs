@@ -229,12 +229,12 @@ impl Coordinator {
     fn due(&self, topology: &Topology, since: Time) -> Time {
         let rank = topology.rank(self.me).unwrap_or(0);
         let seniors = topology.members()[..rank].iter();
-        let turn = seniors.filter(|one| self.is_presumed_alive(one.id)).count() as u64;
+        let seniors_alive = seniors.filter(|one| self.is_presumed_alive(one.id)).count() as u64;
         let overload_ms = self.overload_ms();
         let wait_ms = match self.is_write_pause_late() {
             // Only other primaries know the reason, and clients are waiting.
-            true => turn * overload_ms / OVERLOAD_URGENT_DIVISOR,
-            false => turn * (PROPOSAL_STAGGER_MS + overload_ms / OVERLOAD_STAGGER_DIVISOR),
+            true => seniors_alive * overload_ms / OVERLOAD_URGENT_DIVISOR,
+            false => seniors_alive * (PROPOSAL_STAGGER_MS + overload_ms / OVERLOAD_STAGGER_DIVISOR),
         };
         let at = since.plus_ms(wait_ms);
         at.max(

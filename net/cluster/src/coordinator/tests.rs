@@ -396,8 +396,8 @@ fn holder(ballot: Ballot) -> Coordinator {
     let (message, hand_over) = pause_writes(ballot, 1);
     coordinator.handle_message(START, message);
     let hand_overs = vec![hand_over];
-    let hold = Event::PauseWrites { ballot, hand_overs };
-    assert_eq!(events(&mut coordinator), [hold]);
+    let pause = Event::PauseWrites { ballot, hand_overs };
+    assert_eq!(events(&mut coordinator), [pause]);
     let ranges = vec![hand_over.range];
     coordinator.handle_writes_paused(START, ballot, &ranges);
     let ready = Message::HandOverReady { ballot, ranges };

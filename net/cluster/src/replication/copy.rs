@@ -177,7 +177,7 @@ impl RangeCopy {
     }
 
     /// Whether it holds something that is not being dropped.
-    pub(super) fn is_holding(&self) -> bool {
+    pub(super) fn has_content(&self) -> bool {
         !matches!(self.state, State::Empty { .. } | State::Emptying { .. })
     }
 
@@ -243,7 +243,7 @@ impl RangeCopy {
             }
             Assignment::Replica { .. } | Assignment::Learner { .. } => true,
             Assignment::None | Assignment::LeftOut => {
-                !self.is_holding() || self.state == State::Idle
+                !self.has_content() || self.state == State::Idle
             }
         };
         assert!(is_assigned, "{self:?}");

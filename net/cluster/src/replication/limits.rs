@@ -70,7 +70,7 @@ pub const STALL_MS: u64 = 10_000;
 /// A key that is read all the time is reported to its copies again after this time, or sooner.
 pub const TOUCH_MS: u64 = 60_000;
 /// How often reads are reported.
-pub const TOUCHES_TOLD_MS: u64 = 250;
+pub const TOUCHES_REPORT_MS: u64 = 250;
 /// Size of the ring of read keys to be reported. At most half of it is filled between two reports.
 pub const TOUCHES_BYTES_MAX: usize = 256 * 1024;
 /// How many of these keys are read for one batch.

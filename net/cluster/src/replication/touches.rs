@@ -10,22 +10,22 @@
 //! Keys to be reported wait in a ring. When half of it was filled since the last report, further reads are
 //! ignored; these keys are reported when they are read again.
 
-use super::limits::{TOUCH_MS, TOUCHES_BYTES_MAX, TOUCHES_PLACES, TOUCHES_TOLD_MS};
+use super::limits::{TOUCH_MS, TOUCHES_BYTES_MAX, TOUCHES_PLACES, TOUCHES_REPORT_MS};
 use super::{Log, LogEntry, LogKind, LogOffset};
 use crate::{Range, Seq, Time};
 
 /// A period ends when this fraction of the items has moved to the front.
 const ITEMS_SHARE: usize = 8;
-/// Most bytes that are added to the ring between two reports, so that every link has time to read them.
-const BYTES_PER_TELLING: usize = TOUCHES_BYTES_MAX / 2;
+/// Most bytes that are added to the ring between two reports, so that every sender has time to read them.
+const BYTES_PER_REPORT: usize = TOUCHES_BYTES_MAX / 2;
 
 pub(super) struct Touches {
     log: Log,
     /// Indexed by a part of a key's hash; holds the rest of the hash, mixed with the period in which the key
     /// was reported.
-    told: Box<[u32]>,
+    reported: Box<[u32]>,
     /// The number of the period.
-    turn: u32,
+    period: u32,
     began: Time,
     /// Items reported or written in this period.
     moved: usize,
@@ -41,11 +41,11 @@ impl Touches {
     pub(super) fn new() -> Self {
         Self {
             log: Log::new(TOUCHES_BYTES_MAX, u64::MAX),
-            told: vec![0; TOUCHES_PLACES].into_boxed_slice(),
-            turn: 1,
+            reported: vec![0; TOUCHES_PLACES].into_boxed_slice(),
+            period: 1,
             began: Time(0),
             moved: 0,
-            bytes_left: BYTES_PER_TELLING,
+            bytes_left: BYTES_PER_REPORT,
             filled_at: Time(0),
         }
     }
@@ -53,11 +53,11 @@ impl Touches {
     #[inline]
     pub(super) fn note_read(&mut self, range: Range, key: &[u8], hash: u64) {
         let [place, rest] = halves(hash);
-        let told = &mut self.told[place as usize % TOUCHES_PLACES];
+        let reported = &mut self.reported[place as usize % TOUCHES_PLACES];
         // Odd, so that it differs from an empty place.
-        let mark = rest.wrapping_add(self.turn.wrapping_mul(0x9E37_79B9)) | 1;
-        if *told != mark && self.bytes_left > 0 {
-            *told = mark;
+        let mark = rest.wrapping_add(self.period.wrapping_mul(0x9E37_79B9)) | 1;
+        if *reported != mark && self.bytes_left > 0 {
+            *reported = mark;
             self.add(range, key);
         }
     }
@@ -83,14 +83,14 @@ impl Touches {
 
     /// Ends the period if it is time.
     pub(super) fn advance(&mut self, items_count: usize, now: Time) {
-        if now.ms_since(self.filled_at) >= TOUCHES_TOLD_MS {
+        if now.ms_since(self.filled_at) >= TOUCHES_REPORT_MS {
             self.filled_at = now;
-            self.bytes_left = BYTES_PER_TELLING;
+            self.bytes_left = BYTES_PER_REPORT;
         }
         let ms = now.ms_since(self.began);
-        let has_moved = ms >= TOUCHES_TOLD_MS && self.moved > items_count / ITEMS_SHARE;
+        let has_moved = ms >= TOUCHES_REPORT_MS && self.moved > items_count / ITEMS_SHARE;
         if ms >= TOUCH_MS || has_moved {
-            self.turn = self.turn.wrapping_add(1);
+            self.period = self.period.wrapping_add(1);
             self.began = now;
             self.moved = 0;
         }
@@ -118,7 +118,7 @@ const fn halves(hash: u64) -> [u32; 2] {
 
 #[cfg(test)]
 mod tests {
-    use super::{ITEMS_SHARE, TOUCH_MS, TOUCHES_BYTES_MAX, TOUCHES_TOLD_MS, Touches};
+    use super::{ITEMS_SHARE, TOUCH_MS, TOUCHES_BYTES_MAX, TOUCHES_REPORT_MS, Touches};
     use crate::replication::LogOffset;
     use crate::{Range, Time};
 
@@ -131,7 +131,7 @@ mod tests {
         touches.note_read(Range::of(key), key, hash(key));
     }
 
-    fn told(touches: &Touches) -> Vec<Vec<u8>> {
+    fn reported(touches: &Touches) -> Vec<Vec<u8>> {
         let (mut keys, mut from) = (Vec::new(), LogOffset(0));
         while let Some((range, key, next)) = touches.next(from) {
             assert_eq!(range, Range::of(key));
@@ -157,7 +157,7 @@ mod tests {
             now = now.plus_ms(1);
             touches.advance(1_000_000, now);
         }
-        let keys = told(&touches);
+        let keys = reported(&touches);
         assert_eq!(keys, [b"one" as &[u8], b"other"].repeat(3));
     }
 
@@ -165,21 +165,25 @@ mod tests {
     fn a_while_ends_when_many_items_moved() {
         let mut touches = Touches::new();
         touches.advance(80, Time(TOUCH_MS));
-        let later = Time(TOUCH_MS + TOUCHES_TOLD_MS);
+        let later = Time(TOUCH_MS + TOUCHES_REPORT_MS);
         read(&mut touches, b"one");
         for _ in 1..80 / ITEMS_SHARE {
             touches.note_write();
         }
         touches.advance(80, later);
         read(&mut touches, b"one");
-        assert_eq!(told(&touches).len(), 1, "an eighth, not more");
+        assert_eq!(reported(&touches).len(), 1, "an eighth, not more");
         touches.note_write();
         touches.advance(80, Time(later.0 - 1));
         read(&mut touches, b"one");
-        assert_eq!(told(&touches).len(), 1, "not sooner than it can be told");
+        assert_eq!(
+            reported(&touches).len(),
+            1,
+            "not sooner than it can be told"
+        );
         touches.advance(80, later);
         read(&mut touches, b"one");
-        assert_eq!(told(&touches).len(), 2);
+        assert_eq!(reported(&touches).len(), 2);
     }
 
     #[test]
@@ -193,12 +197,12 @@ mod tests {
             }
         };
         read_all(&mut touches);
-        let first = told(&touches).len();
+        let first = reported(&touches).len();
         // 20 bytes each; half of the ring.
         assert!((first * 20).abs_diff(TOUCHES_BYTES_MAX / 2) < 40, "{first}");
-        touches.advance(1_000_000, Time(TOUCH_MS + TOUCHES_TOLD_MS));
+        touches.advance(1_000_000, Time(TOUCH_MS + TOUCHES_REPORT_MS));
         read_all(&mut touches);
-        let both = told(&touches);
+        let both = reported(&touches);
         assert!(both.len() >= 2 * first - 2, "{} of {first}", both.len());
         // Keys that share a place in the table are reported twice.
         let distinct: std::collections::BTreeSet<_> = both.iter().collect();

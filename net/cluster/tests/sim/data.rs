@@ -349,7 +349,7 @@ impl Data {
         ranges.iter().filter_map(position).collect()
     }
 
-    pub(crate) fn hold(&mut self, ballot: Ballot, hand_overs: Vec<HandOver>) {
+    pub(crate) fn pause_writes(&mut self, ballot: Ballot, hand_overs: Vec<HandOver>) {
         if !self.bugs.never_pauses_writes {
             self.is_held.extend(hand_overs.iter().map(|one| one.range));
         }

@@ -644,7 +644,7 @@ impl World {
             }
             Event::PauseWrites { ballot, hand_overs } => {
                 if let Some(process) = &mut self.nodes[slot].process {
-                    process.data.hold(ballot, hand_overs);
+                    process.data.pause_writes(ballot, hand_overs);
                 }
                 self.say(slot);
                 self.report_held(slot)?;

@@ -116,7 +116,7 @@ impl RangeCopy {
         is_same_term: bool,
     ) -> bool {
         let followed = self.source();
-        if self.assignment == Assignment::None && self.is_holding() {
+        if self.assignment == Assignment::None && self.has_content() {
             self.freshness = Freshness::Stale { goal: None };
         }
         self.assignment = assignment;
@@ -140,7 +140,7 @@ impl RangeCopy {
         } else {
             Assignment::None
         };
-        is_left_out || !is_member || !self.is_holding()
+        is_left_out || !is_member || !self.has_content()
     }
 
     /// Forgets what it has agreed on with its primary, but keeps its content.

@@ -182,7 +182,7 @@ impl RangeCopy {
         forks: &[Fork],
         log_head: LogOffset,
     ) -> bool {
-        if self.is_holding() || self.is_emptying() {
+        if self.has_content() || self.is_emptying() {
             return self.is_emptying();
         }
         self.history = self.history_of(forks);

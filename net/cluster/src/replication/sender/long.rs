@@ -36,7 +36,7 @@ pub(super) enum Origin {
 
 impl LongValue {
     /// The entry of the log that must wait until this value is sent.
-    pub(super) fn hold(&self) -> Option<LogOffset> {
+    pub(super) fn first_needed(&self) -> Option<LogOffset> {
         match self.origin {
             Origin::Log(offset) => Some(offset),
             Origin::Sync | Origin::Fetch => None,

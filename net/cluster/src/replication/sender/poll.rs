@@ -10,7 +10,7 @@ use super::{Fetch, FollowerSender, InFlightBatch};
 use crate::Seq;
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::{
-    BATCH_SCAN_MAX, SYNC_WINDOW_BYTES_MAX, TOUCHES_PER_BATCH, TOUCHES_TOLD_MS, WINDOW_BATCHES_MAX,
+    BATCH_SCAN_MAX, SYNC_WINDOW_BYTES_MAX, TOUCHES_PER_BATCH, TOUCHES_REPORT_MS, WINDOW_BATCHES_MAX,
 };
 use crate::replication::{Entry, EntryKind, EntrySink, LogKind};
 
@@ -67,8 +67,8 @@ impl FollowerSender {
         if self.in_flight.is_empty() {
             self.progress = context.now;
         }
-        let hold = self.long.as_ref().and_then(LongValue::hold);
-        let cursor = hold.map_or(self.cursor, |hold| hold.min(self.cursor));
+        let first_needed = self.long.as_ref().and_then(LongValue::first_needed);
+        let cursor = first_needed.map_or(self.cursor, |first_needed| first_needed.min(self.cursor));
         let covered = if cursor == context.log.head() {
             context.now
         } else {
@@ -275,7 +275,7 @@ impl FollowerSender {
     /// Reports from time to time which keys were read, as far as there is room.
     fn send_touches(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
         let is_busy = self.in_flight.len() > WINDOW_BATCHES_MAX / 4;
-        if is_busy || context.now.ms_since(self.touches_sent) < TOUCHES_TOLD_MS {
+        if is_busy || context.now.ms_since(self.touches_sent) < TOUCHES_REPORT_MS {
             return;
         }
         let end = *self
