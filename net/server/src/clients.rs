@@ -235,7 +235,7 @@ impl Entry {
     }
 
     /// Updates the number of bytes that wait in the connection.
-    pub(crate) fn note_held(&self, input_bytes: usize, output_bytes: usize) {
+    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
         self.input_bytes.store(input_bytes, Ordering::Relaxed);
         self.output_bytes.store(output_bytes, Ordering::Relaxed);
     }

@@ -447,23 +447,23 @@ impl Connection {
     pub(crate) fn limit_pushes(&mut self, is_overfull: bool, dispatcher: &Dispatcher<'_>) {
         let pushes = &dispatcher.process().pushes;
         // Long replies have other limits.
-        let held = self.unsent_bytes().min(self.output.pushed_bytes());
+        let unread = self.unsent_bytes().min(self.output.pushed_bytes());
         let (hard, soft) = pushes.bytes_max();
         let now = dispatcher.now().time;
-        self.too_much_since = (held > soft).then(|| self.too_much_since.unwrap_or(now));
+        self.too_much_since = (unread > soft).then(|| self.too_much_since.unwrap_or(now));
         let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
-        let reason = if is_overfull || held > hard {
+        let reason = if is_overfull || unread > hard {
             format!("more than {hard}")
         } else if self.too_much_since.is_some_and(is_late) {
             format!("more than {soft} for too long")
-        } else if held > OUTPUT_BYTES_MAX && dispatcher.memory.are_connections_large() {
+        } else if unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_connections_large() {
             "while all clients of its core hold half of a shard's memory".to_owned()
         } else {
             return;
         };
         tracing::warn!(
             client = %address_of(&self.fd),
-            "disconnected: it has not taken {held} bytes of messages, {reason} (client-output-buffer-limit pubsub)"
+            "disconnected: it has not taken {unread} bytes of messages, {reason} (client-output-buffer-limit pubsub)"
         );
         self.abort();
     }
@@ -724,7 +724,7 @@ impl Connection {
             + self.session.buffered_bytes();
         if heap_bytes != self.accounted_bytes {
             self.session
-                .note_held(self.input.len(), self.output.capacity_bytes());
+                .note_buffered(self.input.len(), self.output.capacity_bytes());
             dispatcher.memory.account(self.accounted_bytes, heap_bytes);
             self.accounted_bytes = heap_bytes;
         }

@@ -12,7 +12,7 @@ use fulmar_cluster::{NodeId, Time};
 use crate::locks::lock;
 
 /// The k-th founder waits k times as long. Meanwhile nodes ask twice a second whether there is a cluster.
-const TURN_MS: u64 = 1_500;
+const STAGGER_MS: u64 = 1_500;
 /// How often the log says what the node is waiting for; the first time after this interval.
 const LOG_MS: u64 = 5_000;
 
@@ -75,8 +75,12 @@ impl Founding {
         // If lists name all nodes, either one node is first in all of them, or each in its own. Then the node
         // with the first turn founds, and the others need no turns of their own.
         let names_all = met.iter().chain([&self.own]).all(|&node| seeds.has(node));
-        let wait_ms_max = if names_all { TURN_MS * 3 / 2 } else { u64::MAX };
-        now >= since.plus_ms(wait_ms_max.min(before * TURN_MS))
+        let wait_ms_max = if names_all {
+            STAGGER_MS * 3 / 2
+        } else {
+            u64::MAX
+        };
+        now >= since.plus_ms(wait_ms_max.min(before * STAGGER_MS))
     }
 
     /// The message to log now, if there is one.
@@ -108,7 +112,7 @@ impl Founding {
 mod tests {
     use fulmar_cluster::{NodeId, Time};
 
-    use super::{Founding, Seeds, TURN_MS};
+    use super::{Founding, STAGGER_MS, Seeds};
 
     const NOW: Time = Time(1_000);
 
@@ -141,9 +145,9 @@ mod tests {
     #[test]
     fn the_first_of_a_complete_list_does_not_wait_for_each() {
         let (all, met) = ([5, 1, 2, 3, 4].map(Some), [1, 2, 3, 4]);
-        assert!(!founds(&all, &met, NOW.plus_ms(TURN_MS)));
-        assert!(founds(&all, &met, NOW.plus_ms(2 * TURN_MS)));
-        assert!(!founds(&all[1..], &met, NOW.plus_ms(2 * TURN_MS)));
+        assert!(!founds(&all, &met, NOW.plus_ms(STAGGER_MS)));
+        assert!(founds(&all, &met, NOW.plus_ms(2 * STAGGER_MS)));
+        assert!(!founds(&all[1..], &met, NOW.plus_ms(2 * STAGGER_MS)));
     }
 
     #[test]
@@ -151,8 +155,12 @@ mod tests {
         assert!(!founds(
             &[Some(4), Some(7)],
             &[4, 7],
-            Time(NOW.0 + TURN_MS - 1)
+            Time(NOW.0 + STAGGER_MS - 1)
         ));
-        assert!(founds(&[Some(4), Some(7)], &[4, 7], Time(NOW.0 + TURN_MS)));
+        assert!(founds(
+            &[Some(4), Some(7)],
+            &[4, 7],
+            Time(NOW.0 + STAGGER_MS)
+        ));
     }
 }

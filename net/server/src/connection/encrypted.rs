@@ -104,7 +104,7 @@ impl Connection {
         let mut plain = pool.take();
         let was_open = stream.is_open();
         let taken = stream.receive(received, &mut plain);
-        self.has_remote_closed |= stream.has_peer_closed();
+        self.has_remote_closed |= stream.has_remote_closed();
         if let Err(error) = taken {
             let reason = match error {
                 Error::InvalidMessage(InvalidMessage::InvalidContentType) => {

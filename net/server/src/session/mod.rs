@@ -262,9 +262,9 @@ impl Session {
     }
 
     /// Updates the size of its client's buffers.
-    pub(crate) fn note_held(&self, input_bytes: usize, output_bytes: usize) {
+    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
         if let Self::Resp(session) = self {
-            session.note_held(input_bytes, output_bytes);
+            session.note_buffered(input_bytes, output_bytes);
         }
     }
 

@@ -160,8 +160,8 @@ impl RespSession {
         self.registration.note_active(now, None);
     }
 
-    pub(crate) fn note_held(&self, input_bytes: usize, output_bytes: usize) {
-        self.registration.note_held(input_bytes, output_bytes);
+    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
+        self.registration.note_buffered(input_bytes, output_bytes);
     }
 
     #[inline]

@@ -26,7 +26,7 @@ pub(crate) struct TlsStream {
     is_open: bool,
     /// The received bytes were invalid, and an alert was written. They must not be processed again.
     has_failed: bool,
-    has_peer_closed: bool,
+    has_remote_closed: bool,
     has_written_close_notify: bool,
 }
 
@@ -94,7 +94,7 @@ impl TlsStream {
             outgoing: Vec::new(),
             is_open: false,
             has_failed: false,
-            has_peer_closed: false,
+            has_remote_closed: false,
             has_written_close_notify: false,
         }
     }
@@ -115,8 +115,8 @@ impl TlsStream {
     }
 
     /// Whether the other side has sent a `close_notify`.
-    pub(crate) fn has_peer_closed(&self) -> bool {
-        self.has_peer_closed
+    pub(crate) fn has_remote_closed(&self) -> bool {
+        self.has_remote_closed
     }
 
     /// Stores bytes from the socket for the next [`receive`](Self::receive).
@@ -204,7 +204,7 @@ impl TlsStream {
         };
         let reached = reached.inspect_err(|_| self.has_failed = true)?;
         self.is_open |= reached.is_open;
-        self.has_peer_closed |= reached.has_peer_closed;
+        self.has_remote_closed |= reached.has_remote_closed;
         Ok(())
     }
 }
@@ -228,7 +228,7 @@ impl<D> Traffic for WriteTraffic<'_, D> {
 #[derive(Default)]
 struct Reached {
     is_open: bool,
-    has_peer_closed: bool,
+    has_remote_closed: bool,
 }
 
 fn advance<R: Records>(
@@ -259,7 +259,7 @@ fn advance<R: Records>(
                 true
             }
             Ok(ConnectionState::PeerClosed) => {
-                reached.has_peer_closed = true;
+                reached.has_remote_closed = true;
                 true
             }
             Ok(ConnectionState::WriteTraffic(mut traffic)) => {

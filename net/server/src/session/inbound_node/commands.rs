@@ -229,10 +229,8 @@ impl InboundNodeSession {
         if !matches!(&self.phase, Phase::Open(proven) if proven.incarnation.0 == said) {
             return self.leave(Goodbye::Protocol, context);
         }
-        let is_next = self.deferred.is_empty()
-            || !self
-                .deferred
-                .holds_back(&ranges_of(args, context.dispatcher));
+        let is_next =
+            self.deferred.is_empty() || !self.deferred.delays(&ranges_of(args, context.dispatcher));
         if is_next {
             match self.attempt(&forwarded, args, context) {
                 Ok(false) => {}
@@ -262,7 +260,7 @@ impl InboundNodeSession {
                     continue;
                 }
                 Some(stop) => Err(stop),
-                None if self.deferred.holds_back(&command.ranges) => Ok(false),
+                None if self.deferred.delays(&command.ranges) => Ok(false),
                 None if context.output.is_full() => Err(Stop::Wait),
                 None => {
                     (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context))

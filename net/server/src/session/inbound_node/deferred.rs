@@ -52,7 +52,7 @@ impl<H> Deferred<H> {
     }
 
     /// Whether a command on these ranges has to wait behind the others.
-    pub(super) fn holds_back(&self, ranges: &RangeSet) -> bool {
+    pub(super) fn delays(&self, ranges: &RangeSet) -> bool {
         self.ranges.intersects(ranges)
     }
 
@@ -143,8 +143,8 @@ mod tests {
             (0..2 * COMMANDS_MAX).filter(|_| push(b"v")).count(),
             COMMANDS_MAX
         );
-        assert!(deferred.holds_back(&RangeSet::ALL));
+        assert!(deferred.delays(&RangeSet::ALL));
         assert_eq!(deferred.take().len(), COMMANDS_MAX);
-        assert!(!deferred.holds_back(&RangeSet::ALL));
+        assert!(!deferred.delays(&RangeSet::ALL));
     }
 }
