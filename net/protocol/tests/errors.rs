@@ -121,7 +121,7 @@ fn errors_of_execution_have_redis_text() {
             "MOVED 12182 127.0.0.1:6381",
         ),
         (
-            CommandError::WatchElsewhere,
+            CommandError::WatchOnOtherNode,
             "CROSSSLOT WATCH and its transaction take keys of the node that is asked; use a cluster \
              client",
         ),

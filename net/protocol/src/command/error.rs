@@ -238,7 +238,7 @@ pub enum CommandError {
     #[error(
         "CROSSSLOT WATCH and its transaction take keys of the node that is asked; use a cluster client"
     )]
-    WatchElsewhere,
+    WatchOnOtherNode,
     /// The slot is changing hands, or a command was forwarded too often; it was not executed.
     #[error("TRYAGAIN Multiple keys request during rehashing of slot")]
     TryAgain,

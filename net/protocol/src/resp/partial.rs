@@ -226,7 +226,7 @@ impl Partial {
         }
         // A client that is not authenticated has tighter limits.
         if self.refused.is_none() && self.value_bytes_max > 0 && self.is_unbounded() {
-            if self.held_bytes() + bytes_count <= FRAME_BYTES_MAX {
+            if self.buffered_bytes() + bytes_count <= FRAME_BYTES_MAX {
                 self.state = State::Long {
                     bytes_left: bytes_count,
                 };
@@ -289,7 +289,7 @@ impl Partial {
 
     /// Adds a complete argument, or refuses the command if that makes it too large.
     fn push(&mut self, arg: &[u8]) {
-        if self.held_bytes() + arg.len() > FRAME_BYTES_MAX {
+        if self.buffered_bytes() + arg.len() > FRAME_BYTES_MAX {
             self.completed_count += 1;
             self.refuse(CommandError::CommandTooLarge);
             return;
@@ -300,7 +300,7 @@ impl Partial {
     }
 
     /// Including the end of one more argument.
-    fn held_bytes(&self) -> usize {
+    fn buffered_bytes(&self) -> usize {
         self.buffer.len() + (self.ends.len() + 1) * size_of::<u32>()
     }
 

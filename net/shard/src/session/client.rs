@@ -248,8 +248,8 @@ impl ClientState {
             " watch={} qbuf={} qbuf-free=0 argv-mem=0 obl=0 oll=0",
             self.watched_keys, self.input_bytes
         )?;
-        let held_bytes = self.input_bytes + self.output_bytes;
-        write!(out, " omem={} tot-mem={held_bytes}", self.output_bytes)?;
+        let buffered_bytes = self.input_bytes + self.output_bytes;
+        write!(out, " omem={} tot-mem={buffered_bytes}", self.output_bytes)?;
         write!(
             out,
             " cmd={}",

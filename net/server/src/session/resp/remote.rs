@@ -209,7 +209,7 @@ impl RespSession {
                     .map_or(0, |key| Slot::of(key).number());
                 self.moved(first, view)
             }
-            _ => CommandError::WatchElsewhere,
+            _ => CommandError::WatchOnOtherNode,
         };
         Some(self.reject(Some(spec), &error, chains, context))
     }

@@ -64,7 +64,7 @@ impl RespSession {
             }
             // Watched keys are on this node.
             None if owner != Owner::Own && self.transaction.watches_count() > 0 => {
-                Err(self.not_beside(spec, args, view, CommandError::WatchElsewhere))
+                Err(self.not_beside(spec, args, view, CommandError::WatchOnOtherNode))
             }
             _ => {
                 self.queue_owner = Some(owner);
