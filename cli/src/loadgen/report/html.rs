@@ -14,9 +14,9 @@ use std::io;
 
 /// The number of segments in a percentile curve.
 const PERCENTILE_STEPS: u32 = 160;
-/// The fraction of a second that is left free at each end of a turn, so that there is a gap between two
-/// turns.
-const TURN_MARGIN: f64 = 0.1;
+/// The fraction of a second that is left free at each end of a round, so that there is a gap between two
+/// rounds.
+const ROUND_MARGIN: f64 = 0.1;
 
 /// The results of one target.
 #[derive(Clone, Copy, Debug)]
@@ -251,15 +251,15 @@ fn by_percentile(latencies: &Latencies) -> Pieces {
     vec![(0..=PERCENTILE_STEPS).map(point).collect()]
 }
 
-/// One piece for each part of a turn that has values. It goes through the middle of each second, from the
+/// One piece for each part of a round that has values. It goes through the middle of each second, from the
 /// beginning of the first to the end of the last.
 fn over_time(spans: &[Span], value: fn(&Span) -> Option<f64>) -> Pieces {
-    let turns = spans.chunk_by(|one, next| one.turn == next.turn);
-    let parts = turns.flat_map(|turn| turn.split(|span| value(span).is_none()));
+    let rounds = spans.chunk_by(|one, next| one.round == next.round);
+    let parts = rounds.flat_map(|round| round.split(|span| value(span).is_none()));
     let points = |part: &[Span]| {
         let at = |span: &Span, share: f64| Some((span.start + share * span.length, value(span)?));
-        let first = part.first().and_then(|span| at(span, TURN_MARGIN));
-        let last = part.last().and_then(|span| at(span, 1.0 - TURN_MARGIN));
+        let first = part.first().and_then(|span| at(span, ROUND_MARGIN));
+        let last = part.last().and_then(|span| at(span, 1.0 - ROUND_MARGIN));
         let middles = part.iter().filter_map(|span| at(span, 0.5));
         first.into_iter().chain(middles).chain(last).collect()
     };
@@ -288,21 +288,21 @@ mod tests {
         html_page(&sides.collect::<Vec<_>>())
     }
 
-    /// A turn of `seconds` seconds, plus a millisecond for the last replies.
-    fn turn(seconds: u64) -> Timeline {
-        let (tally, mut turn) = (tally(), Timeline::new());
+    /// A round of `seconds` seconds, plus a millisecond for the last replies.
+    fn round(seconds: u64) -> Timeline {
+        let (tally, mut round) = (tally(), Timeline::new());
         for second in 0..seconds {
-            turn.add(&tally, Duration::from_secs(second), Duration::from_secs(1));
+            round.add(&tally, Duration::from_secs(second), Duration::from_secs(1));
         }
         let end = Duration::from_secs(seconds);
-        turn.add(&Tally::new(), end, Duration::from_millis(1));
-        turn
+        round.add(&Tally::new(), end, Duration::from_millis(1));
+        round
     }
 
     #[test]
     fn the_page_is_whole_and_needs_nothing_else() {
         for targets in [&["[::1]:6379"][..], &["one=h:1", "two=h:2"]] {
-            let page = page(targets, &tally(), &turn(5));
+            let page = page(targets, &tally(), &round(5));
             assert!(page.starts_with("<!DOCTYPE html>") && page.ends_with("</html>\n"));
             assert_eq!(page.matches("<svg class=\"plot\"").count(), 3);
             assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn every_line_has_a_name() {
-        let one = page(&["h:1"], &tally(), &turn(3));
+        let one = page(&["h:1"], &tally(), &round(3));
         for name in ["GET", "SET", "answers", "errors", "p50", "p99", "max"] {
             assert_eq!(
                 one.matches(&format!("</svg> {name}</li>")).count(),
@@ -327,7 +327,7 @@ mod tests {
                 "{name}"
             );
         }
-        let both = page(&["one=h:1", "two=h:2"], &tally(), &turn(3));
+        let both = page(&["one=h:1", "two=h:2"], &tally(), &round(3));
         assert!(both.contains("<title>loadgen: one beside two</title>"));
         for name in ["one", "two"] {
             assert_eq!(
@@ -340,11 +340,11 @@ mod tests {
 
     #[test]
     fn between_turns_is_a_gap_and_no_zero() {
-        let mut timeline = turn(2);
-        timeline.append(&turn(2));
+        let mut timeline = round(2);
+        timeline.append(&round(2));
         let pieces = over_time(timeline.spans(), |span| Some(span.per_second()));
         let [first, second] = &pieces[..] else {
-            panic!("a piece for each turn: {pieces:?}")
+            panic!("a piece for each round: {pieces:?}")
         };
         assert!(
             first.last().expect("points").0 + 0.1 < second[0].0,
@@ -359,7 +359,7 @@ mod tests {
         let hostile = "</title><script>&\"'";
         let named = format!("{hostile}=h:1");
         for targets in [&[&*format!("{hostile}:1")][..], &[&*named, "h:2"]] {
-            let page = page(targets, &tally(), &turn(1));
+            let page = page(targets, &tally(), &round(1));
             assert!(page.contains("&lt;/title&gt;&lt;script&gt;&amp;&quot;'"));
             assert!(!page.contains("<script"));
             assert_eq!(page.matches("</title>").count(), 1 + 3);
@@ -368,7 +368,7 @@ mod tests {
 
     #[test]
     fn a_run_without_an_answer_has_a_page() {
-        for timeline in [Timeline::new(), turn(0)] {
+        for timeline in [Timeline::new(), round(0)] {
             let page = page(&["h:1"], &Tally::new(), &timeline);
             assert!(page.contains("Nothing was answered.") && page.ends_with("</html>\n"));
             assert!(!page.contains("NaN") && !page.contains("inf"));

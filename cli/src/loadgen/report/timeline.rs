@@ -16,8 +16,8 @@ pub(crate) struct Span {
     pub(super) start: f64,
     /// Its length in seconds.
     pub(super) length: f64,
-    /// The target's turn, from 0.
-    pub(super) turn: u32,
+    /// The target's round, from 0.
+    pub(super) round: u32,
     /// Successful replies.
     pub(super) answered: u64,
     /// Error replies and wrong values.
@@ -42,7 +42,7 @@ impl Span {
         Self {
             start: self.start,
             length: self.length + next.length,
-            turn: self.turn,
+            round: self.round,
             answered: self.answered + next.answered,
             errors: self.errors + next.errors,
             p50_ns: self.p50_ns.max(next.p50_ns),
@@ -76,15 +76,15 @@ impl Timeline {
         }
     }
 
-    /// Adds another turn of the same target, as if it had followed directly.
+    /// Adds another round of the same target, as if it had followed directly.
     pub(crate) fn append(&mut self, next: &Self) {
-        let (offset, turn) = match self.spans.last() {
-            Some(last) => (last.start + last.length, last.turn + 1),
+        let (offset, round) = match self.spans.last() {
+            Some(last) => (last.start + last.length, last.round + 1),
             None => (0.0, 0),
         };
         let moved = next.spans.iter().map(|span| Span {
             start: offset + span.start,
-            turn,
+            round,
             ..*span
         });
         self.spans.extend(moved);
@@ -105,7 +105,7 @@ impl Timeline {
         let next = Span {
             start: start.as_secs_f64(),
             length: length.as_secs_f64(),
-            turn: 0,
+            round: 0,
             answered: latencies.histogram().len(),
             errors: tally.errors(),
             p50_ns: ns(|figures| figures.p50),
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn turns_follow_each_other() {
-        let turn = |seconds| {
+        let round = |seconds| {
             let mut timeline = Timeline::with_spans_max(32);
             for second in 0..seconds {
                 timeline.add(
@@ -170,15 +170,15 @@ mod tests {
             }
             timeline
         };
-        let mut timeline = turn(20);
-        timeline.append(&turn(20));
+        let mut timeline = round(20);
+        timeline.append(&round(20));
         assert!(timeline.spans().len() <= 32);
         let end = timeline.spans().iter().fold(0.0, |end, span| {
             assert_eq!(span.start, end);
             end + span.length
         });
         assert_eq!(end, 40.0);
-        assert_eq!(timeline.spans().last().map(|span| span.turn), Some(1));
+        assert_eq!(timeline.spans().last().map(|span| span.round), Some(1));
     }
 
     #[test]
