@@ -45,7 +45,7 @@ use crate::latency_monitor::clock_us;
 use crate::message::{Keep, ReplyForm};
 use crate::output::Output;
 use crate::process::{Counters, Process};
-use crate::pubsub::Publisher;
+use crate::pubsub::publisher::Publisher;
 use crate::replies::Replies;
 use crate::token::Tokens;
 

@@ -6,7 +6,7 @@ use fulmar_protocol::command::Eval;
 use fulmar_shard::session::ClientState;
 use fulmar_shard::{Databases, Now, Outcome, Placement, Shard, ShardSet, ValueSink};
 
-use crate::pubsub::Publisher;
+use crate::pubsub::publisher::Publisher;
 use crate::token::Tokens;
 
 /// All shards whose tokens are held.

@@ -6,7 +6,7 @@ use fulmar_protocol::command::table::CommandSpec;
 use fulmar_protocol::command::{Argv, DataCommand};
 use fulmar_shard::{Access, Outcome as Executed, Route, ShardMask, ValueSink, execute, route};
 
-use super::{Call, Context};
+use super::call::{Call, Context};
 use crate::dispatch::{Dispatcher, Outcome, Routed, with_sink};
 use crate::message::ReplyForm;
 use crate::token::Tokens;

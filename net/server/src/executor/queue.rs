@@ -11,7 +11,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::session::{ClientAddress, ClientState, execute_connection};
 use fulmar_shard::{Outcome as Executed, Replay, Transaction, ValueSink};
 
-use super::Context;
+use super::call::Context;
 use crate::dispatch::{Dispatcher, Outcome};
 use crate::info_view::InfoView;
 use crate::token::Tokens;

@@ -7,7 +7,8 @@ use fulmar_protocol::command::table::{CommandId, Scope, lookup};
 use fulmar_protocol::command::{Argv, Command, DataCommand, SetCondition, SetReply};
 use fulmar_shard::{Access, Outcome as Executed, ShardMask, execute_scan};
 
-use super::{Call, Context, forwarded_client};
+use super::call::{Call, Context};
+use super::queue::forwarded_client;
 use crate::cluster::{Destination, Forward, Redirection, RemoteNodes, Target, member_at, part_of};
 use crate::dispatch::{Dispatcher, Outcome, PENDING_REPLIES_MAX, with_sink};
 use crate::message::{ReplyForm, Request};

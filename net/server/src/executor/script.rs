@@ -4,7 +4,7 @@ use fulmar_engine::Database;
 use fulmar_protocol::command::Eval;
 use fulmar_shard::ShardMask;
 
-use super::{Call, Context};
+use super::call::{Call, Context};
 use crate::dispatch::{LONG_SCRIPTS_MAX, LongScript, Origin, Outcome, with_sink};
 use crate::latency_monitor::clock_us;
 use crate::message::ReplyForm;

@@ -17,7 +17,7 @@ mod answer;
 mod key_events;
 pub(crate) mod names;
 mod patterns;
-mod publisher;
+pub(crate) mod publisher;
 mod subscribers;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,7 +31,6 @@ use fulmar_shard::session::ChannelCounts;
 
 pub(crate) use self::key_events::KeyEvents;
 use self::patterns::Patterns;
-pub(crate) use self::publisher::Publisher;
 use self::subscribers::{ByName, Subscribers};
 use crate::clients::Registration;
 use crate::locks::lock;

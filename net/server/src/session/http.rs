@@ -9,9 +9,10 @@ use fulmar_protocol::http::{
     RequestError, Status,
 };
 
-use super::{COMMANDS_PER_TURN, Context, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
+use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
 use crate::cluster::Serving;
 use crate::dispatch::{Dispatcher, Outcome};
+use crate::executor::Context;
 use crate::executor::{self, Call};
 use crate::message;
 use crate::metrics;

@@ -18,11 +18,12 @@ use fulmar_protocol::resp::FRAME_BYTES_MAX;
 use self::commands::ForwardedCommand;
 use self::deferred::Deferred;
 use super::inbound_waits::InboundWaits;
-use super::{Context, Served, Stop};
+use super::stop::{Served, Stop};
 use crate::cluster::{
     Assembly, AuthenticatedNode, ConnectionGeneration, ControlMessage, Lateness, Refusal, Welcome,
 };
 use crate::dispatch::Dispatcher;
+use crate::executor::Context;
 use crate::output::Output;
 
 /// The most frames handled in a turn.

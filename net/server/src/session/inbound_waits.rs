@@ -5,9 +5,9 @@
 
 use fulmar_cluster::{Epoch, RangeSet, Time};
 
-use super::Context;
 use crate::cluster::Acknowledgements;
 use crate::dispatch::{Outcome, with_sink};
+use crate::executor::Context;
 use crate::message::ReplyForm;
 
 /// The most open requests of one connection; further ones wait until one is answered.

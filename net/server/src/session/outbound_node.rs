@@ -6,7 +6,7 @@ use fulmar_protocol::node::{
     Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Purpose,
 };
 
-use super::{Served, Stop};
+use super::stop::{Served, Stop};
 use crate::backend::ConnectionId;
 use crate::cluster::{Greeter, LinkName, Refusal, Remote, RemoteNodes};
 use crate::dispatch::Dispatcher;

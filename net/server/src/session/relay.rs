@@ -2,7 +2,7 @@
 
 use fulmar_engine::Time;
 
-use super::{Served, Stop};
+use super::stop::{Served, Stop};
 use crate::backend::ConnectionId;
 use crate::cluster::Passed;
 use crate::dispatch::Dispatcher;

@@ -30,7 +30,7 @@ use fulmar_shard::{Leftovers, Now, Route, SlicedCommand, StagedChain, Transactio
 use streamed::Streamed;
 
 use super::lookahead::Lookahead;
-use super::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
+use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
 use crate::backend::ConnectionId;
 use crate::clients::Registration;
 use crate::cluster::{Gather, Owner, View, Writes};

@@ -6,7 +6,7 @@ use fulmar_shard::{Outcome as Executed, ShardSet};
 use super::RespSession;
 use crate::executor::Context;
 use crate::latency_monitor::clock_us;
-use crate::session::Stop;
+use crate::session::stop::Stop;
 
 impl RespSession {
     /// Executes a slice of the command on many keys; `None` if there is none, or if it is complete.
