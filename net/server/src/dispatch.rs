@@ -16,12 +16,14 @@ mod batches;
 mod cleanups;
 mod long_scripts;
 mod memory;
+mod stats;
+mod upkeep;
 mod wakeups;
 
 use std::collections::VecDeque;
 
 use fulmar_cluster::{self as cluster, ShardIndex};
-use fulmar_engine::{Database, Key, Time};
+use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::DataCommand;
 use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope};
 use fulmar_protocol::node::Encoder as NodeEncoder;
@@ -35,13 +37,15 @@ use self::batches::Outboxes;
 pub(crate) use self::cleanups::{Cleanup, Cleanups};
 pub(crate) use self::long_scripts::{LONG_SCRIPTS_MAX, LongScript, Origin};
 pub(crate) use self::memory::Memory;
+pub(crate) use self::stats::Measured;
+use self::stats::Stopwatch;
+use self::upkeep::{AppliedSettings, shard_bytes};
 pub(crate) use self::wakeups::Wakeups;
 use crate::backend::ConnectionId;
 use crate::clock::TurnClock;
 use crate::cluster::{ControlMessage, FORWARD_MS_MAX, Owner, RemoteNodes};
 use crate::config::Dispatch;
 use crate::held_shards::HeldShards;
-use crate::latency_monitor::clock_us;
 use crate::message::{Keep, ReplyForm};
 use crate::output::Output;
 use crate::process::{Counters, Process};
@@ -95,30 +99,14 @@ pub(crate) struct Dispatcher<'n> {
     pub(crate) long_scripts: VecDeque<LongScript<'n>>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
-    /// Copied from the node's settings at each tick.
-    hot_copy_ms: u16,
-    hot_key_rps: u32,
-    /// This core's shard reports events of its keys.
-    reports_events: bool,
-    /// The configuration allows this core to use other cores' shards.
-    may_borrow: bool,
+    applied: AppliedSettings,
+    stopwatch: Stopwatch,
     /// Only this core serves clients, so no other needs its shard.
     is_only_one: bool,
     /// The steps of TLS handshakes that are left in this turn.
     handshakes_left: u32,
-    /// The command that is being executed, if it is measured.
-    measured: Option<Measured>,
-    /// When the previous command ended, if that was measured and nothing came between.
-    ended_us: Option<u64>,
     /// The last turn could not send all writes to copies on other nodes.
     has_unsent_writes: bool,
-}
-
-/// A command that is being measured.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Measured {
-    pub(crate) id: CommandId,
-    pub(crate) since_us: u64,
 }
 
 impl<'n> Dispatcher<'n> {
@@ -140,14 +128,10 @@ impl<'n> Dispatcher<'n> {
                 nodes.keep_copies(config.hot_copy_ms, shard_bytes(process));
                 Box::new(nodes)
             }),
-            hot_copy_ms: config.hot_copy_ms,
-            hot_key_rps: config.hot_key_rps,
-            reports_events: false,
-            may_borrow: config.dispatch == Dispatch::Borrow,
+            applied: AppliedSettings::new(config),
+            stopwatch: Stopwatch::default(),
             is_only_one: false,
             handshakes_left: 0,
-            measured: None,
-            ended_us: None,
             has_unsent_writes: false,
         }
     }
@@ -201,54 +185,6 @@ impl<'n> Dispatcher<'n> {
         self.clock.now()
     }
 
-    /// Counts a command, and reads the clock if it is time to.
-    #[inline]
-    pub(crate) fn count(&mut self, id: CommandId, outcome: Executed) {
-        self.process.cores[self.own.index()]
-            .commands
-            .record(id, outcome);
-        self.clock.count();
-    }
-
-    /// Starts to measure a command that is about to be executed, if this call is among those that are
-    /// measured.
-    #[inline]
-    pub(crate) fn measure(&mut self, spec: &CommandSpec) {
-        let ended_us = self.ended_us.take();
-        if self.process.cores[self.own.index()]
-            .commands
-            .is_measured(spec)
-        {
-            self.measured = Some(Measured {
-                id: spec.id,
-                since_us: ended_us.unwrap_or_else(clock_us),
-            });
-        }
-    }
-
-    /// Notes when a command ended, for the next of the same pipeline.
-    #[inline]
-    pub(crate) fn note_end(&mut self, us: Option<u64>) {
-        self.ended_us = us;
-    }
-
-    /// The command that is being measured, which is finished or will continue elsewhere.
-    #[inline]
-    pub(crate) fn take_measured(&mut self) -> Option<Measured> {
-        self.measured.take()
-    }
-
-    pub(crate) fn note_duration(&self, id: CommandId, us: u64) {
-        let commands = &self.process.cores[self.own.index()].commands;
-        commands.record_duration(id, us);
-    }
-
-    pub(crate) fn count_rejected(&self, id: CommandId) {
-        self.process.cores[self.own.index()]
-            .commands
-            .record_rejected(id);
-    }
-
     // --- one turn ---
 
     pub(crate) fn start_turn(&mut self) {
@@ -270,49 +206,6 @@ impl<'n> Dispatcher<'n> {
         has_time
     }
 
-    /// To be called once a tick.
-    pub(crate) fn tick(&mut self) {
-        self.clock.synchronize();
-        self.memory.tick();
-        if let Some(nodes) = &self.nodes {
-            let (counts, counters) = (nodes.forward_counts(), self.counters());
-            counters.forwards_sent.set(counts.sent);
-            counters.forwards_retried.set(counts.retried);
-            counters.forwards_failed.set(counts.failed);
-            if let Some(copies) = nodes.hot_copies() {
-                counters.hot_copies.set(copies.count() as u64);
-                counters.hot_copy_reads.set(copies.reads());
-            }
-        }
-        let copy_ms = self.process.tuning.hot_copy_ms();
-        if copy_ms != self.hot_copy_ms {
-            self.hot_copy_ms = copy_ms;
-            if let Some(nodes) = &mut self.nodes {
-                nodes.keep_copies(copy_ms, shard_bytes(self.process));
-            }
-        }
-        let mut tokens = Tokens::new(&self.process.shards);
-        if tokens.try_take(self.own) {
-            let key_rps = self.process.tuning.hot_key_rps();
-            if key_rps != self.hot_key_rps {
-                self.hot_key_rps = key_rps;
-                tokens.shard(self.own).detect_hot_keys(key_rps);
-            }
-            let key_events = &self.process.key_events;
-            let are_enabled = key_events.classes().are_enabled();
-            if std::mem::replace(&mut self.reports_events, are_enabled) != are_enabled {
-                tokens
-                    .shard(self.own)
-                    .set_key_listener(key_events.listener());
-            }
-            self.process.tracking.tick(tokens.shard(self.own));
-            let eviction = self.process.tuning.eviction();
-            tokens.shard(self.own).cache.set_eviction(eviction);
-            tokens.shard(self.own).advance_hot_keys(self.now());
-            self.publish(self.own, &mut tokens);
-        }
-    }
-
     /// Whether something must be tried again in the next turn.
     pub(crate) fn has_work(&self) -> bool {
         !self.cleanups.is_empty() || self.has_unsent_writes || !self.long_scripts.is_empty()
@@ -325,7 +218,7 @@ impl<'n> Dispatcher<'n> {
     #[inline]
     pub(crate) fn may_use(&self, shard: ShardIndex) -> bool {
         let is_free = || self.is_only_one || self.process.cores[shard.index()].is_in_kernel();
-        shard == self.own || self.may_borrow && is_free()
+        shard == self.own || self.process.config.dispatch == Dispatch::Borrow && is_free()
     }
 
     /// The same for a connection's next command. If an earlier one went to another core, this one must follow
@@ -553,33 +446,6 @@ impl<'n> Dispatcher<'n> {
         }
         taken
     }
-
-    // --- the own shard's upkeep ---
-
-    /// Updates the memory that is used for other nodes.
-    pub(crate) fn account_nodes(&mut self) {
-        let heap_bytes = self.nodes.as_ref().map_or(0, |nodes| nodes.heap_bytes());
-        self.memory.account_nodes(heap_bytes);
-    }
-
-    /// Reclaims expired items. Returns when there will be more: now if there already are, or if the shard is
-    /// lent.
-    pub(crate) fn reclaim_expired(&mut self, items_max: usize) -> Option<Time> {
-        let mut tokens = Tokens::new(&self.process.shards);
-        if !tokens.try_take(self.own) {
-            return Some(self.now().time);
-        }
-        let cache = &mut tokens.shard(self.own).cache;
-        if cache.advance(self.now().time, items_max) {
-            return Some(self.now().time);
-        }
-        cache.next_deadline()
-    }
-
-    /// Publishes the statistics of a shard, whose token must be held.
-    pub(crate) fn publish(&self, shard: ShardIndex, tokens: &mut Tokens<'n>) {
-        self.process.cores[shard.index()].publish(tokens.shard(shard).stats(self.now()));
-    }
 }
 
 /// Calls `reply` with an encoder for this form.
@@ -604,10 +470,4 @@ pub(crate) fn with_sink<R>(
             result
         }
     }
-}
-
-/// One shard's part of the memory limit.
-fn shard_bytes(process: &Process) -> usize {
-    let bytes = process.tuning.memory_limit.bytes() / u64::from(process.config.shards);
-    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
