@@ -514,7 +514,7 @@ impl Connection {
     }
 
     /// Whether the node that has connected has been silent for too long.
-    pub(crate) fn is_overdue(&self, now: Time) -> bool {
+    pub(crate) fn is_overdue(&self, now: Now) -> bool {
         self.session.is_overdue(now)
     }
 
@@ -529,7 +529,7 @@ impl Connection {
     }
 
     /// Sends a ping to the other node.
-    pub(crate) fn ping(&mut self, now: Time) {
+    pub(crate) fn ping(&mut self, now: Now) {
         self.session.ping(&mut self.output, now);
     }
 

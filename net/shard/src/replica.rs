@@ -46,7 +46,7 @@ impl Replica {
     pub(crate) fn log_change(&mut self, key: &Key<'_>, now: Now) {
         let range = Range::from_index(key.range()).expect("the engine has the cluster's ranges");
         self.replication
-            .log_change(range, key.bytes(), time_of(now.time));
+            .log_change(range, key.bytes(), now.cluster_time());
     }
 
     /// Not inlined, since it would make the code of every read larger, and a single node does not need it.
@@ -57,7 +57,7 @@ impl Replica {
     }
 
     pub(crate) fn log_flush_all(&mut self, now: Now) {
-        self.replication.log_flush_all(time_of(now.time));
+        self.replication.log_flush_all(now.cluster_time());
     }
 }
 
@@ -261,8 +261,4 @@ fn view(item: &Item<'_>, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
             .deadline()
             .map(|deadline| deadline.0.saturating_sub(now.0).max(1)),
     });
-}
-
-fn time_of(time: Time) -> fulmar_cluster::Time {
-    fulmar_cluster::Time(time.0)
 }

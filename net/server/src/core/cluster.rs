@@ -200,7 +200,7 @@ impl<B: Backend> Core<'_, B> {
 
     /// To be called once a tick: checks the links, and closes connections that were silent for too long.
     pub(super) fn tick_nodes(&mut self) {
-        let now = self.dispatcher.now().time;
+        let now = self.dispatcher.now();
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };

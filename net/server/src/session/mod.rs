@@ -260,10 +260,10 @@ impl Session {
     }
 
     /// Whether the node that has connected has been silent for too long.
-    pub(crate) fn is_overdue(&self, now: Time) -> bool {
+    pub(crate) fn is_overdue(&self, now: Now) -> bool {
         match self {
-            Self::InboundNode(session) => session.is_overdue(fulmar_cluster::Time(now.0)),
-            Self::Relay(session) => session.is_overdue(now),
+            Self::InboundNode(session) => session.is_overdue(now.cluster_time()),
+            Self::Relay(session) => session.is_overdue(now.time),
             _ => false,
         }
     }
@@ -277,9 +277,9 @@ impl Session {
     }
 
     /// Sends a ping to the other node.
-    pub(crate) fn ping(&self, output: &mut Output, now: Time) {
+    pub(crate) fn ping(&self, output: &mut Output, now: Now) {
         if let Self::OutboundNode(_) = self {
-            OutboundNodeSession::ping(output, fulmar_cluster::Time(now.0));
+            OutboundNodeSession::ping(output, now.cluster_time());
         }
     }
 
