@@ -74,9 +74,9 @@ impl Cache {
         let flags = self.extensions(deadline, version) | Meta::CHAIN;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
-        self.add_lease(handle);
+        self.pin_chunk(handle);
         let allocated = self.allocate_in_place(class);
-        self.let_go(handle);
+        self.unpin(handle);
         let new = allocated?;
         let old = self.slab.meta(handle);
         let meta = Meta::item(layout.key_len, old.value_field(), flags);
@@ -96,7 +96,7 @@ impl Cache {
 
     /// Writes bytes at an offset at or behind the end. On error the value is as it was.
     fn grow(&mut self, handle: Handle, offset: usize, bytes: &[u8]) -> Result<(), StoreError> {
-        self.add_lease(handle);
+        self.pin_chunk(handle);
         let mut tail = self.take_last(handle);
         let old_len = tail.len();
         let old_class = self.slab.class_of(tail.segments.last);
@@ -106,7 +106,7 @@ impl Cache {
         }
         let slack = tail.len() / SLACK_DIVISOR;
         self.cut_last(&mut tail, slack);
-        self.let_go(handle);
+        self.unpin(handle);
         let class = self.settle(&tail);
         self.put_behind(handle, tail.segments);
         self.stats.value_bytes += (tail.len() - old_len) as u64;

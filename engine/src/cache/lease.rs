@@ -170,7 +170,7 @@ impl Cache {
         }
         let meta = self.slab.meta(handle);
         self.stats.leased_bytes += ItemValue::new(&self.slab, handle, meta).len() as u64;
-        self.add_lease(handle);
+        self.pin_chunk(handle);
         self.pin_segments(handle);
     }
 
@@ -181,7 +181,7 @@ impl Cache {
         }
         let meta = self.slab.meta(handle);
         self.stats.leased_bytes -= ItemValue::new(&self.slab, handle, meta).len() as u64;
-        self.let_go(handle);
+        self.unpin(handle);
         if meta.kind() == Kind::Zombie {
             self.stats.zombies -= 1;
             self.free_item(handle, self.slab.meta(handle));
@@ -189,14 +189,14 @@ impl Cache {
     }
 
     /// Keeps an item that isn't leased from being evicted, and its own chunk from being moved, until
-    /// `let_go`; its segments may move. O(1).
-    pub(super) fn add_lease(&mut self, handle: Handle) {
+    /// `unpin`; its segments may move. O(1).
+    pub(super) fn pin_chunk(&mut self, handle: Handle) {
         let meta = self.slab.meta(handle);
         self.slab.set_meta(handle, meta.with(Meta::LEASED));
         self.slab.pin(handle);
     }
 
-    /// Also keeps the segments of a held item from being moved.
+    /// Also keeps the segments of a pinned item from being moved.
     pub(super) fn pin_segments(&mut self, handle: Handle) {
         let mut at = self.segments(handle, self.slab.meta(handle)).next();
         while let Some(segment) = at {
@@ -208,7 +208,7 @@ impl Cache {
     }
 
     /// Undoes `hold`, and `pin_segments` if it was called.
-    pub(super) fn let_go(&mut self, handle: Handle) {
+    pub(super) fn unpin(&mut self, handle: Handle) {
         let meta = self.slab.meta(handle).without(Meta::LEASED);
         self.slab.set_meta(handle, meta);
         self.slab.unpin(handle);

@@ -287,8 +287,8 @@ impl Coordinator {
         if !self.is_large(topology) {
             return members.collect();
         }
-        let turn = usize::try_from(self.now.0 / REPEAT_MS).unwrap_or(0);
-        let first = turn * REPORT_FANOUT % topology.members().len();
+        let round = usize::try_from(self.now.0 / REPEAT_MS).unwrap_or(0);
+        let first = round * REPORT_FANOUT % topology.members().len();
         let others = members.clone().cycle().skip(first).take(REPORT_FANOUT);
         members.take(REPORT_FANOUT).chain(others).collect()
     }

@@ -435,7 +435,7 @@ impl InboundNodeSession {
         };
         let now = context.dispatcher.now();
         let time = now.cluster_time();
-        let told = context
+        let is_accepted = context
             .tokens
             .shard(shard)
             .replicate(now, |replication, _| {
@@ -450,7 +450,7 @@ impl InboundNodeSession {
             });
         context.dispatcher.note_written(shard);
         context.dispatcher.wakeups.has_acks = true;
-        (told != Some(true)).then_some(Stop::Close)
+        (is_accepted != Some(true)).then_some(Stop::Close)
     }
 }
 
