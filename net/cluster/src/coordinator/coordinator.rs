@@ -311,6 +311,7 @@ impl Coordinator {
     }
 
     /// Whether this node lives in a branch.
+    #[cfg(feature = "sabotage")]
     pub fn is_provisional(&self) -> bool {
         self.branch.is_some()
     }
@@ -347,7 +348,8 @@ impl Coordinator {
         self.liveness.extra_timeout.lateness_ms(self.now)
     }
 
-    /// The attempt that this node is making, for status and tests.
+    /// The attempt that this node is making.
+    #[cfg(feature = "sabotage")]
     pub fn proposer(&self) -> Option<&Proposer> {
         self.proposer.as_ref()
     }

@@ -84,6 +84,7 @@ impl Proposer {
     }
 
     /// The members that promised.
+    #[cfg(feature = "sabotage")]
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.promises.keys().copied()
     }

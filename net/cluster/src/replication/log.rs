@@ -46,7 +46,6 @@ pub struct Log {
     ring: Box<[u8]>,
     oldest: u64,
     head: u64,
-    entries_count: u64,
     age_ms_max: u64,
     marks: VecDeque<(Time, u64)>,
 }
@@ -71,7 +70,6 @@ impl Log {
             ring: vec![0; bytes_max].into_boxed_slice(),
             oldest: 0,
             head: 0,
-            entries_count: 0,
             age_ms_max,
             marks: VecDeque::new(),
         }
@@ -86,11 +84,6 @@ impl Log {
     /// Where the oldest entry is.
     pub fn oldest(&self) -> LogOffset {
         LogOffset(self.oldest)
-    }
-
-    /// Number of entries.
-    pub fn entries_count(&self) -> u64 {
-        self.entries_count
     }
 
     /// Size of the ring.
@@ -126,7 +119,6 @@ impl Log {
             self.marks.push_back((now, mark));
         }
         self.head += (HEADER_BYTES + key.len()) as u64;
-        self.entries_count += 1;
     }
 
     /// Drops entries that are too old.
@@ -230,7 +222,6 @@ impl Log {
             Some((entry, next)) => {
                 dropped(entry.range, entry.seq);
                 self.oldest = next.0;
-                self.entries_count -= 1;
             }
             None => self.oldest = self.head,
         }
@@ -295,7 +286,6 @@ mod tests {
                 let expected: Vec<_> =
                     model.iter().map(|(range, seq, key, _)| (*range, *seq, key.clone())).collect();
                 prop_assert_eq!(read(&log, log.oldest()), expected);
-                prop_assert_eq!(log.entries_count(), model.len() as u64);
                 let oldest = model.front().map_or(now, |entry| entry.3);
                 assert!(now.ms_since(oldest) < 5_000 + super::MARK_MS + 400);
                 let mut at = log.oldest();
