@@ -40,7 +40,9 @@ def three_commands(context):
         write_all(cluster, keys, wait=1)
         for node in cluster.nodes:
             require_all(cluster, keys, node=node, what=f"by {node}")
-        require("3" in cluster.operator("status"), "the status lacks the number of nodes")
+        status = cluster.operator("status")
+        rows = [line for line in status.splitlines() if line.endswith((" ready", " filling", " silent"))]
+        require(len(rows) == 3, f"the status does not list three nodes:\n{status}")
         context.note(f"a node directory holds {sorted(os.listdir(first.directory))}")
 
 
@@ -115,9 +117,9 @@ def another_secret(context):
             while time.monotonic() < end and stranger.is_running:
                 require(not stranger.is_ready(), "it is ready")
                 time.sleep(0.1)
-            place = f"{stranger.host}:{stranger.port}"
             for node in cluster.nodes[:2]:
-                require(place not in names_of(node), f"{node} takes it for a member")
+                require(node.map_address in names_of(node), f"{node} does not name itself")
+                require(stranger.map_address not in names_of(node), f"{node} takes it for a member")
                 require(node.call("GET", "k") == b"v", f"{node} does not serve")
             require("secret" in stranger.server.log_tail(200).lower(),
                     f"nothing about the secret:\n{stranger.server.log_tail()}")

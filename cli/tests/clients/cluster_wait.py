@@ -17,6 +17,7 @@ from checks import check
 from cluster import NO_ANSWER, Cluster, slot_of
 from cluster_data import is_error, read_all, value_of
 from harness import die_with_parent, require, wait_until
+from resp import Connection
 
 WAIT_MS = 500
 LAG_POLL_SECONDS = 0.02
@@ -63,7 +64,7 @@ class Writer:
             node = generator.choice(cluster.nodes) if plain or owner is None else owner
             try:
                 if node not in links:
-                    links[node] = node.connect(timeout=1.5)
+                    links[node] = Connection(node.port if plain else node.map_port, 1.5, node.host)
                 reply = links[node].call("SET", key, value_of(key))
                 now = time.monotonic()
                 if is_error(reply):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from checks import Context, check, parallel
 from cluster import Cluster
-from harness import metric, require, wait_until
+from harness import Skip, metric, require, wait_until
 from redis_py import equal, redis
 from resp import Connection, ErrorReply, encode
 
@@ -126,7 +126,7 @@ def all_fit_into_little_memory(context: Context) -> None:
 def clients_of_frameworks(context: Context) -> None:
     """Laravel's cache and Magento's pages have their own databases: flushing one keeps the other and the sessions."""
     if redis is None:
-        return
+        raise Skip("redis-py is not installed for this Python (pip install redis)")
     with context.serve() as server:
         url = f"redis://127.0.0.1:{server.port}"
         session, cache, pages = (redis.Redis.from_url(f"{url}/{index}", socket_timeout=10) for index in range(3))

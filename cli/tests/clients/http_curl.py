@@ -80,17 +80,19 @@ def pages_for_one_client_too_many(context):
         wait_until(lambda: Client(server).ask("GET", "/key")[0] == 404, 5, "there is room again")
 
 
-def raw(server, data, timeout=5.0):
-    """Sends bytes; returns what arrives until the server closes, or goes quiet after a response."""
+def raw(server, data, timeout=5.0, must_close=False):
+    """Sends bytes; returns what arrives until the server closes, or (unless it must) goes quiet after a response."""
     with socket.create_connection(("127.0.0.1", server.http_port), timeout) as link:
         got = b""
         try:
             link.sendall(data)
             while piece := link.recv(1 << 16):
                 got += piece
-                if b"Connection: close" not in data:
+                if b"Connection: close" not in data and not must_close:
                     link.settimeout(0.25)
-        except (socket.timeout, ConnectionError):
+        except socket.timeout:
+            require(not must_close, f"still open after {data[:200]!r}, answered by {got[:100]!r}")
+        except ConnectionError:
             pass
         return got
 
@@ -269,7 +271,7 @@ def malformed_requests(context):
     }
     with context.serve(max_value_size=VALUE_BYTES_MAX) as server:
         for name, data in refused.items():
-            got = statuses(raw(server, data))
+            got = statuses(raw(server, data, must_close=True))
             # A reset after a long request may have swallowed the answer.
             require(got and 400 <= got[0] <= 505 or (not got and len(data) > 50_000),
                     f"{name}: {got}")
@@ -415,8 +417,13 @@ def many_clients(context):
 @check(timeout=20, shards=(1,), only="fulmar")
 def turned_off(context):
     """`--http-port 0` serves only RESP."""
+    if not shutil.which("ss"):
+        raise Skip("ss is not installed (Debian: iproute2)")
     with context.serve(http_port=0) as server, Connection(server.port) as link:
         require(link.call("PING") == b"PONG", "PING")
+        listeners = subprocess.check_output(["ss", "-ltnpH"], text=True).splitlines()
+        addresses = {line.split()[3] for line in listeners if f"pid={server.pid}," in line}
+        require(addresses == {f"127.0.0.1:{server.port}"}, f"it listens on {addresses}")
 
 
 @check(timeout=60, shards=(1, 2), only="fulmar")

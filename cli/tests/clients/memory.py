@@ -220,10 +220,8 @@ def least_recently_used_go(context):
                 # very oldest are left alone, since the replies themselves take memory.
                 alive = order[-kept:]
                 read = alive[kept // 10::3]
-                got = pipelined(link, [encode("GET", key) for key in read],
-                                len(b"$%d\r\n" % value_bytes) + value_bytes + 2)
-                require(len(got) == len(read) * (value_bytes + 4 + len(str(value_bytes)) + 1),
-                        "GET of survivors")
+                got = pipelined(link, [encode("GET", key) for key in read], len(bulk(value)))
+                require(got == bulk(value) * len(read), "GET of survivors")
                 chosen = set(read)
                 order = [key for key in alive if key not in chosen] + read
                 # New keys evict about half of the rest.

@@ -12,7 +12,7 @@ import time
 
 from checks import check
 from cluster import Cluster, slot_of
-from harness import CheckFailed, require, rss_bytes, status_field, wait_until
+from harness import CheckFailed, Skip, require, rss_bytes, status_field, wait_until
 from redis_py import equal
 from resp import Closed, Connection, ErrorReply, encode
 
@@ -72,7 +72,7 @@ def order(context):
 def clients_library(context):
     """redis-py's PubSub, with threads and with asyncio, in both protocols."""
     if redis is None:
-        return
+        raise Skip("redis-py is not installed for this Python (pip install redis)")
     with context.serve() as server:
         for protocol in (2, 3):
             client = redis.Redis(port=server.port, protocol=protocol)
@@ -84,7 +84,9 @@ def clients_library(context):
                 messages = [listener.get_message(timeout=seconds) for seconds in (10, 10, 0.1)]
                 heard = [(one["type"], one["channel"], one["data"]) for one in messages if one]
                 equal(heard, [("message", b"a", b"to a"), ("pmessage", b"bc", b"to bc")], f"protocol {protocol}")
-                require(listener.ping() is None or listener.get_message(timeout=10) is not None, "PING")
+                listener.ping("hello")
+                equal(listener.get_message(timeout=10),
+                      {"type": "pong", "pattern": None, "channel": None, "data": b"hello"})
             asyncio.run(with_asyncio(server.port, protocol))
 
 

@@ -141,7 +141,7 @@ class Generator:
                           *self.maybe(b"DB", self.one(INDEXES))], "exact")),
             (1, lambda: ([b"SWAPDB", self.one(INDEXES), self.one(INDEXES)], "exact")),
             (3, lambda: ([b"MULTI"], "exact")),
-            (4, lambda: ([b"EXEC"], "near")),
+            (4, lambda: ([b"EXEC"], "queued")),
             (1, lambda: ([b"DISCARD"], "exact")),
             (2, lambda: ([b"WATCH", *self.keys()], "exact")),
             (1, lambda: ([b"UNWATCH"], "exact")),
@@ -153,22 +153,24 @@ class Generator:
         return self.random.choices([make for _, make in table], [w for w, _ in table])[0]()
 
 
-def same(want, got, how):
-    """Whether two replies are equivalent, given that the servers run the command moments apart."""
+def same(want, got, how, queued):
+    """Whether two replies are equivalent, given that the servers run the command moments apart.
+
+    `queued` has the `how` of each command queued on the connection so far; EXEC answers the last of them.
+    """
     if want == got or how == "exact":
         return want == got
-    if how == "sorted":
-        return sorted(decode(want)) == sorted(decode(got))
-    return near(decode(want), decode(got))
+    return near(decode(want), decode(got), how, queued)
 
 
-def near(want, got):
-    """Whether two values are equal, ignoring the last digits of expiry times and the order of key names."""
+def near(want, got, how, queued=()):
+    """Whether two values are equal, ignoring what `how` allows: the last digits of a time, or the order of keys."""
     if isinstance(want, list) and isinstance(got, list):
-        if want and all(isinstance(item, bytes) for item in want + got):
+        if how == "sorted":
             return sorted(want) == sorted(got)
-        return len(want) == len(got) and all(map(near, want, got))
-    if type(want) is int and type(got) is int and want > 900 and got > 900:
+        if how == "queued":
+            return len(want) == len(got) <= len(queued) and all(map(near, want, got, queued[-len(want):]))
+    if how == "near" and type(want) is int and type(got) is int and want > 900 and got > 900:
         # 1,000,000 ms are 1,000 s or, a moment later, 999.
         return abs(want - got) <= (5000 if want > 50_000 else 2 if want <= 1000 else 0)
     return want == got
@@ -184,6 +186,7 @@ def run_rounds(context, protocol, seed, rounds):
             for connection in sides[0] + sides[1]:
                 connection.ok("HELLO", 3)
         history = collections.deque(maxlen=HISTORY_SHOWN)
+        queued = collections.defaultdict(list)
         for _ in range(rounds):
             which = generator.random.randrange(3)
             # Without a pause inside a burst, all of a connection's commands go as one pipeline.
@@ -194,7 +197,9 @@ def run_rounds(context, protocol, seed, rounds):
                          for side in sides)
             for (arguments, how), wanted, given in zip(burst, want, got):
                 history.append((which, arguments))
-                if not same(wanted, given, how):
+                if wanted == b"+QUEUED\r\n":
+                    queued[which].append(how)
+                if not same(wanted, given, how, queued[which]):
                     raise CheckFailed(
                         f"seed {seed}, RESP{protocol}: want {wanted[:200]!r}, "
                         f"got {given[:200]!r} for the last of:\n"

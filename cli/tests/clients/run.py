@@ -23,12 +23,13 @@ import shutil
 import signal
 import sys
 import tempfile
+import threading
 import time
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
 from checks import REGISTRY, Configuration, Context  # noqa: E402
-from harness import CheckFailed, Skip, is_redis  # noqa: E402
+from harness import CheckFailed, Skip, is_redis, require  # noqa: E402
 
 MODULES = ["differential", "random_commands", "redis_py", "redis_tools", "order_check", "fairness", "spread",
            "transaction_check", "bad_input", "bad_start", "granted", "small_machine", "listening", "logs", "parameters",
@@ -132,8 +133,12 @@ class Job:
         os.environ["FULMAR_CHECKS_PLACE"] = place
         if options.io:
             os.environ["FULMAR_IO"] = options.io
+        # By default, an exception that ends a thread is only printed.
+        thread_failures = []
+        threading.excepthook = lambda failure: (thread_failures.append(failure), threading.__excepthook__(failure))
         try:
             check.function(Context(options.server, options.referee, configuration, options.long, options.seed))
+            require(not thread_failures, "a thread failed")
         except Skip as reason:
             print(f"skip: {reason}", flush=True)
             sys.exit(SKIP_EXIT_CODE)

@@ -4,11 +4,12 @@ import collections
 import random
 import re
 import select
+import sys
 import time
 
 from checks import check, parallel
 from cluster import Cluster
-from harness import require, wait_until
+from harness import Skip, require, wait_until
 from resp import Closed, Connection, decode, encode
 
 try:
@@ -309,7 +310,7 @@ def evicted(context):
 def redis_py_cache(context):
     """redis-py's own client-side cache."""
     if redis is None:
-        return
+        raise Skip("redis-py is not installed for this Python (pip install redis)")
     # redis-py rejects servers that report a version below 7.4, including redis-server 7.0.
     CacheProxyConnection.MIN_ALLOWED_VERSION = "7.0.0"
     with context.serve() as server, Connection(server.port) as link:
@@ -373,3 +374,8 @@ def in_a_cluster(context):
         cluster.wait_ready(60)
         write("5")
         expect_current(keepers, "5", "after ranges moved")
+
+
+if __name__ == "__main__":
+    import run
+    sys.exit(run.main(module="tracking"))
