@@ -58,8 +58,7 @@ const INFORM_MS_MAX: u64 = 500;
 /// The same for a node that has left: it hears nobody any more, and a quorum has the topology.
 const LEFT_INFORM_MS: u64 = 50;
 
-const _: () =
-    assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < fulmar_protocol::node::CONTROL_BYTES_MAX);
+const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTES_MAX);
 
 /// A task on all shards. Tasks are done one after the other.
 enum Work {
