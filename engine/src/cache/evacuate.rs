@@ -190,7 +190,7 @@ impl Cache {
             } else if !self.evict_next(class) {
                 let owner = self.owner_of(chunk);
                 if self.slab.meta(owner).has(Meta::LEASED) {
-                    // The call for which this page is emptied holds the item.
+                    // The call for which this page is emptied has pinned the item.
                     self.pin_segments(owner);
                     return false;
                 }

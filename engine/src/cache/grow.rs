@@ -8,7 +8,7 @@
 //!                     segment <-> new <-> new          it grows as any uncommitted chain,
 //! item -> segment <-> segment <-> new <-> new -> item  and is put back
 //! ```
-//! So a call costs as much as it writes, however long the value is. The item is held meanwhile: it isn't
+//! So a call costs as much as it writes, however long the value is. The item is pinned meanwhile: it isn't
 //! evicted for its own growth, and if there is no memory the value stays as it was.
 
 use crate::cache::Cache;

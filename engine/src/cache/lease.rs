@@ -207,7 +207,7 @@ impl Cache {
         }
     }
 
-    /// Undoes `hold`, and `pin_segments` if it was called.
+    /// Undoes `pin_chunk`, and `pin_segments` if it was called.
     pub(super) fn unpin(&mut self, handle: Handle) {
         let meta = self.slab.meta(handle).without(Meta::LEASED);
         self.slab.set_meta(handle, meta);
