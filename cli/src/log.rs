@@ -95,7 +95,9 @@ pub(crate) fn start(format: Format, level: LogLevel) -> Arc<Log> {
         .with(events)
         .init();
     if let Err(error) = EnvFilter::try_new(modules()) {
-        tracing::warn!("FULMAR_LOG is ignored, write fulmar_server::cluster=debug: {error}");
+        tracing::warn!(
+            "FULMAR_LOG is ignored: {error}; expected a filter such as fulmar_server::cluster=debug"
+        );
     }
     Arc::new(Log {
         format,

@@ -53,7 +53,7 @@ impl Login {
         }
         let wrong = || {
             format!(
-                "'{}' is no redis:// or rediss:// URL",
+                "'{}' is not a redis:// or rediss:// URL",
                 without_password(text)
             )
         };

@@ -334,15 +334,17 @@ pub(crate) enum SettingsError {
         column: usize,
         what: String,
     },
-    #[error("--cpus {0}: write numbers and ranges, such as 0,2-5")]
+    #[error("--cpus {0}: expected numbers and ranges, such as 0,2-5")]
     CpuList(String),
     #[error("--cpus: CPU {cpu} is not among those this process may use: {allowed:?}")]
     CpuForbidden { cpu: usize, allowed: Vec<usize> },
     #[error("--unix-socket-perm needs --unix-socket")]
     NoUnixSocket,
-    #[error("--shards {0}: from 1 to 1024")]
+    #[error("--shards {0}: must be from 1 to 1024")]
     ShardsCount(u16),
-    #[error("--max-memory {limit}: at least {least} for {shards} shards; raise it or use fewer")]
+    #[error(
+        "--max-memory {limit}: must be at least {least} for {shards} shards; raise it or lower --shards"
+    )]
     MemoryTooSmall {
         limit: Size,
         least: Size,
@@ -350,11 +352,11 @@ pub(crate) enum SettingsError {
     },
     #[error("--max-memory {limit} is more than {memory}; lower it")]
     MemoryTooLarge { limit: Size, memory: String },
-    #[error("--max-value-size {0}: from 1 byte to 512MiB")]
+    #[error("--max-value-size {0}: must be from 1 byte to 512MiB")]
     ValueSize(Size),
-    #[error("--databases {0}: from 1 to {DATABASES_COUNT_MAX}")]
+    #[error("--databases {0}: must be from 1 to {DATABASES_COUNT_MAX}")]
     DatabasesCount(u8),
-    #[error("--hot-copy-ms {0}: at most {HOT_COPY_MS_MAX}")]
+    #[error("--hot-copy-ms {0}: must be at most {HOT_COPY_MS_MAX}")]
     HotCopyMs(u16),
     #[error("--maxclients must be at least 1")]
     NoClients,

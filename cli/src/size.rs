@@ -15,7 +15,7 @@ pub(crate) struct Size(pub(crate) u64);
 pub(crate) enum SizeError {
     #[error("not a size; write for example 512MiB, 2GiB or a number of bytes")]
     Malformed,
-    #[error("a size is less than 16 EiB")]
+    #[error("a size must be less than 16 EiB")]
     TooLarge,
 }
 

@@ -18,7 +18,7 @@ const PONG_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {
     /// Not `HOST:PORT`, or the host does not resolve.
-    #[error("--node {0}: write HOST:PORT with a host that has an address")]
+    #[error("--node {0}: expected HOST:PORT with a host that resolves")]
     Address(String),
     /// The user or TLS options are invalid.
     #[error("{0}")]
@@ -30,7 +30,7 @@ pub(crate) enum NodeError {
     #[error("{address} refuses: {text}")]
     Refused { address: String, text: String },
     /// This version of the program does not understand the reply.
-    #[error("{0} answers something that this version does not understand")]
+    #[error("{0} sent a reply that this version does not understand")]
     Unknown(String),
     /// Signals can't be caught.
     #[error("cannot wait for signals: {0}")]

@@ -72,7 +72,7 @@ impl Line {
 
     fn leave(&self, what: &str) -> Ending {
         self.end();
-        println!("{what} goes on; `fulmar cluster status` shows how far it is");
+        println!("{what} goes on; `fulmar cluster status` shows its progress");
         Ending::Interrupted
     }
 }
@@ -101,7 +101,9 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
                 status.primaries(&own).saturating_sub(member.primaries),
                 status.primaries(&own)
             )),
-            None => line.show("all is handed over; the node answers its last clients".to_owned()),
+            None => line.show(
+                "all ranges are handed over; the node is answering its last clients".to_owned(),
+            ),
         }
         if is_gone {
             line.end();
@@ -143,7 +145,7 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
         let goes_on = status.failing_over || !was_failing_over;
         was_failing_over |= status.failing_over || count > before.primaries(&own);
         line.show(format!(
-            "primary of {count} ranges, of {} before",
+            "primary of {count} ranges (was {})",
             before.primaries(&own)
         ));
         if !goes_on {
@@ -162,7 +164,7 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
         }
     }
     line.end();
-    println!("some primaryships were not handed over in time");
+    println!("some primary roles were not handed over in time");
     Ok(Ending::Unwell)
 }
 
@@ -213,7 +215,7 @@ pub(super) fn adopt(mut node: Node) -> Result<Ending, NodeError> {
         return Ok(Ending::Unwell);
     }
     node.ask::<()>(&["ADOPT"])?;
-    println!("adopted: this side is a cluster of its own from now on, with another name");
+    println!("adopted: this side of the partition is now a separate cluster with a new ID");
     Ok(Ending::Well)
 }
 

@@ -50,7 +50,7 @@ pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
     let status = node.status()?;
     for member in status.members.iter().filter(|member| !member.heard) {
         println!(
-            "{} is silent: its copies are not compared",
+            "{} does not answer: its copies are not compared",
             member.address()
         );
     }
@@ -93,7 +93,7 @@ pub(super) fn run(mut node: Node, attempts: u32) -> Result<Ending, NodeError> {
     );
     report("differ", &of(Verdict::Different));
     report(
-        "were written or moved all the time, and are not compared",
+        "kept changing or moving, and were not compared",
         &of(Verdict::Moving),
     );
     report("have no primary that answers", &of(Verdict::Missing));

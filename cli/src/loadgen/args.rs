@@ -248,7 +248,7 @@ impl Ratio {
             }
         };
         if (sets, gets, increments) == (0, 0, 0) {
-            return Err("one side must be above zero".to_owned());
+            return Err("at least one number of the ratio must be above zero".to_owned());
         }
         Ok(Self {
             sets,

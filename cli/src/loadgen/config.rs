@@ -118,7 +118,7 @@ impl Config {
             ));
         }
         if args.key_size > KEY_BYTES_MAX {
-            return Err(format!("--key-size is at most {KEY_BYTES_MAX} bytes"));
+            return Err(format!("--key-size must be at most {KEY_BYTES_MAX} bytes"));
         }
         if args.cluster && args.protocol == Protocol::Http {
             return Err("--cluster speaks RESP".to_owned());
@@ -127,10 +127,12 @@ impl Config {
             return Err("--batch and --counter-parts need --cluster".to_owned());
         }
         if (login.password.is_some() || login.tls) && args.protocol == Protocol::Http {
-            return Err("--password and --tls are for RESP".to_owned());
+            return Err("--password and --tls need --protocol resp".to_owned());
         }
         if args.ratio.increments > 0 && args.protocol == Protocol::Http {
-            return Err("--protocol http has no increments".to_owned());
+            return Err(
+                "--protocol http does not support increments; remove them from --ratio".to_owned(),
+            );
         }
         let key_bytes = usize::try_from(args.key_size).expect("checked against KEY_BYTES_MAX");
         let key_format = KeyFormat::new(key_bytes, args.keys)?;

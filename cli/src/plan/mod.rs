@@ -20,7 +20,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     };
     let rate = number.parse::<f64>().map(|number| number * factor);
     let rate = rate.ok().filter(|rate| rate.is_finite() && *rate >= 0.0);
-    rate.ok_or_else(|| "it is not a number of requests, such as 100000 or 100k".to_owned())
+    rate.ok_or_else(|| "expected a number of requests, such as 100000 or 100k".to_owned())
 }
 
 /// The workload and the hardware.
@@ -163,9 +163,8 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     row("network, in all", &|one| percent(one.network_share))?;
     writeln!(
         out,
-        "\nCPU is planned for half of each core, the network for half of its rate. A share of requests \
-         that\nmeets few keys is not in it: a hot key is served by one core. docs/scale.md says what it \
-         assumes."
+        "\nThe plan uses half of each core and half of the network bandwidth. It does not cover traffic that is\n\
+         concentrated on a few keys: a hot key is served by one core. docs/scale.md lists the assumptions."
     )
 }
 

@@ -45,11 +45,13 @@ pub(super) enum Limit {
 /// Why there is no plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoPlan {
-    #[error("shares are from 0 to 1, and sizes, cores, zones and the network above 0")]
+    #[error(
+        "shares must be from 0 to 1; sizes, cores, zones and the network bandwidth must be above 0"
+    )]
     Input,
-    #[error("a node of that memory has none left for data")]
+    #[error("a node of this size has no memory left for data; raise --node-memory")]
     NodeTooSmall,
-    #[error("256 nodes of this kind are not enough: {0:?} is short")]
+    #[error("256 nodes of this kind are not enough (limited by {0:?}); use larger nodes")]
     TooMany(Limit),
 }
 

@@ -23,21 +23,24 @@ const SECRET_BYTES_MAX: u64 = 4_096;
 pub(crate) enum ClusterSettingsError {
     #[error("{0} needs --cluster")]
     NotACluster(&'static str),
-    #[error("--cluster-port: {0} + 10000 is no port; name one")]
+    #[error("--cluster-port: the default, {0} + 10000, is above 65535; set the port explicitly")]
     NoPort(u16),
-    #[error("--join {0}: write HOST:PORT with a host that has an address ({1})")]
+    #[error("--join {0}: expected HOST:PORT with a host that resolves ({1})")]
     Join(String, io::Error),
-    #[error("--bootstrap-expect {0}: from 1 to 256, and --join must name the nodes")]
+    #[error("--bootstrap-expect {0}: must be from 1 to 256, and --join must list the nodes")]
     Expect(u16),
-    #[error("--replicas {0}: from 0 to 3")]
+    #[error("--replicas {0}: must be from 0 to 3")]
     Replicas(u8),
-    #[error("--announce {0}: write HOST or HOST:PORT")]
+    #[error("--announce {0}: expected HOST or HOST:PORT")]
     Announce(String),
-    #[error("--announce is needed when --bind is {0}: which address do the others reach it by?")]
+    #[error(
+        "--announce is needed when --bind is {0}; set it to the address at which clients and other nodes reach this \
+         node"
+    )]
     NoAnnounce(IpAddr),
-    #[error("--zone {0}: at most {ZONE_BYTES_MAX} bytes")]
+    #[error("--zone {0}: must be at most {ZONE_BYTES_MAX} bytes")]
     Zone(String),
-    #[error("--weight {0}: from 1 to 65535")]
+    #[error("--weight {0}: must be from 1 to 65535")]
     Weight(u16),
     #[error("cannot read the secret {path}: {error}", path = path.display())]
     Secret { path: PathBuf, error: io::Error },

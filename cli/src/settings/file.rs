@@ -197,7 +197,7 @@ mod tests {
             ("port =\u{a0}1\n", "a no-break space in this line"),
             (
                 "\nbind = [\"nowhere\"]\n",
-                "line 2, column 8: 'nowhere' is no address",
+                "line 2, column 8: 'nowhere' is not an IP address",
             ),
             (
                 "bind = 1\n",
@@ -226,11 +226,16 @@ mod tests {
         };
         let told = refused(None);
         assert!(
-            told.ends_with("fulmar.toml, line 2, column 3: --hot-copy-ms 1001: at most 1000"),
+            told.ends_with(
+                "fulmar.toml, line 2, column 3: --hot-copy-ms 1001: must be at most 1000"
+            ),
             "{told}"
         );
         // The flag overrides the file.
-        assert_eq!(refused(Some(1_002)), "--hot-copy-ms 1002: at most 1000");
+        assert_eq!(
+            refused(Some(1_002)),
+            "--hot-copy-ms 1002: must be at most 1000"
+        );
     }
 
     #[test]

@@ -36,7 +36,7 @@ impl fmt::Debug for Secret {
 /// Why the password can't be used. Nothing was started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PasswordError {
-    #[error("--requirepass-file: there is --requirepass, too; give one of them")]
+    #[error("--requirepass-file: conflicts with --requirepass; use only one of them")]
     Both,
     #[error("--requirepass-file {path}: {error}", path = path.display())]
     File { path: PathBuf, error: io::Error },

@@ -12,7 +12,7 @@ pub(crate) struct Permissions(pub(crate) u32);
 
 /// The string is not an octal number, or is above 777.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not permissions; write octal digits, from 0 to 777, such as 770")]
+#[error("not a file mode; expected octal digits from 0 to 777, such as 770")]
 pub(crate) struct NoPermissions;
 
 impl FromStr for Permissions {

@@ -63,14 +63,16 @@ impl Reloader {
     pub(crate) fn reload(&mut self, server: &Tuner) {
         server.reload_tls();
         if self.given.config.is_none() && self.given.requirepass_file.is_none() {
-            tracing::info!("no configuration file to read again; --config names one");
+            tracing::info!(
+                "no configuration file to reload; the server was started without --config"
+            );
             return;
         }
         let (tunable, fixed) = match self.read() {
             Ok(read) => read,
             Err(error) => {
                 let error = self.given.locate(error);
-                tracing::error!("the configuration stays as it is: {error}");
+                tracing::error!("reload failed, the configuration is unchanged: {error}");
                 return;
             }
         };
@@ -83,7 +85,7 @@ impl Reloader {
         }
         if !fixed.is_empty() {
             tracing::warn!(
-                "changed, but only a restart applies it: {}",
+                "these changed settings need a restart: {}",
                 fixed.join(", ")
             );
         }
@@ -136,7 +138,7 @@ fn apply(before: &Tunable, now: &Tunable, server: &Tuner) -> Vec<String> {
     {
         changes.push(match server.set_memory_bytes_max(limit.0) {
             Ok(()) => format!("max_memory -> {limit}"),
-            Err(reason) => format!("not max_memory {limit}, the {reason}"),
+            Err(reason) => format!("max_memory {limit} was not applied: the {reason}"),
         });
     }
     if before.eviction != now.eviction {

@@ -47,7 +47,7 @@ pub(super) enum Nodes {
 /// Why TLS can't be used. Nothing was started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsSettingsError {
-    #[error("{0} is needed for TLS, which {1} asks for")]
+    #[error("{0} is needed because {1} enables TLS")]
     Missing(&'static str, &'static str),
 }
 

@@ -40,7 +40,7 @@ STEPS = os.environ.get("FULMAR_HISTORY_STEPS")
 SETTLE_SECONDS_MAX = 60
 # The longest response gap of any node that was not stopped is added to this slack.
 TTL_SLACK_SECONDS = 0.05
-GONE = re.compile(r"node (\w{16}) .*(taken for dead|no member any more|started again)")
+GONE = re.compile(r"node (\w{16}) .*(considered dead|no longer a member|has restarted)")
 # A fault and its repair; a to e are the nodes in a random order.
 FAULTS = {
     "link": ("cut {a} {b}", "heal"),
@@ -153,7 +153,7 @@ class Round:
                     epoch = event["epoch"]
                 elif epoch > self.recorder.first_epoch and (gone := GONE.match(event.get("message", ""))):
                     node = self.numbers[gone[1]]
-                    has_left = node in self.left and (gone[2] == "no member any more" or node == writer)
+                    has_left = node in self.left and (gone[2] == "no longer a member" or node == writer)
                     (leaves if has_left else failures).add(Failure(node, epoch))
         return failures | leaves if failures else failures
 

@@ -37,7 +37,7 @@ def by_common_name(context):
                 equal(link.call("GET", "app:k"), "NOAUTH Authentication required.", "RESET")
         with TlsConnection(server.tls_port, trusting(made)) as link:
             equal(link.call("GET", "app:k"), "NOAUTH Authentication required.", "without a certificate")
-        wait_until(lambda: 'is the user "app"' in server.output("stderr"), 5, "the log tells of it")
+        wait_until(lambda: 'authenticated as user "app"' in server.output("stderr"), 5, "the log tells of it")
 
         certificate = ("--cert", made.client.certificate, "--key", made.client.key)
         for path, options, status in (
@@ -78,7 +78,7 @@ def without_such_a_user(context):
             (entry,) = operator.ok("ACL", "LOG")
             entry = dict(zip(entry[::2], entry[1::2]))
             equal((entry[b"reason"], entry[b"username"], entry[b"object"]), (b"tls-cert", b"app", b""), "ACL LOG")
-        wait_until(lambda: server.output("stderr").count('there is no user "app"') == 2, 5, "two lines of the log")
+        wait_until(lambda: server.output("stderr").count('names the user "app"') == 2, 5, "two lines of the log")
 
 
 if __name__ == "__main__":

@@ -242,7 +242,7 @@ impl Access {
     pub(crate) fn save(&self) -> Result<(), CommandError> {
         let path = self.file.as_ref().ok_or(CommandError::AclNoFile)?;
         write(path, &self.users().to_file()).map_err(|error| {
-            tracing::warn!("the users are not saved to {}: {error}", path.display());
+            tracing::warn!("cannot save the ACL users to {}: {error}", path.display());
             let text = "There was an error trying to save the ACLs. Please check the server logs for more information";
             CommandError::acl(text, b"", b"")
         })?;
@@ -316,10 +316,10 @@ impl ClusterUsers {
             own.is_to_write.store(false, Ordering::Relaxed);
             let text = lock(&own.records).texts(usize::MAX).concat();
             write(&path, &text)
-                .unwrap_or_else(|error| tracing::error!("the users are not saved: {error}"));
+                .unwrap_or_else(|error| tracing::error!("cannot save the ACL users: {error}"));
         });
         if let Err(error) = spawned {
-            tracing::error!("the users are not saved: {error}");
+            tracing::error!("cannot save the ACL users: {error}");
         }
     }
 }

@@ -27,9 +27,12 @@ pub struct BindAddress {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindError {
-    #[error("'{0}' is no address; write 127.0.0.1 or ::1, * for all of IPv4, ::* for all of IPv6")]
+    #[error(
+        "'{0}' is not an IP address; use for example 127.0.0.1 or ::1, * for all IPv4 addresses, or ::* for all IPv6 \
+         addresses"
+    )]
     NoAddress(Box<str>),
-    #[error("name an address, such as 127.0.0.1")]
+    #[error("expected an address, such as 127.0.0.1")]
     Empty,
     #[error("at most {ADDRESSES_MAX} addresses")]
     TooMany,

@@ -421,7 +421,8 @@ impl Connection {
         };
         tracing::warn!(
             client = %address_of(&self.fd),
-            "disconnected: it has sent {commands} bytes of commands and not taken {replies} bytes of replies, {reason}"
+            "disconnected: the client has sent {commands} bytes of commands and has not read {replies} bytes of \
+             replies, {reason}"
         );
         self.abort();
     }
@@ -463,7 +464,8 @@ impl Connection {
         };
         tracing::warn!(
             client = %address_of(&self.fd),
-            "disconnected: it has not taken {unread} bytes of messages, {reason} (client-output-buffer-limit pubsub)"
+            "disconnected: the client has not read {unread} bytes of messages, {reason} (client-output-buffer-limit \
+             pubsub)"
         );
         self.abort();
     }

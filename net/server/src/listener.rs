@@ -64,7 +64,7 @@ pub(crate) fn places(bind: &Bind) -> Result<Vec<Place>, (&BindAddress, io::Error
         }
     }
     if !places.is_empty() && !missing.is_empty() {
-        tracing::info!("this machine has no {missing:?}: not listening there");
+        tracing::info!("skipping {missing:?}: this machine has no such address");
     }
     Ok(places)
 }

@@ -41,9 +41,11 @@ type Read = fn(&CoreHandle, &Stats) -> u64;
 
 /// Counters. The text format appends `_total`.
 const TOTALS: [(&str, &str, Read); 22] = [
-    ("turns", "Turns of the core's loop", |handle, _| {
-        count(handle, |c| &c.turns)
-    }),
+    (
+        "turns",
+        "Iterations of the core's event loop",
+        |handle, _| count(handle, |c| &c.turns),
+    ),
     (
         "connections_accepted",
         "Connections accepted",
@@ -56,7 +58,7 @@ const TOTALS: [(&str, &str, Read); 22] = [
     ),
     (
         "accepts_failed",
-        "Accepts that failed, mostly for want of descriptors",
+        "Failed accepts, usually because file descriptors ran out",
         |handle, _| count(handle, |c| &c.accepts_failed),
     ),
     ("received_bytes", "Bytes received", |handle, _| {
@@ -77,7 +79,7 @@ const TOTALS: [(&str, &str, Read); 22] = [
     ),
     (
         "borrows_failed",
-        "Times another core's token was taken",
+        "Times another core's shard was busy and could not be borrowed",
         |handle, _| count(handle, |c| &c.borrows_failed),
     ),
     (
@@ -87,7 +89,7 @@ const TOTALS: [(&str, &str, Read); 22] = [
     ),
     (
         "message_commands",
-        "Commands sent in those batches",
+        "Commands sent to other cores in batches",
         |handle, _| count(handle, |c| &c.commands_by_message),
     ),
     ("doorbells", "Sleeping cores woken", |handle, _| {
@@ -103,14 +105,12 @@ const TOTALS: [(&str, &str, Read); 22] = [
     }),
     (
         "evicted_early_items",
-        "Of those, items evicted because their page was needed",
+        "Items evicted early because their page was needed; included in evicted_items",
         |_, stats| stats.evicted_early,
     ),
-    (
-        "expired_items",
-        "Items whose deadline passed",
-        |_, stats| stats.expired,
-    ),
+    ("expired_items", "Items that expired", |_, stats| {
+        stats.expired
+    }),
     ("deleted_items", "Items deleted by command", |_, stats| {
         stats.deleted
     }),
@@ -124,7 +124,7 @@ const TOTALS: [(&str, &str, Read); 22] = [
     ),
     (
         "pages_given_up",
-        "Pages emptied for another size of items, or to stay below the limit",
+        "Pages emptied for another size class, or to stay below the memory limit",
         |_, stats| stats.pages_given_up,
     ),
 ];
@@ -134,13 +134,13 @@ const LEVELS: [(&str, &str, Read); 11] = [
     ("items", "Items held", |_, stats| stats.items),
     (
         "items_with_ttl",
-        "Items held that have a deadline",
+        "Stored items that have a TTL",
         |_, stats| stats.items_with_ttl,
     ),
-    ("key_bytes", "Bytes of keys held", |_, stats| {
+    ("key_bytes", "Bytes of stored keys", |_, stats| {
         stats.key_bytes
     }),
-    ("value_bytes", "Bytes of values held", |_, stats| {
+    ("value_bytes", "Bytes of stored values", |_, stats| {
         stats.value_bytes
     }),
     (
@@ -170,12 +170,12 @@ const LEVELS: [(&str, &str, Read); 11] = [
     }),
     (
         "leased_bytes",
-        "Bytes of values being sent from where they lie",
+        "Bytes of values being sent directly from cache memory",
         |_, stats| stats.leased_bytes,
     ),
     (
         "connection_bytes",
-        "Memory that connections hold",
+        "Memory used by connections",
         |handle, _| count(handle, |c| &c.connection_bytes),
     ),
 ];
@@ -217,7 +217,11 @@ pub(crate) fn render(process: &Process) -> String {
         ("version", env!("CARGO_PKG_VERSION")),
         ("io", process.io.name()),
     ];
-    registry.register("server", "Which server this is", Info::new(server.to_vec()));
+    registry.register(
+        "server",
+        "Information about this server",
+        Info::new(server.to_vec()),
+    );
     let mut text = String::new();
     encode(&mut text, &registry).expect("a String takes any text");
     text
@@ -265,8 +269,8 @@ fn register_hot_keys(process: &Process, registry: &mut Registry) {
             writes.get_or_create(&label).set(hot.writes_per_second);
         }
     }
-    registry.register("hot_key_reads", "Reads a second of a hot key", reads);
-    registry.register("hot_key_writes", "Writes a second of a hot key", writes);
+    registry.register("hot_key_reads", "Reads per second of a hot key", reads);
+    registry.register("hot_key_writes", "Writes per second of a hot key", writes);
 }
 
 fn count(handle: &CoreHandle, counter: fn(&Counters) -> &crate::process::Counter) -> u64 {

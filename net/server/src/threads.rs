@@ -83,7 +83,7 @@ impl Threads {
                 }
                 Err(refused) if io.is_some() => return Err(refused),
                 Err(refused) => {
-                    tracing::warn!("serving by epoll, which costs more CPU: {refused}");
+                    tracing::warn!("falling back to epoll, which uses more CPU: {refused}");
                 }
             }
         }

@@ -94,7 +94,7 @@ pub(crate) fn reserve_clients(config: &Config, wanted: usize) -> usize {
     if clients_max < wanted {
         tracing::warn!(
             clients_max,
-            "fewer clients than asked for: raise `ulimit -n`"
+            "maxclients was lowered to fit the limit of open files; raise `ulimit -n`"
         );
     }
     clients_max

@@ -34,11 +34,14 @@ pub struct UnixSocket {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum UnixSocketError {
-    #[error("--unix-socket {path}: at most {PATH_BYTES_MAX} bytes", path = .0.display())]
+    #[error("--unix-socket {path}: the path must be at most {PATH_BYTES_MAX} bytes", path = .0.display())]
     TooLong(PathBuf),
     #[error("--unix-socket {path}: in use by another process", path = .0.display())]
     InUse(PathBuf),
-    #[error("--unix-socket {path}: the file is there and is no socket", path = .0.display())]
+    #[error(
+        "--unix-socket {path}: the file exists and is not a socket; remove it or choose another path",
+        path = .0.display()
+    )]
     NoSocket(PathBuf),
     #[error("--unix-socket {path}: {error}", path = path.display())]
     File { path: PathBuf, error: io::Error },

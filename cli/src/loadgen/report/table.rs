@@ -250,8 +250,8 @@ pub(super) fn write_problems(figures: &Figures, out: &mut dyn Write) -> io::Resu
     {
         writeln!(
             out,
-            "RATE NOT KEPT: {} scheduled requests were never sent, the oldest {:.2} s late at \
-             the end; they are in no percentile, the true ones are worse",
+            "RATE NOT KEPT: {} scheduled requests were never sent, the oldest {:.2} s late at the end; the \
+             percentiles omit them, so the true latencies are worse",
             grouped(open.unsent),
             open.unsent_age_seconds
         )?;
@@ -259,7 +259,7 @@ pub(super) fn write_problems(figures: &Figures, out: &mut dyn Write) -> io::Resu
     if figures.unanswered > 0 {
         writeln!(
             out,
-            "UNANSWERED: {} requests were sent and got no reply; they are in no percentile",
+            "UNANSWERED: {} requests were sent and got no reply; the percentiles omit them",
             grouped(figures.unanswered)
         )?;
     }

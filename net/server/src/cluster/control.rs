@@ -232,7 +232,7 @@ impl<'n> Control<'n> {
         }
         if let Some(error) = done.error {
             // Without the state on the disk, votes are not sent: for the others this node does not vote.
-            tracing::error!(%error, "the node's state cannot be written; it is tried again");
+            tracing::error!(%error, "cannot write the node's state; retrying");
         }
     }
 
@@ -344,7 +344,7 @@ impl<'n> Control<'n> {
 
     fn follow_operators(&mut self, now: Time) {
         while let Some(request) = self.shared.admin.take() {
-            tracing::info!(?request, "asked by an operator");
+            tracing::info!(?request, "received an operator request");
             match request {
                 AdminRequest::Leave => {
                     self.leaving_since.get_or_insert(now);
@@ -357,7 +357,7 @@ impl<'n> Control<'n> {
                     let is_adopted =
                         name.is_some_and(|name| self.coordinator.handle_adopt(now, name));
                     if !is_adopted {
-                        tracing::warn!("there was no branch of this node to adopt any more");
+                        tracing::warn!("cannot adopt: this node no longer has a branch of its own");
                     }
                 }
                 AdminRequest::Rebalance(moves) => self.coordinator.handle_rebalance(now, moves),
@@ -560,7 +560,7 @@ impl<'n> Control<'n> {
             match before.member(member.id) {
                 None => tracing::info!("node {} has joined", name(member.id)),
                 Some(older) if older.incarnation < member.incarnation => {
-                    tracing::info!("node {} was started again", name(member.id));
+                    tracing::info!("node {} has restarted", name(member.id));
                 }
                 Some(_) => {}
             }
@@ -574,11 +574,11 @@ impl<'n> Control<'n> {
             if self.silent.contains(id) {
                 tracing::warn!(
                     primaries,
-                    "node {} is taken for dead: it does not answer",
+                    "node {} is considered dead: it does not answer",
                     name(*id)
                 );
             } else {
-                tracing::info!(primaries, "node {} is no member any more", name(*id));
+                tracing::info!(primaries, "node {} is no longer a member", name(*id));
             }
         }
     }
@@ -801,7 +801,7 @@ fn send(dispatcher: &mut Dispatcher<'_>, remote: Remote, envelope: &Envelope) {
         let mut frame = encoder.control();
         envelope.encode(frame.payload());
         if frame.body_mut().len() > CONTROL_BYTES_MAX {
-            tracing::error!("a message of the coordinator is too long to be sent");
+            tracing::error!("a coordinator message is too long to send");
             return;
         }
         frame.finish();

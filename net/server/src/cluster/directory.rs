@@ -91,7 +91,7 @@ impl Directory {
             .iter()
             .any(|place| matches!(place, Place::Foreign | Place::Damaged))
         {
-            tracing::warn!(path = %self.path.display(), "one of two states in the node directory is damaged");
+            tracing::warn!(path = %self.path.display(), "one of the two saved states in the node directory is damaged");
         }
         if let [Place::Blank | Place::Damaged, Place::Blank] = places {
             // Before its first state is stored, a node sends nothing to others.

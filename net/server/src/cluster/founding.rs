@@ -93,15 +93,15 @@ impl Founding {
         Some(match self.expect {
             Some(expect) if here < expect.into() => {
                 format!(
-                    "waits for a cluster: {here} of the {expect} nodes that are to found one are here"
+                    "waiting for a cluster: {here} of the {expect} nodes needed to bootstrap it are present"
                 )
             }
             Some(_) => format!(
-                "waits for a cluster: {here} nodes are here, and the first that --join names is to found it"
+                "waiting for a cluster: {here} nodes are present, and the first node in --join must bootstrap it"
             ),
             None => format!(
-                "waits for a cluster: {met} nodes answer, and none has one; start one of them with --bootstrap-expect {}, \
-                 or without --join",
+                "waiting for a cluster: {met} nodes answer, but none belongs to a cluster; start one of them with \
+                 --bootstrap-expect {}, or without --join",
                 self.named + 1
             ),
         })

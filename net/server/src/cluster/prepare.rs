@@ -24,19 +24,19 @@ const PORT_ATTEMPTS: usize = 16;
 #[non_exhaustive]
 pub enum ClusterStartError {
     #[error(
-        "no port is left for reads of replicas, which take the next one; --port must be below 65535"
+        "no port is left for replica reads, which use the port after --port; --port must be below 65535"
     )]
     NoReplicaPort,
     /// Another process uses the directory, and two must not have the same identity.
     #[error("the node directory {path} is in use by another process", path = .0.display())]
     DirectoryInUse(PathBuf),
     #[error(
-        "cannot use the node directory {path}: {error}; name one that can be written to by --node-dir",
+        "cannot use the node directory {path}: {error}; set --node-dir to a writable directory",
         path = path.display()
     )]
     Directory { path: PathBuf, error: io::Error },
     #[error(
-        "{path} holds no state of a node; name another --node-dir, and this is a new node",
+        "{path} holds no valid node state; use another --node-dir to start as a new node",
         path = .0.display()
     )]
     NoState(PathBuf),
@@ -45,7 +45,7 @@ pub enum ClusterStartError {
         address: SocketAddr,
         error: io::Error,
     },
-    #[error("--announce: a host's name has at most 253 bytes")]
+    #[error("--announce: the host name must be at most 253 bytes")]
     Host,
     #[error("cannot start the thread that writes the node's state: {0}")]
     Thread(io::Error),

@@ -172,15 +172,18 @@ impl Shared {
     /// Logs why this node and `who` refuse each other and how to solve it, but not every time.
     pub(crate) fn warn_refused(&self, refusal: Refusal, who: &str, now: Time) {
         let (kind, advice) = match refusal {
-            Refusal::Proof => (0, "it has another secret: give all nodes the same one"),
+            Refusal::Proof => (
+                0,
+                "it has a different cluster secret: give all nodes the same one",
+            ),
             Refusal::OtherCluster => (
                 1,
-                "it is of another cluster, and clusters do not merge: correct --join, or start one of \
-                 them with a new --node-dir",
+                "it belongs to another cluster, and clusters do not merge: correct --join, or start one of the nodes \
+                 with a new --node-dir",
             ),
             Refusal::Version => (
                 2,
-                "it speaks no version of the protocol that this node speaks: upgrade the older one",
+                "the two nodes have no protocol version in common: upgrade the older one",
             ),
             Refusal::Itself | Refusal::OtherNode => {
                 tracing::debug!(who, ?refusal, "no link");

@@ -104,7 +104,7 @@ impl UserRecords {
             }
             entry.push(b'\n');
             if entry.len() > bytes_max {
-                tracing::warn!("a user has too many rules for other nodes to know");
+                tracing::warn!("an ACL user has too many rules to be sent to other nodes");
                 continue;
             }
             if texts

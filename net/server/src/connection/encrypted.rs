@@ -108,7 +108,7 @@ impl Connection {
         if let Err(error) = taken {
             let reason = match error {
                 Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-                    "what came is not encrypted".to_owned()
+                    "the received data is not encrypted".to_owned()
                 }
                 error => error.to_string(),
             };
@@ -156,7 +156,7 @@ impl Connection {
             return self.receive_encrypted(&begun, dispatcher, pool);
         }
         if tls.is_some_and(|tls| tls.is_required(is_node)) {
-            self.note_refused("what came is not encrypted", dispatcher);
+            self.note_refused("the received data is not encrypted", dispatcher);
             self.abort();
             return Progress::Idle;
         }
@@ -175,9 +175,9 @@ impl Connection {
         };
         let client = address_of(&self.fd);
         if self.session.take_certified(name.clone(), dispatcher) {
-            tracing::debug!(%client, "is the user {name:?} by its certificate");
+            tracing::debug!(%client, "authenticated as user {name:?} by its certificate");
         } else if tls.may_log_refusal(dispatcher.now().time) {
-            tracing::warn!(%client, "there is no user {name:?}, whom its certificate names, or that user is off");
+            tracing::warn!(%client, "the certificate names the user {name:?}, which is unknown or disabled");
         }
     }
 
@@ -195,7 +195,7 @@ impl Connection {
             _ => false,
         };
         if is_late && self.phase == Phase::Open {
-            self.note_refused("the handshake takes too long", dispatcher);
+            self.note_refused("the handshake timed out", dispatcher);
         }
         is_late
     }

@@ -111,7 +111,7 @@ impl<B: Backend> Core<'_, B> {
             }
             self.handle.counters.connections_accepted.add(1);
         } else if !self.has_room_for_unauthenticated() {
-            tracing::debug!("too many connections of nodes that have not proven who they are");
+            tracing::debug!("too many unauthenticated node connections");
             return;
         }
         let now = self.dispatcher.now().time;

@@ -34,17 +34,17 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     for (name, help, value) in [
         (
             "forwards_sent",
-            "Commands sent on to other nodes",
+            "Commands forwarded to other nodes",
             counts.forwards_sent,
         ),
         (
             "forwards_retried",
-            "Commands sent on again, because their owner or a connection had changed",
+            "Commands forwarded again because their owner or a connection changed",
             counts.forwards_retried,
         ),
         (
             "forwards_failed",
-            "Commands sent on that got no reply",
+            "Forwarded commands that got no reply",
             counts.forwards_failed,
         ),
         (
@@ -54,37 +54,37 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "elections",
-            "Decisions of this node that removed or replaced a member that had died",
+            "Decisions by this node to remove or replace a dead member",
             counts.elections,
         ),
         (
             "lost_ranges",
-            "Ranges that such decisions started with a part of their items or none",
+            "Ranges that lost some or all of their items in failovers decided by this node",
             counts.lost_ranges,
         ),
         (
             "divergences",
-            "Branches that this node lived in and that were given up",
+            "Abandoned provisional branches that this node was part of",
             counts.divergences,
         ),
         (
             "aborted_hand_overs",
-            "Hand-overs of primaryships that did not come about in time",
+            "Primary handovers that timed out",
             counts.aborted_hand_overs,
         ),
         (
             "full_syncs",
-            "Ranges that a follower was sent as a whole",
+            "Ranges sent to a follower in a full sync",
             replication.full_syncs,
         ),
         (
             "divergent_keys",
-            "Keys written here that another primary's values replaced",
+            "Keys written on this node and then overwritten by another primary's values",
             replication.divergent_keys,
         ),
         (
             "refused_batches",
-            "Batches of other nodes that a topology forbids",
+            "Replication batches from other nodes refused because the topology forbids them",
             replication.refused_batches,
         ),
     ] {
@@ -101,7 +101,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         };
         detours.get_or_create(&label).set(1);
     }
-    let help = "1: this node reaches a member by way of another, not directly";
+    let help = "1 if this node reaches the member through a relay node";
     registry.register("detour", help, detours);
     let Some(view) = shared.views.current() else {
         return;
@@ -110,7 +110,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     let heard = view.members().iter().filter(|member| member.is_heard());
     let shortage = Shortage::of(view.topology());
     for (name, help, value) in [
-        ("epoch", "Number of the topology", view.topology().epoch().0),
+        ("epoch", "Epoch of the topology", view.topology().epoch().0),
         (
             "members",
             "Members of the cluster",
@@ -118,7 +118,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "members_heard",
-            "Members that were heard of late, this node included",
+            "Members heard from recently, including this node",
             heard.count() as u64,
         ),
         (
@@ -133,12 +133,12 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
         ),
         (
             "provisional",
-            "1: no quorum is heard, and this node serves nevertheless",
+            "1 if this node is serving without a quorum",
             u64::from(status.is_provisional),
         ),
         (
             "ready",
-            "1: a member whose copies are whole",
+            "1 if this node is a member and its copies are complete",
             u64::from(status.is_ready),
         ),
     ] {
@@ -161,17 +161,17 @@ fn register_lags(followers: &[FollowerLag], registry: &mut Registry) {
     for (name, help, family) in [
         (
             "replication_lag_entries",
-            "Writes that a follower has not acknowledged: what a failover to it would lose",
+            "Writes that a follower has not acknowledged and that a failover to it would lose",
             entries,
         ),
         (
             "replication_lag_bytes",
-            "Estimate of the bytes that these writes are",
+            "Estimated bytes of the writes that a follower has not acknowledged",
             bytes,
         ),
         (
             "replication_lag_milliseconds",
-            "Age of the oldest of these writes, at most",
+            "Upper bound on the age of the oldest write that a follower has not acknowledged",
             ms,
         ),
     ] {

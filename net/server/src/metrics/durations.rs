@@ -59,7 +59,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
     let called = called.filter(|(_, durations, _)| durations.count() > 0);
     registry.register(
         "command_duration_seconds",
-        "How long commands took; of the fast ones some are measured, and stand for all",
+        "Command durations; fast commands are sampled and their counts extrapolated",
         Histograms(called.collect()),
     );
 }

@@ -187,7 +187,7 @@ impl InboundNodeSession {
                     if self.is_authenticated() {
                         tracing::warn!(
                             address = ?self.address, %error,
-                            "another node sends what it must not"
+                            "another node violated the protocol"
                         );
                     }
                     (self.leave(Goodbye::Protocol, context), 0)
@@ -301,7 +301,7 @@ impl InboundNodeSession {
         let nodes = context.dispatcher.nodes()?;
         let mut challenge = [0; 32];
         if let Err(error) = getrandom::fill(&mut challenge) {
-            tracing::error!(%error, "no random numbers from the kernel: no links with other nodes");
+            tracing::error!(%error, "cannot accept a node link: getrandom failed");
             return Some(Stop::Close);
         }
         match Welcome::new(hello, &nodes.own(), challenge, context.output.writer()) {

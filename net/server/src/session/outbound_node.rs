@@ -52,7 +52,7 @@ impl OutboundNodeSession {
     fn say_hello(&mut self, nodes: &RemoteNodes<'_>, out: &mut Vec<u8>) -> bool {
         let mut challenge = [0; 32];
         if let Err(error) = getrandom::fill(&mut challenge) {
-            tracing::error!(%error, "no random numbers from the kernel: no links to other nodes");
+            tracing::error!(%error, "cannot open a node link: getrandom failed");
             return false;
         }
         let purpose = match self.name.relay {
@@ -101,7 +101,7 @@ impl OutboundNodeSession {
                     self.handle(id, &frame, output, nodes)
                 }
                 Decoded::Error(error) => {
-                    tracing::warn!(link = ?self.name, %error, "another node sends what it must not");
+                    tracing::warn!(link = ?self.name, %error, "another node violated the protocol");
                     say(Goodbye::Protocol, output)
                 }
             };
@@ -142,7 +142,7 @@ impl OutboundNodeSession {
         match followed {
             Ok(()) => None,
             Err(OutOfStep) => {
-                tracing::warn!(link = ?self.name, "another node sends what it must not");
+                tracing::warn!(link = ?self.name, "another node violated the protocol");
                 say(Goodbye::Protocol, output)
             }
         }

@@ -377,7 +377,7 @@ impl RespSession {
                     free_chains(self.streamed.take(), context);
                     if error == WireError::Tls {
                         let client = &self.client.address;
-                        tracing::info!(%client, "disconnected: it speaks TLS at a port without");
+                        tracing::info!(%client, "disconnected: the client uses TLS on a plaintext port");
                     }
                     error.write_to(context.output.writer());
                     return Stop::Close;

@@ -13,12 +13,14 @@ use crate::unix_socket::UnixSocketError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    #[error("cannot listen on {address}: {error}; choose another port or stop who has it")]
+    #[error(
+        "cannot listen on {address}: {error}; choose another port or stop the process that uses it"
+    )]
     Listen {
         address: SocketAddr,
         error: io::Error,
     },
-    #[error("--bind {0}: this machine has no such address; -{0} lets it be missing")]
+    #[error("--bind {0}: this machine has no such address; write -{0} to make it optional")]
     NoSuchAddress(IpAddr),
     #[error("--bind {0}: this machine has none of these addresses")]
     NoAddress(Bind),
@@ -35,16 +37,16 @@ pub enum StartError {
          sysctl kernel.io_uring_disabled=0"
     )]
     IoUringForbidden(io::Error),
-    #[error("the kernel's io_uring lacks what Fulmar uses; run Linux 6.1 or later")]
+    #[error("the kernel's io_uring lacks features that Fulmar needs; run Linux 6.1 or later")]
     KernelTooOld,
     #[error(
-        "the kernel's io_uring refuses a ring of provided buffers ({0}), as some of Ubuntu 24.04 do \
-         (6.8.0-136 and later); run another kernel"
+        "the kernel's io_uring refuses a ring of provided buffers ({0}), as some Ubuntu 24.04 kernels do (6.8.0-136 \
+         and later); run another kernel"
     )]
     BuffersRefused(io::Error),
     #[error(
-        "the limit of locked memory is {bytes} bytes; {bytes_min} are needed beside what other processes \
-         of this user lock; raise it with `ulimit -l` or LimitMEMLOCK="
+        "the limit of locked memory is {bytes} bytes; {bytes_min} are needed in addition to the memory locked by this \
+         user's other processes; raise it with `ulimit -l` or LimitMEMLOCK="
     )]
     MemlockTooLow { bytes: u64, bytes_min: u64 },
     #[error(
@@ -54,14 +56,14 @@ pub enum StartError {
     TooFewDescriptors { limit: u64, needed: u64, cores: u16 },
     #[error("cannot reserve the shards' memory: {0}; lower --max-memory")]
     Memory(#[from] fulmar_engine::ConfigError),
-    #[error("core {core} does not start: {reason}")]
+    #[error("cannot start core {core}: {reason}")]
     Core { core: usize, reason: String },
     /// The node can't start in its cluster.
     #[error(transparent)]
     Cluster(#[from] ClusterStartError),
     #[error("cannot start a thread: {0}; raise `ulimit -u` or the control group's pids.max")]
     Thread(io::Error),
-    #[error("no random numbers from the kernel: {0}")]
+    #[error("cannot get random numbers from the kernel: {0}")]
     Random(getrandom::Error),
 }
 

@@ -110,7 +110,8 @@ impl Listeners {
         match self.add(port, Service::ClusterClient) {
             Err(StartError::Listen { address, error }) if wanted.is_none() => {
                 tracing::warn!(
-                    "no port for cluster clients, who share the RESP port: {address}: {error}"
+                    "cannot listen on {address}: {error}; cluster clients will share the RESP port unless you set \
+                     --cluster-client-port"
                 );
                 Ok(None)
             }

@@ -73,7 +73,7 @@ impl TlsSettings {
             }
         };
         stream
-            .inspect_err(|error| tracing::error!("no TLS for a connection: {error}"))
+            .inspect_err(|error| tracing::error!("cannot set up TLS for a connection: {error}"))
             .ok()
     }
 
@@ -145,8 +145,8 @@ impl TlsSettings {
         let path = self.config().certificate;
         let path = path.display();
         match self.change(|_| {}) {
-            Ok(()) => tracing::info!("new connections are shown the certificate of {path}"),
-            Err(error) => tracing::warn!("the certificate of {path} is not taken: {error}"),
+            Ok(()) => tracing::info!("reloaded the certificate {path} for new connections"),
+            Err(error) => tracing::warn!("cannot reload the certificate {path}: {error}"),
         }
     }
 
