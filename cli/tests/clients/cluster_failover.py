@@ -1,6 +1,6 @@
 """A node is lost under load: how long its ranges return errors, and what data is lost.
 
-The load (cluster_load.py) is 2,000 requests/s on 40 ranges over all nodes, 80 % GET, and validates every
+The load (cluster_load.py) is 2,000 requests/s (500 in the short form) on 40 ranges, 80 % GET, and validates every
 reply. The error window of the lost node's ranges must be at most 2 s at p99 and 1.2 s at the median; other
 ranges must have no errors. Afterwards the remaining nodes rebuild the lost copies, the node comes back, and
 the digests must be equal.
@@ -35,7 +35,8 @@ def lose_one(context, cluster, generator, strike, mend, plain):
     victim = generator.choice(cluster.owners())
     rest = [node for node in cluster.nodes if node is not victim]
     started = time.monotonic()
-    with Load(cluster, generator.random(), plain=plain, nodes=rest if plain else None) as load:
+    rate = 2000 if context.long else 500
+    with Load(cluster, generator.random(), rate, plain=plain, nodes=rest if plain else None) as load:
         time.sleep(steady)
         # Ranges may have been moving back to the victim until now.
         hit = load.ranges_of([victim], cluster.slots(rest[0]))

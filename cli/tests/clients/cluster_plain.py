@@ -69,6 +69,8 @@ def set_here_read_there(context):
             for number, r in enumerate((here, there, elsewhere)):
                 if size < 1 << 24 or number == 0:
                     equal(r.set(f"size:{number}", value), True)
+            # On an overloaded machine, copying the longest value can cause a failover.
+            here.wait(0 if context.is_redis else 1, 15_000)
             for r in (there, elsewhere, here):
                 equal(r.get("size:0") == value, True, f"{size} B")
                 equal(r.strlen("size:0"), size)

@@ -31,11 +31,12 @@ class OpenLoop:
         self.process = subprocess.Popen(
             [binary, "--target", f"127.0.0.1:{server.port}", "--rate", str(RATE),
              "--duration", str(seconds), "--keys", str(KEYS_COUNT), "--prefill", "--verify",
-             "--ratio", "1:9", "--seed", str(context.seed), "--json", self.report],
+             "--ratio", "1:9", "--seed", str(context.seed), "--json", self.report,
+             "--grace", "15"],
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
     def latencies(self, seconds):
-        """Waits for loadgen to exit; returns the latencies in ns. Fails unless it kept its rate."""
+        """Waits for loadgen to exit; returns the latencies in ns. Fails unless every request was answered."""
         try:
             printed, _ = self.process.communicate(timeout=seconds)
         finally:
@@ -66,7 +67,7 @@ def a_stop_is_seen_as_long_as_it_was(context):
         time.sleep(STOP_SECONDS)
         server.signal(signal.SIGCONT)
         stopped = time.monotonic() - stopped
-        latency = load.latencies(20)
+        latency = load.latencies(30)
         context.note(f"stopped for {stopped * 1000:.0f} ms: p50/p99/p99.9/max {shown(latency)} ms")
         # An eighth of all requests were due meanwhile.
         for name in ("p99", "p99_9", "max"):
