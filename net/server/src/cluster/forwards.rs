@@ -430,6 +430,10 @@ impl Forwards {
             if let Some(mut forward) = self.take(id) {
                 forward.reply.extend_from_slice(bytes);
                 let reply = std::mem::take(&mut forward.reply);
+                // An error says nothing about an earlier attempt.
+                if forward.may_be_executed() && reply.starts_with(b"-") {
+                    return self.fail(&forward, Failure::Unknown);
+                }
                 self.leave(&forward, Reply::Bytes(reply));
             }
             return;
@@ -466,6 +470,10 @@ impl Forwards {
             // The command has waited at the owner, and later ones may have been executed since.
             ForwardStatus::TryAgain if waited_ms + RETRY_MS_MAX >= DEFERRED_MS_MAX => {
                 return self.fail(&forward, Failure::NotExecuted);
+            }
+            // The owner has no quorum. If the write were sent again, it would come after the client's next commands.
+            ForwardStatus::Down if knows == forward.epoch_sent && forward.may_write() => {
+                return self.fail(&forward, Failure::Down);
             }
             ForwardStatus::Refused => return self.fail(&forward, Failure::TooLong),
             ForwardStatus::Moved if knows >= epoch => {
@@ -1056,11 +1064,36 @@ mod tests {
     }
 
     #[test]
+    fn a_refused_write_is_unknown_if_an_earlier_attempt_was_lost() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let [first, second, third] = [1, 2, 3].map(|number| {
+            let mut write = forward(number, true);
+            (write.id, write.was_sent) = (CommandId::Set, number > 1);
+            insert(&mut forwards, write)
+        });
+        for id in [first, second] {
+            forwards.handle_status(&status(id, ForwardStatus::Down, 5), Epoch(5), Time(0));
+        }
+        forwards
+            .handle_reply(third, b"-BUSY\r\n", true)
+            .expect("in step");
+        let expected = [
+            (1, Failure::Down),
+            (2, Failure::Unknown),
+            (3, Failure::Unknown),
+        ];
+        assert_eq!(
+            filled(&mut forwards),
+            expected.map(|(number, why)| (number, Err(why)))
+        );
+    }
+
+    #[test]
     fn at_the_deadline_clients_are_told_what_is_known() {
         let mut forwards = Forwards::new(1_000, 1_000_000);
         for (number, why) in [(1, ForwardStatus::Down), (2, ForwardStatus::TryAgain)] {
             let id = insert(&mut forwards, forward(number, true));
-            forwards.handle_status(&status(id, why, 5), Epoch(5), Time(0));
+            forwards.handle_status(&status(id, why, 4), Epoch(5), Time(0));
         }
         let id = insert(&mut forwards, forward(3, true));
         insert(&mut forwards, forward(4, true));

@@ -465,11 +465,16 @@ fn refuse_keys(
     if !spec.is_write() || serving(context) != Some(Serving::Reads) {
         return None;
     }
-    // The error is final. A write that was sent again would come after the client's next commands.
-    Some(match is_ahead(forwarded, context) {
-        true => ForwardOutcome::Later,
-        false => put_error(forwarded, &CommandError::ClusterDownReadsOnly, context),
-    })
+    if is_ahead(forwarded, context) {
+        return Some(ForwardOutcome::Later);
+    }
+    // With the command's own epoch this is final.
+    Encoder::new(context.output.writer()).status(&Status {
+        request: forwarded.request,
+        status: ForwardStatus::Down,
+        epoch: forwarded.head.fence.epoch,
+    });
+    Some(ForwardOutcome::Done)
 }
 
 /// Whether a write was sent before this node became the owner of its keys. It was meant for an earlier owner,
