@@ -124,6 +124,12 @@ fn schedules_keep_the_invariants() {
     judge(&run_all(seeds.collect(), 0), started);
 }
 
+/// A failover that arrives as a delta rightly loses a write that only the cut-off side has.
+#[test]
+fn topologies_that_arrive_as_deltas_are_checked() {
+    judge(&run_all(vec![51_179], 0), Instant::now());
+}
+
 #[test]
 fn large_clusters_keep_the_invariants() {
     let started = Instant::now();

@@ -116,10 +116,10 @@ impl Acknowledged {
         term: Term,
         has: Held,
     ) -> Verdict {
-        let built = self
-            .builds
-            .iter()
-            .find(|build| Arc::ptr_eq(&build.topology, topology));
+        // A topology that arrived as a delta is equal to the one that was built, but not the same.
+        let builds = || self.builds.iter().rev();
+        let same = builds().find(|build| Arc::ptr_eq(&build.topology, topology));
+        let built = same.or_else(|| builds().find(|build| build.topology == *topology));
         let Some(Build {
             voters, successors, ..
         }) = built.filter(|_| term == topology.epoch())
