@@ -344,6 +344,10 @@ local t = {} for k in pairs(struct) do t[#t + 1] = k end table.sort(t) return t
 local t = {} for k in pairs(bit) do t[#t + 1] = k end table.sort(t) return t
 return type(getmetatable(_G))
 return rawget(_G, 'x')
+return {rawget(_G, 'type') == type, rawget(redis, 'call') == redis.call, next(bit) ~= nil}
+table.insert(redis, 1)
+return _G[{}]
+return loadstring('\27Lua')
 return loadstring('return 5')()
 return {loadstring('return +') == nil, select(2, loadstring('return +'))}
 return loadstring(string.dump(function() return 5 end)) == nil
@@ -521,6 +525,10 @@ cjson.encode_max_depth(2) local r = {pcall(cjson.encode, {{{}}})} cjson.encode_m
 cjson.decode_max_depth(2) local r = {pcall(cjson.decode, '[[[]]]')} cjson.decode_max_depth(1000) return r
 cjson.encode_invalid_numbers('null') local s = cjson.encode({1/0}) cjson.encode_invalid_numbers(false) return s
 return cjson.encode_number_precision(17)
+return cjson.encode_invalid_numbers('x')
+return cjson.encode_max_depth(1, 2)
+local json = cjson.new() json.encode_invalid_numbers(true) return {json.encode({1/0, -1/0}), pcall(cjson.encode, 1/0)}
+return {cjson.decode('"a\nb"'), cjson.decode('-0x1F')}
 return cjson.encode_sparse_array('x')
 """,
     "cmsgpack": r"""
@@ -597,6 +605,63 @@ return {bit.rol(0x12345678, 8), bit.ror(0x12345678, 8), bit.bswap(0x12345678)}
 return bit.band('x', 3)
 return bit.band()
 """,
+}
+
+# Lua's own functions take hours for these, or give no chance to end the script.
+ENDLESS_STEPS = [line.strip() for line in r"""
+    xpcall(function() while true do end end, function() while true do end end)
+    string.find(('a'):rep(60), ('a*'):rep(20) .. 'b')
+    for _ in string.gfind(('a'):rep(1e6), 'a-b') do end
+    string.match(('('):rep(1e6), '%b()')
+    string.gsub(('a'):rep(1e6), '[' .. ('b'):rep(1e5) .. 'a]*c', '')
+    local text, part = ('a'):rep(2e6), ('a'):rep(1e6) .. 'b' while true do text:find(part, 1, true) end
+    while true do string.rep('', 2^31 - 1) end
+    while true do table.insert({}, 1 - 2^31, 1) end
+    local t = {} for i = 29, 0, -1 do t[2^i] = 1 end while true do table.foreachi(t, math.randomseed) end
+    local s, t = ('\0'):rep(1e5), {} for i = 1, 1e5 do t[i] = s end table.sort(t)
+    local function f(n) if n > 0 then coroutine.wrap(f)(n - 1) coroutine.wrap(f)(n - 1) end end f(60)
+    loadstring('return ' .. ('a or '):rep(1e6) .. 'a')
+    local t = {1} for i = 1, 30 do t = {t, t} end while true do pcall(cjson.encode, t) end
+    local t = {1} for i = 1, 15 do t = {t, t, t, t} end while true do pcall(cmsgpack.pack, t) end
+""".strip().splitlines()]
+
+# Single steps that would take gigabytes, and a part of their replies. The key `long` has 4 MB.
+MANY = "local s, t = redis.call('get', 'long'), {} for i = 1, 500 do t[i] = s end "
+HUGE_STEPS = [
+    (MANY + "return struct.pack(('c0'):rep(500), unpack(t))", "not enough memory"),
+    (MANY + "return cmsgpack.pack(t)", "not enough memory"),
+    (MANY + "return math.max(unpack(t))", "not enough memory"),
+    (MANY + "redis.log(redis.LOG_DEBUG, unpack(t)) return 'logged'", "logged"),
+    (MANY + "return redis.call('mset', unpack(t))", "the command is too long"),
+    (MANY + "local function f() return (string.gsub('ab', '.', function(c) return c == 'a' and s or f() end)) end f()",
+     "not enough memory"),
+    ("local t = {} for i = 1, 500 do t[i] = 'long' end return #redis.call('mget', unpack(t))", "not enough memory"),
+    ("return cmsgpack.unpack(('\\1'):rep(8e6))", "too many return values"),
+    ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
+    ("return " + "a or " * 1_000_000 + "a", "takes too much memory or time"),
+]
+
+# Turns values into a text that does not depend on the order in tables.
+SHOW = """local function show(value)
+    if type(value) ~= 'table' then return type(value) .. ':' .. tostring(value) end
+    local all = {}
+    for key, inner in pairs(value) do all[#all + 1] = show(key) .. '=' .. show(inner) end
+    table.sort(all)
+    return '{' .. table.concat(all, ',') .. '}'
+end """
+JSON_PARTS = (rb'[ [ ] ] { } , , : " " "a" "a": [1, {"k": \ \n \u \u00e9 \ud83d \ude00 \u0000 0 1 25 - + . e E e+ 1e400 0x1f '
+              rb"true false null nul inf Infinity nan NaN g").split() + [b" ", b"\n", b"\0", b"\xff"]
+# Scripts that decode ARGV[1], and the parts of which that is made.
+DECODERS = {
+    "return show(cjson.decode(ARGV[1]))": [part for part in JSON_PARTS if part != b"0x1f"],
+    "local json = cjson.new() json.decode_invalid_numbers(false) return show(json.decode(ARGV[1]))": JSON_PARTS,
+    "return show(cjson.encode(cjson.decode('[' .. ARGV[1] .. ']')))": [b"1", b"0", b".", b"e", b"-", b",", b"99999", b'"/"'],
+    "local all = {cmsgpack.unpack(ARGV[1])} return {show(all), cmsgpack.pack(all[1])}":
+        [bytes([byte]) for byte in b"\0\0\0\1\2\x7f\x80\x81\x90\x91\x92\xa0\xa1\xc0\xc1\xc2\xc3\xca\xcc\xcd\xce\xd0\xd1\xd2\xd9"
+         b"\xda\xdc\xde\xe0\xff"],
+    "return show({struct.unpack(ARGV[1], '\\2abc\\0\\255\\254\\1' .. ('\\3xy'):rep(6))})":
+        b"b B h H i i3 I2 l f d s c c2 Bc0 x < > ! !2 z".split(),
+    "return struct.pack(ARGV[1], 1, -2, 300, 'text', 5.5)": b"b B h i i3 I2 l f d s c c2 c0 x < > ! !2 !3".split(),
 }
 
 # Commands, one after the other, on a server without scripts; `sha:` and `SHA:` are the SHA-1 of what follows.

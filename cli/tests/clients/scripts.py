@@ -41,21 +41,13 @@ def evaluate(link, script, keys=(), *arguments):
 
 # ---- fixed scripts
 
-# Scripts with these substrings use features that differ on purpose or are missing: see docs/differences.md.
-DIFFERENT = ("cjson.new", "cjson.encode_", "cjson.decode_", "in pairs(", "'info'", "'@named'", "{err = 5}",
-             "'markdown'")
-# In these groups any two errors match, because Fulmar words its own messages.
-OWN_WORDS = ("cjson", "cmsgpack", "struct", "numbers", "errors", "tables")
+# Scripts with these substrings use features that differ on purpose or are missing: see docs/scripts.md.
+DIFFERENT = ("'info'", "pairs(_G)", "pairs(cmsgpack)", "'markdown'")
 
 
 def given(text):
     """The scripts that are compared."""
     return [script for script in cases.given(text) if not any(word in script[1] for word in DIFFERENT)]
-
-
-def is_same(group, want, got):
-    """Whether a reply is what it should be."""
-    return want == got or group in OWN_WORDS and want[:1] == got[:1] == b"-"
 
 
 class Side:
@@ -85,7 +77,7 @@ def dialogues(context):
         def compare(group, command, fresh):
             want, got = (side.answer((FRESH if fresh else b"") + encode(*command), 2 * fresh) for side in sides)
             require(isinstance(want, bytes), f"the referee does not answer {command}: {want}")
-            if not is_same(group, want, got):
+            if want != got:
                 text = f"{command} [{group}, RESP{protocol}]:\n  want {want!r:.300}\n  got  {got!r:.300}"
                 differences[group].setdefault(str(command), text)
                 require(server.is_alive(), f"the server ended:\n{text}")
@@ -110,7 +102,7 @@ def pipelined(context):
     """The same scripts, pipelined between other commands and split at random: all replies arrive in order."""
     generator = random.Random(context.seed)
     with context.serve_referee() as referee, context.serve() as server:
-        for group in sorted(cases.GIVEN.keys() - set(OWN_WORDS)):
+        for group in cases.GIVEN:
             # redis-server's clock does not advance within a pipeline.
             scripts = [script for script in given(cases.GIVEN[group]) if "'px', 20" not in script[1]]
             payload = b"".join(FRESH + encode(*script) + encode("MGET", "s", "n", "k") for script in scripts)
@@ -372,6 +364,20 @@ def random_scripts(context):
         context.note(f"{rounds * ROUND_STEPS} scripts, {twins.errors} of them ended with an error")
 
 
+@check(timeout=60, shards=(1,), dispatch=("borrow",))
+def random_decoding(context):
+    """cjson, cmsgpack and struct decode random input to the same values or errors as in redis-server."""
+    generator = random.Random(context.seed)
+    with context.serve_referee() as referee, context.serve() as server:
+        twins = Twins(referee, server)
+        for script, parts in cases.DECODERS.items():
+            for _ in range(50_000 if context.long else 1500):
+                text = b"".join(generator.choices(parts, k=generator.choice((1, 2, 3, 5, 8))))
+                difference = twins.difference(2, "EVAL", cases.SHOW + script, 0, text)
+                require(not difference, f"{script} of {text!r}: {difference}")
+        context.note(f"{twins.errors} inputs were refused")
+
+
 # ---- atomicity
 
 def call_of(script, accounts, *arguments, declared=True):
@@ -497,6 +503,28 @@ def bounds_of_time(context):
         with Connection(server.port) as leaving:
             leaving.send(encode("EVAL", endless[0], 0))
         still_serves(server.port)
+
+
+@check(timeout=120, shards=(1,), dispatch=("borrow",), only="fulmar")
+def long_steps(context):
+    """A script can be killed inside any function, and the memory that functions use counts towards its limit."""
+    with context.serve(max_memory="512MiB") as server, Connection(server.port) as link, Connection(server.port) as other:
+        other.ok("SUBSCRIBE", "begun")
+        for script in cases.ENDLESS_STEPS:
+            link.send(encode("EVAL", f"redis.call('publish', 'begun', '') {script}", 0))
+            other.reply()
+            time.sleep(0.1)
+            with Connection(server.port) as killer:
+                started = time.monotonic()
+                equal(killer.call("SCRIPT", "KILL"), b"OK", script)
+                equal(str(link.reply())[:len(KILLED)], KILLED, script)
+                context.target(time.monotonic() - started < 0.5, f"{script} ends soon")
+        link.ok("SET", "long", bytes(4_000_000))
+        for script, want in cases.HUGE_STEPS:
+            reply = link.call("EVAL", script, 0)
+            require(want in str(reply), f"{script:.200}: {reply!r:.200}")
+        peak = status_field(server.pid, "VmHWM") - status_field(server.pid, "RssFile")
+        require(peak < 128 << 20, f"{peak >> 20} MiB were used")
 
 
 @check(timeout=30)

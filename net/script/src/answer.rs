@@ -4,21 +4,23 @@ use std::ffi::c_int;
 
 use fulmar_protocol::{CommandError, ReplySink};
 
+use crate::lua::{Item, Stack};
 use crate::number::format_general;
-use crate::stack::{Item, Stack};
 
 /// The most levels of nested tables. Deeper ones are replaced by an error.
 const DEPTH_MAX: usize = 1_000;
 
 /// The most bytes of a reply. A table that occurs in others several times counts each time.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
+/// What a table counts beside its values, since it takes long to find out which kind of reply it is.
+const TABLE_BYTES: usize = 64;
 
 /// Replies with the value on top of the stack.
 ///
 /// # Errors
 /// If the reply would be too long. Then nothing is written.
 pub(crate) fn answer(
-    stack: &mut Stack,
+    stack: &mut Stack<'_>,
     is_resp3: bool,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
@@ -35,10 +37,10 @@ pub(crate) fn too_long() -> CommandError {
 }
 
 /// Subtracts the size of a value from the bytes that are left; false if it is larger.
-fn fits(stack: &mut Stack, at: c_int, depth: usize, left: &mut usize) -> bool {
+fn fits(stack: &mut Stack<'_>, at: c_int, depth: usize, left: &mut usize) -> bool {
     let (bytes, is_table) = match stack.item(at) {
         Item::Text(text) => (text.len(), false),
-        Item::Table => (0, depth < DEPTH_MAX),
+        Item::Table => (TABLE_BYTES, depth < DEPTH_MAX),
         _ => (0, false),
     };
     // With its header and line breaks.
@@ -52,15 +54,15 @@ fn fits(stack: &mut Stack, at: c_int, depth: usize, left: &mut usize) -> bool {
         stack.push_nil();
         while fits && stack.next(at) {
             fits = (top + 1..=top + 2).all(|at| self::fits(stack, at, depth + 1, left));
-            stack.truncate(top + 1);
+            stack.set_top(top + 1);
         }
-        stack.truncate(top);
+        stack.set_top(top);
         fits
     }
 }
 
 fn answer_at(
-    stack: &mut Stack,
+    stack: &mut Stack<'_>,
     at: c_int,
     (depth, is_resp3): (usize, bool),
     reply: &mut dyn ReplySink,
@@ -77,14 +79,14 @@ fn answer_at(
                 true => answer_table(stack, at, (depth + 1, is_resp3), reply),
                 false => reply.error(&CommandError::script("ERR reached lua stack limit")),
             }
-            stack.truncate(top);
+            stack.set_top(top);
         }
         _ => reply.null(),
     }
 }
 
 /// Leaves values on the stack.
-fn answer_table(stack: &mut Stack, at: c_int, depth: (usize, bool), reply: &mut dyn ReplySink) {
+fn answer_table(stack: &mut Stack<'_>, at: c_int, depth: (usize, bool), reply: &mut dyn ReplySink) {
     let value = stack.top() + 1;
     if let Item::Text(text) = field(stack, at, value, "err") {
         let end = text.iter().rposition(|byte| !b"\r\n".contains(byte));
@@ -121,40 +123,44 @@ fn answer_table(stack: &mut Stack, at: c_int, depth: (usize, bool), reply: &mut 
             return reply.verbatim(&String::from_utf8_lossy(text));
         }
     }
-    stack.truncate(value - 1);
+    stack.set_top(value - 1);
     let mut count = 0;
     while stack.push_element(at, count + 1) {
-        stack.truncate(value - 1);
+        stack.set_top(value - 1);
         count += 1;
     }
     reply.array(usize::try_from(count).unwrap_or_default());
     for number in 1..=count {
-        stack.truncate(value - 1);
+        stack.set_top(value - 1);
         stack.push_element(at, number);
         answer_at(stack, value, depth, reply);
     }
 }
 
 /// Reads a field of a table. Its value is then on top of the stack, at `value`.
-fn field<'s>(stack: &'s mut Stack, table: c_int, value: c_int, name: &str) -> Item<'s> {
-    stack.truncate(value - 1);
+fn field<'s>(stack: &'s mut Stack<'_>, table: c_int, value: c_int, name: &str) -> Item<'s> {
+    stack.set_top(value - 1);
     stack.push_field(table, name);
     stack.item(value)
 }
 
-fn pairs_count(stack: &mut Stack, table: c_int) -> usize {
+fn pairs_count(stack: &mut Stack<'_>, table: c_int) -> usize {
     let mut count = 0;
     for_each_pair(stack, table, |_, _| count += 1);
     count
 }
 
 /// Calls `visit` with the stack index of each key. The value is at the next index, on top.
-fn for_each_pair(stack: &mut Stack, table: c_int, mut visit: impl FnMut(&mut Stack, c_int)) {
+fn for_each_pair(
+    stack: &mut Stack<'_>,
+    table: c_int,
+    mut visit: impl FnMut(&mut Stack<'_>, c_int),
+) {
     stack.push_nil();
     let key = stack.top();
     while stack.next(table) {
         visit(stack, key);
-        stack.truncate(key);
+        stack.set_top(key);
     }
 }
 

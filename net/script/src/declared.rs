@@ -24,7 +24,7 @@ const OPAQUE: [&[u8]; 7] = [
 /// Whether a script can use only the keys that it declares. False if that is not certain.
 #[must_use]
 pub fn declares_all_keys(text: &[u8]) -> bool {
-    let Some(tokens) = tokens(text).filter(|tokens| tokens.len() <= TOKENS_MAX) else {
+    let Some(tokens) = tokens(text, TOKENS_MAX) else {
         return false;
     };
     let proof = Proof {

@@ -3,52 +3,65 @@
 use std::fmt::Display;
 
 use fulmar_protocol::CommandError;
-use mlua::{Lua, Table, Value};
 
 use crate::digest::Digest;
-use crate::raise::{SCRIPT_NAME, error_value, script_line};
-use crate::stack::{Item, Stack};
+use crate::lua::{End, Item, Raised, Returned, Stack};
 
-/// The error handler of `lua_pcall`: returns a table with the error's text and the script's line.
-pub(crate) fn handle_error(lua: &Lua, error: Value) -> mlua::Result<Table> {
-    let error = error_value(lua, error)?;
-    let located = lua.create_table()?;
-    let text = match &error {
-        Value::Table(table) => table.raw_get("err")?,
-        Value::String(text) => {
-            Value::String(lua.create_string([b"ERR ", &*text.as_bytes()].concat())?)
-        }
-        other => Value::String(lua.create_string(format!("ERR {}", other.to_string()?))?),
-    };
-    located.raw_set("err", text)?;
-    located.raw_set("line", script_line(lua))?;
-    Ok(located)
+/// The name of a script's text in error messages, as in Redis.
+pub(crate) const SCRIPT_NAME: &str = "@user_script";
+
+/// The handler for errors that a script does not catch: notes the line, while the failed function is still running.
+pub(crate) fn handle_error(stack: &mut Stack<'_>) -> Returned {
+    stack.state.note_place(|| stack.place());
+    Ok(End::Values(1))
 }
 
-/// The error reply for the client, from the result of [`handle_error`] on top of the stack. If the script was stopped,
-/// `ending` is the reason, and replaces the text.
-pub(crate) fn failure(stack: &mut Stack, digest: Digest, ending: Option<&str>) -> CommandError {
-    let error = stack.top();
-    if !matches!(stack.item(error), Item::Table) {
-        // Lua had no memory left for the handler.
-        return out_of_memory(digest);
+/// The error reply for a script that has raised an error, or was ended for the reason `ending`.
+pub(crate) fn failure(
+    stack: &mut Stack<'_>,
+    digest: Digest,
+    raised: &Raised,
+    ending: Option<&str>,
+) -> CommandError {
+    let place = stack.state.place.take();
+    let mut text = match (raised, ending) {
+        (_, Some(ending)) => ending.as_bytes().to_vec(),
+        (Raised::Top, None) => error_text(stack),
+        (_, None) => return out_of_memory(digest),
+    };
+    // Redis reads it as a string of C.
+    text.truncate(memchr::memchr(0, &text).unwrap_or(text.len()));
+    match place {
+        Some(place) => failed_in(text, digest, &place.source, place.line),
+        None => failed_at(text, digest, 1),
     }
-    stack.push_field(error, "err");
-    stack.push_field(error, "line");
-    let text = match (stack.item(error + 1), ending) {
-        (Item::Text(text), None) => text.to_vec(),
-        (_, ending) => ending.unwrap_or("ERR unknown error").as_bytes().to_vec(),
+}
+
+/// The text for the error on top of the stack.
+fn error_text(stack: &mut Stack<'_>) -> Vec<u8> {
+    let error = stack.top();
+    let text = match stack.item(error) {
+        Item::Table => {
+            stack.push_field(error, "err");
+            return stack.as_text(-1).unwrap_or(b"ERR unknown error").to_vec();
+        }
+        Item::Boolean(true) => b"true",
+        Item::Boolean(false) => &b"false"[..],
+        _ => {
+            let name = stack.type_name(error);
+            stack.as_text(error).unwrap_or(name.as_bytes())
+        }
     };
-    let line = match stack.item(error + 2) {
-        Item::Number(line) => line,
-        _ => 1.0,
-    };
-    failed_at(text, digest, line)
+    [b"ERR ", text].concat()
 }
 
 /// An error with the digest and the line of the script at its end.
-pub(crate) fn failed_at(mut text: Vec<u8>, digest: Digest, line: impl Display) -> CommandError {
-    text.extend_from_slice(format!(" script: {digest}, on {SCRIPT_NAME}:{line}.").as_bytes());
+pub(crate) fn failed_at(text: Vec<u8>, digest: Digest, line: impl Display) -> CommandError {
+    failed_in(text, digest, SCRIPT_NAME, line)
+}
+
+fn failed_in(mut text: Vec<u8>, digest: Digest, source: &str, line: impl Display) -> CommandError {
+    text.extend_from_slice(format!(" script: {digest}, on {source}:{line}.").as_bytes());
     CommandError::script(text)
 }
 

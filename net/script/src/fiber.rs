@@ -10,14 +10,18 @@ use std::rc::Rc;
 use corosensei::Coroutine;
 use corosensei::stack::DefaultStack;
 
+use crate::lua::Raised;
+
 /// Scripts and their pattern matching can be deeply recursive. Only pages that are used take memory.
 const STACK_BYTES: usize = 16 << 20;
 
 /// It is told whether to begin another call, and yields the result of a call if there is one.
-type Yielder = corosensei::Yielder<bool, Option<bool>>;
+type Yielder = corosensei::Yielder<bool, Option<Ending>>;
+/// The result of a call.
+type Ending = Result<(), Raised>;
 
 /// Calls one function again and again. A call can suspend itself, by [`Suspender`].
-pub(crate) struct Fiber(Coroutine<bool, Option<bool>, ()>);
+pub(crate) struct Fiber(Coroutine<bool, Option<Ending>, ()>);
 
 /// Suspends the fiber that was created with it.
 #[derive(Default)]
@@ -35,7 +39,7 @@ impl Drop for Call<'_> {
 impl Fiber {
     pub(crate) fn new(
         suspender: Rc<Suspender>,
-        mut function: impl FnMut() -> bool + 'static,
+        mut function: impl FnMut() -> Ending + 'static,
     ) -> io::Result<Self> {
         let body = move |yielder: &Yielder, mut continues| {
             while continues {
@@ -51,7 +55,7 @@ impl Fiber {
     }
 
     /// Continues the suspended call, or begins a new one. Returns its result; `None` if it is suspended.
-    pub(crate) fn resume(&mut self) -> Option<bool> {
+    pub(crate) fn resume(&mut self) -> Option<Ending> {
         self.0.resume(true).as_yield().flatten()
     }
 }

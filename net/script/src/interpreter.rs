@@ -1,42 +1,36 @@
 //! The Lua interpreter of a core, which compiles each script once, and runs one script at a time.
 
 use std::ffi::c_int;
+use std::io;
 use std::rc::Rc;
 
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Outcome, ValueSink};
-use mlua::chunk::ChunkMode;
-use mlua::{Error, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 
 use crate::answer::answer;
 use crate::digest::{Digest, DigestMap};
-use crate::failure::{failure, handle_error};
+use crate::failure::{SCRIPT_NAME, failure, handle_error};
 use crate::fiber::Fiber;
 use crate::host::{Host, Script};
-use crate::libraries;
+use crate::lua::{Lua, Raised, Stack};
 use crate::plain::Program;
-use crate::raise::{SCRIPT_NAME, error_value};
 use crate::shebang::read_shebang;
-use crate::stack::Stack;
 use crate::state::State;
+use crate::{libraries, sandbox};
 
-/// The number of Lua instructions between two checks of a script's running time. One of them can take long, such as a
-/// call of `string.rep`.
-const INSTRUCTIONS_PER_CHECK: u32 = 250;
 /// The most bytes in the texts of compiled scripts. Beyond this all of them are dropped.
 const TEXTS_BYTES_MAX: usize = 2 << 20;
-const PROGRAM: &str = include_str!("sandbox.lua");
 
 struct Compiled {
     /// Its index in the table of compiled functions.
-    number: i64,
+    number: c_int,
     /// Its program, if it runs without Lua.
     plain: Option<Program>,
     /// Whether it may write according to its first line, if that is a shebang.
     writes: Option<bool>,
 }
 
-/// Stack indices of what all scripts need, at the bottom of the stack: first Lua's table of global variables.
+/// Stack indices of what all scripts need, at the bottom of the stack: first the real table of global variables.
 const GLOBALS: c_int = 1;
 /// The function [`handle_error`].
 const ERROR_HANDLER: c_int = 2;
@@ -54,80 +48,44 @@ const RUNS_PER_TABLE: u32 = 256;
 /// The Lua interpreter of a core.
 pub struct Interpreter {
     compiled: DigestMap<Compiled>,
-    functions: Table,
     /// The length of their texts.
     texts_bytes: usize,
-    /// The number of scripts that were run with Lua.
-    runs: u32,
     /// The script that has begun and not ended.
     running: Option<Digest>,
-    /// Calls the function on top of the stack. It is dropped before `lua`.
+    /// Calls the function on top of the stack.
     fiber: Fiber,
-    stack: Stack,
-    lua: Lua,
-    /// Lua's functions have pointers to it, so it is dropped after `lua`.
-    state: Rc<State>,
+    lua: Rc<Lua>,
 }
 
 impl Interpreter {
     /// Creates an interpreter whose scripts may use `script_bytes_max` each. `seed` is for `math.random`.
     ///
     /// # Errors
-    /// If there is not enough memory for Lua itself.
-    pub fn new(script_bytes_max: usize, seed: u32) -> mlua::Result<Self> {
-        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
-        let lua = Lua::new_with(libraries, LuaOptions::new())?;
-        let state = Rc::new(State::new(&lua, script_bytes_max));
-        let globals = lua.globals();
-        let parts = lua.create_table()?;
-        libraries::add_to(&parts, &lua, &state)?;
-        let watched = Rc::clone(&state);
-        parts.raw_set(
-            "check",
-            lua.create_function(move |lua, ()| watched.check(lua))?,
-        )?;
-        parts.raw_set("loadstring", lua.create_function(load_string)?)?;
-        parts.raw_set("error_value", lua.create_function(error_value)?)?;
-        let ended = Rc::clone(&state);
-        let is_over = lua.create_function(move |_, ()| Ok(ended.ending.get().is_some()))?;
-        parts.raw_set("is_over", is_over)?;
-        let program = lua.load(PROGRAM).set_name("=sandbox");
-        let sandbox: Table = program.call((&globals, parts))?;
-        lua.set_globals(sandbox)?;
-        let watched = Rc::clone(&state);
-        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
-        lua.set_global_hook(triggers, move |lua, _| {
-            watched.check(lua).map(|()| VmState::Continue)
-        })?;
-        libraries::random::seed(&state, seed);
-        let (handle_error, functions) = (lua.create_function(handle_error)?, lua.create_table()?);
-        let bottom = [
-            Value::Table(globals),
-            Value::Function(handle_error),
-            Value::Table(functions.clone()),
-            Value::Nil,
-            Value::Nil,
-        ];
-        let stack = Stack::bottom(&lua, bottom)?;
-        let (mut called, shared, weak) = (stack.clone(), Rc::clone(&state), lua.weak());
+    /// If there is no memory for its machine stack.
+    pub fn new(script_bytes_max: usize, seed: u32) -> io::Result<Self> {
+        let lua = Rc::new(Lua::new(State::new(script_bytes_max)));
+        libraries::math::seed(lua.state(), seed);
+        let mut stack = lua.stack();
+        sandbox::build(&mut stack);
+        stack.push_function(handle_error, 0);
+        assert_eq!(stack.push_table(), FUNCTIONS);
+        stack.set_top(ARGV.0);
+        let shared = Rc::clone(&lua);
         let call = move || {
-            let lua = weak.upgrade();
-            let has_returned = shared.with_memory_limit(&lua, || called.call(ERROR_HANDLER));
-            let has_succeeded = has_returned && shared.ending.get().is_none();
+            let mut stack = shared.stack();
+            stack.plan_check();
+            let result = stack.call(0, Some(1), Some(ERROR_HANDLER));
+            let must_end = stack.state.must_end();
             // Here it can be suspended. Only the result is left for later.
-            shared.tidy(&lua);
-            has_succeeded
+            tidy(&stack);
+            if must_end { Err(Raised::Limit) } else { result }
         };
         Ok(Self {
             compiled: DigestMap::default(),
-            functions,
             texts_bytes: 0,
-            runs: 0,
             running: None,
-            fiber: Fiber::new(Rc::clone(&state.suspender), call)?,
-            stack,
+            fiber: Fiber::new(Rc::clone(&lua.state().suspender), call)?,
             lua,
-            state,
         })
     }
 
@@ -158,19 +116,15 @@ impl Interpreter {
         }
         let may_write = script.may_write && compiled.writes != Some(false);
         if let Some(program) = &compiled.plain {
-            let limits = (may_write, self.state.script_bytes_max);
-            return Some(finish(
-                program.run(script, limits, &self.lua, host, reply),
-                reply,
-            ));
+            let result = program.run(script, may_write, &self.lua, host, reply);
+            return Some(finish(result, reply));
         }
-        let may_reuse = !self.runs.is_multiple_of(RUNS_PER_TABLE);
-        self.runs = self.runs.wrapping_add(1);
-        set_input(&mut self.stack, KEYS, script.keys, may_reuse);
-        set_input(&mut self.stack, ARGV, script.args, may_reuse);
-        self.stack.push_element(FUNCTIONS, compiled.number);
-        self.state.begin(&self.lua);
-        self.state.may_write.set(may_write);
+        let mut stack = self.lua.stack();
+        let may_reuse = !stack.state.run.get().is_multiple_of(RUNS_PER_TABLE);
+        set_input(&mut stack, KEYS, script.keys, may_reuse);
+        set_input(&mut stack, ARGV, script.args, may_reuse);
+        stack.push_element(FUNCTIONS, compiled.number);
+        stack.state.begin(may_write);
         self.running = Some(script.digest);
         self.resume(host, reply)
     }
@@ -181,57 +135,66 @@ impl Interpreter {
     /// If there is none.
     pub fn resume(&mut self, host: &mut dyn Host, reply: &mut dyn ValueSink) -> Option<Outcome> {
         let digest = self.running.expect("a script has begun");
-        let has_succeeded = self.state.host.lend(host, || self.fiber.resume())?;
+        let mut stack = self.lua.stack();
+        let state = stack.state;
+        let result = state.host.lend(host, || self.fiber.resume())?;
         self.running = None;
-        let result = match (has_succeeded, self.state.ending.take()) {
-            (true, _) => answer(&mut self.stack, self.state.is_resp3.get(), reply),
-            (false, ending) => Err(failure(&mut self.stack, digest, ending)),
+        let result = match (result, state.ending.take()) {
+            (Ok(()), _) => answer(&mut stack, state.is_resp3.get(), reply),
+            (Err(raised), ending) => Err(failure(&mut stack, digest, &raised, ending)),
         };
-        self.stack.truncate(ARGV.0);
-        if self.state.tidy(&self.lua) {
-            self.state.kept_bytes.set(self.lua.used_memory());
+        stack.set_top(ARGV.0);
+        if tidy(&stack) {
+            state.heap.keep();
         }
         Some(finish(result, reply))
     }
 
     /// Makes the suspended script fail with this error when it is resumed. The script can't catch it.
     pub fn abort(&mut self, error: &'static str) {
-        self.state.ending.set(self.running.and(Some(error)));
+        if self.running.is_some() {
+            self.lua.state().abort(error);
+        }
     }
 
-    /// Compiles a script, and keeps it.
+    /// Compiles a script, and keeps it. That can't be suspended, so `continues` is asked for each few lines.
     ///
     /// # Errors
-    /// If it is not a valid script.
+    /// If it is not a valid script, needs more memory than a script may have, or `continues` returned false.
     ///
     /// # Panics
     /// If a script is suspended.
-    pub fn compile(&mut self, text: &[u8], digest: Digest) -> Result<(), CommandError> {
+    pub fn compile(
+        &mut self,
+        text: &[u8],
+        digest: Digest,
+        continues: &mut dyn FnMut() -> bool,
+    ) -> Result<(), CommandError> {
         assert!(self.running.is_none(), "Lua is in use");
         let (program, writes) = read_shebang(text)?;
-        let chunk = self
-            .lua
-            .load(program)
-            .set_name(SCRIPT_NAME)
-            .set_mode(ChunkMode::Text);
-        let function = chunk.into_function().map_err(|error| {
-            let why = match error {
-                Error::SyntaxError { message, .. } => message,
-                error => error.to_string(),
+        let mut stack = self.lua.stack();
+        stack.state.heap.begin();
+        if let Err(raised) = stack.load(program, SCRIPT_NAME.as_bytes(), continues) {
+            let why = match raised {
+                Raised::Top => stack.as_text(-1).unwrap_or_default(),
+                _ => b"it takes too much memory or time",
             };
-            CommandError::script(format!("ERR Error compiling script (new function): {why}"))
-        })?;
+            let text = [b"ERR Error compiling script (new function): ", why].concat();
+            stack.pop();
+            tidy(&stack);
+            return Err(CommandError::script(text));
+        }
         self.texts_bytes += text.len();
         if self.texts_bytes > TEXTS_BYTES_MAX {
             self.compiled.clear();
-            let _ = self.functions.clear();
+            stack.push_table();
+            stack.replace(FUNCTIONS);
             self.texts_bytes = text.len();
         }
-        let next = i64::try_from(self.compiled.len() + 1).unwrap_or(i64::MAX);
+        let next = c_int::try_from(self.compiled.len() + 1).expect("fewer than their bytes");
         let known = self.compiled.get(&digest);
         let number = known.map_or(next, |known| known.number);
-        let kept = self.functions.raw_set(number, function);
-        kept.map_err(|_| CommandError::OutOfMemory)?;
+        stack.set_element(FUNCTIONS, number);
         let plain = Program::parse(program);
         let compiled = Compiled {
             number,
@@ -260,38 +223,49 @@ fn finish(result: Result<(), CommandError>, reply: &mut dyn ValueSink) -> Outcom
     }
 }
 
+/// Collects garbage if scripts have left much of it; false if they have not.
+fn tidy(stack: &Stack<'_>) -> bool {
+    let heap = &stack.state.heap;
+    let is_untidy = heap.is_untidy();
+    if is_untidy {
+        stack.collect_garbage(|| !heap.is_untidy());
+    }
+    is_untidy
+}
+
 /// Sets a script's `KEYS` or `ARGV`. The table of the last script is used again, unless other values are left in it.
-fn set_input(stack: &mut Stack, (at, name): (c_int, &str), texts: &[&[u8]], may_reuse: bool) {
+fn set_input(stack: &mut Stack<'_>, (at, name): (c_int, &str), texts: &[&[u8]], may_reuse: bool) {
+    let fill = |stack: &mut Stack<'_>| {
+        for (number, text) in (1..).zip(texts) {
+            stack.push_text(text);
+            stack.set_element(at, number);
+        }
+    };
     if may_reuse && texts.len() <= FEW_TEXTS {
-        stack.fill(at, texts);
-        if stack.has_only(at, texts.len()) {
+        fill(stack);
+        if has_only(stack, at, texts.len()) {
             return;
         }
     }
     stack.push_table();
     stack.replace(at);
-    stack.push_text(name.as_bytes());
     stack.push_copy(at);
-    stack.set_field(GLOBALS);
-    stack.fill(at, texts);
+    stack.set_field(GLOBALS, name);
+    fill(stack);
 }
 
-/// `loadstring`, for text only, since crafted bytecode could break out of the sandbox.
-fn load_string(
-    lua: &Lua,
-    (text, name): (LuaString, Option<LuaString>),
-) -> mlua::Result<(Value, Value)> {
-    let name = name.as_ref().unwrap_or(&text).to_string_lossy();
-    let name = name.split('\0').next().unwrap_or_default();
-    let bytes = text.as_bytes();
-    let chunk = lua.load(&*bytes).set_name(name).set_mode(ChunkMode::Text);
-    match chunk.into_function() {
-        Ok(function) => Ok((Value::Function(function), Value::Nil)),
-        Err(Error::SyntaxError { message, .. }) => {
-            Ok((Value::Nil, Value::String(lua.create_string(message)?)))
-        }
-        Err(error) => Err(error),
+/// Whether a table has exactly `count` values, and no metatable.
+fn has_only(stack: &mut Stack<'_>, table: c_int, count: usize) -> bool {
+    let top = stack.top();
+    let is_plain = !stack.push_metatable(table);
+    let mut found = 0;
+    stack.push_nil();
+    while is_plain && found <= count && stack.next(table) {
+        found += 1;
+        stack.set_top(top + 1);
     }
+    stack.set_top(top);
+    is_plain && found == count
 }
 
 #[cfg(test)]
@@ -341,7 +315,9 @@ pub(crate) mod tests {
         (keys, args): (&[&[u8]], &[&[u8]]),
     ) -> String {
         let digest = Digest::of(text.as_bytes());
-        interpreter.compile(text.as_bytes(), digest).unwrap();
+        interpreter
+            .compile(text.as_bytes(), digest, &mut || true)
+            .unwrap();
         let (may_write, mut out) = (true, Vec::new());
         let script = Script {
             digest,
@@ -361,7 +337,8 @@ pub(crate) mod tests {
     #[test]
     fn scripts_find_nothing_that_others_left() {
         let mut interpreter = interpreter();
-        let check = "return {#KEYS, #ARGV, KEYS[1], ARGV[1], tostring(KEYS.x), tostring(ARGV[4])}";
+        let check = "return {#KEYS, #ARGV, KEYS[1], ARGV[1], tostring(KEYS.x), tostring(ARGV[4]), \
+            cjson.encode(1.25)}";
         for spoil in [
             "return 1",
             "KEYS.x = 1",
@@ -371,11 +348,12 @@ pub(crate) mod tests {
             "for i = 1, 100 do ARGV['n' .. i] = i end for i = 1, 99 do ARGV['n' .. i] = nil end",
             "KEYS[1] = nil table.remove(ARGV)",
             "error('x')",
+            "cjson.encode_number_precision(1)",
         ] {
             for keys in [&[&b"k"[..]; 3][..], &[b"k"], &[]] {
                 run(&mut interpreter, spoil, keys, &[b"a"]);
                 let reply = run(&mut interpreter, check, &[b"key"], &[b"arg"]);
-                let want = "*6 :1 :1 $3 key $3 arg $3 nil $3 nil ";
+                let want = "*7 :1 :1 $3 key $3 arg $3 nil $3 nil $4 1.25 ";
                 assert_eq!(reply, want, "after {spoil}");
             }
         }
@@ -412,14 +390,75 @@ pub(crate) mod tests {
                 args: &[],
                 may_write: true,
             };
-            interpreter.compile(text.as_bytes(), script.digest).unwrap();
+            interpreter
+                .compile(text.as_bytes(), script.digest, &mut || true)
+                .unwrap();
             assert_eq!(interpreter.run(&script, &mut Echo, &mut reply), None);
             interpreter.abort("ERR enough");
-            assert!(interpreter.resume(&mut Echo, &mut reply).is_some());
+            assert!((0..3).any(|_| interpreter.resume(&mut Echo, &mut reply).is_some()));
             assert_eq!(run(&mut interpreter, "return #{1}", &[], &[]), ":1 ");
             assert_eq!(interpreter.run(&script, &mut Echo, &mut reply), None);
             assert!(out.starts_with(b"-ERR enough script: "), "{text}");
         }
+    }
+
+    /// Lua ends the process at a memory error in some places. With each of these limits another allocation fails.
+    #[test]
+    fn memory_can_run_out_anywhere() {
+        const BODIES: [&str; 6] = [
+            "coroutine.resume(co, unpack(many))",
+            "wrapped(unpack(many))",
+            "xpcall(error, error)",
+            "redis.call('echo', cjson.encode(cjson.decode('[{\"a\": [1]}]')))",
+            "('abc'):gsub('.', function(letter) return cmsgpack.pack({letter}) end)",
+            "loadstring('return function(...) return {...} end')()(1)",
+        ];
+        let mut interpreter = Interpreter::new(512 << 10, 1).unwrap();
+        let mut failures = 0;
+        for body in BODIES {
+            let text = format!(
+                "local many, fill = {{}} for i = 1, 3000 do many[i] = i end
+                local co, wrapped = coroutine.create(function() end), coroutine.wrap(function() end)
+                local function body() local _ = {body} end
+                local spare = ('x'):rep(ARGV[1])
+                local function grow() while true do fill = {{fill}} end end
+                for i = 1, 3 do pcall(grow) end
+                spare = nil
+                pcall(collectgarbage)
+                body()"
+            );
+            for spare in (0..150).map(|step| 8 * step * step) {
+                let reply = run(
+                    &mut interpreter,
+                    &text,
+                    &[],
+                    &[spare.to_string().as_bytes()],
+                );
+                let is_refused = reply.contains("memory") || reply.contains("too many");
+                assert!(reply == "_ " || is_refused, "{body}: {reply}");
+                failures += usize::from(is_refused);
+            }
+        }
+        assert!((10..800).contains(&failures), "{failures}");
+    }
+
+    #[test]
+    fn compiling_ends_when_it_is_told_to() {
+        let (mut interpreter, mut pieces) = (interpreter(), 0);
+        // Each beginning of it is a valid script, too.
+        let text = format!("{} return 1", " ".repeat(10_000));
+        let digest = Digest::of(text.as_bytes());
+        let mut continues = || {
+            pieces += 1;
+            pieces < 5
+        };
+        assert!(
+            interpreter
+                .compile(text.as_bytes(), digest, &mut continues)
+                .is_err()
+        );
+        assert!(!interpreter.knows(digest));
+        assert_eq!(run(&mut interpreter, &text, &[], &[]), ":1 ");
     }
 
     #[test]

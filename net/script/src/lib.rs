@@ -9,25 +9,26 @@
 //! Scripts that only call commands, compare and return need no Lua: `plain` runs them.
 //!
 //! The crate has no clock and no sockets: its caller executes the commands, and decides when a script is suspended
-//! or ended. `sandbox.lua` builds the global variables of scripts, and `libraries` has the libraries that Lua itself
-//! lacks. Unsafe code is only in `fiber`, `lent` and `stack`.
+//! or ended. `sandbox` builds the global variables of scripts, `libraries` has their functions, and `lua` is the way to
+//! Lua itself. Unsafe code is only in `lua`, `blocks`, `heap`, `fiber` and `lent`.
 
 mod answer;
-mod arguments;
+mod blocks;
 mod declared;
 mod digest;
 mod failure;
 mod fiber;
+mod heap;
 mod host;
 mod interpreter;
 mod lent;
 mod libraries;
+mod lua;
 mod number;
 mod plain;
-mod raise;
 mod reply;
+mod sandbox;
 mod shebang;
-mod stack;
 mod state;
 mod tokens;
 

@@ -1,34 +1,19 @@
 //! Converts Lua's numbers to text, in the format of C's `%.<precision>g`.
 
-use mlua::Value;
-
-/// From this number on, whole numbers are written with an exponent.
-const WHOLE_MAX: u64 = 100_000_000_000_000_000;
-
-/// The number in a value, if it is one.
-pub(crate) fn number_of(value: &Value) -> Option<f64> {
-    match value {
-        #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
-        Value::Integer(number) => Some(*number as f64),
-        Value::Number(number) => Some(*number),
-        _ => None,
-    }
-}
-
 /// The text of a number as an argument of a command.
 pub(crate) fn format_argument(value: f64) -> String {
+    format_general(value, 17)
+}
+
+/// The text of a number with at most `precision` significant digits, from 1 to 17.
+pub(crate) fn format_general(value: f64, precision: usize) -> String {
     #[expect(clippy::cast_possible_truncation, reason = "it is compared below")]
     let whole = value as i64;
     #[expect(clippy::cast_precision_loss, reason = "it is only compared")]
     let is_whole = (whole as f64).to_bits() == value.to_bits();
-    match is_whole && whole.unsigned_abs() < WHOLE_MAX {
-        true => whole.to_string(),
-        false => format_general(value, 17),
+    if is_whole && (whole.unsigned_abs().checked_ilog10().unwrap_or(0) as usize) < precision {
+        return whole.to_string();
     }
-}
-
-/// The text of a number with at most `precision` significant digits.
-pub(crate) fn format_general(value: f64, precision: usize) -> String {
     if !value.is_finite() {
         let text = if value.is_nan() { "nan" } else { "inf" };
         return format!("{}{text}", if value.is_sign_negative() { "-" } else { "" });

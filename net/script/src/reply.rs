@@ -5,16 +5,21 @@ use std::ffi::c_int;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::ValueSink;
 
-use crate::stack::Stack;
+use crate::lua::{Raised, Stack};
+
+/// About the memory of a value in a table, beside the bytes of a string.
+const VALUE_BYTES: usize = 48;
 
 /// Builds the value on top of the stack.
-pub(crate) struct LuaReply<'s> {
-    stack: &'s mut Stack,
+pub(crate) struct LuaReply<'s, 'l> {
+    stack: &'s mut Stack<'l>,
     is_resp3: bool,
     /// The tables that are not complete yet, from the outermost to the innermost.
     open: Vec<Open>,
-    /// The stack had no room for another table.
-    is_too_deep: bool,
+    /// The memory that is left for further values; `None` after one that was too large. So a single value always fits.
+    room: Option<usize>,
+    /// A value was left out, for want of memory or of room on the stack.
+    is_cut: bool,
     is_error: bool,
 }
 
@@ -22,8 +27,8 @@ struct Open {
     /// Its stack index.
     table: c_int,
     kind: TableKind,
-    next: i64,
-    count: i64,
+    next: c_int,
+    count: c_int,
 }
 
 /// The kind of collection that a table holds.
@@ -36,33 +41,38 @@ enum TableKind {
     Map,
 }
 
-impl<'s> LuaReply<'s> {
-    pub(crate) fn new(stack: &'s mut Stack, is_resp3: bool) -> Self {
+impl<'s, 'l> LuaReply<'s, 'l> {
+    pub(crate) fn new(stack: &'s mut Stack<'l>) -> Self {
         Self {
+            is_resp3: stack.state.is_resp3.get(),
+            room: Some(stack.state.heap.room()),
             stack,
-            is_resp3,
             open: Vec::new(),
-            is_too_deep: false,
+            is_cut: false,
             is_error: false,
         }
     }
 
-    /// Returns whether the command has failed. Its reply is on top of the stack.
-    pub(crate) fn finish(mut self) -> bool {
-        if self.is_too_deep {
-            self.is_too_deep = false;
-            self.open.clear();
-            self.error(&CommandError::script("ERR reached lua stack limit"));
+    /// Returns whether the command has succeeded. Its reply is on top of the stack.
+    pub(crate) fn finish(self) -> Result<bool, Raised> {
+        match self.is_cut {
+            true => Err(Raised::Limit),
+            false => Ok(!self.is_error),
         }
-        self.is_error
     }
 
     /// Pushes a value, and adds it to the innermost table.
-    fn put(&mut self, push: impl FnOnce(&mut Stack)) {
-        if !self.is_too_deep {
+    fn put(&mut self, push: impl FnOnce(&mut Stack<'_>)) {
+        self.is_cut |= self.room.is_none();
+        if !self.is_cut {
             push(self.stack);
             self.add_to_table();
+            self.use_room(VALUE_BYTES);
         }
+    }
+
+    fn use_room(&mut self, bytes: usize) {
+        self.room = self.room.and_then(|room| room.checked_sub(bytes));
     }
 
     /// Adds the value on top to the innermost table, and does the same with each table that this completes.
@@ -73,9 +83,9 @@ impl<'s> LuaReply<'s> {
                 TableKind::Array => self.stack.set_element(open.table, open.next),
                 TableKind::Set => {
                     self.stack.push_boolean(true);
-                    self.stack.set_field(open.table);
+                    self.stack.set_pair(open.table);
                 }
-                TableKind::Map if open.next % 2 == 0 => self.stack.set_field(open.table),
+                TableKind::Map if open.next % 2 == 0 => _ = self.stack.set_pair(open.table),
                 TableKind::Map => {}
             }
             if open.next < open.count {
@@ -86,8 +96,8 @@ impl<'s> LuaReply<'s> {
     }
 
     fn begin(&mut self, count: usize, kind: TableKind) {
-        self.is_too_deep |= !self.stack.has_room();
-        if self.is_too_deep {
+        self.is_cut |= !self.stack.has_room();
+        if self.is_cut {
             return;
         }
         let name = match kind {
@@ -97,14 +107,13 @@ impl<'s> LuaReply<'s> {
         };
         if let Some(name) = name {
             self.stack.push_table();
-            self.stack.push_text(name.as_bytes());
+            self.stack.push_text(name);
         }
-        self.stack.push_table();
         self.open.push(Open {
-            table: self.stack.top(),
+            table: self.stack.push_table(),
             kind,
             next: 0,
-            count: i64::try_from(count).unwrap_or(i64::MAX),
+            count: c_int::try_from(count).unwrap_or(c_int::MAX),
         });
         if count == 0 {
             self.close();
@@ -117,35 +126,34 @@ impl<'s> LuaReply<'s> {
         if let Some(Open { table, kind, .. }) = self.open.pop()
             && !matches!(kind, TableKind::Array)
         {
-            self.stack.set_field(table - 2);
+            self.stack.set_pair(table - 2);
         }
     }
 }
 
 /// Pushes a table with one field.
-fn tag(stack: &mut Stack, name: &str, push: impl FnOnce(&mut Stack)) {
-    stack.push_table();
-    let table = stack.top();
-    stack.push_text(name.as_bytes());
+pub(crate) fn push_tagged(stack: &mut Stack<'_>, name: &str, push: impl FnOnce(&mut Stack<'_>)) {
+    let table = stack.push_table();
+    stack.push_text(name);
     push(stack);
-    stack.set_field(table);
+    stack.set_pair(table);
 }
 
-impl ReplySink for LuaReply<'_> {
+impl ReplySink for LuaReply<'_, '_> {
     fn status(&mut self, text: &str) {
-        self.put(|stack| tag(stack, "ok", |stack| stack.push_text(text.as_bytes())));
+        self.put(|stack| push_tagged(stack, "ok", |stack| stack.push_text(text)));
     }
 
     fn error(&mut self, error: &CommandError) {
         let mut text = Vec::new();
         error.write_to(&mut text);
         self.is_error |= self.open.is_empty();
-        self.put(|stack| tag(stack, "err", |stack| stack.push_text(&text)));
+        self.put(|stack| push_tagged(stack, "err", |stack| stack.push_text(&text)));
     }
 
     fn null(&mut self) {
         match self.is_resp3 {
-            true => self.put(Stack::push_nil),
+            true => self.put(|stack| stack.push_nil()),
             false => self.put(|stack| stack.push_boolean(false)),
         }
     }
@@ -161,11 +169,15 @@ impl ReplySink for LuaReply<'_> {
 
     fn bulk(&mut self, bytes: &[u8]) {
         self.put(|stack| stack.push_text(bytes));
+        self.use_room(bytes.len());
     }
 
     fn bulk_parts(&mut self, bytes_count: usize, parts: &mut dyn Iterator<Item = &[u8]>) {
-        let mut bytes = Vec::with_capacity(bytes_count);
-        parts.for_each(|part| bytes.extend_from_slice(part));
+        let mut bytes = Vec::new();
+        if self.room.is_some() {
+            bytes.reserve_exact(bytes_count);
+            parts.for_each(|part| bytes.extend_from_slice(part));
+        }
         self.bulk(&bytes);
     }
 
@@ -188,9 +200,9 @@ impl ReplySink for LuaReply<'_> {
     }
 
     fn double(&mut self, text: &str) {
-        match text.parse() {
+        match text.parse::<f64>() {
             Ok(number) if self.is_resp3 => {
-                self.put(|stack| tag(stack, "double", |stack| stack.push_number(number)));
+                self.put(|stack| push_tagged(stack, "double", |stack| stack.push_number(number)));
             }
             _ => self.bulk(text.as_bytes()),
         }
@@ -201,15 +213,14 @@ impl ReplySink for LuaReply<'_> {
             return self.bulk(text.as_bytes());
         }
         self.put(|stack| {
-            tag(stack, "verbatim_string", |stack| {
-                tag(stack, "string", |stack| stack.push_text(text.as_bytes()));
-                stack.push_text(b"format");
-                stack.push_text(b"txt");
-                stack.set_field(stack.top() - 2);
+            push_tagged(stack, "verbatim_string", |stack| {
+                push_tagged(stack, "string", |stack| stack.push_text(text));
+                stack.push_text("txt");
+                stack.set_field(stack.top() - 1, "format");
             });
         });
     }
 }
 
 /// Lua copies all values, so none is leased.
-impl ValueSink for LuaReply<'_> {}
+impl ValueSink for LuaReply<'_, '_> {}

@@ -1,131 +1,96 @@
 //! The state that the sandbox's functions share: about the running script, its limits and its host.
 
 use std::cell::Cell;
+use std::ptr::NonNull;
 use std::rc::Rc;
 
-use mlua::{Error, Lua, WeakLua};
+use mlua_sys::lua_State;
 
 use crate::fiber::Suspender;
+use crate::heap::Heap;
 use crate::lent::LentHost;
+use crate::lua::Place;
 
-/// The number of commands that a script executes between two checks of its running time.
-const CALLS_PER_CHECK: u32 = 16;
-/// The most garbage that is left between scripts.
-const GARBAGE_BYTES_MAX: usize = 1 << 20;
+/// The work between two questions whether a script's time is up, in about nanoseconds.
+const WORK_PER_CHECK: usize = 2_000;
 
 /// The shared state of an interpreter.
 pub(crate) struct State {
-    lua: WeakLua,
+    pub(crate) heap: Heap,
+    /// Lua's main thread.
+    pub(crate) main: Cell<Option<NonNull<lua_State>>>,
+    pub(crate) host: LentHost,
+    pub(crate) suspender: Rc<Suspender>,
+    work_left: Cell<usize>,
+    /// The number of the running script, among those that were run with Lua.
+    pub(crate) run: Cell<u32>,
     pub(crate) is_resp3: Cell<bool>,
+    pub(crate) may_write: Cell<bool>,
     /// The state of the generator for `math.random`.
     pub(crate) random: Cell<u64>,
     /// Why the running script must end, once that is known.
     pub(crate) ending: Cell<Option<&'static str>>,
-    pub(crate) may_write: Cell<bool>,
-    pub(crate) host: LentHost,
-    /// The most memory of a script.
-    pub(crate) script_bytes_max: usize,
-    /// The limit for all of Lua's memory: that of the running script, and what was in use before it.
-    limit: Cell<usize>,
-    /// When this much memory is in use, garbage is collected. At its limit Lua 5.1 would fail without doing so.
-    collect_at: Cell<usize>,
-    /// The memory that Lua used after the last collection between scripts.
-    pub(crate) kept_bytes: Cell<usize>,
-    calls: Cell<u32>,
-    pub(crate) suspender: Rc<Suspender>,
+    /// Where it has failed.
+    pub(crate) place: Cell<Option<Place>>,
 }
 
 impl State {
-    pub(crate) fn new(lua: &Lua, script_bytes_max: usize) -> Self {
+    pub(crate) fn new(script_bytes_max: usize) -> Self {
         Self {
-            lua: lua.weak(),
+            heap: Heap::new(script_bytes_max),
+            main: Cell::default(),
+            host: LentHost::default(),
+            suspender: Rc::default(),
+            work_left: Cell::default(),
+            run: Cell::default(),
             is_resp3: Cell::default(),
+            may_write: Cell::default(),
             random: Cell::default(),
             ending: Cell::default(),
-            may_write: Cell::default(),
-            host: LentHost::default(),
-            script_bytes_max,
-            limit: Cell::default(),
-            collect_at: Cell::default(),
-            kept_bytes: Cell::default(),
-            calls: Cell::default(),
-            suspender: Rc::default(),
+            place: Cell::default(),
         }
     }
 
-    /// Sets the limits for the next script.
-    pub(crate) fn begin(&self, lua: &Lua) {
-        let used = lua.used_memory();
-        self.limit.set(used + self.script_bytes_max);
-        self.collect_at.set(used + self.script_bytes_max / 2);
+    /// Prepares for the next script.
+    pub(crate) fn begin(&self, may_write: bool) {
+        self.heap.begin();
+        self.work_left.set(WORK_PER_CHECK);
+        self.run.set(self.run.get().wrapping_add(1));
         self.is_resp3.set(false);
-        self.calls.set(0);
+        self.may_write.set(may_write);
+        self.place.take();
     }
 
-    /// Limits Lua's memory while `run` executes a script.
-    pub(crate) fn with_memory_limit<R>(&self, lua: &Lua, run: impl FnOnce() -> R) -> R {
-        // This can't fail, since mlua itself has created Lua.
-        let _ = lua.set_memory_limit(self.limit.get());
-        let result = run();
-        let _ = lua.set_memory_limit(0);
-        result
-    }
-
-    /// Lifts the limit during `run`, the body of a function that a script calls.
-    pub(crate) fn without_memory_limit<R>(&self, run: impl FnOnce(&Lua) -> R) -> R {
-        let lua = self.lua.upgrade();
-        let _ = lua.set_memory_limit(0);
-        let result = run(&lua);
-        let _ = lua.set_memory_limit(self.limit.get());
-        result
-    }
-
-    /// Checks the running script: suspends it if its time is up, fails if it must end, and collects garbage if it
-    /// uses much memory.
-    pub(crate) fn check(&self, lua: &Lua) -> mlua::Result<()> {
-        if self.ending.get().is_none() {
-            self.suspend_if_due();
+    /// Counts work, and after enough of it suspends the script if its time is up.
+    #[inline]
+    pub(crate) fn spend(&self, work: usize) {
+        match self.work_left.get().checked_sub(work) {
+            Some(left) => self.work_left.set(left),
+            None => self.suspend_if_due(),
         }
-        if self.ending.get().is_some() {
-            return Err(Error::runtime(""));
-        }
-        if lua.used_memory() > self.collect_at.get() {
-            self.collect(lua)?;
-            let used = lua.used_memory();
-            self.collect_at
-                .set(used + self.limit.get().saturating_sub(used) / 2);
-        }
-        Ok(())
     }
 
+    #[inline(never)]
     fn suspend_if_due(&self) {
+        self.work_left.set(WORK_PER_CHECK);
         if self.host.with(|host| host.is_time_up()) == Some(true) {
             self.suspender.suspend();
         }
     }
 
-    /// Collects all garbage, in steps between which the script can be suspended.
-    fn collect(&self, lua: &Lua) -> mlua::Result<()> {
-        // The first cycle may have begun before the garbage was made.
-        for _ in 0..2 {
-            while !lua.gc_step()? {
-                self.suspend_if_due();
-            }
-        }
-        Ok(())
+    /// Makes the running script fail at its next check.
+    pub(crate) fn abort(&self, error: &'static str) {
+        self.ending.set(Some(error));
+        // So the fast path of each check tests only one thing.
+        self.heap.hasten_collection();
     }
 
-    /// Collects garbage if scripts have left much of it; false if they have not.
-    pub(crate) fn tidy(&self, lua: &Lua) -> bool {
-        lua.used_memory() > self.kept_bytes.get() + GARBAGE_BYTES_MAX && self.collect(lua).is_ok()
+    pub(crate) fn must_end(&self) -> bool {
+        self.ending.get().is_some()
     }
 
-    /// To be called before each command. It checks only before some of them, or if much memory is in use.
-    pub(crate) fn check_before_call(&self, lua: &Lua) -> mlua::Result<()> {
-        let calls = self.calls.get().wrapping_add(1);
-        self.calls.set(calls);
-        let is_due =
-            calls.is_multiple_of(CALLS_PER_CHECK) || lua.used_memory() > self.collect_at.get();
-        if is_due { self.check(lua) } else { Ok(()) }
+    /// Notes where the script has failed, unless that is known.
+    pub(crate) fn note_place(&self, place: impl FnOnce() -> Option<Place>) {
+        self.place.set(self.place.take().or_else(place));
     }
 }

@@ -9,8 +9,9 @@ pub(crate) enum Token<'a> {
     Sign(u8),
 }
 
-/// The tokens of a text, without comments. `None` if it has long brackets, `...`, or escapes in strings.
-pub(crate) fn tokens(text: &[u8]) -> Option<Vec<Token<'_>>> {
+/// The tokens of a text, without comments. `None` if there are more than `count_max`, or if it has long brackets, `...`,
+/// or escapes in strings.
+pub(crate) fn tokens(text: &[u8], count_max: usize) -> Option<Vec<Token<'_>>> {
     let mut tokens = Vec::new();
     let mut rest = text;
     while let Some((&first, behind)) = rest.split_first() {
@@ -48,6 +49,9 @@ pub(crate) fn tokens(text: &[u8]) -> Option<Vec<Token<'_>>> {
                 behind
             }
         };
+        if tokens.len() > count_max {
+            return None;
+        }
     }
     Some(tokens)
 }

@@ -108,7 +108,7 @@ pub(crate) fn thread_busy_time() -> Duration {
 }
 
 /// CPU time that this thread has used.
-fn thread_cpu_time() -> Duration {
+pub(crate) fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     let nanoseconds = u32::try_from(time.tv_nsec).expect("below a second");
     Duration::new(time.tv_sec.unsigned_abs(), nanoseconds)

@@ -44,7 +44,7 @@ fn run(interpreter: &mut Interpreter, text: &[u8], input: &[u8]) {
         args: &[input],
         may_write: true,
     };
-    if !interpreter.knows(script.digest) && interpreter.compile(text, script.digest).is_err() {
+    if !interpreter.knows(script.digest) && interpreter.compile(text, script.digest, &mut || true).is_err() {
         return;
     }
     let mut out = Vec::new();

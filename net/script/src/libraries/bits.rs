@@ -1,86 +1,73 @@
-//! `bit`: operations on 32 bits, whose results are signed.
+//! The `bit` library: operations on 32 bits, whose results are signed.
 
-use mlua::{Lua, MultiValue, Table, Value};
+use std::ffi::c_int;
 
-use super::add;
-use crate::raise::Raised;
+use super::{ONE, add};
+use crate::lua::{Raised, Returned, Stack};
 
-type Fold = fn(i32, i32) -> i32;
-type Unary = fn(i32) -> i32;
-type Shift = fn(i32, u32) -> i32;
+pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
+    add(
+        stack,
+        library,
+        &[
+            ("band", |stack| fold(stack, |a, b| a & b)),
+            ("bor", |stack| fold(stack, |a, b| a | b)),
+            ("bxor", |stack| fold(stack, |a, b| a ^ b)),
+            ("tobit", |stack| unary(stack, |a| a)),
+            ("bnot", |stack| unary(stack, |a| !a)),
+            ("bswap", |stack| unary(stack, u32::swap_bytes)),
+            ("lshift", |stack| shift(stack, u32::wrapping_shl)),
+            ("rshift", |stack| shift(stack, u32::wrapping_shr)),
+            ("arshift", |stack| shift(stack, shift_signed)),
+            ("rol", |stack| shift(stack, u32::rotate_left)),
+            ("ror", |stack| shift(stack, u32::rotate_right)),
+            ("tohex", to_hex),
+        ],
+    );
+}
 
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    let folds: [(&str, Fold); 3] = [
-        ("band", |a, b| a & b),
-        ("bor", |a, b| a | b),
-        ("bxor", |a, b| a ^ b),
-    ];
-    for (name, fold) in folds {
-        add(&library, lua, name, move |lua, values: MultiValue| {
-            let first = number(lua, &values, 0, name)?;
-            (1..values.len()).try_fold(first, |all, at| {
-                Ok(fold(all, number(lua, &values, at, name)?))
-            })
-        })?;
+fn fold(stack: &mut Stack<'_>, operation: fn(u32, u32) -> u32) -> Returned {
+    let mut result = bits(stack, 1)?;
+    for at in (2..=stack.top()).rev() {
+        result = operation(result, bits(stack, at)?);
     }
-    let unary: [(&str, Unary); 3] = [
-        ("tobit", |a| a),
-        ("bnot", |a| !a),
-        ("bswap", i32::swap_bytes),
-    ];
-    for (name, operation) in unary {
-        add(&library, lua, name, move |lua, values: MultiValue| {
-            Ok(operation(number(lua, &values, 0, name)?))
-        })?;
-    }
-    // Only the lower five bits of the second argument count.
-    let shifts: [(&str, Shift); 5] = [
-        ("lshift", |a, by| a << by),
-        ("rshift", |a, by| (a.cast_unsigned() >> by).cast_signed()),
-        ("arshift", |a, by| a >> by),
-        ("rol", i32::rotate_left),
-        ("ror", i32::rotate_right),
-    ];
-    for (name, shift) in shifts {
-        add(&library, lua, name, move |lua, values: MultiValue| {
-            let by = number(lua, &values, 1, name)?.cast_unsigned() & 31;
-            Ok(shift(number(lua, &values, 0, name)?, by))
-        })?;
-    }
-    add(&library, lua, "tohex", |lua, values: MultiValue| {
-        let value = number(lua, &values, 0, "tohex")?;
-        let digits = if values.len() > 1 {
-            number(lua, &values, 1, "tohex")?
-        } else {
-            8
-        };
-        let count = usize::try_from(digits.unsigned_abs().min(8)).expect("at most 8");
-        let text = match digits < 0 {
-            true => format!("{value:08X}"),
-            false => format!("{value:08x}"),
-        };
-        Ok(text[8 - count..].to_owned())
-    })?;
-    Ok(library)
+    push(stack, result)
+}
+
+fn unary(stack: &mut Stack<'_>, operation: fn(u32) -> u32) -> Returned {
+    push(stack, operation(bits(stack, 1)?))
+}
+
+/// Only the lower five bits of the second argument count.
+fn shift(stack: &mut Stack<'_>, operation: fn(u32, u32) -> u32) -> Returned {
+    push(stack, operation(bits(stack, 1)?, bits(stack, 2)?))
+}
+
+fn shift_signed(value: u32, by: u32) -> u32 {
+    value.cast_signed().wrapping_shr(by).cast_unsigned()
+}
+
+fn to_hex(stack: &mut Stack<'_>) -> Returned {
+    let value = bits(stack, 1)?;
+    let digits = match stack.top() {
+        1 => 8,
+        _ => bits(stack, 2)?.cast_signed(),
+    };
+    let text = match digits < 0 {
+        true => format!("{value:08X}"),
+        false => format!("{value:08x}"),
+    };
+    stack.push_text(&text[8 - digits.unsigned_abs().min(8) as usize..]);
+    ONE
 }
 
 /// An argument modulo 2^32.
-fn number(lua: &Lua, values: &MultiValue, at: usize, name: &str) -> Result<i32, Raised> {
-    let value = values.get(at).unwrap_or(&Value::Nil);
-    let number = lua.coerce_number(value.clone())?;
-    let number = number.ok_or_else(|| {
-        let got = if at < values.len() {
-            value.type_name()
-        } else {
-            "no value"
-        };
-        format!(
-            "bad argument #{} to '{name}' (number expected, got {got})",
-            at + 1
-        )
-    })?;
+fn bits(stack: &Stack<'_>, at: c_int) -> Result<u32, Raised> {
     #[expect(clippy::cast_possible_truncation, reason = "the lower bits count")]
-    let bits = number.round_ties_even() as i64 as i32;
-    Ok(bits)
+    Ok(stack.number(at)?.round_ties_even() as i64 as u32)
+}
+
+fn push(stack: &mut Stack<'_>, bits: u32) -> Returned {
+    stack.push_number(bits.cast_signed());
+    ONE
 }

@@ -1,61 +1,95 @@
-//! The libraries that Redis adds to Lua's own.
+//! The functions of scripts that are written in Rust: the libraries that Redis adds, and replacements for those of Lua's
+//! own functions that could break the sandbox or its limits.
 
+pub(crate) mod base;
 mod bits;
 mod json;
+pub(crate) mod math;
 mod msgpack;
 mod packing;
-pub(crate) mod random;
+mod pattern;
 mod redis;
+mod strings;
+mod tables;
+#[cfg(test)]
+mod tests;
 
-use std::rc::Rc;
+use std::ffi::c_int;
 
-pub(crate) use redis::NOT_TEXT;
+pub(crate) use self::redis::NOT_TEXT;
+use crate::lua::{Body, End, Item, Raised, Returned, Stack};
 
-use mlua::{FromLuaMulti, IntoLuaMulti, Lua, LuaString, Table, Value};
+/// Adds a library's functions to the table at an index.
+type AddTo = fn(&mut Stack<'_>, c_int);
 
-use crate::raise::{Raised, function};
-use crate::state::State;
+/// The libraries, by their global names.
+pub(crate) const ALL: [(&str, AddTo); 9] = [
+    ("bit", bits::add_to),
+    ("cjson", json::add_to),
+    ("cmsgpack", msgpack::add_to),
+    ("coroutine", |_, _| {}),
+    ("math", math::add_to),
+    ("redis", redis::add_to),
+    ("string", strings::add_to),
+    ("struct", packing::add_to),
+    ("table", tables::add_to),
+];
 
-/// The most bytes of an encoded value. A small one can exceed them if tables occur in others many times.
-const OUTPUT_BYTES_MAX: usize = 16 << 20;
+/// The result of a function that has pushed one value.
+const ONE: Returned = Ok(End::Values(1));
+const NONE: Returned = Ok(End::Values(0));
 
-/// Adds all libraries to the table that `sandbox.lua` gets.
-pub(crate) fn add_to(parts: &Table, lua: &Lua, state: &Rc<State>) -> mlua::Result<()> {
-    parts.raw_set("random", random::library(lua, state)?)?;
-    let libraries = lua.create_table()?;
-    libraries.raw_set("redis", redis::library(lua, state)?)?;
-    libraries.raw_set("cjson", json::library(lua)?)?;
-    libraries.raw_set("cmsgpack", msgpack::library(lua)?)?;
-    libraries.raw_set("struct", packing::library(lua)?)?;
-    libraries.raw_set("bit", bits::library(lua)?)?;
-    parts.raw_set("libraries", libraries)
+/// Adds functions to a library. Each gets the one that it replaces as its upvalue.
+fn add(stack: &mut Stack<'_>, library: c_int, functions: &[(&str, Body)]) {
+    for &(name, body) in functions {
+        stack.push_field(library, name);
+        stack.push_function(body, 1);
+        stack.set_field(library, name);
+    }
 }
 
-/// Adds a function to a library.
-fn add<A: FromLuaMulti, R: IntoLuaMulti>(
-    library: &Table,
-    lua: &Lua,
-    name: &str,
-    body: impl Fn(&Lua, A) -> Result<R, Raised> + 'static,
-) -> mlua::Result<()> {
-    library.raw_set(name, function(lua, body)?)
+fn add_texts(stack: &mut Stack<'_>, library: c_int, texts: &[(&str, &str)]) {
+    for (name, text) in texts {
+        stack.push_text(text);
+        stack.set_field(library, name);
+    }
+}
+
+/// Runs one of Lua's functions that scan any number of strings. They could all be the same long one.
+fn with_bounded_texts(stack: &mut Stack<'_>) -> Returned {
+    match texts_bytes(stack) > stack.state.heap.script_bytes_max {
+        true => Err(Raised::Limit),
+        false => Ok(End::Original),
+    }
+}
+
+/// The length of all strings on the stack.
+fn texts_bytes(stack: &Stack<'_>) -> usize {
+    let length = |at| match stack.item(at) {
+        Item::Text(text) => text.len(),
+        _ => 0,
+    };
+    (1..=stack.top()).map(length).sum()
 }
 
 /// The highest index of an array, and the number of its elements that are not nil; `None` if the table has other keys.
-fn array_extent(table: &Table) -> mlua::Result<Option<(usize, usize)>> {
-    let (mut last, mut count) = (0, 0);
-    for pair in table.pairs::<Value, Value>() {
-        let place = pair?.0.as_i64();
-        let place = place.and_then(|place| usize::try_from(place).ok());
-        let Some(place) = place.filter(|&place| place > 0) else {
-            return Ok(None);
+fn array_extent(stack: &mut Stack<'_>, table: c_int) -> Result<Option<(c_int, c_int)>, Raised> {
+    let (top, mut last, mut count) = (stack.top(), 0, 0);
+    stack.push_nil();
+    while stack.next(table) {
+        stack.pop();
+        stack.spend(20)?;
+        let index = match stack.item(-1) {
+            Item::Number(key) if key >= 1.0 && key.fract() == 0.0 => key,
+            _ => {
+                stack.set_top(top);
+                return Ok(None);
+            }
         };
-        last = last.max(place);
+        #[expect(clippy::cast_possible_truncation, reason = "too sparse either way")]
+        let index = index as c_int;
+        last = last.max(index);
         count += 1;
     }
     Ok(Some((last, count)))
-}
-
-fn text_of(lua: &Lua, bytes: impl AsRef<[u8]>) -> Result<LuaString, Raised> {
-    Ok(lua.create_string(bytes)?)
 }

@@ -1,129 +1,152 @@
 //! The `cmsgpack` library, which encodes and decodes `MessagePack`.
 
-use mlua::{Lua, MultiValue, Table, Value};
+use std::ffi::c_int;
 
-use super::{OUTPUT_BYTES_MAX, add, array_extent, text_of};
-use crate::raise::Raised;
+use super::{ONE, add, add_texts, array_extent};
+use crate::lua::{Buffer, End, Item, Raised, Returned, Stack};
 
 /// The most levels of nested tables that are packed. Deeper ones become nil.
 const DEPTH_MAX: usize = 16;
-/// The most levels that are unpacked. More are an error.
-const UNPACK_DEPTH_MAX: usize = 200;
+/// The work of one value, for `Stack::spend`.
+const VALUE_WORK: usize = 20;
+const NIL: u8 = 0xc0;
 
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
-    library.raw_set("_NAME", "cmsgpack")?;
-    library.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
-    add(&library, lua, "pack", |lua, values: MultiValue| {
-        if values.is_empty() {
-            return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
-        }
-        let mut out = Vec::new();
-        values
-            .iter()
-            .try_for_each(|value| pack(value, 0, &mut out))?;
-        text_of(lua, out)
-    })?;
-    add(&library, lua, "unpack", |lua, text: mlua::LuaString| {
-        let mut all = unpack(lua, &text.as_bytes(), 0, usize::MAX)?;
-        all.pop_front();
-        Ok(all)
-    })?;
-    add(
-        &library,
-        lua,
-        "unpack_one",
-        |lua, (text, at): (mlua::LuaString, Option<i64>)| {
-            unpack(lua, &text.as_bytes(), offset(at)?, 1)
-        },
-    )?;
-    add(
-        &library,
-        lua,
-        "unpack_limit",
-        |lua, (text, count, at): (mlua::LuaString, i64, Option<i64>)| {
-            let count = usize::try_from(count).unwrap_or(0);
-            unpack(lua, &text.as_bytes(), offset(at)?, count)
-        },
-    )?;
-    Ok(library)
+/// The type bytes of a string, an array or a map.
+struct Header {
+    /// The first of those that include the length, and the longest length that they can.
+    short: (u8, u8),
+    /// Those before a length of 1, 2 and 4 bytes.
+    wide: (Option<u8>, u8, u8),
 }
 
-fn offset(at: Option<i64>) -> Result<usize, Raised> {
-    usize::try_from(at.unwrap_or(0)).map_err(|_| "Start offset 0 or greater expected.".into())
+const TEXT: Header = Header {
+    short: (0xa0, 31),
+    wide: (Some(0xd9), 0xda, 0xdb),
+};
+const ARRAY: Header = Header {
+    short: (0x90, 15),
+    wide: (None, 0xdc, 0xdd),
+};
+const MAP: Header = Header {
+    short: (0x80, 15),
+    wide: (None, 0xde, 0xdf),
+};
+
+pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
+    let texts = [("_NAME", "cmsgpack"), ("_VERSION", "lua-cmsgpack 0.4.0")];
+    add_texts(stack, library, &texts);
+    add(
+        stack,
+        library,
+        &[
+            ("pack", pack_all),
+            ("unpack", |stack| unpack(stack, 0, 0)),
+            ("unpack_one", |stack| {
+                let offset = stack.optional(2, Stack::int)?;
+                unpack(stack, offset.unwrap_or(0), 1)
+            }),
+            ("unpack_limit", |stack| {
+                let (count, offset) = (stack.int(2)?, stack.optional(3, Stack::int)?);
+                unpack(stack, offset.unwrap_or(0), count)
+            }),
+        ],
+    );
 }
 
-fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<(), Raised> {
-    if out.len() > OUTPUT_BYTES_MAX {
-        return Err("the result is too long".into());
+// --- packing ---
+
+fn pack_all(stack: &mut Stack<'_>) -> Returned {
+    if stack.top() == 0 {
+        return Err(Raised::argument(0, "MessagePack pack needs input."));
     }
-    match value {
-        Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
-        Value::Integer(number) => pack_integer(*number, out),
-        Value::Number(number) => {
-            #[expect(clippy::cast_possible_truncation, reason = "it is compared below")]
-            let short = *number as f32;
-            #[expect(clippy::float_cmp, reason = "no precision may be lost")]
-            if f64::from(short) == *number {
-                out.push(0xca);
-                out.extend_from_slice(&short.to_be_bytes());
-            } else {
-                out.push(0xcb);
-                out.extend_from_slice(&number.to_be_bytes());
-            }
+    let mut out = Buffer::new(stack);
+    for at in 1..=stack.top() {
+        pack(stack, at, 0, &mut out)?;
+    }
+    out.push(stack);
+    ONE
+}
+
+fn pack(
+    stack: &mut Stack<'_>,
+    at: c_int,
+    depth: usize,
+    out: &mut Buffer<'_>,
+) -> Result<(), Raised> {
+    match stack.item(at) {
+        Item::Boolean(value) => out.add(stack, [0xc2 + u8::from(value)]),
+        Item::Number(number) => pack_number(stack, number, out),
+        Item::Text(text) => {
+            pack_header(stack, &TEXT, text.len(), out)?;
+            out.add(stack, text)
         }
-        Value::String(text) => {
-            let text = text.as_bytes();
-            pack_header(
-                text.len(),
-                (0xa0, 31),
-                [Some(0xd9), Some(0xda), Some(0xdb)],
-                out,
-            );
-            out.extend_from_slice(&text);
+        Item::Table if depth < DEPTH_MAX => pack_table(stack, at, depth + 1, out),
+        _ => out.add(stack, [NIL]),
+    }
+}
+
+fn pack_table(
+    stack: &mut Stack<'_>,
+    table: c_int,
+    depth: usize,
+    out: &mut Buffer<'_>,
+) -> Result<(), Raised> {
+    if !stack.has_room() {
+        return Err("Too many arguments for MessagePack pack.".into());
+    }
+    let next = stack.top() + 1;
+    if let Some((length, _)) = array_extent(stack, table)?.filter(|(last, count)| last == count) {
+        pack_header(stack, &ARRAY, length.unsigned_abs() as usize, out)?;
+        for number in 1..=length {
+            stack.push_element(table, number);
+            pack(stack, next, depth, out)?;
+            stack.pop();
         }
-        Value::Table(_) if depth >= DEPTH_MAX => out.push(0xc0),
-        Value::Table(table) => {
-            if let Some((length, _)) = array_extent(table)?.filter(|(last, count)| last == count) {
-                pack_header(length, (0x90, 15), [None, Some(0xdc), Some(0xdd)], out);
-                for place in 1..=length {
-                    pack(&table.raw_get(place)?, depth + 1, out)?;
-                }
-                return Ok(());
-            }
-            let pairs: mlua::Result<Vec<(Value, Value)>> = table.pairs().collect();
-            let pairs = pairs?;
-            pack_header(pairs.len(), (0x80, 15), [None, Some(0xde), Some(0xdf)], out);
-            for (key, value) in &pairs {
-                pack(key, depth + 1, out)?;
-                pack(value, depth + 1, out)?;
-            }
-        }
-        _ => out.push(0xc0),
+        return Ok(());
+    }
+    let mut count = 0;
+    stack.push_nil();
+    while stack.next(table) {
+        stack.pop();
+        stack.spend(VALUE_WORK)?;
+        count += 1;
+    }
+    pack_header(stack, &MAP, count, out)?;
+    stack.push_nil();
+    while stack.next(table) {
+        pack(stack, next, depth, out)?;
+        pack(stack, next + 1, depth, out)?;
+        stack.pop();
     }
     Ok(())
 }
 
-/// Packs a type and a length: in one byte if it is short, else in 1, 2 or 4 bytes after the type.
-fn pack_header(length: usize, (base, most): (u8, usize), wide: [Option<u8>; 3], out: &mut Vec<u8>) {
-    if let Some(short) = u8::try_from(length).ok().filter(|_| length <= most) {
-        return out.push(base | short);
-    }
-    if let (Ok(length), Some(kind)) = (u8::try_from(length), wide[0]) {
-        return out.extend_from_slice(&[kind, length]);
-    }
-    if let (Ok(length), Some(kind)) = (u16::try_from(length), wide[1]) {
-        out.push(kind);
-        return out.extend_from_slice(&length.to_be_bytes());
-    }
-    out.extend(wide[2]);
-    out.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+fn pack_header(
+    stack: &Stack<'_>,
+    header: &Header,
+    length: usize,
+    out: &mut Buffer<'_>,
+) -> Result<(), Raised> {
+    let (kind, width) = match (u8::try_from(length), header.wide) {
+        (Ok(length), _) if length <= header.short.1 => (header.short.0 | length, 0),
+        (Ok(_), (Some(kind), ..)) => (kind, 1),
+        (_, (_, kind, _)) if length <= 0xffff => (kind, 2),
+        (_, (.., kind)) => (kind, 4),
+    };
+    pack_typed(stack, kind, (length as u64, width), out)
 }
 
-fn pack_integer(number: i64, out: &mut Vec<u8>) {
-    let bytes = number.to_be_bytes();
-    let (kind, width) = match number {
-        -32..=0x7f => return out.push(bytes[7]),
+#[expect(clippy::cast_possible_truncation, reason = "the results are compared")]
+fn pack_number(stack: &Stack<'_>, number: f64, out: &mut Buffer<'_>) -> Result<(), Raised> {
+    let (whole, short) = (number as i64, number as f32);
+    if whole as f64 != number || whole == i64::MAX {
+        return match f64::from(short) == number {
+            true => pack_typed(stack, 0xca, (short.to_bits().into(), 4), out),
+            false => pack_typed(stack, 0xcb, (number.to_bits(), 8), out),
+        };
+    }
+    let (kind, width) = match whole {
+        -32..=0x7f => (whole as u8, 0),
         0x80..=0xff => (0xcc, 1),
         0x100..=0xffff => (0xcd, 2),
         0x1_0000..=0xffff_ffff => (0xce, 4),
@@ -133,127 +156,134 @@ fn pack_integer(number: i64, out: &mut Vec<u8>) {
         -0x8000_0000..=-0x8001 => (0xd2, 4),
         _ => (0xd3, 8),
     };
-    out.push(kind);
-    out.extend_from_slice(&bytes[8 - width..]);
+    pack_typed(stack, kind, (whole.cast_unsigned(), width), out)
 }
 
-/// Unpacks up to `count` values from an offset. Before them it returns the next offset, or -1 at the end of the input.
-fn unpack(lua: &Lua, bytes: &[u8], at: usize, count: usize) -> Result<MultiValue, Raised> {
-    if at > bytes.len() {
-        let text = format!(
-            "Start offset {at} greater than input length {}.",
-            bytes.len()
-        );
+/// Packs a type byte, and the lowest `width` bytes of a number.
+fn pack_typed(
+    stack: &Stack<'_>,
+    kind: u8,
+    (number, width): (u64, usize),
+    out: &mut Buffer<'_>,
+) -> Result<(), Raised> {
+    out.add(stack, [kind])?;
+    out.add(stack, &number.to_be_bytes()[8 - width..])
+}
+
+// --- unpacking ---
+
+/// Unpacks up to `count` values from an offset, after the next offset or -1. If both are 0: only the values, and all.
+fn unpack(stack: &mut Stack<'_>, offset: c_int, count: c_int) -> Returned {
+    let bytes = stack.text(1)?;
+    let length = bytes.len();
+    let (Ok(start), 0..) = (usize::try_from(offset), count) else {
+        // Redis has the length in the place of the limit, too.
+        let text =
+            format!("Invalid request to unpack with offset of {offset} and limit of {length}.");
         return Err(text.into());
-    }
-    let mut reader = Reader { lua, bytes, at };
-    let mut values = MultiValue::new();
-    while reader.at < bytes.len() && values.len() < count {
-        values.push_back(reader.value(0)?);
-    }
-    let behind = if reader.at < bytes.len() {
-        i64::try_from(reader.at).unwrap_or(-1)
-    } else {
-        -1
     };
-    values.push_front(Value::Integer(behind));
-    Ok(values)
+    let Some(rest) = bytes.get(start..) else {
+        return Err(format!("Start offset {offset} greater than input length {length}.").into());
+    };
+    let (is_all, top) = (offset == 0 && count == 0, stack.top());
+    let mut reader = Reader(rest);
+    while !reader.0.is_empty() && (is_all || stack.top() - top < count) {
+        reader.value(stack)?;
+    }
+    if !is_all {
+        match reader.0.len() {
+            0 => stack.push_number(-1),
+            left => stack.push_count(length - left),
+        }
+        stack.insert(top + 1);
+    }
+    Ok(End::Values(stack.top() - top))
 }
 
-struct Reader<'a> {
-    lua: &'a Lua,
-    bytes: &'a [u8],
-    at: usize,
-}
+/// The bytes that are left.
+struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], Raised> {
-        let end = self.at.checked_add(count);
-        let taken = end.and_then(|end| self.bytes.get(self.at..end));
-        let taken = taken.ok_or("Missing bytes in input.")?;
-        self.at += count;
-        Ok(taken)
+        Ok(self.0.split_off(..count).ok_or("Missing bytes in input.")?)
     }
 
     /// Reads an unsigned number of `width` bytes.
     fn number(&mut self, width: usize) -> Result<u64, Raised> {
-        let bytes = self.take(width)?;
-        Ok(bytes
-            .iter()
-            .fold(0, |number, &byte| number << 8 | u64::from(byte)))
+        let bytes = self.take(width)?.iter();
+        Ok(bytes.fold(0, |number, &byte| number << 8 | u64::from(byte)))
     }
 
     fn length(&mut self, width: usize) -> Result<usize, Raised> {
         Ok(usize::try_from(self.number(width)?).unwrap_or(usize::MAX))
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, Raised> {
-        if depth > UNPACK_DEPTH_MAX {
-            return Err("Bad data format in input.".into());
-        }
+    /// Pushes the next value. The size of Lua's stack bounds the recursion.
+    #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
+    fn value(&mut self, stack: &mut Stack<'_>) -> Result<(), Raised> {
+        stack.spend(VALUE_WORK)?;
         let kind = self.take(1)?[0];
-        let short = usize::from(kind);
-        let value = match kind {
-            0..=0x7f => Value::Integer(kind.into()),
-            0x80..=0x8f => self.map(short & 15, depth)?,
-            0x90..=0x9f => self.array(short & 15, depth)?,
-            0xa0..=0xbf => self.text(short & 31)?,
-            0xe0..=0xff => Value::Integer(kind.cast_signed().into()),
-            0xc0 => Value::Nil,
-            0xc2 | 0xc3 => Value::Boolean(kind == 0xc3),
+        if !stack.has_room() {
+            let text = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
+            return Err(text.into());
+        }
+        match kind {
+            0..=0x7f | 0xe0..=0xff => stack.push_number(kind.cast_signed()),
+            0x80..=0x8f => self.map(stack, usize::from(kind & 15))?,
+            0x90..=0x9f => self.array(stack, usize::from(kind & 15))?,
+            0xa0..=0xbf => stack.push_text(self.take(usize::from(kind & 31))?),
+            NIL => stack.push_nil(),
+            0xc2 | 0xc3 => stack.push_boolean(kind == 0xc3),
             0xca => {
                 let bits = u32::try_from(self.number(4)?).expect("4 bytes");
-                Value::Number(f32::from_bits(bits).into())
+                stack.push_number(f32::from_bits(bits));
             }
-            0xcb => Value::Number(f64::from_bits(self.number(8)?)),
-            #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
-            0xcc..=0xcf => Value::Number(self.number(1 << (kind - 0xcc))? as f64),
+            0xcb => stack.push_number(f64::from_bits(self.number(8)?)),
+            0xcc..=0xcf => stack.push_number(self.number(1 << (kind - 0xcc))? as f64),
             0xd0..=0xd3 => {
                 let width = 1 << (kind - 0xd0);
                 let shift = 64 - 8 * width;
-                Value::Integer((self.number(width)? << shift).cast_signed() >> shift)
+                stack.push_number(((self.number(width)? << shift).cast_signed() >> shift) as f64);
             }
             0xd9..=0xdb => {
                 let length = self.length(1 << (kind - 0xd9))?;
-                self.text(length)?
+                stack.push_text(self.take(length)?);
             }
             0xdc | 0xdd => {
                 let length = self.length(2 << (kind - 0xdc))?;
-                self.array(length, depth)?
+                self.array(stack, length)?;
             }
             0xde | 0xdf => {
                 let length = self.length(2 << (kind - 0xde))?;
-                self.map(length, depth)?
+                self.map(stack, length)?;
             }
             _ => return Err("Bad data format in input.".into()),
-        };
-        Ok(value)
-    }
-
-    fn text(&mut self, length: usize) -> Result<Value, Raised> {
-        let bytes = self.take(length)?;
-        text_of(self.lua, bytes).map(Value::String)
-    }
-
-    fn array(&mut self, length: usize, depth: usize) -> Result<Value, Raised> {
-        let table = self.lua.create_table()?;
-        for place in 1..=length {
-            let value = self.value(depth + 1)?;
-            table.raw_set(place, value)?;
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
-    fn map(&mut self, length: usize, depth: usize) -> Result<Value, Raised> {
-        let table = self.lua.create_table()?;
+    fn array(&mut self, stack: &mut Stack<'_>, length: usize) -> Result<(), Raised> {
+        let table = stack.push_table();
+        for number in (1..).take(length) {
+            self.value(stack)?;
+            stack.set_element(table, number);
+        }
+        Ok(())
+    }
+
+    fn map(&mut self, stack: &mut Stack<'_>, length: usize) -> Result<(), Raised> {
+        let table = stack.push_table();
         for _ in 0..length {
-            let key = self.value(depth + 1)?;
-            let value = self.value(depth + 1)?;
-            if key.is_nil() {
-                return Err("Bad data format in input.".into());
+            self.value(stack)?;
+            let error = match stack.item(-1) {
+                Item::Nil => "table index is nil",
+                _ => "table index is NaN",
+            };
+            self.value(stack)?;
+            if !stack.set_pair(table) {
+                return Err(Raised::bare(stack, error));
             }
-            table.raw_set(key, value)?;
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 }

@@ -1,160 +1,242 @@
-//! The functions of the `redis` library that need Rust. The others are in `sandbox.lua`.
+//! The `redis` library.
 
-use std::rc::Rc;
+use std::ffi::c_int;
 
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::session::REDIS_VERSION;
-use mlua::{Lua, MultiValue, Table};
 
-use super::add;
-use crate::arguments::{Argument, arguments};
+use super::{NONE, ONE, add, add_texts};
+use crate::answer::BYTES_MAX;
 use crate::digest::Digest;
-use crate::number::number_of;
-use crate::raise::Raised;
-use crate::reply::LuaReply;
-use crate::stack::{Body, End, Stack, function};
-use crate::state::State;
+use crate::lua::{Item, Raised, Returned, Stack};
+use crate::number::format_argument;
+use crate::reply::{LuaReply, push_tagged};
 
-const NO_ARGUMENT: &str = "Please specify at least one argument for this redis lib call";
-
+const NO_ARGUMENT: &str = "ERR Please specify at least one argument for this redis lib call";
 /// The error for a command's argument that is neither a string nor a number.
 pub(crate) const NOT_TEXT: &str = "ERR Lua redis lib command arguments must be strings or integers";
+const TOO_LONG: &str = "ERR the command is too long";
+const NOT_ONE_TEXT: &str = "ERR wrong number or type of arguments";
 
-pub(super) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
-    let library = lua.create_table()?;
+/// The most arguments of a command that need no allocation.
+const FEW_ARGS: usize = 8;
+/// The work of a command, for `Stack::spend`. Some take much longer, so it is rather high.
+const COMMAND_WORK: usize = 600;
+/// Longer messages for the log are cut.
+const LOG_BYTES_MAX: usize = 16 << 10;
+
+const CONSTANTS: [(&str, u32); 9] = [
+    ("LOG_DEBUG", 0),
+    ("LOG_VERBOSE", 1),
+    ("LOG_NOTICE", 2),
+    ("LOG_WARNING", 3),
+    ("REPL_NONE", 0),
+    ("REPL_AOF", 1),
+    ("REPL_SLAVE", 2),
+    ("REPL_REPLICA", 2),
+    ("REPL_ALL", 3),
+];
+
+pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
     let parts = REDIS_VERSION.split('.').flat_map(str::parse::<u32>);
-    library.raw_set("REDIS_VERSION", REDIS_VERSION)?;
-    library.raw_set(
-        "REDIS_VERSION_NUM",
-        parts.fold(0, |all, part| all << 8 | part),
-    )?;
-    library.raw_set("call", function::<Call>(lua, state)?)?;
-    library.raw_set("pcall", function::<CaughtCall>(lua, state)?)?;
-    let shared = Rc::clone(state);
-    add(&library, lua, "log", move |_, values| log(&values, &shared))?;
-    let shared = Rc::clone(state);
-    add(&library, lua, "acl_check_cmd", move |_, values| {
-        may_call(&values, &shared)
-    })?;
-    add(&library, lua, "sha1hex", |lua, values: MultiValue| {
-        let text = values.front().filter(|_| values.len() == 1);
-        let text = text.ok_or(Raised::Command("wrong number of arguments"))?;
-        let text = lua
-            .coerce_string(text.clone())?
-            .ok_or("wrong type of argument")?;
-        Ok(Digest::of(&text.as_bytes()).to_string())
-    })?;
-    let state = Rc::clone(state);
-    add(&library, lua, "setresp", move |lua, values: MultiValue| {
-        if values.len() != 1 {
-            return Err(Raised::Command("redis.setresp() requires one argument."));
-        }
-        match lua.coerce_integer(values[0].clone())? {
-            Some(version @ 2..=3) => state.is_resp3.set(version == 3),
-            _ => return Err(Raised::Command("RESP version must be 2 or 3.")),
-        }
-        Ok(())
-    })?;
-    Ok(library)
+    let version = parts.fold(0, |all, part| all << 8 | part);
+    for (name, number) in CONSTANTS
+        .into_iter()
+        .chain([("REDIS_VERSION_NUM", version)])
+    {
+        stack.push_number(number);
+        stack.set_field(library, name);
+    }
+    add_texts(stack, library, &[("REDIS_VERSION", REDIS_VERSION)]);
+    add(
+        stack,
+        library,
+        &[
+            ("acl_check_cmd", may_call),
+            ("breakpoint", |stack| boolean(stack, false)),
+            ("call", call),
+            ("debug", |_| NONE),
+            ("error_reply", error_reply),
+            ("log", log),
+            ("pcall", |stack| execute(stack).and(ONE)),
+            // Scripts are always replicated by their effects.
+            ("replicate_commands", |stack| boolean(stack, true)),
+            ("set_repl", set_replication),
+            ("setresp", set_resp),
+            ("sha1hex", sha1_hex),
+            ("status_reply", status_reply),
+        ],
+    );
 }
 
-/// `redis.call`: an error ends the script, unless it is caught.
-struct Call;
+// --- commands ---
 
-impl Body for Call {
-    fn run(stack: &mut Stack, state: &State) -> End {
-        match execute(stack, state) {
-            Executed::Done => End::Returns,
-            Executed::Failed | Executed::Ended => End::Raises,
-        }
+fn call(stack: &mut Stack<'_>) -> Returned {
+    match execute(stack)? {
+        true => ONE,
+        false => Err(Raised::Top),
     }
 }
 
-/// `redis.pcall`
-struct CaughtCall;
-
-impl Body for CaughtCall {
-    fn run(stack: &mut Stack, state: &State) -> End {
-        match execute(stack, state) {
-            Executed::Done | Executed::Failed => End::Returns,
-            Executed::Ended => End::Raises,
-        }
-    }
-}
-
-enum Executed {
-    Done,
-    Failed,
-    /// The script must end.
-    Ended,
-}
-
-/// Executes the command whose arguments are on the stack, and pushes its reply.
-fn execute(stack: &mut Stack, state: &State) -> Executed {
-    state.without_memory_limit(|lua| {
-        if let Err(error) = state.check_before_call(lua) {
-            stack.push_text(error.to_string().as_bytes());
-            return Executed::Ended;
-        }
-        let is_resp3 = state.is_resp3.get();
-        let has_failed = stack.with_texts(|args, stack| {
-            let mut reply = LuaReply::new(stack, is_resp3);
-            if args.is_empty() {
-                reply.error(&CommandError::script(format!("ERR {NO_ARGUMENT}")));
-            } else {
+/// Executes the command whose arguments are on the stack, and pushes its reply; false if that is an error.
+fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
+    stack.spend(COMMAND_WORK)?;
+    let state = stack.state;
+    with_args(stack, |args, stack| {
+        let mut reply = LuaReply::new(stack);
+        match args {
+            Ok(args) => {
                 let may_write = state.may_write.get();
-                state
-                    .host
-                    .with(|host| host.call(args, may_write, &mut reply));
+                (state.host).with(|host| host.call(args, may_write, &mut reply));
             }
-            reply.finish()
-        });
-        let has_failed = has_failed.unwrap_or_else(|| {
-            let mut reply = LuaReply::new(stack, is_resp3);
-            reply.error(&CommandError::script(NOT_TEXT));
-            reply.finish()
-        });
-        match has_failed {
-            true => Executed::Failed,
-            false => Executed::Done,
+            Err(text) => reply.error(&CommandError::script(text)),
         }
+        reply.finish()
     })
 }
 
-fn log(values: &MultiValue, state: &State) -> Result<(), Raised> {
-    let level = values.front().and_then(number_of);
-    if values.len() < 2 {
-        return Err(Raised::Command(
-            "redis.log() requires two arguments or more.",
-        ));
+fn may_call(stack: &mut Stack<'_>) -> Returned {
+    let state = stack.state;
+    let answer = with_args(stack, |args, _| {
+        let args = args?;
+        let answer = state.host.with(|host| host.may_call(args)).flatten();
+        answer.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")
+    });
+    match answer {
+        Ok(answer) => boolean(stack, answer),
+        Err(text) => fail(stack, text),
     }
-    let level = level.ok_or(Raised::Command(
-        "First argument must be a number (log level).",
-    ))?;
-    if !(0.0..=3.0).contains(&level) {
-        return Err(Raised::Command("Invalid debug level."));
-    }
-    let words = arguments(values).unwrap_or_default();
-    let words = words
-        .iter()
-        .skip(1)
-        .map(|word| String::from_utf8_lossy(word.as_ref()));
-    let words: Vec<_> = words.collect();
-    #[expect(clippy::cast_possible_truncation, reason = "0 to 3")]
-    state
-        .host
-        .with(|host| host.log(level as i64, &words.join(" ")));
-    Ok(())
 }
 
-fn may_call(values: &MultiValue, state: &State) -> Result<bool, Raised> {
-    let all = arguments(values).unwrap_or_default();
-    let args: Vec<&[u8]> = all.iter().map(Argument::as_ref).collect();
-    if args.is_empty() {
-        return Err(Raised::Command(NO_ARGUMENT));
+/// Calls a function with all values on the stack as the arguments of a command, or with the reason why they are not.
+fn with_args<'l, R>(
+    stack: &mut Stack<'l>,
+    use_them: impl FnOnce(Result<&[&'l [u8]], &'static str>, &mut Stack<'l>) -> R,
+) -> R {
+    let count = usize::try_from(stack.top()).unwrap_or_default();
+    let (mut few, mut many) = ([&[][..]; FEW_ARGS], Vec::new());
+    let args = few.get_mut(..count).unwrap_or_else(|| {
+        many.resize(count, &[][..]);
+        &mut many
+    });
+    let mut bytes = 0;
+    for (at, arg) in (1..).zip(&mut *args) {
+        if let Item::Number(number) = stack.item(at) {
+            stack.push_text(format_argument(number));
+            stack.replace(at);
+        }
+        let Some(text) = stack.lend_text(at) else {
+            return use_them(Err(NOT_TEXT), stack);
+        };
+        *arg = text;
+        bytes += text.len();
     }
-    let answer = state.host.with(|host| host.may_call(&args)).flatten();
-    answer.ok_or(Raised::Command(
-        "Invalid command passed to redis.acl_check_cmd()",
-    ))
+    let args = match count {
+        0 => Err(NO_ARGUMENT),
+        _ if bytes > BYTES_MAX => Err(TOO_LONG),
+        _ => Ok(&*args),
+    };
+    use_them(args, stack)
+}
+
+// --- replies ---
+
+fn error_reply(stack: &mut Stack<'_>) -> Returned {
+    let Some(text) = only_text(stack) else {
+        return tagged(stack, "err", NOT_ONE_TEXT);
+    };
+    let text = text.strip_prefix(b"-").unwrap_or(text);
+    // Redis reads the text up to the first zero byte.
+    let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
+    let (code, mut message) = match memchr::memchr(b' ', text) {
+        Some(space) => (&text[..space], &text[space + 1..]),
+        None => (&b"ERR"[..], text),
+    };
+    while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
+        message = rest;
+    }
+    tagged(stack, "err", [code, b" ", message].concat())
+}
+
+fn status_reply(stack: &mut Stack<'_>) -> Returned {
+    match only_text(stack) {
+        Some(text) => tagged(stack, "ok", text),
+        None => tagged(stack, "err", NOT_ONE_TEXT),
+    }
+}
+
+fn only_text<'l>(stack: &mut Stack<'l>) -> Option<&'l [u8]> {
+    let is_text = stack.top() == 1 && matches!(stack.item(1), Item::Text(_));
+    is_text.then(|| stack.lend_text(1))?
+}
+
+fn set_resp(stack: &mut Stack<'_>) -> Returned {
+    if stack.top() != 1 {
+        return fail(stack, "ERR redis.setresp() requires one argument.");
+    }
+    match stack.int(1) {
+        Ok(version @ 2..=3) => stack.state.is_resp3.set(version == 3),
+        _ => return fail(stack, "ERR RESP version must be 2 or 3."),
+    }
+    NONE
+}
+
+// --- others ---
+
+/// Only checks its argument: replicas get all writes.
+fn set_replication(stack: &mut Stack<'_>) -> Returned {
+    if stack.top() != 1 {
+        return fail(stack, "ERR redis.set_repl() requires two arguments.");
+    }
+    let text = "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
+    match stack.int(1).unwrap_or(0) {
+        0..=3 => NONE,
+        _ => fail(stack, text),
+    }
+}
+
+fn sha1_hex(stack: &mut Stack<'_>) -> Returned {
+    if stack.top() != 1 {
+        return fail(stack, "ERR wrong number of arguments");
+    }
+    let text = stack.lend_text(1).unwrap_or_default();
+    stack.spend(text.len())?;
+    stack.push_text(Digest::of(text).to_string());
+    ONE
+}
+
+fn log(stack: &mut Stack<'_>) -> Returned {
+    if stack.top() < 2 {
+        return fail(stack, "ERR redis.log() requires two arguments or more.");
+    }
+    let level = match stack.integer(1) {
+        Ok(level @ 0..=3) => level,
+        Ok(_) => return fail(stack, "ERR Invalid debug level."),
+        Err(_) => return fail(stack, "ERR First argument must be a number (log level)."),
+    };
+    let mut line = Vec::new();
+    for at in 2..=stack.top() {
+        if let Some(word) = stack.as_text(at) {
+            line.extend((at > 2).then_some(b' '));
+            line.extend(word.iter().take(LOG_BYTES_MAX.saturating_sub(line.len())));
+        }
+    }
+    stack.spend(usize::MAX)?;
+    (stack.state.host).with(|host| host.log(level, &String::from_utf8_lossy(&line)));
+    NONE
+}
+
+fn boolean(stack: &mut Stack<'_>, value: bool) -> Returned {
+    stack.push_boolean(value);
+    ONE
+}
+
+fn tagged(stack: &mut Stack<'_>, name: &str, text: impl AsRef<[u8]>) -> Returned {
+    push_tagged(stack, name, |stack| stack.push_text(text));
+    ONE
+}
+
+/// Raises an error in the form of a command's.
+fn fail(stack: &mut Stack<'_>, text: &str) -> Returned {
+    tagged(stack, "err", text).and(Err(Raised::Top))
 }

@@ -12,7 +12,7 @@ const GLOBALS: [&[u8]; 4] = [b"redis", b"tonumber", b"KEYS", b"ARGV"];
 impl Program {
     /// `None` if Lua is needed.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
-        let tokens = tokens(text).filter(|tokens| tokens.len() <= TOKENS_MAX)?;
+        let tokens = tokens(text, TOKENS_MAX)?;
         let mut parser = Parser {
             text,
             tokens: &tokens,

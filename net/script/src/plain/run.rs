@@ -1,7 +1,6 @@
 //! Runs a plain script.
 
 use fulmar_protocol::{CommandError, ReplySink};
-use mlua::Lua;
 
 use super::value::Reply;
 use super::{ARGS_MAX, Block, Expression, Operand, Program, Statement, Value};
@@ -9,16 +8,18 @@ use crate::answer::{BYTES_MAX, too_long};
 use crate::failure::{failed_at, out_of_memory};
 use crate::host::{Host, Script};
 use crate::libraries::NOT_TEXT;
+use crate::lua::Lua;
 
 impl Program {
-    /// Runs the script, and replies with its result. The local variables except for the newest may use `bytes_max`.
+    /// Runs the script, and replies with its result. The local variables except for the newest may use as much
+    /// memory as a script in Lua.
     ///
     /// # Errors
     /// If a command fails, the local variables need too much memory, or the reply would be too long.
     pub(crate) fn run(
         &self,
         script: &Script<'_>,
-        (may_write, bytes_max): (bool, usize),
+        may_write: bool,
         lua: &Lua,
         host: &mut dyn Host,
         reply: &mut dyn ReplySink,
@@ -26,7 +27,6 @@ impl Program {
         let mut run = Run {
             script,
             may_write,
-            bytes_max,
             lua,
             host,
             locals: Vec::new(),
@@ -47,7 +47,6 @@ type Failure = Box<CommandError>;
 struct Run<'r, 'h> {
     script: &'r Script<'r>,
     may_write: bool,
-    bytes_max: usize,
     lua: &'h Lua,
     host: &'h mut dyn Host,
     locals: Vec<Value<'r>>,
@@ -61,7 +60,8 @@ impl<'r> Run<'r, '_> {
             match statement {
                 Statement::Local(value) => {
                     let value = self.value(value)?;
-                    if self.locals.iter().map(Value::size).sum::<usize>() > self.bytes_max {
+                    let bytes: usize = self.locals.iter().map(Value::size).sum();
+                    if bytes > self.lua.state().heap.script_bytes_max {
                         return Err(out_of_memory(self.script.digest).into());
                     }
                     self.locals.push(value);

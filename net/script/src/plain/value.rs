@@ -5,9 +5,9 @@ use std::rc::Rc;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::ValueSink;
-use mlua::Lua;
 
 use crate::answer::one_line;
+use crate::lua::Lua;
 use crate::number::format_argument;
 
 #[derive(Clone, Default)]
@@ -58,8 +58,11 @@ impl Value<'_> {
         #[expect(clippy::cast_precision_loss, reason = "Lua has no other numbers")]
         let integer = parse_i64(text).map(|integer| integer as f64);
         integer.or_else(|| {
-            let text = mlua::Value::String(lua.create_string(text).ok()?);
-            lua.coerce_number(text).ok()?
+            let mut stack = lua.stack();
+            stack.push_text(text);
+            let number = stack.as_number(-1);
+            stack.pop();
+            number
         })
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use fulmar_protocol::command::{Eval, ScriptCommand};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -11,6 +12,7 @@ use fulmar_shard::{Placement, Route, ShardMask};
 
 use super::interpreters::Pooled;
 use super::watchdog::Watchdog;
+use crate::clock::thread_cpu_time;
 use crate::config::Config;
 use crate::locks::lock;
 
@@ -19,6 +21,9 @@ use crate::locks::lock;
 const SCRIPT_BYTES_MAX: u64 = 32 << 20;
 /// The most bytes of cached texts. Beyond this the oldest are dropped, and clients have to send them again.
 const TEXTS_BYTES_MAX: usize = 16 << 20;
+/// The most CPU time for compiling a script, while its core serves nobody. That is enough for megabytes, but Lua's
+/// parser takes quadratic time for some texts.
+const COMPILE_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// The scripts that a process knows.
 #[derive(Default)]
@@ -167,7 +172,9 @@ impl Scripts {
         }
         self.are_used.store(true, Ordering::Relaxed);
         let result = text().ok_or_else(no_script).and_then(|text| {
-            interpreter.compile(text.as_ref(), digest)?;
+            let since = thread_cpu_time();
+            let mut continues = || thread_cpu_time() - since < COMPILE_TIME_MAX;
+            interpreter.compile(text.as_ref(), digest, &mut continues)?;
             self.note(digest, text.as_ref());
             Ok(())
         });
