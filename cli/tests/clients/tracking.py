@@ -57,6 +57,9 @@ SESSIONS = {
         a: CLIENT TRACKING on; a: CLIENT TRACKING on BCAST OPTIN; a: CLIENT TRACKING off; b: SET u:1 2; a: CLIENT TRACKING on BCAST;
         b: SET k 2; b: SET u:1 3; b: FLUSHALL; a: CLIENT TRACKING on BCAST NOLOOP PREFIX x; b: SET k 1; a: SET k 2; a: CLIENT TRACKINGINFO;
         c: HELLO 3; c: CLIENT TRACKING on BCAST PREFIX k; b: SET k 3; b: SET l 3; a: RESET; b: SET k 4; a: CLIENT TRACKINGINFO""",
+    "one database is flushed": """
+        a: HELLO 3; a: CLIENT TRACKING on; c: HELLO 3; c: CLIENT TRACKING on BCAST; b: SET k 1; a: GET k; b: FLUSHDB; a: GET k;
+        b: MULTI; b: FLUSHDB; b: EXEC; b: EVAL return(redis.call('flushdb')) 0; b: SELECT 1; b: FLUSHDB; a: FLUSHDB""",
     "not of its own changes": """
         a: HELLO 3; a: CLIENT TRACKING on NOLOOP; a: GET k; a: SET k 1; b: SET k 2; a: GET k; b: SET k 3; a: GET k; a: DEL k; a: GET k;
         a: MULTI; a: SET k 1; a: EXEC; a: EVAL return(redis.call('set',KEYS[1],'x')) 1 k; b: SET k 2; a: GET k; a: FLUSHALL""",
@@ -304,6 +307,16 @@ def evicted(context):
         for start in range(0, 6000, 100):
             keeper.write([(f"new:{number}", "x" * 10_000) for number in range(start, start + 100)])
         keeper.forgets_all("it is told of what was evicted")
+
+
+@check(timeout=30, shards=(2,), only="fulmar")
+def swapped(context):
+    """SWAPDB invalidates all keys. Redis leaves its clients with the values of the other database."""
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
+        for command in ("HELLO", 3), ("SET", "k", 1), ("CLIENT", "TRACKING", "on"), ("GET", "k"):
+            link.ok(*command)
+        other.ok("SWAPDB", 0, 1)
+        require(link.frame() == b">2\r\n$10\r\ninvalidate\r\n_\r\n", "all keys are invalidated")
 
 
 @check(timeout=30, shards=(2,))

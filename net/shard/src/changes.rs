@@ -20,7 +20,7 @@ pub enum Change<'a> {
     End(&'a [u8]),
     /// Any key of a range, since another node has the range now, or had it before.
     Range(Range),
-    /// All keys of the node were deleted.
+    /// Any key of the node, since databases were flushed or swapped.
     All,
 }
 
@@ -48,8 +48,8 @@ impl Shard {
         }
     }
 
-    /// All shards of the node were flushed, which one of them reports.
-    pub(crate) fn note_flushed(&self) {
+    /// Any key of the node may have changed, which one of its shards reports.
+    pub(crate) fn note_all_changed(&self) {
         if let Some(listener) = &self.changes {
             listener(Change::All);
         }

@@ -241,8 +241,7 @@ impl Context<'_> {
             let shard = self.shards.at(index);
             shard.flush_database(database, self.now);
         }
-        self.reply.ok();
-        Ok(())
+        self.invalidate_all()
     }
 
     /// All shards are held, so no client sees a half-finished swap.
@@ -253,18 +252,22 @@ impl Context<'_> {
         for index in 0..self.shards.count() {
             self.shards.at(index).swap_databases(both, self.now);
         }
-        self.reply.ok();
-        Ok(())
+        self.invalidate_all()
     }
 
     pub(super) fn flush_all(&mut self) -> Result<(), CommandError> {
         for index in 0..self.shards.count() {
             self.shards.at(index).flush(self.now);
         }
+        self.invalidate_all()
+    }
+
+    /// Ends a command that may have changed any key: tells the clients that cache values, and replies.
+    fn invalidate_all(&mut self) -> Result<(), CommandError> {
         // One report is enough. A shard that was in use when a client began to track keys may not have a listener yet.
         let mut indexes = 0..self.shards.count();
         if let Some(index) = indexes.find(|&index| self.shards.at(index).has_change_listener()) {
-            self.shards.at(index).note_flushed();
+            self.shards.at(index).note_all_changed();
         }
         self.reply.ok();
         Ok(())
