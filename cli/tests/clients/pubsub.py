@@ -30,6 +30,9 @@ INCRBYFLOAT n 1.5; INCRBYFLOAT n2 1.5; GETDEL n; GETDEL n; GETEX k EX 50; GETEX 
 GETEX k EX 50; EXPIRE a 100; EXPIRE a 100 NX; PERSIST a; PERSIST a; EXPIRE a -1; EXPIRE a 10; DEL b nokey; UNLINK c d;
 MGET nokey fresh; EXISTS nokey fresh; TYPE nokey; TTL nokey; STRLEN nokey; GETRANGE nokey 0 1; TOUCH nokey; SET r v;
 OBJECT ENCODING nokey; RENAME r s; RENAME r s; RENAMENX s fresh; COPY s t; COPY s t; COPY s t REPLACE; RENAME s t; DEL t;
+GETBIT q 0; BITCOUNT q; BITPOS q 1; BITFIELD q GET u8 0; BITFIELD_RO q GET u8 0; DUMP q; LCS q r; BITOP OR p q r; COPY q p;
+BITFIELD z SET u8 0 0; BITFIELD z SET u8 0 0; BITFIELD z SET u8 80 0; BITFIELD z INCRBY u8 0 1; SETBIT z 0 1; SETBIT z 0 1;
+RESTORE z 0 PAYLOAD REPLACE; RESTORE z 1 PAYLOAD ABSTTL REPLACE; RESTORE z 1 PAYLOAD ABSTTL; RESTORE z 90000 PAYLOAD;
 MULTI; SET m v; INCR m2; EXEC; EVAL return(redis.call('SET','l','v')) 0; FLUSHALL; SET x v PX 20"""
 
 
@@ -199,12 +202,14 @@ def key_events(context):
         told = []
         for port in (referee.port, server.port):
             with Connection(port) as link, Connection(port) as publisher:
+                link.ok("SET", "k", "v")
+                payload = link.ok("DUMP", "k")
                 link.ok("FLUSHALL")
                 equal(link.ok("CONFIG", "SET", "notify-keyspace-events", "KEAmn"), b"OK")
                 with subscribe(port, "__key*__:*", command="PSUBSCRIBE") as listener:
                     events = []
                     for command in KEY_EVENTS.split(";"):
-                        link.call(*command.split())
+                        link.call(*(payload if word == "PAYLOAD" else word for word in command.split()))
                         publisher.ok("PUBLISH", "__key__:", command.strip())
                         while not events or events[-1][2] != b"__key__:":
                             events.append(listener.reply())

@@ -287,7 +287,7 @@ impl Shard {
         expiry: Expiry,
         now: Now,
     ) -> Result<(), StoreError> {
-        // A command without an event moves a value, which always creates its key.
+        // A command without an event moves or restores a value, which always creates its key.
         let is_new = self.is_observed && (event.is_none() || self.is_new(key, now));
         match content {
             Content::Bytes(bytes) => self.cache.set(key, bytes, expiry, now.time)?,

@@ -124,19 +124,21 @@ impl Context<'_> {
         let written = fields
             .flatten()
             .filter(|(_, action)| *action != BitFieldAction::Get);
+        let mut has_changed = false;
         match written.map(|(field, _)| last_byte(field)).max() {
             Some(last) if last >= shard.value_bytes_max() => return Err(CommandError::BitOffset),
             Some(last) if last >= bytes_count.unwrap_or(0) => {
                 shard
                     .set_range(None, &key, last, &[0], now)
                     .map_err(failure::grow)?;
+                has_changed = true;
             }
+            Some(_) => {}
             None if bytes_count.is_some() => shard.note_read(&key),
-            _ => {}
+            None => shard.report(KeyEvent::KeyMiss, &key),
         }
         // The replies are collected, since a write can still fail: the first one, if the value is leased.
         let mut results = Vec::new();
-        let mut has_changed = false;
         for (field, action) in fields.flatten() {
             let item = shard.cache.peek(&key, time);
             let bytes = item.map_or(0, |item| bytes_of(&item.value(), field));

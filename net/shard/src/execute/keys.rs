@@ -163,6 +163,9 @@ impl Context<'_> {
             if is_rename {
                 return Err(CommandError::NoSuchKey);
             }
+            if one.id == CommandId::Copy {
+                shard.report(KeyEvent::KeyMiss, &key);
+            }
             self.reply.integer(0);
             return Ok(());
         };
@@ -216,9 +219,13 @@ impl Context<'_> {
         let value = dump::decode(&self.bytes(restore.payload)?, bytes_max)?;
         let expiry = deadline.map_or(Expiry::Never, |at| Expiry::At(self.now.time_of(at)));
         let (shard, key) = self.shards.locate(restore.key);
-        let content = Content::Bytes(&value);
-        let stored = shard.store_as(Some(KeyEvent::Restore), &key, content, expiry, self.now);
-        stored.map_err(failure::store)?;
+        if matches!(expiry, Expiry::At(deadline) if deadline <= self.now.time) {
+            shard.delete(&key, self.now);
+        } else {
+            let stored = shard.store_as(None, &key, Content::Bytes(&value), expiry, self.now);
+            stored.map_err(failure::store)?;
+            shard.report(KeyEvent::Restore, &key);
+        }
         self.reply.ok();
         Ok(())
     }

@@ -115,13 +115,7 @@ impl Context<'_> {
     }
 
     pub(super) fn str_len(&mut self, key: &[u8]) -> Result<(), CommandError> {
-        let (shard, key) = self.shards.locate(key);
-        let item = shard.cache.get(&key, self.now.time);
-        let bytes_count = item.map(|item| item.value().len());
-        match bytes_count {
-            Some(_) => shard.note_read(&key),
-            None => shard.report(KeyEvent::KeyMiss, &key),
-        }
+        let bytes_count = self.read(key, |value| value.len());
         self.reply.integer(length(bytes_count.unwrap_or(0)));
         Ok(())
     }
@@ -133,7 +127,10 @@ impl Context<'_> {
         act: impl FnOnce(&ItemValue<'_>) -> R,
     ) -> Option<R> {
         let (shard, key) = self.shards.locate(key);
-        let item = shard.cache.get(&key, self.now.time)?;
+        let Some(item) = shard.cache.get(&key, self.now.time) else {
+            shard.report(KeyEvent::KeyMiss, &key);
+            return None;
+        };
         let result = act(&item.value());
         shard.note_read(&key);
         Some(result)
