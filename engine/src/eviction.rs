@@ -43,7 +43,7 @@ impl Eviction {
 
     /// Whether an item may go that has a deadline, or has none.
     #[inline]
-    pub(crate) const fn may_lose(self, has_deadline: bool) -> bool {
+    pub const fn may_lose(self, has_deadline: bool) -> bool {
         match self {
             Self::Lru | Self::S3Fifo => true,
             Self::VolatileLru | Self::VolatileTtl => has_deadline,

@@ -1,6 +1,7 @@
 """The guarantees of each eviction policy, and changing the memory limit while clients write."""
 
 import contextlib
+import itertools
 import sys
 import threading
 import time
@@ -74,6 +75,17 @@ def writes_are_refused(context: Context) -> None:
         # From now on any key can be evicted.
         link.ok("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         wait_until(lambda: flood(link, 20_000) == 0, 10, "nothing is refused any more")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def long_writes_are_refused_at_once(context: Context) -> None:
+    """With volatile-lru and no TTL anywhere, a long value does not wait a second for memory that can't come."""
+    with context.serve(max_memory="32MiB", eviction="volatile-lru") as server, Connection(server.port) as link:
+        keys = itertools.count()
+        wait_until(lambda: any(link.call("SET", next(keys), bytes(72_000)) == OOM for _ in range(100)), 30, "it is full")
+        # The check's time-out ends long before 200 waits would.
+        replies = [link.call("SET", next(keys), bytes(72_000)) for _ in range(200)]
+        require(replies.count(OOM) > 150, f"{replies.count(OOM)} were refused")
 
 
 @check(timeout=60, shards=(1, 2, 4), dispatch=("borrow",), only="fulmar")

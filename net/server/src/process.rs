@@ -8,8 +8,8 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use fulmar_cluster::HomeTable;
+use fulmar_engine::KeyHasher;
 use fulmar_engine::limits::RESERVED_PAGES_MAX;
-use fulmar_engine::{Eviction, KeyHasher};
 use fulmar_protocol::command::table::{CommandId, CommandSpec};
 use fulmar_shard::{CommandCounts, DURATIONS_COUNT, Durations, Outcome, Shard, ShardStats};
 
@@ -229,12 +229,13 @@ impl Process {
 
     /// Whether a full shard could get memory from another one.
     pub(crate) fn has_memory_to_move(&self) -> bool {
-        let has_free_pages = |core: &CoreHandle| {
+        let eviction = self.tuning.eviction();
+        let has_memory = |core: &CoreHandle| {
             let engine = core.shard_stats().engine;
-            engine.pages_in_use + (RESERVED_PAGES_MAX as u64) < engine.pages_total
+            eviction.may_lose(engine.items_with_ttl > 0)
+                || engine.pages_in_use + (RESERVED_PAGES_MAX as u64) < engine.pages_total
         };
-        let is_evictable = self.tuning.eviction() != Eviction::Never;
-        self.shards.len() > 1 && (is_evictable || self.cores.iter().any(has_free_pages))
+        self.shards.len() > 1 && self.cores.iter().any(has_memory)
     }
 
     /// Whether clients are moved between cores, so that only as many cores serve as the load needs.
