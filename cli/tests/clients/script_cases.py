@@ -110,6 +110,8 @@ return redis.call('incrbyfloat', 'n', 1.5)
 return redis.call('get', 'n') + 1
 return redis.call('get', 's') .. 1
 return redis.call('ping')
+return redis.call('info', 'server'):match('redis_version:%d+')
+redis.call('set', 'k', 1) return redis.call('info', 'keyspace'):match('keys=%d+')
 return redis.call('echo', 'x')
 return redis.call('type', 's')
 return redis.call('type', 's').ok

@@ -59,6 +59,7 @@ mod script;
 mod secrets;
 mod service;
 mod session;
+mod snapshot;
 mod start;
 mod threads;
 mod tls;

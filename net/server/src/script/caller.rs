@@ -12,12 +12,13 @@ use fulmar_protocol::command::{
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::Host;
-use fulmar_shard::session::refusal;
+use fulmar_shard::session::{refusal, render_info};
 use fulmar_shard::{Access, Now, Refusal, RefusedIn, ShardSet, Single, ValueSink, execute};
 
 use super::watchdog::{KILLED, KillSwitch};
 use crate::held_shards::HeldShards;
 use crate::latency_monitor::clock_us;
+use crate::snapshot::snapshot;
 
 /// The script, and the shards that are held for it.
 pub(super) struct Caller<'a, 't, 'n> {
@@ -163,6 +164,14 @@ impl Caller<'_, '_, '_> {
             }
             Command::Connection(ConnectionCommand::PubSub(command)) => {
                 self.shards.publisher.answer(&command, reply)
+            }
+            Command::Connection(ConnectionCommand::Info { sections }) => {
+                let tokens = &mut *self.shards.tokens;
+                for shard in tokens.held().collect::<Vec<_>>() {
+                    process.cores[shard.index()].publish(tokens.shard(shard).stats(self.now));
+                }
+                reply.verbatim(&render_info(sections, &snapshot(process, self.now)));
+                Ok(())
             }
             Command::Connection(command) => answer(&command, reply),
         }

@@ -15,13 +15,14 @@ use crate::Now;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
-/// The data for all sections.
-struct Snapshot {
-    facts: NodeFacts,
-    config: NodeConfig,
-    stats: NodeStats,
-    cluster: Option<Arc<ClusterView>>,
-    now: Now,
+/// The data for all sections of INFO.
+#[expect(missing_docs, reason = "their types describe them")]
+pub struct Snapshot {
+    pub facts: NodeFacts,
+    pub config: NodeConfig,
+    pub stats: NodeStats,
+    pub cluster: Option<Arc<ClusterView>>,
+    pub now: Now,
 }
 
 /// A section: its title, whether INFO without arguments includes it, and the function that writes it.
@@ -46,16 +47,7 @@ const SECTIONS: [Section; 11] = [
 ];
 
 /// The text of INFO with the sections of these names; without names, with the default ones.
-pub(super) fn render(names: &[&[u8]], node: &mut dyn Node, now: Now) -> String {
-    let facts = node.facts();
-    let config = node.config();
-    let snapshot = Snapshot {
-        facts,
-        config,
-        stats: node.stats(),
-        cluster: node.cluster(),
-        now,
-    };
+pub fn render_info(names: &[&[u8]], snapshot: &Snapshot) -> String {
     let asks = |word: &str| {
         names
             .iter()
@@ -74,7 +66,7 @@ pub(super) fn render(names: &[&[u8]], node: &mut dyn Node, now: Now) -> String {
             out.push_str("# ");
             out.push_str(title);
             out.push_str("\r\n");
-            write(&snapshot, &mut out).expect("a String takes any text");
+            write(snapshot, &mut out).expect("a String takes any text");
         }
     }
     out

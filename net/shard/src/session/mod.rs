@@ -35,6 +35,7 @@ pub use cluster::{
     Operation, Progress, SLOT_KEYS_MAX, visit_slot,
 };
 pub use config::{ConfigChange, NotChangeable, TlsFile, TlsView, eviction_named};
+pub use info::{Snapshot, render_info};
 pub use log_level::LogLevel;
 pub use node::{
     ChannelCounts, ClusterCounts, Node, NodeConfig, NodeFacts, NodeStats, TrackingCounts,
@@ -183,7 +184,14 @@ fn answer(
         ConnectionCommand::Script(ref command) => node.answer_script(command, reply),
         ConnectionCommand::Acl(ref command) => acl::answer(command, client, node, now, reply)?,
         ConnectionCommand::Info { sections } => {
-            reply.verbatim(&info::render(sections, node, now));
+            let snapshot = Snapshot {
+                facts: node.facts(),
+                config: node.config(),
+                stats: node.stats(),
+                cluster: node.cluster(),
+                now,
+            };
+            reply.verbatim(&render_info(sections, &snapshot));
         }
         ConnectionCommand::Time => reply_time(now, reply),
         // The connection has already slept if it could. Inside MULTI a pause would delay other clients.
