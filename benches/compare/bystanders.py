@@ -26,7 +26,12 @@ from scenarios import ONE, REDIS
 from subjects import ROOT, all_running
 
 CASES = NOBODY, NEVER_READS, MANY = "no subscriber", "one that never reads", "100,000 channels"
-SCRIPTS = {"an endless script": b"while true do end", "a script that allocates": b"local t while true do t = {t} end"}
+SCRIPTS = {
+    "an endless script": b"while true do end",
+    "an endless pattern": b"string.find(('a'):rep(60), ('a*'):rep(20) .. 'b')",
+    "a script that allocates a list": b"local t while true do t = {t} end",
+    "a script that allocates a table": b"local t = {} while true do t[#t + 1] = {} end",
+}
 CHANNELS_COUNT = 100_000
 BATCH_COUNT = 1_000
 MESSAGE_BYTES = 16_000

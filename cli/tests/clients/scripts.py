@@ -495,9 +495,9 @@ def bounds_of_time(context):
         # The rest of a transaction still runs.
         replies = execute(link, [("SET", "n", 5), ("EVAL", endless[0], 0), ("INCR", "n")])
         equal([replies[0], str(replies[1])[:len(LATE)], replies[2]], [b"OK", LATE, 6], "the transaction")
-        # In a transaction the core cannot answer BUSY, so the script is aborted at lua-time-limit.
+        # Before a command that changes the connection it can't be suspended, so it is aborted at lua-time-limit.
         link.ok("CONFIG", "SET", "script-time-limit", 0, "lua-time-limit", PATIENCE)
-        require("lua-time-limit" in execute(link, [("EVAL", endless[0], 0)])[0], "the limit in a transaction")
+        require("lua-time-limit" in execute(link, [("EVAL", endless[0], 0), ("SELECT", 0)])[0], "that limit")
         link.ok("CONFIG", "SET", "script-time-limit", PATIENCE, "lua-time-limit", 0)
         # The script's client may already have disconnected.
         with Connection(server.port) as leaving:
@@ -548,6 +548,73 @@ def busy_and_killed(context):
 
 
 @check(timeout=30, only="fulmar")
+def long_ones_in_multi(context):
+    """A transaction stays atomic around long scripts, while others get BUSY and can kill them."""
+    count = "for i = 1, 30000 do redis.call('incr', KEYS[1]) end redis.call('select', 2) return redis.call('dbsize')"
+    blob = bytes(100_000)
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
+        link.ok("CONFIG", "SET", "busy-reply-threshold", PATIENCE)
+        for protocol, is_leaving in (2, False), (3, False), (2, True):
+            link.ok("HELLO", protocol)
+            link.ok("FLUSHALL")
+            link.ok("WATCH", "n")
+            queue = [("SELECT", 1), ("SET", "n", 5), ("EVAL", "while true do end", 0), ("INCR", "n"),
+                     ("EVAL", count, 1, "n"), ("SET", "blob", blob), ("PING",), ("MGET", "n", "blob")]
+            link.send(b"".join(encode(*command) for command in [("MULTI",), *queue, ("EXEC",), ("GET", "n")]))
+            equal([link.reply() for _ in queue], [b"OK"] + [b"QUEUED"] * (len(queue) - 1))
+            link.reply()
+            other.ok("SELECT", 1)
+            wait_until(lambda: other.call("GET", "n") == BUSY, 10, "BUSY")
+            if is_leaving:
+                equal(other.call("CLIENT", "KILL", "TYPE", "normal"), 1)
+            equal(other.call("SCRIPT", "KILL"), b"OK")
+            seen = set()
+            wait_until(lambda seen=seen: seen.add(other.call("GET", "n")) or b"30006" in seen, 10, "it has ended")
+            equal(seen - {BUSY}, {b"30006"}, "what others have seen")
+            if not is_leaving:
+                replies = link.reply()
+                equal(str(replies.pop(2))[:len(KILLED)], KILLED)
+                equal([replies, link.reply()], [[b"OK", b"OK", 6, 0, b"OK", b"PONG", [b"30006", blob]], b"30006"])
+        equal(other.call("STRLEN", "blob"), len(blob), "the rest of a client that has gone")
+
+
+@check(timeout=30, only="fulmar")
+def long_ones_with_tracking(context):
+    """The script of a client with tracking or NO-TOUCH shares its core too, and what it reads late is tracked."""
+    late = "for i = 1, 3e6 do end return redis.call('get', KEYS[1])"
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
+        for command in ("HELLO", 3), ("CLIENT", "TRACKING", "on", "NOLOOP"), ("CLIENT", "NO-TOUCH", "on"):
+            link.ok(*command)
+        link.ok("CONFIG", "SET", "busy-reply-threshold", PATIENCE)
+        link.send(encode("EVAL", "while true do end", 1, "k"))
+        wait_until(lambda: other.call("GET", "k") == BUSY, 10, "BUSY")
+        other.ok("SCRIPT", "KILL")
+        equal(str(link.reply())[:len(KILLED)], KILLED)
+        equal(link.call("EVAL", late, 1, "alone"), None)
+        equal(execute(link, [("EVAL", late, 1, "queued"), ("GET", "behind")]), [None, None])
+        link.ok("MGET", "own")
+        link.ok("EVAL", "for i = 1, 3e6 do end return redis.call('set', KEYS[1], 1)", 1, "own")
+        for key in b"alone", b"queued", b"behind":
+            other.ok("SET", key, 1)
+            equal(link.reply(), [b"invalidate", [key]])
+
+
+@check(timeout=60, shards=(2, 4), only="fulmar")
+def streams_starve_nobody(context):
+    """A command on all shards is served although long scripts overlap on them all the time."""
+    script = "for i = 1, ARGV[1] do end return redis.call('incr', KEYS[1])"
+    with context.serve() as server, Connection(server.port, timeout=30) as link, contextlib.ExitStack() as stack:
+        keys = [f"{number * 7919}key" for number in range(8)]
+        for number, key in enumerate(keys):
+            command = encode("EVAL", script, 1, key, 1_000_000 + number * 370_000)
+            stack.enter_context(Connection(server.port)).send(command * 300)
+        wait_until(lambda: link.call("GET", keys[0]), 20, "they run")
+        for _ in range(5):
+            done = sum(int(count or 0) for count in link.ok("MGET", *keys))
+        require(done < 600, f"five commands have waited for {done} scripts")
+
+
+@check(timeout=30, only="fulmar")
 def others_go_on(context):
     """Endless scripts do not block other shards. A script that has written stops only at the time limit."""
     with context.serve() as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
@@ -585,6 +652,10 @@ def long_in_a_cluster(context):
         equal(other.call("EVAL", script, 1, "k", 20), 1, "sent on")
         with owner.connect() as link:
             equal([link.call("EVAL", script, 1, "k", 2000), link.call("WAIT", 1, 5000)], [2, 1])
+        for node, ms in (owner, 1500), (other, 1500), (other, 0):
+            with node.connect() as link:
+                replies = execute(link, [("SET", "k", 5), ("EVAL", script, 1, "k", ms), ("INCR", "k")])
+                equal([replies, link.call("WAIT", 1, 5000)], [[b"OK", 6, 7], 1], "a transaction")
         equal(other.cluster_info()["cluster_current_epoch"], epoch, "the epoch")
         cluster.verify()
 

@@ -554,8 +554,8 @@ impl Connection {
         self.unsent_bytes()
     }
 
-    /// Fills in a reply from another node, or its error.
-    pub(crate) fn fill_from_node(
+    /// Fills in a reply that is in RESP, from another node or a long script, or the other node's error.
+    pub(crate) fn fill_from_resp(
         &mut self,
         reply_id: ReplyId,
         form: ReplyForm,
@@ -733,15 +733,12 @@ impl Connection {
     }
 }
 
-/// Converts another node's reply to the form that the client expects.
+/// Converts a reply in RESP to the form that the client expects.
 fn translate(reply: Result<Vec<u8>, Failure>, form: ReplyForm, replies: &mut Replies) {
     match (reply, form) {
         (Ok(bytes), ReplyForm::Resp(_)) => replies.bytes = bytes,
         (Ok(bytes), ReplyForm::Node { request, .. }) => {
-            let mut encoder = NodeEncoder::new(&mut replies.bytes);
-            let mut frame = encoder.reply_in_place(request, None);
-            frame.payload().extend_from_slice(&bytes);
-            frame.finish();
+            NodeEncoder::new(&mut replies.bytes).whole_reply(request, &bytes);
         }
         (Ok(bytes), ReplyForm::Http(form)) => {
             let mut encoder = http::Encoder::new(form, &mut replies.bytes);

@@ -20,8 +20,6 @@ mod stats;
 mod upkeep;
 mod wakeups;
 
-use std::collections::VecDeque;
-
 use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::DataCommand;
@@ -30,12 +28,12 @@ use fulmar_protocol::node::Encoder as NodeEncoder;
 use fulmar_protocol::resp::Encoder;
 use fulmar_protocol::{CommandError, http};
 use fulmar_shard::session::ClientState;
-use fulmar_shard::{Access, Now, Outcome as Executed, Placement, Shard, Single};
+use fulmar_shard::{Access, Now, Outcome as Executed, Placement, Shard, ShardMask, Single};
 use fulmar_shard::{ValueSink, execute};
 
 use self::batches::Outboxes;
 pub(crate) use self::cleanups::{Cleanup, Cleanups};
-pub(crate) use self::long_scripts::{LONG_SCRIPTS_MAX, LongScript, Origin};
+pub(crate) use self::long_scripts::{LongScript, LongScripts, Origin, RestOfQueue};
 pub(crate) use self::memory::Memory;
 pub(crate) use self::stats::Measured;
 use self::stats::Stopwatch;
@@ -96,7 +94,7 @@ pub(crate) struct Dispatcher<'n> {
     pub(crate) cleanups: Cleanups<'n>,
     pub(crate) memory: Memory<'n>,
     pub(crate) wakeups: Wakeups,
-    pub(crate) long_scripts: VecDeque<LongScript<'n>>,
+    pub(crate) long_scripts: LongScripts<'n>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
     applied: AppliedSettings,
@@ -121,7 +119,7 @@ impl<'n> Dispatcher<'n> {
             cleanups: Cleanups::new(process),
             memory: Memory::new(process, own),
             wakeups: Wakeups::default(),
-            long_scripts: VecDeque::new(),
+            long_scripts: LongScripts::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
                 let mut nodes = RemoteNodes::new(shared, own, config.shards, value_bytes_max);
@@ -208,7 +206,7 @@ impl<'n> Dispatcher<'n> {
 
     /// Whether something must be tried again in the next turn.
     pub(crate) fn has_work(&self) -> bool {
-        !self.cleanups.is_empty() || self.has_unsent_writes || !self.long_scripts.is_empty()
+        !self.cleanups.is_empty() || self.has_unsent_writes || self.long_scripts.have_work()
     }
 
     // --- single shards ---
@@ -431,18 +429,20 @@ impl<'n> Dispatcher<'n> {
             database: Database::FIRST,
             publisher: self.publisher(),
             client,
+            may_suspend: false,
+            suspended: None,
         }
     }
 
     /// Takes all of `shards` or none.
-    pub(crate) fn try_take_all(
-        &self,
-        tokens: &mut Tokens<'n>,
-        shards: impl Iterator<Item = ShardIndex>,
-    ) -> bool {
-        let taken = tokens.try_take_all(shards);
+    pub(crate) fn try_take_all(&self, tokens: &mut Tokens<'n>, shards: &ShardMask) -> bool {
+        let taken = tokens.try_take_all(shards.iter());
         if !taken {
             self.counters().borrows_failed.add(1);
+            let are_several = shards.iter().nth(1).is_some();
+            if are_several && shards.iter().any(|shard| tokens.is_held_long(shard)) {
+                self.process.scripts.watchdog.note_starving();
+            }
         }
         taken
     }

@@ -7,6 +7,7 @@ use fulmar_shard::session::ClientState;
 use fulmar_shard::{Databases, Now, Outcome, Placement, Shard, ShardSet, ValueSink};
 
 use crate::pubsub::publisher::Publisher;
+use crate::script::{Started, Suspended};
 use crate::token::Tokens;
 
 /// All shards whose tokens are held.
@@ -20,6 +21,9 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) publisher: Publisher<'n>,
     /// The client whose rights limit the commands of scripts; `None`: they are not limited.
     pub(crate) client: Option<&'t ClientState>,
+    /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
+    pub(crate) may_suspend: bool,
+    pub(crate) suspended: Option<Box<Suspended>>,
 }
 
 impl ShardSet for HeldShards<'_, '_> {
@@ -27,9 +31,20 @@ impl ShardSet for HeldShards<'_, '_> {
         // A database that the script selects is only valid for the script.
         let database = self.database;
         let scripts = &self.publisher.process.scripts;
-        let outcome = scripts.run(eval, self, now, reply);
+        let outcome = match scripts.start(eval, self, now, reply) {
+            Started::Ended(outcome) => outcome,
+            Started::Suspended(script) if self.may_suspend => {
+                self.suspended = Some(script);
+                Outcome::Done
+            }
+            Started::Suspended(script) => script.run_to_end(self, reply),
+        };
         self.database = database;
         outcome
+    }
+
+    fn has_suspended_script(&self) -> bool {
+        self.suspended.is_some()
     }
 
     fn database(&self) -> Database {

@@ -44,6 +44,16 @@ pub(crate) enum ReplyForm {
     },
 }
 
+impl ReplyForm {
+    /// The version of RESP in which a reply is kept before it gets this form.
+    pub(crate) fn version(self) -> RespVersion {
+        match self {
+            Self::Resp(version) | Self::Node { version, .. } => version,
+            Self::Http(_) => RespVersion::Resp2,
+        }
+    }
+}
+
 /// Whether another node may reuse a reply for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {

@@ -47,6 +47,11 @@ pub trait ShardSet {
         Outcome::Failed
     }
 
+    /// Whether the last script was left unfinished, and has no reply yet. Its transaction must wait for it.
+    fn has_suspended_script(&self) -> bool {
+        false
+    }
+
     /// The shard of `key`, which must be held, and the key in the form that its engine needs.
     ///
     /// # Panics

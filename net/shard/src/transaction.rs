@@ -19,7 +19,7 @@
 use std::ops::Range;
 
 use fulmar_engine::Database;
-use fulmar_protocol::command::table::{CommandId, CommandSpec};
+use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope};
 use fulmar_protocol::command::{Argv, Command, ConnectionCommand, StagedArgument};
 use fulmar_protocol::{CommandError, ReplySink};
 
@@ -66,6 +66,8 @@ pub struct Transaction {
     needs_all: bool,
     needed: Option<Box<ShardMask>>,
     queue: Queue,
+    /// The number of commands that EXEC has begun.
+    executed_count: usize,
     chains: Vec<Option<StagedChain>>,
     tokens: Vec<WatchToken>,
 }
@@ -140,6 +142,17 @@ impl Transaction {
         let mut commands = Vec::with_capacity(self.commands_count());
         self.visit_queue(|args| commands.push(args.to_vec()));
         commands
+    }
+
+    /// Whether it has a script, and can be finished without its connection from there on.
+    pub fn can_be_suspended(&self) -> bool {
+        use CommandId::{Echo, Ping, Publish, Time};
+        let specs = self.queue.commands.iter().map(|queued| queued.spec);
+        let mut rest = specs.skip_while(|spec| spec.scope != Scope::Script);
+        let is_stateless = |spec: &CommandSpec| {
+            spec.scope != Scope::Connection || matches!(spec.id, Echo | Ping | Publish | Time)
+        };
+        self.needs_all && rest.next().is_some() && rest.all(is_stateless)
     }
 
     /// Whether a command was refused, so that EXEC will fail.
@@ -306,7 +319,8 @@ impl Transaction {
 
     /// EXEC: checks, executes the queue, replies, and closes the transaction.
     ///
-    /// `shards` must have all shards of [`shards_needed`](Self::shards_needed).
+    /// `shards` must have all shards of [`shards_needed`](Self::shards_needed). If it suspends a script, the
+    /// transaction stays open. Once that script has replied, another call executes the rest.
     pub fn execute(
         &mut self,
         shards: &mut dyn ShardSet,
@@ -321,14 +335,16 @@ impl Transaction {
         let outcome = if self.is_aborted {
             reply.error(&CommandError::ExecAbort);
             Outcome::Failed
-        } else if self.is_dirty(shards, now) {
+        } else if self.executed_count == 0 && self.is_dirty(shards, now) {
             reply.null_array();
             Outcome::Done
         } else {
             self.replay(shards, now, replay, reply);
             Outcome::Done
         };
-        self.abandon().release(shards);
+        if !shards.has_suspended_script() {
+            self.abandon().release(shards);
+        }
         outcome
     }
 
@@ -345,10 +361,19 @@ impl Transaction {
         replay: &mut dyn Replay,
         reply: &mut dyn ValueSink,
     ) {
-        reply.array(self.queue.commands.len());
+        let (executed, rest) = self.queue.commands.split_at(self.executed_count);
+        if executed.is_empty() {
+            reply.array(rest.len());
+        }
         let mut args = Vec::new();
-        let (mut args_start, mut staged_start) = (0, 0);
-        for queued in &self.queue.commands {
+        let last = executed.last();
+        let (mut args_start, mut staged_start) =
+            last.map_or((0, 0), |last| (last.args_end, last.staged_end));
+        for queued in rest {
+            if shards.has_suspended_script() {
+                return;
+            }
+            self.executed_count += 1;
             args.clear();
             self.queue
                 .collect_args(args_start..queued.args_end, &mut args);
@@ -388,6 +413,7 @@ impl Transaction {
         self.is_aborted = false;
         self.needs_all = false;
         self.needed = None;
+        self.executed_count = 0;
         self.queue.clear();
     }
 }

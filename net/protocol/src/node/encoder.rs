@@ -246,6 +246,13 @@ impl<'o> Encoder<'o> {
         draft.finish(Kind::Reply, flags, request);
     }
 
+    /// A complete answer of any length, which may not be reused.
+    pub fn whole_reply(&mut self, request: u32, bytes: &[u8]) {
+        let mut frame = self.reply_in_place(request, None);
+        frame.payload().extend_from_slice(bytes);
+        frame.finish();
+    }
+
     /// The answer to a command, written in place and of any length. With `keep_ms`, of 1 to [`KEEP_MS_MAX`],
     /// the receiver may reuse it for that long.
     ///

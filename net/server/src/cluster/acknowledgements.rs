@@ -4,8 +4,8 @@
 //! a check costs only what is still missing.
 
 use fulmar_cluster::replication::Write;
-use fulmar_cluster::{Epoch, Range, RangeSet, ShardIndex};
-use fulmar_shard::Placement;
+use fulmar_cluster::{Epoch, Range, RangeSet};
+use fulmar_shard::{Placement, ShardMask};
 
 use crate::token::Tokens;
 
@@ -34,15 +34,12 @@ impl Acknowledgements {
     }
 
     /// The shards that the next check needs.
-    pub(crate) fn shards(&self, placement: &Placement<'_>) -> impl Iterator<Item = ShardIndex> {
-        let homes = self
-            .open
-            .iter()
-            .map(|(range, _)| placement.homes.home(*range));
-        let mut homes: Vec<ShardIndex> = homes.collect();
-        homes.sort_unstable();
-        homes.dedup();
-        homes.into_iter()
+    pub(crate) fn shards(&self, placement: &Placement<'_>) -> ShardMask {
+        let mut shards = ShardMask::EMPTY;
+        for (range, _) in &self.open {
+            shards.insert(placement.homes.home(*range));
+        }
+        shards
     }
 
     /// Checks the shards, whose tokens must be held.

@@ -1,36 +1,42 @@
-//! The scripts of a core that run over several turns.
+//! The scripts of a core that run over several turns, and how they share it with its clients.
 //!
 //! Each keeps the tokens of its shards, so it stays atomic, and the place of its reply. Meanwhile the core
 //! serves all commands that need other shards or none, and takes part in its cluster.
 
+use std::collections::VecDeque;
+
+use fulmar_engine::Database;
 use fulmar_protocol::command::table::CommandId;
+use fulmar_shard::Transaction;
 use fulmar_shard::session::ClientState;
 
-use super::{Dispatcher, with_sink};
 use crate::backend::ConnectionId;
 use crate::latency_monitor::clock_us;
 use crate::message::ReplyForm;
 use crate::output::ReplyId;
 use crate::pending::Pending;
-use crate::replies::Replies;
-use crate::script::{SLICE_US_MAX, Suspended};
+use crate::process::Process;
+use crate::script::{SLICE_US_MAX, SLICE_US_MIN, Suspended};
 use crate::token::Tokens;
 
 /// The most long scripts of a core. Further scripts wait.
-pub(crate) const LONG_SCRIPTS_MAX: usize = 4;
-/// Less than a sleeping core needs to wake up.
-const SLICE_US_MIN: u64 = 10;
+const LONG_SCRIPTS_MAX: usize = 4;
 /// How long other work takes priority over scripts.
 const WAIT_US_MAX: u64 = 500;
+/// A core has clients for this long after a reply.
+const CLIENTS_US: u64 = 100_000;
 
 pub(crate) struct LongScript<'n> {
-    pub(crate) script: Suspended,
+    pub(crate) script: Box<Suspended>,
     pub(crate) tokens: Tokens<'n>,
     /// The client, if its user may not do everything.
     pub(crate) client: Option<ClientState>,
     pub(crate) origin: Origin,
-    /// When its last time slice ended.
-    pub(crate) suspended_us: u64,
+    /// The part of the reply in RESP that is there so far.
+    pub(crate) reply: Vec<u8>,
+    pub(crate) rest: Option<Box<RestOfQueue>>,
+    /// Until then it runs only if its core has no clients.
+    pub(crate) rests_until_us: u64,
 }
 
 /// The command that started a script, and the destination of its reply.
@@ -42,42 +48,73 @@ pub(crate) struct Origin {
     pub(crate) form: ReplyForm,
 }
 
-impl Dispatcher<'_> {
-    /// Gives the next long script a time slice. If it ends, returns its reply and its time in microseconds.
+/// The transaction of which a script is a part.
+pub(crate) struct RestOfQueue {
+    pub(crate) transaction: Transaction,
+    pub(crate) database: Database,
+    /// `None` for a client of another node.
+    pub(crate) client: Option<ClientState>,
+}
+
+#[derive(Default)]
+pub(crate) struct LongScripts<'n> {
+    queue: VecDeque<LongScript<'n>>,
+    /// When the last time slice ended.
+    suspended_us: u64,
+    /// When the core last had replies to send.
+    replied_us: u64,
+    are_resting: bool,
+}
+
+impl<'n> LongScripts<'n> {
+    pub(crate) fn have_room(&self) -> bool {
+        self.queue.len() < LONG_SCRIPTS_MAX
+    }
+
+    pub(crate) fn have_work(&self) -> bool {
+        !self.queue.is_empty() && !self.are_resting
+    }
+
+    /// Adds a script whose time slice has just ended.
+    pub(crate) fn push(&mut self, script: LongScript<'n>) {
+        self.queue.push_back(script);
+        self.suspended_us = clock_us();
+        self.are_resting = false;
+    }
+
+    /// The script that is to run now, and for how many microseconds.
     ///
     /// A core without other work gives the shortest slices, so that new requests hardly wait. A busy one gives
     /// its scripts half of its time.
-    pub(crate) fn resume_script(
+    #[inline]
+    pub(crate) fn next(
         &mut self,
-        has_replies: bool,
-        has_waiters: bool,
-    ) -> Option<(Origin, Replies, u64)> {
-        let suspended_us = self.long_scripts.back()?.suspended_us;
-        let slice_us = match clock_us().saturating_sub(suspended_us) {
+        (has_replies, has_waiters): (bool, bool),
+        process: &Process,
+    ) -> Option<(LongScript<'n>, u64)> {
+        if self.queue.is_empty() {
+            return None;
+        }
+        let now_us = clock_us();
+        if has_replies {
+            self.replied_us = now_us;
+        }
+        let has_clients = now_us < self.replied_us + CLIENTS_US;
+        let place = self.queue.iter().position(|long| {
+            !has_clients || now_us >= long.rests_until_us || long.script.ending(process).is_some()
+        });
+        self.are_resting = place.is_none();
+        let slice_us = match now_us.saturating_sub(self.suspended_us) {
+            _ if self.are_resting => {
+                // A rest earns no longer slice.
+                self.suspended_us = now_us;
+                return None;
+            }
             waited_us @ WAIT_US_MAX.. => SLICE_US_MAX.min(waited_us),
             _ if has_replies => return None,
             waited_us if has_waiters => SLICE_US_MIN.max(waited_us),
             _ => SLICE_US_MIN,
         };
-        let mut long = self.long_scripts.pop_front()?;
-        let mut shards = self.shards(&mut long.tokens, long.client.as_ref());
-        let mut replies = Replies::default();
-        let executed = with_sink(long.origin.form, &mut replies, |sink| {
-            long.script.resume(slice_us, &[], &mut shards, sink)
-        });
-        let Some(executed) = executed else {
-            long.suspended_us = clock_us();
-            self.long_scripts.push_back(long);
-            return None;
-        };
-        if self.nodes.is_some() {
-            long.tokens
-                .held()
-                .for_each(|shard| self.note_written(shard));
-        }
-        self.count(long.origin.id, executed);
-        let us = long.script.elapsed_us();
-        long.script.finish();
-        Some((long.origin, replies, us))
+        Some((self.queue.remove(place?)?, slice_us))
     }
 }

@@ -1,12 +1,16 @@
 //! A command for the executor, and what it is executed with.
 
-use fulmar_protocol::command::DataCommand;
-use fulmar_protocol::command::table::CommandSpec;
+use fulmar_protocol::command::table::{CommandId, CommandSpec};
+use fulmar_protocol::command::{Argv, DataCommand};
+use fulmar_shard::ShardMask;
 use fulmar_shard::session::ClientState;
 
 use crate::backend::ConnectionId;
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{Dispatcher, LongScript, Origin};
+use crate::message::ReplyForm;
 use crate::output::Output;
+use crate::pending::Pending;
+use crate::script::Suspended;
 use crate::token::Tokens;
 
 /// What is needed to execute commands.
@@ -15,6 +19,35 @@ pub(crate) struct Context<'c, 'n> {
     pub(crate) tokens: &'c mut Tokens<'n>,
     pub(crate) output: &'c mut Output,
     pub(crate) dispatcher: &'c mut Dispatcher<'n>,
+}
+
+impl<'n> Context<'_, 'n> {
+    /// Gives a suspended script its shards, and the place of its command's reply. `client` limits its rights.
+    pub(super) fn detach(
+        &mut self,
+        script: Box<Suspended>,
+        shards: &ShardMask,
+        client: Option<&ClientState>,
+        (id, args, form): (CommandId, &[&[u8]], ReplyForm),
+    ) -> LongScript<'n> {
+        let reply_id = self.output.reserve();
+        self.output.note_delayed(reply_id);
+        LongScript {
+            script,
+            tokens: self.tokens.split_off(shards.iter()),
+            client: client.cloned(),
+            origin: Origin {
+                id,
+                args: Pending::new(&Argv { args, staged: &[] }, Vec::new()),
+                connection: self.id,
+                reply_id,
+                form,
+            },
+            reply: Vec::new(),
+            rest: None,
+            rests_until_us: 0,
+        }
+    }
 }
 
 /// A command on data.

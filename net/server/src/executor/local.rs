@@ -130,7 +130,7 @@ pub(crate) fn take_shards<'n>(
     tokens: &mut Tokens<'n>,
     dispatcher: &mut Dispatcher<'n>,
 ) -> Result<(), Outcome> {
-    if !dispatcher.try_take_all(tokens, shards.iter()) {
+    if !dispatcher.try_take_all(tokens, shards) {
         return Err(Outcome::Busy);
     }
     match dispatcher.may_execute(spec, args, allows_stale, tokens) {

@@ -24,10 +24,13 @@ use crate::message::ReplyForm;
 pub(crate) use admission::{Admission, admit};
 pub(crate) use call::{Call, Context};
 pub(crate) use local::{refusal, route_data, take_shards};
-pub(crate) use queue::{execute_queue, forwarded_client, take_for_queue};
+pub(crate) use queue::{
+    detach_queue, execute_queue, forwarded_client, permit_queued, start_queue, take_for_queue,
+};
 pub(crate) use remote::{
     Returned, execute_returned, forward, is_scan_local, scan_cluster, scan_local, try_again,
 };
+pub(crate) use script::resume_script;
 
 /// Executes a command on one key, for a client that may use any node.
 pub(crate) fn run(call: &Call<'_>, form: ReplyForm, context: &mut Context<'_, '_>) -> Outcome {

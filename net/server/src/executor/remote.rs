@@ -159,7 +159,7 @@ pub(crate) fn scan_local(
         return Outcome::Wait;
     }
     let all = ShardMask::first(context.tokens.shards_count());
-    if !context.dispatcher.try_take_all(context.tokens, all.iter()) {
+    if !context.dispatcher.try_take_all(context.tokens, &all) {
         return Outcome::Busy;
     }
     let now = context.dispatcher.now();

@@ -1,15 +1,25 @@
-//! Starts a script, and leaves it to the core's later turns if it takes long.
+//! Starts a script and, if it takes long, continues it in the core's later turns.
+
+use std::time::Duration;
 
 use fulmar_engine::Database;
 use fulmar_protocol::command::Eval;
+use fulmar_protocol::resp::Encoder;
 use fulmar_shard::ShardMask;
 
 use super::call::{Call, Context};
-use crate::dispatch::{LONG_SCRIPTS_MAX, LongScript, Origin, Outcome, with_sink};
+use super::queue::continue_queue;
+use crate::clock::thread_cpu_time;
+use crate::dispatch::{Dispatcher, LongScript, Origin, Outcome, with_sink};
 use crate::latency_monitor::clock_us;
 use crate::message::ReplyForm;
-use crate::pending::Pending;
 use crate::script::Started;
+use crate::tracking::Executing;
+
+/// A step that Lua can't interrupt, such as growing a large table, delays the core's clients. After one of this length a
+/// script rests, so that such steps take less than a hundredth of the time. One that holds shards must hurry instead.
+const LONG_STEP: Duration = Duration::from_micros(100);
+const REST_PER_STEP: u32 = 300;
 
 impl Call<'_> {
     /// Starts the script on `shards`, which must be held.
@@ -21,7 +31,7 @@ impl Call<'_> {
         context: &mut Context<'_, '_>,
     ) -> Outcome {
         let dispatcher = &mut *context.dispatcher;
-        if dispatcher.long_scripts.len() == LONG_SCRIPTS_MAX {
+        if !dispatcher.long_scripts.have_room() || dispatcher.process().scripts.must_yield(eval) {
             return Outcome::Busy;
         }
         let mut held = dispatcher.shards(context.tokens, self.client);
@@ -36,23 +46,63 @@ impl Call<'_> {
             Started::Suspended(script) => {
                 // The reply to another node has a frame even if it is empty.
                 context.output.writer().truncate(replied);
-                let reply_id = context.output.reserve();
-                context.output.note_delayed(reply_id);
-                dispatcher.long_scripts.push_back(LongScript {
-                    script,
-                    tokens: context.tokens.split_off(shards.iter()),
-                    client: self.client.cloned(),
-                    origin: Origin {
-                        id: self.spec.id,
-                        args: Pending::new(&self.argv(), Vec::new()),
-                        connection: context.id,
-                        reply_id,
-                        form,
-                    },
-                    suspended_us: clock_us(),
-                });
+                let long =
+                    context.detach(script, shards, self.client, (self.spec.id, self.args, form));
+                context.dispatcher.long_scripts.push(long);
             }
         }
         Outcome::Done
     }
+}
+
+/// The command of a long script that has ended, its reply in RESP, and the script's time in microseconds.
+type Ended = (Origin, Vec<u8>, u64);
+
+/// Gives the next long script a time slice. `load`: whether the core has replies to send, and connections that wait.
+#[inline]
+pub(crate) fn resume_script(dispatcher: &mut Dispatcher<'_>, load: (bool, bool)) -> Option<Ended> {
+    let process = dispatcher.process();
+    let (long, slice_us) = dispatcher.long_scripts.next(load, process)?;
+    run_slice(long, slice_us, dispatcher)
+}
+
+fn run_slice<'n>(
+    mut long: LongScript<'n>,
+    slice_us: u64,
+    dispatcher: &mut Dispatcher<'n>,
+) -> Option<Ended> {
+    let _executing = long.script.tracking.map(Executing::resume);
+    let may_rest = long.tokens.held().next().is_none();
+    let due = may_rest.then(|| thread_cpu_time() + Duration::from_micros(slice_us));
+    let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
+    let mut sink = Encoder::new(&mut long.reply, long.origin.form.version());
+    let Some(executed) = long.script.resume(slice_us, &mut shards, &mut sink) else {
+        let step = due.map(|due| thread_cpu_time().saturating_sub(due));
+        if let Some(step) = step.filter(|&step| step > LONG_STEP) {
+            let rest_us = u64::try_from((step * REST_PER_STEP).as_micros());
+            long.rests_until_us = clock_us() + rest_us.unwrap_or_default();
+        }
+        dispatcher.long_scripts.push(long);
+        return None;
+    };
+    let (now, us) = (long.script.now, long.script.elapsed_us());
+    long.script.finish();
+    match &mut long.rest {
+        None => dispatcher.count(long.origin.id, executed),
+        Some(rest) => {
+            if let Some(script) = continue_queue(rest, &mut shards, now, dispatcher, &mut sink) {
+                long.script = script;
+                dispatcher.long_scripts.push(long);
+                return None;
+            }
+        }
+    }
+    for shard in long.tokens.held().collect::<Vec<_>>() {
+        // Its client may have used NO-TOUCH.
+        long.tokens.shard(shard).cache.leave_untouched(false);
+        if dispatcher.nodes().is_some() {
+            dispatcher.note_written(shard);
+        }
+    }
+    Some((long.origin, long.reply, us))
 }

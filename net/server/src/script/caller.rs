@@ -20,6 +20,11 @@ use crate::held_shards::HeldShards;
 use crate::latency_monitor::clock_us;
 use crate::snapshot::snapshot;
 
+/// The shortest time slice: less than a sleeping core needs to wake up.
+pub(crate) const SLICE_US_MIN: u64 = 10;
+/// The first time slice of a script, and the longest.
+pub(crate) const SLICE_US_MAX: u64 = 1_000;
+
 /// The script, and the shards that are held for it.
 pub(super) struct Caller<'a, 't, 'n> {
     pub(super) shards: &'a mut HeldShards<'t, 'n>,

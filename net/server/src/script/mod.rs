@@ -4,10 +4,12 @@
 
 pub(crate) mod cache;
 mod caller;
+mod history;
 mod interpreters;
 mod run;
 mod suspended;
 mod watchdog;
 
-pub(crate) use run::{SLICE_US_MAX, Started};
+pub(crate) use caller::{SLICE_US_MAX, SLICE_US_MIN};
+pub(crate) use run::Started;
 pub(crate) use suspended::Suspended;

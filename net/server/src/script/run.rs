@@ -5,22 +5,27 @@ use fulmar_script::Script;
 use fulmar_shard::{Now, Outcome, ValueSink};
 
 use super::cache::{Scripts, digest_of, no_script};
-use super::caller::{Caller, TimeSlice};
+use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
+use super::history::{note_run, was_long};
 use super::suspended::Suspended;
 use super::watchdog::KillSwitch;
 use crate::held_shards::HeldShards;
-
-/// The first time slice of a script, and the longest.
-pub(crate) const SLICE_US_MAX: u64 = 1_000;
+use crate::tracking::Executing;
 
 /// How the first time slice of a script ended.
 pub(crate) enum Started {
     /// The reply is written.
     Ended(Outcome),
-    Suspended(Suspended),
+    Suspended(Box<Suspended>),
 }
 
 impl Scripts {
+    /// Whether a script must not start yet. Long ones that overlap could keep a command from ever getting all its shards.
+    #[inline]
+    pub(crate) fn must_yield(&self, eval: &Eval<'_>) -> bool {
+        self.watchdog.is_command_starving() && digest_of(eval).is_some_and(was_long)
+    }
+
     /// Runs the first time slice of a script, on the shards that it needs.
     pub(crate) fn start(
         &self,
@@ -48,49 +53,36 @@ impl Scripts {
             args: eval.args,
             may_write: eval.may_write,
         };
+        // The first slice is for scripts that end within it. One that has just taken long would only delay others.
+        let was_long = was_long(digest);
+        let slice_us = if was_long { SLICE_US_MIN } else { SLICE_US_MAX };
         let switch = KillSwitch::default();
         let mut caller = Caller {
             shards,
             keys: eval.keys,
             now,
             switch: &switch,
-            slice: TimeSlice::new(SLICE_US_MAX),
+            slice: TimeSlice::new(slice_us),
         };
         if let Some(outcome) = interpreter.run(&script, &mut caller, reply) {
             interpreter.give_back();
+            if was_long {
+                note_run(digest, false);
+            }
             return Started::Ended(outcome);
         }
-        Started::Suspended(Suspended {
+        let tracking = Executing::client();
+        let keys = eval.keys.iter().filter(|_| tracking.is_some());
+        Started::Suspended(Box::new(Suspended {
             interpreter,
+            digest,
+            run_us: slice_us,
+            tracking,
+            tracked_keys: keys.map(|&key| key.into()).collect(),
             since_us: caller.slice.since_us.unwrap_or_default(),
             switch: self.watchdog.register(switch),
             now,
             database: shards.database,
-        })
-    }
-
-    /// Runs a script to its end, as a part of something that can't be suspended. Its core serves nobody
-    /// meanwhile, so the script is ended when `BUSY` would be due.
-    pub(crate) fn run(
-        &self,
-        eval: &Eval<'_>,
-        shards: &mut HeldShards<'_, '_>,
-        now: Now,
-        reply: &mut dyn ValueSink,
-    ) -> Outcome {
-        let mut script = match self.start(eval, shards, now, reply) {
-            Started::Ended(outcome) => return outcome,
-            Started::Suspended(script) => script,
-        };
-        loop {
-            if self.watchdog.is_busy(script.elapsed_us()) {
-                let error = "ERR Script ended, since it ran for longer than lua-time-limit allows.";
-                script.interpreter.abort(error);
-            }
-            if let Some(outcome) = script.resume(SLICE_US_MAX, eval.keys, shards, reply) {
-                script.finish();
-                return outcome;
-            }
-        }
+        }))
     }
 }

@@ -4,14 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fulmar_engine::Database;
+use fulmar_script::Digest;
 use fulmar_shard::{Now, Outcome, ValueSink};
 
-use super::caller::{Caller, TimeSlice};
+use super::caller::{Caller, SLICE_US_MAX, TimeSlice};
+use super::history::note_run;
 use super::interpreters::Pooled;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::held_shards::HeldShards;
 use crate::latency_monitor::clock_us;
+use crate::process::Process;
 use crate::token::Hold;
+use crate::tracking::TrackingClient;
 
 /// The time limit while the server is stopping or a failover is waiting.
 const URGENT_US_MAX: u64 = 1_000_000;
@@ -19,12 +23,18 @@ const URGENT_US_MAX: u64 = 1_000_000;
 /// A script between two time slices. Its shards must stay held until it has ended.
 pub(crate) struct Suspended {
     pub(super) interpreter: Pooled,
+    pub(super) digest: Digest,
     pub(super) switch: Arc<KillSwitch>,
     pub(super) since_us: u64,
+    /// The sum of its time slices.
+    pub(super) run_us: u64,
     /// The time for deadlines, which stands still during a script.
-    pub(super) now: Now,
+    pub(crate) now: Now,
     /// The database that it has selected.
     pub(super) database: Database,
+    /// Its client and its declared keys, if that client uses tracking.
+    pub(crate) tracking: Option<TrackingClient>,
+    pub(super) tracked_keys: Vec<Box<[u8]>>,
 }
 
 impl Suspended {
@@ -32,50 +42,78 @@ impl Suspended {
         clock_us().saturating_sub(self.since_us)
     }
 
-    /// Runs it for about `slice_us`. `None`: it is suspended again, and there is no reply yet. `keys` are
-    /// those that its client tracks.
+    /// The error with which it must end now, if any.
+    pub(crate) fn ending(&self, process: &Process) -> Option<&'static str> {
+        let (watchdog, elapsed_us) = (&process.scripts.watchdog, self.elapsed_us());
+        if self.switch.is_killed() {
+            Some(KILLED)
+        } else if watchdog.is_late(elapsed_us) {
+            Some("ERR Script ended, since it ran for longer than script-time-limit allows.")
+        } else if elapsed_us <= URGENT_US_MAX {
+            None
+        } else if process.is_stopping() {
+            Some("ERR Script ended, since the server is stopping.")
+        } else if watchdog.is_failover_waiting.load(Ordering::Relaxed) {
+            Some("ERR Script ended, since it delayed a failover.")
+        } else {
+            None
+        }
+    }
+
+    /// Runs it for about `slice_us`. `None`: it is suspended again, and there is no reply yet.
     pub(crate) fn resume(
         &mut self,
         slice_us: u64,
-        keys: &[&[u8]],
         shards: &mut HeldShards<'_, '_>,
         reply: &mut dyn ValueSink,
     ) -> Option<Outcome> {
-        let watchdog = &shards.publisher.process.scripts.watchdog;
-        let elapsed_us = self.elapsed_us();
-        if self.switch.is_killed() {
-            self.interpreter.abort(KILLED);
-        } else if watchdog.is_late(elapsed_us) {
-            let error = "ERR Script ended, since it ran for longer than script-time-limit allows.";
+        let process = shards.publisher.process;
+        if let Some(error) = self.ending(process) {
             self.interpreter.abort(error);
-        } else if shards.publisher.process.is_stopping() && elapsed_us > URGENT_US_MAX {
-            self.interpreter
-                .abort("ERR Script ended, since the server is stopping.");
-        } else if watchdog.is_failover_waiting.load(Ordering::Relaxed) && elapsed_us > URGENT_US_MAX
-        {
-            self.interpreter
-                .abort("ERR Script ended, since it delayed a failover.");
         }
         shards.database = self.database;
+        let keys: Vec<&[u8]> = self.tracked_keys.iter().map(|key| &**key).collect();
         let mut caller = Caller {
             shards,
-            keys,
+            keys: &keys,
             now: self.now,
             switch: &self.switch,
             slice: TimeSlice::new(slice_us),
         };
         let outcome = self.interpreter.resume(&mut caller, reply);
         self.database = shards.database;
+        self.run_us += slice_us;
         shards.tokens.set_hold(match outcome {
             Some(_) => Hold::Brief,
-            None if watchdog.is_busy(elapsed_us) => Hold::Blocked,
+            None if process.scripts.watchdog.is_busy(self.elapsed_us()) => Hold::Blocked,
             None => Hold::Long,
         });
         outcome
     }
 
+    /// Runs it as a part of something that can't be suspended. Its core serves nobody meanwhile, so it is ended when
+    /// `BUSY` would be due.
+    pub(crate) fn run_to_end(
+        mut self,
+        shards: &mut HeldShards<'_, '_>,
+        reply: &mut dyn ValueSink,
+    ) -> Outcome {
+        let watchdog = &shards.publisher.process.scripts.watchdog;
+        loop {
+            if watchdog.is_busy(self.elapsed_us()) {
+                let error = "ERR Script ended, since it ran for longer than lua-time-limit allows.";
+                self.interpreter.abort(error);
+            }
+            if let Some(outcome) = self.resume(SLICE_US_MAX, shards, reply) {
+                self.finish();
+                return outcome;
+            }
+        }
+    }
+
     /// To be called when it has ended.
     pub(crate) fn finish(self) {
+        note_run(self.digest, self.run_us > SLICE_US_MAX);
         self.interpreter.give_back();
     }
 }

@@ -2,15 +2,18 @@
 //!
 //! Only scripts that outlast their first time slice are registered here, so short ones share nothing.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use fulmar_protocol::CommandError;
 
+use crate::latency_monitor::clock_us;
 use crate::locks::lock;
 
 const BUSY_MS: u32 = 5_000;
 const SCRIPT_MS_MAX: u32 = 30_000;
+/// How long a command that waits for a long script counts as waiting. It tries again in each turn of its core.
+const STARVING_US: u64 = 5_000;
 
 pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
@@ -22,6 +25,8 @@ pub(crate) struct Watchdog {
     pub(crate) ms_max: AtomicU32,
     /// A failover waits for a shard.
     pub(crate) is_failover_waiting: AtomicBool,
+    /// Until then a command on several shards waits for long scripts; 0 if none does.
+    starving_until_us: AtomicU64,
     running: Mutex<Vec<Weak<KillSwitch>>>,
 }
 
@@ -31,6 +36,7 @@ impl Default for Watchdog {
             busy_ms: AtomicU32::new(BUSY_MS),
             ms_max: AtomicU32::new(SCRIPT_MS_MAX),
             is_failover_waiting: AtomicBool::new(false),
+            starving_until_us: AtomicU64::new(0),
             running: Mutex::default(),
         }
     }
@@ -59,6 +65,22 @@ impl Watchdog {
     /// Whether a script that has run for this long must end.
     pub(super) fn is_late(&self, us: u64) -> bool {
         exceeds(us, &self.ms_max)
+    }
+
+    /// A command on several shards has found one of them with a long script.
+    pub(crate) fn note_starving(&self) {
+        (self.starving_until_us).store(clock_us() + STARVING_US, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(super) fn is_command_starving(&self) -> bool {
+        let until_us = self.starving_until_us.load(Ordering::Relaxed);
+        if until_us > 0 && clock_us() >= until_us {
+            // Otherwise each script would read the clock from now on.
+            self.starving_until_us.store(0, Ordering::Relaxed);
+            return false;
+        }
+        until_us > 0
     }
 
     /// Kills the scripts that have not written.

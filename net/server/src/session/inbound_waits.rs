@@ -88,7 +88,7 @@ impl InboundWait {
     fn check(&mut self, context: &mut Context<'_, '_>) -> bool {
         let placement = context.dispatcher.placement();
         let shards = self.acknowledgements.shards(&placement);
-        let is_taken = context.dispatcher.try_take_all(context.tokens, shards);
+        let is_taken = context.dispatcher.try_take_all(context.tokens, &shards);
         if is_taken {
             self.acknowledgements.check(&placement, context.tokens);
         }

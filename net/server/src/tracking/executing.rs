@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 #[derive(Clone, Copy)]
-struct Client {
+pub(crate) struct Client {
     id: u64,
     keeps_values: bool,
 }
@@ -21,6 +21,15 @@ impl Executing {
     pub(crate) fn begin(id: u64, keeps_values: bool) -> Self {
         CLIENT.set(Some(Client { id, keeps_values }));
         Self(())
+    }
+
+    /// The client, for a script that is suspended.
+    pub(crate) fn client() -> Option<Client> {
+        CLIENT.get()
+    }
+
+    pub(crate) fn resume(client: Client) -> Self {
+        Self::begin(client.id, client.keeps_values)
     }
 
     pub(super) fn id() -> Option<u64> {

@@ -26,7 +26,7 @@ use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::session::{self, ClientState, TrackingCounts};
 use fulmar_shard::{Change, ChangeListener, RangeOf, Shard, ShardMask};
 
-pub(crate) use self::executing::Executing;
+pub(crate) use self::executing::{Client as TrackingClient, Executing};
 use self::table::Table;
 use crate::clients::Registration;
 use crate::pushes::{Push, Pushes};

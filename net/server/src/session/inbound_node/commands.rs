@@ -24,7 +24,7 @@ use crate::cluster::{
 };
 use crate::dispatch::{Outcome, with_sink};
 use crate::executor::{
-    Call, execute_queue, forwarded_client, is_scan_local, scan_local, take_for_queue,
+    Call, execute_queue, forwarded_client, is_scan_local, scan_local, start_queue, take_for_queue,
 };
 use crate::message::{self, Keep};
 
@@ -529,6 +529,12 @@ fn run_transaction(
     }
     if let Err(why) = take_for_queue(&transaction, context) {
         return why.into();
+    }
+    if transaction.can_be_suspended() {
+        if let Some(reply) = start_queue(transaction, client, forwarded.form(), context) {
+            Encoder::new(context.output.writer()).whole_reply(forwarded.request, &reply);
+        }
+        return ForwardOutcome::Done;
     }
     with_sink(forwarded.form(), context.output.replies(), |sink| {
         execute_queue(

@@ -2,20 +2,18 @@
 
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::command::table::{CommandId, CommandSpec};
-use fulmar_protocol::command::{
-    Argv, ClusterCommand, CommandError, ConnectionCommand, PubSubCommand,
-};
+use fulmar_protocol::command::{ClusterCommand, CommandError, ConnectionCommand, PubSubCommand};
 use fulmar_protocol::resp::Encoder;
-use fulmar_shard::session::{ClientState, Endpoint, execute_connection, permit, reply_version};
+use fulmar_shard::session::{ClientState, Endpoint, execute_connection, reply_version};
 use fulmar_shard::{Outcome as Executed, Replay, ShardSet};
 
-use super::rights::is_limited;
 use super::{RespSession, current_view, has_password, release};
 use crate::clients::Registration;
-use crate::dispatch::Dispatcher;
-use crate::executor::Context;
+use crate::dispatch::{Dispatcher, RestOfQueue};
+use crate::executor::{Context, detach_queue, permit_queued};
 use crate::info_view::InfoView;
 use crate::latency_monitor::clock_us;
+use crate::message::ReplyForm;
 
 impl RespSession {
     /// Answers a command on the connection. The shards that it needs must be held.
@@ -45,24 +43,7 @@ impl RespSession {
                 shards.select(self.client.database);
                 self.transaction.watch(keys, &mut shards, now)
             }
-            ConnectionCommand::Exec => {
-                let client = self.limited_client().cloned();
-                let mut shards = context.dispatcher.shards(context.tokens, client.as_ref());
-                shards.select(self.client.database);
-                let mut replay = Answerer {
-                    client: &mut self.client,
-                    registration: &self.registration,
-                    dispatcher: context.dispatcher,
-                    has_changed: false,
-                };
-                let mut reply = context.output.replies().sink(version);
-                let executed =
-                    { &mut self.transaction }.execute(&mut shards, now, &mut replay, &mut reply);
-                if replay.has_changed {
-                    self.restrict(context.dispatcher);
-                }
-                return executed;
-            }
+            ConnectionCommand::Exec => return self.exec(context),
             _ => {
                 if matches!(command, ConnectionCommand::Client(_)) {
                     self.note_transaction();
@@ -120,6 +101,35 @@ impl RespSession {
                 Executed::Failed
             }
         }
+    }
+
+    fn exec(&mut self, context: &mut Context<'_, '_>) -> Executed {
+        let (now, version) = (context.dispatcher.now(), self.client.version());
+        let client = self.limited_client().cloned();
+        let mut shards = context.dispatcher.shards(context.tokens, client.as_ref());
+        shards.select(self.client.database);
+        shards.may_suspend = self.transaction.can_be_suspended();
+        let mut replay = Answerer {
+            client: &mut self.client,
+            registration: &self.registration,
+            dispatcher: context.dispatcher,
+            has_changed: false,
+        };
+        let mut reply = context.output.replies().sink(version);
+        let executed = (self.transaction).execute(&mut shards, now, &mut replay, &mut reply);
+        if replay.has_changed {
+            self.restrict(context.dispatcher);
+        }
+        if let Some(script) = shards.suspended {
+            let rest = RestOfQueue {
+                transaction: std::mem::take(&mut self.transaction),
+                database: shards.database,
+                client: Some(ClientState::clone(&self.client)),
+            };
+            let reply = (Vec::new(), ReplyForm::Resp(version));
+            detach_queue((script, rest), client.as_ref(), reply, context);
+        }
+        executed
     }
 
     /// Whether its client is still waiting for DEBUG SLEEP, which delays nobody else. Checked at each tick.
@@ -187,18 +197,7 @@ struct Answerer<'a, 'n> {
 
 impl Replay for Answerer<'_, '_> {
     fn permit(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
-        let process = self.dispatcher.process();
-        if process.monitors.are_some() {
-            let (from, argv) = (&self.client.address, Argv { args, staged: &[] });
-            let from = (self.client.database, from as _);
-            process.monitors.show(&process.pushes, from, spec, &argv);
-        }
-        if !is_limited(self.client) {
-            return Ok(());
-        }
-        let now = self.dispatcher.now();
-        let mut view = InfoView::new(self.dispatcher, None);
-        permit(spec, args, self.client, &mut view, now).map_err(CommandError::NoLongerPermitted)
+        permit_queued((spec, args), self.client, self.dispatcher)
     }
 
     fn answer(&mut self, command: &ConnectionCommand<'_>, reply: &mut dyn ReplySink) -> Executed {

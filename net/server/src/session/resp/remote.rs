@@ -284,7 +284,7 @@ impl RespSession {
         let mut mask = ShardMask::EMPTY;
         let staged = chains.iter().flatten();
         staged.for_each(|staged| mask.insert(staged.shard));
-        if !context.dispatcher.try_take_all(context.tokens, mask.iter()) {
+        if !context.dispatcher.try_take_all(context.tokens, &mask) {
             return Err(Outcome::Busy);
         }
         let staged = chains.drain(..).flatten();

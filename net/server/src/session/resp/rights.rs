@@ -135,7 +135,7 @@ impl RespSession {
 }
 
 /// Whether there is something that a client may not do.
-pub(super) fn is_limited(client: &ClientState) -> bool {
+fn is_limited(client: &ClientState) -> bool {
     !client.is_authenticated || !client.user.may_do_everything()
 }
 

@@ -15,7 +15,7 @@ impl RespSession {
         let sliced = self.sliced.as_mut()?;
         let dispatcher = &mut *context.dispatcher;
         let mask = sliced.shards_needed(&dispatcher.placement());
-        if !dispatcher.try_take_all(context.tokens, mask.iter()) {
+        if !dispatcher.try_take_all(context.tokens, &mask) {
             return Some(Stop::Again);
         }
         // Keys that have moved since the last slice are not deleted here, since that would only remove a

@@ -13,6 +13,7 @@ use super::RespSession;
 use crate::dispatch::Outcome;
 use crate::executor::{Call, Context, refusal, take_for_queue, take_shards};
 use crate::message::ReplyForm;
+use crate::token::Tokens;
 
 impl RespSession {
     /// Takes the shards of such a command, and executes it.
@@ -57,13 +58,11 @@ impl RespSession {
         let tracking = &context.dispatcher.process().tracking;
         let executing = tracking.begin(&self.client, &mask, context.tokens);
         match *command {
-            Command::Data(ref command @ DataCommand::Eval(ref eval)) if !self.holds_shards => {
-                let form = ReplyForm::Resp(self.client.version());
-                let call = self.call(spec, command, args);
-                return call.start_script(eval, (&mask, self.client.database), form, context);
-            }
             Command::Data(ref command) => {
-                self.execute(&self.call(spec, command, args), &mask, chains, context);
+                let outcome = self.execute(&self.call(spec, command, args), &mask, chains, context);
+                if outcome != Outcome::Done {
+                    return outcome;
+                }
             }
             Command::Connection(ConnectionCommand::Sleep { us })
                 if self.is_asleep(us, args, context) =>
@@ -116,31 +115,39 @@ impl RespSession {
         mask: &ShardMask,
         chains: &mut Vec<Option<StagedChain>>,
         context: &mut Context<'_, '_>,
-    ) {
-        let (tokens, dispatcher) = (&mut *context.tokens, &mut *context.dispatcher);
+    ) -> Outcome {
         let is_untouched = self.client.is_no_touch && call.spec.id != CommandId::Touch;
-        for shard in mask.iter().filter(|_| is_untouched) {
-            tokens.shard(shard).cache.leave_untouched(true);
-        }
-        let mut reply = context.output.replies().sink(self.client.version());
-        let mut shards = dispatcher.shards(tokens, call.client);
-        shards.select(self.client.database);
-        let executed = execute(
-            call.command,
-            &mut shards,
-            chains,
-            dispatcher.now(),
-            &mut reply,
-        );
-        dispatcher
-            .process()
-            .tracking
-            .note_read(call.spec, call.args);
-        for shard in mask.iter().filter(|_| is_untouched) {
-            tokens.shard(shard).cache.leave_untouched(false);
-        }
-        chains.clear();
-        dispatcher.count(call.spec.id, executed);
+        let leave_untouched = |tokens: &mut Tokens<'_>, is_on| {
+            // A long script takes its shards along.
+            for shard in mask.iter().filter(|_| is_untouched) {
+                if tokens.holds(shard) {
+                    tokens.shard(shard).cache.leave_untouched(is_on);
+                }
+            }
+        };
+        leave_untouched(context.tokens, true);
+        let (version, database) = (self.client.version(), self.client.database);
+        let outcome = if let DataCommand::Eval(eval) = call.command {
+            call.start_script(eval, (mask, database), ReplyForm::Resp(version), context)
+        } else {
+            let dispatcher = &mut *context.dispatcher;
+            let mut reply = context.output.replies().sink(version);
+            let mut shards = dispatcher.shards(context.tokens, call.client);
+            shards.select(database);
+            let executed = execute(
+                call.command,
+                &mut shards,
+                chains,
+                dispatcher.now(),
+                &mut reply,
+            );
+            (dispatcher.process().tracking).note_read(call.spec, call.args);
+            chains.clear();
+            dispatcher.count(call.spec.id, executed);
+            Outcome::Done
+        };
+        leave_untouched(context.tokens, false);
+        outcome
     }
 }
 

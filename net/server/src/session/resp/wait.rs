@@ -137,7 +137,7 @@ impl RespSession {
         {
             let placement = context.dispatcher.placement();
             let shards = own.shards(&placement);
-            if !context.dispatcher.try_take_all(context.tokens, shards) {
+            if !context.dispatcher.try_take_all(context.tokens, &shards) {
                 let now = context.dispatcher.now().cluster_time();
                 let is_late = waiting
                     .deadline
