@@ -69,6 +69,19 @@ SCRIPTS = {
         "if tonumber(n) == amount then redis.call('expire', KEYS[1], ARGV[1]) end return n",
         "amount:__rand_int__", "60", "1"),
 }
+PLAIN_SCRIPTS = tuple(SCRIPTS)
+# Unlike those, these need Lua.
+SCRIPTS |= {
+    "cell-rate": (
+        "local time = redis.call('time') local now = time[1] + time[2] / 1000000 "
+        "local due = math.max(now, tonumber(redis.call('get', KEYS[1]) or 0)) + ARGV[1] "
+        "redis.call('set', KEYS[1], due, 'ex', math.ceil(due - now)) return {1, tostring(due - now)}",
+        "rate:__rand_int__", "2"),
+    "json": (
+        "local user = cjson.decode(redis.call('get', KEYS[1]) or ARGV[1]) user.visits = user.visits + 1 "
+        "redis.call('set', KEYS[1], cjson.encode(user)) return string.match(user.name, '^%a+')",
+        "user:__rand_int__", '{"name":"Ann Example","visits":0,"roles":["reader","editor"]}'),
+}
 
 
 def scenarios(shards, modes):
@@ -79,7 +92,7 @@ def scenarios(shards, modes):
     shared = {"server_cpus": "0,1", "client_cpus": "0,1", "operations": ("get", "set", CONTROL)}
     alone, beside = (REDIS, ONE, EPOLL, ECHO), (REDIS, ONE, MEMCACHED)
     encrypted = {"subjects": (REDIS, ONE), "tls": True, **apart}
-    scripted = {"subjects": (REDIS, ONE), "operations": tuple(SCRIPTS), "keys_count": 10_000, **apart}
+    scripted = {"subjects": (REDIS, ONE), "operations": PLAIN_SCRIPTS, "keys_count": 10_000, **apart}
     return (
         Scenario("p1", "One core, unpipelined", 1, P1_REQUESTS, "redis-benchmark",
                  subjects=alone, **apart),
@@ -102,6 +115,8 @@ def scenarios(shards, modes):
                  "handshakes", operations=("full", "resumed"), connections=8, **encrypted),
         Scenario("scripts-p1", "EVALSHA, one core, unpipelined", 1, 80_000, "redis-benchmark", **scripted),
         Scenario("scripts-p16", "EVALSHA, one core, pipeline of 16", 16, 500_000, "redis-benchmark", **scripted),
+        Scenario("lua-p16", "EVALSHA of scripts that need Lua, one core, pipeline of 16", 16, 200_000, "redis-benchmark",
+                 **(scripted | {"operations": ("cell-rate", "json")})),
     )
 
 
