@@ -554,8 +554,8 @@ impl Connection {
         self.unsent_bytes()
     }
 
-    /// Fills in a reply that is in RESP, from another node or a long script, or the other node's error.
-    pub(crate) fn fill_from_resp(
+    /// Fills in a reply from another node, or its error.
+    pub(crate) fn fill_from_node(
         &mut self,
         reply_id: ReplyId,
         form: ReplyForm,
@@ -733,7 +733,7 @@ impl Connection {
     }
 }
 
-/// Converts a reply in RESP to the form that the client expects.
+/// Converts another node's reply to the form that the client expects.
 fn translate(reply: Result<Vec<u8>, Failure>, form: ReplyForm, replies: &mut Replies) {
     match (reply, form) {
         (Ok(bytes), ReplyForm::Resp(_)) => replies.bytes = bytes,

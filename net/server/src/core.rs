@@ -33,7 +33,7 @@ use crate::cluster::{Control, ControlParts};
 use crate::connection::{Connection, Progress};
 use crate::connections::Connections;
 use crate::dispatch::Dispatcher;
-use crate::executor::resume_script;
+use crate::executor::{Ended, resume_script};
 use crate::expiry_pacer::ExpiryPacer;
 use crate::message::Batch;
 use crate::pool::Pool;
@@ -443,12 +443,14 @@ impl<'n, B: Backend> Core<'n, B> {
 
     fn resume_script(&mut self) {
         let load = (!self.sendable.is_empty(), !self.ready.is_empty());
-        let Some((origin, reply, us)) = resume_script(&mut self.dispatcher, load) else {
+        let Some(Ended { origin, reply, us }) = resume_script(&mut self.dispatcher, load) else {
             return;
         };
         if let Some(connection) = self.connections.get_mut(origin.connection) {
             connection.note_time(&origin, us, &self.dispatcher);
-            let progress = connection.fill_from_resp(origin.reply_id, origin.form, Ok(reply));
+            let unwanted = connection.fill_from_shards(origin.reply_id, reply);
+            self.dispatcher.cleanups.release(unwanted);
+            let progress = connection.resume_after_reply();
             self.follow(origin.connection, progress);
         }
     }

@@ -8,11 +8,14 @@ use fulmar_script::{Digest, Host, Interpreter, Script, declares_all_keys};
 use fulmar_shard::ValueSink;
 use libfuzzer_sys::fuzz_target;
 
-const DECODERS: [&[u8]; 3] = [
+const DECODERS: [&[u8]; 4] = [
     b"return cjson.encode(cjson.decode(ARGV[1]))",
     b"return cmsgpack.pack(cmsgpack.unpack(ARGV[1]))",
     b"return {struct.unpack(ARGV[1]:sub(1, 8), ARGV[1]:sub(9))}",
+    b"return {ARGV[1]:sub(17):gsub(ARGV[1]:sub(1, 12), ARGV[1]:sub(13, 16))}",
 ];
+/// A script is ended after this many time slices, of some microseconds each.
+const SLICES_MAX: usize = 200;
 
 thread_local! {
     static INTERPRETER: RefCell<Interpreter> = RefCell::new(Interpreter::new(1 << 20, 1).unwrap());
@@ -44,12 +47,18 @@ fn run(interpreter: &mut Interpreter, text: &[u8], input: &[u8]) {
         args: &[input],
         may_write: true,
     };
-    if !interpreter.knows(script.digest) && interpreter.compile(text, script.digest, &mut || true).is_err() {
+    if !interpreter.knows(script.digest)
+        && interpreter
+            .compile(text, script.digest, &mut || true)
+            .is_err()
+    {
         return;
     }
     let mut out = Vec::new();
     let mut reply = Encoder::new(&mut out, RespVersion::Resp3);
-    if interpreter.run(&script, &mut Echo, &mut reply).is_none() {
+    let has_ended = interpreter.run(&script, &mut Echo, &mut reply).is_some()
+        || (0..SLICES_MAX).any(|_| interpreter.resume(&mut Echo, &mut reply).is_some());
+    if !has_ended {
         interpreter.abort("ERR late");
         while interpreter.resume(&mut Echo, &mut reply).is_none() {}
     }

@@ -112,10 +112,10 @@ impl<B: Backend> Core<'_, B> {
             let progress = match (destination.target, filled.reply) {
                 (Target::Part(part), reply) => connection.fill_part(part, reply),
                 (Target::Reply(reply_id), Reply::Bytes(bytes)) => {
-                    connection.fill_from_resp(reply_id, destination.form, Ok(bytes))
+                    connection.fill_from_node(reply_id, destination.form, Ok(bytes))
                 }
                 (Target::Reply(reply_id), Reply::Failed(failure)) => {
-                    connection.fill_from_resp(reply_id, destination.form, Err(failure))
+                    connection.fill_from_node(reply_id, destination.form, Err(failure))
                 }
                 (Target::Reply(reply_id), Reply::Returned(forward)) => {
                     let outcome = if waiting.contains(&destination.connection) {
@@ -131,7 +131,7 @@ impl<B: Backend> Core<'_, B> {
                         }
                         Returned::Split => {
                             let failed = Err(Failure::NotExecuted);
-                            connection.fill_from_resp(reply_id, destination.form, failed)
+                            connection.fill_from_node(reply_id, destination.form, failed)
                         }
                         Returned::NotNow => {
                             waiting.push(destination.connection);

@@ -16,6 +16,7 @@ use crate::message::ReplyForm;
 use crate::output::ReplyId;
 use crate::pending::Pending;
 use crate::process::Process;
+use crate::replies::Replies;
 use crate::script::{SLICE_US_MAX, SLICE_US_MIN, Suspended};
 use crate::token::Tokens;
 
@@ -23,8 +24,10 @@ use crate::token::Tokens;
 const LONG_SCRIPTS_MAX: usize = 4;
 /// How long other work takes priority over scripts.
 const WAIT_US_MAX: u64 = 500;
-/// A core has clients for this long after a reply.
-const CLIENTS_US: u64 = 100_000;
+/// A core counts as loaded for this long after a reply.
+const LOADED_US: u64 = 2_000;
+/// Older scripts don't rest, so that rests use little of their time limit.
+const RESTING_US_MAX: u64 = 5_000_000;
 
 pub(crate) struct LongScript<'n> {
     pub(crate) script: Box<Suspended>,
@@ -33,9 +36,9 @@ pub(crate) struct LongScript<'n> {
     pub(crate) client: Option<ClientState>,
     pub(crate) origin: Origin,
     /// The part of the reply in RESP that is there so far.
-    pub(crate) reply: Vec<u8>,
+    pub(crate) reply: Replies,
     pub(crate) rest: Option<Box<RestOfQueue>>,
-    /// Until then it runs only if its core has no clients.
+    /// Until then it runs only if its core is not loaded.
     pub(crate) rests_until_us: u64,
 }
 
@@ -99,10 +102,14 @@ impl<'n> LongScripts<'n> {
         if has_replies {
             self.replied_us = now_us;
         }
-        let has_clients = now_us < self.replied_us + CLIENTS_US;
-        let place = self.queue.iter().position(|long| {
-            !has_clients || now_us >= long.rests_until_us || long.script.ending(process).is_some()
-        });
+        let may_rest = now_us < self.replied_us + LOADED_US && self.have_room();
+        let rests = |long: &LongScript<'_>| {
+            let script = &long.script;
+            now_us < long.rests_until_us
+                && script.elapsed_us() < RESTING_US_MAX
+                && script.ending(process).is_none()
+        };
+        let place = (self.queue.iter()).position(|long| !(may_rest && rests(long)));
         self.are_resting = place.is_none();
         let slice_us = match now_us.saturating_sub(self.suspended_us) {
             _ if self.are_resting => {

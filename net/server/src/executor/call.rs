@@ -10,6 +10,7 @@ use crate::dispatch::{Dispatcher, LongScript, Origin};
 use crate::message::ReplyForm;
 use crate::output::Output;
 use crate::pending::Pending;
+use crate::replies::Replies;
 use crate::script::Suspended;
 use crate::token::Tokens;
 
@@ -43,7 +44,7 @@ impl<'n> Context<'_, 'n> {
                 reply_id,
                 form,
             },
-            reply: Vec::new(),
+            reply: Replies::default(),
             rest: None,
             rests_until_us: 0,
         }

@@ -30,7 +30,7 @@ pub(crate) use queue::{
 pub(crate) use remote::{
     Returned, execute_returned, forward, is_scan_local, scan_cluster, scan_local, try_again,
 };
-pub(crate) use script::resume_script;
+pub(crate) use script::{Ended, resume_script};
 
 /// Executes a command on one key, for a client that may use any node.
 pub(crate) fn run(call: &Call<'_>, form: ReplyForm, context: &mut Context<'_, '_>) -> Outcome {

@@ -105,11 +105,11 @@ pub(crate) fn detach_queue(
         .transaction
         .shards_needed(context.tokens.shards_count());
     let mut long = context.detach(script, &shards, client, (CommandId::Exec, &[b"EXEC"], form));
-    (long.reply, long.rest) = (reply, Some(Box::new(rest)));
+    (long.reply.bytes, long.rest) = (reply, Some(Box::new(rest)));
     context.dispatcher.long_scripts.push(long);
 }
 
-/// Executes the commands that are left of a queue. Returns a script that is suspended.
+/// Executes the commands that are left of a queue. If a script is suspended, stops after it and returns it.
 pub(super) fn continue_queue<'n>(
     rest: &mut RestOfQueue,
     shards: &mut HeldShards<'_, 'n>,

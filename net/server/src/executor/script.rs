@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use fulmar_engine::Database;
 use fulmar_protocol::command::Eval;
+use fulmar_protocol::node::Encoder as NodeEncoder;
 use fulmar_protocol::resp::Encoder;
-use fulmar_shard::ShardMask;
+use fulmar_shard::{ShardMask, ValueSink};
 
 use super::call::{Call, Context};
 use super::queue::continue_queue;
@@ -13,11 +14,12 @@ use crate::clock::thread_cpu_time;
 use crate::dispatch::{Dispatcher, LongScript, Origin, Outcome, with_sink};
 use crate::latency_monitor::clock_us;
 use crate::message::ReplyForm;
+use crate::replies::Replies;
 use crate::script::Started;
 use crate::tracking::Executing;
 
 /// A step that Lua can't interrupt, such as growing a large table, delays the core's clients. After one of this length a
-/// script rests, so that such steps take less than a hundredth of the time. One that holds shards must hurry instead.
+/// script rests, so that such steps delay far less than 1 % of their requests. One that holds shards must hurry instead.
 const LONG_STEP: Duration = Duration::from_micros(100);
 const REST_PER_STEP: u32 = 300;
 
@@ -31,7 +33,8 @@ impl Call<'_> {
         context: &mut Context<'_, '_>,
     ) -> Outcome {
         let dispatcher = &mut *context.dispatcher;
-        if !dispatcher.long_scripts.have_room() || dispatcher.process().scripts.must_yield(eval) {
+        let must_yield = !shards.is_empty() && dispatcher.process().scripts.must_yield(eval);
+        if must_yield || !dispatcher.long_scripts.have_room() {
             return Outcome::Busy;
         }
         let mut held = dispatcher.shards(context.tokens, self.client);
@@ -55,8 +58,13 @@ impl Call<'_> {
     }
 }
 
-/// The command of a long script that has ended, its reply in RESP, and the script's time in microseconds.
-type Ended = (Origin, Vec<u8>, u64);
+/// The command of a long script, when it has ended.
+pub(crate) struct Ended {
+    pub(crate) origin: Origin,
+    pub(crate) reply: Replies,
+    /// The time of its last script.
+    pub(crate) us: u64,
+}
 
 /// Gives the next long script a time slice. `load`: whether the core has replies to send, and connections that wait.
 #[inline]
@@ -75,8 +83,12 @@ fn run_slice<'n>(
     let may_rest = long.tokens.held().next().is_none();
     let due = may_rest.then(|| thread_cpu_time() + Duration::from_micros(slice_us));
     let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
-    let mut sink = Encoder::new(&mut long.reply, long.origin.form.version());
-    let Some(executed) = long.script.resume(slice_us, &mut shards, &mut sink) else {
+    // Values are leased, but not for another node, whose frame needs all bytes.
+    let sink: &mut dyn ValueSink = match long.origin.form {
+        ReplyForm::Resp(version) => &mut long.reply.sink(version),
+        form => &mut Encoder::new(&mut long.reply.bytes, form.version()),
+    };
+    let Some(executed) = long.script.resume(slice_us, &mut shards, sink) else {
         let step = due.map(|due| thread_cpu_time().saturating_sub(due));
         if let Some(step) = step.filter(|&step| step > LONG_STEP) {
             let rest_us = u64::try_from((step * REST_PER_STEP).as_micros());
@@ -90,7 +102,7 @@ fn run_slice<'n>(
     match &mut long.rest {
         None => dispatcher.count(long.origin.id, executed),
         Some(rest) => {
-            if let Some(script) = continue_queue(rest, &mut shards, now, dispatcher, &mut sink) {
+            if let Some(script) = continue_queue(rest, &mut shards, now, dispatcher, sink) {
                 long.script = script;
                 dispatcher.long_scripts.push(long);
                 return None;
@@ -104,5 +116,10 @@ fn run_slice<'n>(
             dispatcher.note_written(shard);
         }
     }
-    Some((long.origin, long.reply, us))
+    let (origin, mut reply) = (long.origin, long.reply);
+    if let ReplyForm::Node { request, .. } = origin.form {
+        let payload = std::mem::take(&mut reply.bytes);
+        NodeEncoder::new(&mut reply.bytes).whole_reply(request, &payload);
+    }
+    Some(Ended { origin, reply, us })
 }
