@@ -35,6 +35,7 @@ return {1, 2, x = 3}
 return {x = 3}
 return {ok = 'fine'}
 return {ok = ''}
+return {{ok = 'a\0b'}, {err = 'c\0d'}}
 return {ok = 1}
 return {ok = 'a', 1, 2}
 return {ok = 'two\r\nlines'}
@@ -451,6 +452,8 @@ return {next({5})}
 return next({}, 1)
 return {table.concat({1, 2, 3}, ','), table.concat({1, 2, 3}, ',', 2, 3), table.concat({})}
 return table.concat({1, {}, 3}, ',')
+local t = {} for i = 1, 30000 do t[i] = ('x'):rep(100) .. i end return #table.concat(t)
+return coroutine.wrap(function() local s = ('x'):rep(1e6) for i = 1, 100 do local t = s .. i end return 1 end)()
 return table.concat({1, 2, nil, 4}, ',')
 local t = {1, 2, 3} table.insert(t, 4) table.insert(t, 1, 0) return {table.remove(t), table.remove(t, 1), t}
 return table.insert({}, 1, 2, 3)
@@ -476,6 +479,7 @@ return cjson.encode({nil, 2})
 return cjson.encode({[5] = 5})
 return cjson.encode({[20] = 5})
 return cjson.encode({[0] = 5})
+return cjson.encode({[1700000000000] = 5})
 return cjson.encode({[1.5] = 5})
 return cjson.encode({[true] = 1})
 return cjson.encode(1/0)
@@ -599,7 +603,7 @@ return struct.size('s')
 return struct.size('I2147483648')
 """,
     "bit": r"""
-return {bit.tobit(0xffffffff), bit.tobit(2^32 + 1), bit.tobit(1.5), bit.tobit(2.5)}
+return {bit.tobit(0xffffffff), bit.tobit(2^32 + 1), bit.tobit(1.5), bit.tobit(2.5), bit.tobit(1e20)}
 return {bit.tohex(255), bit.tohex(255, 4), bit.tohex(255, -4), bit.tohex(-1), bit.tohex(5, 0)}
 return {bit.bnot(0), bit.band(0xff, 0x0f, 0x3), bit.bor(1, 2, 4), bit.bxor(5, 1), bit.band('7', 3)}
 return {bit.lshift(1, 4), bit.lshift(1, 31), bit.lshift(1, 32), bit.rshift(-1, 28), bit.arshift(-256, 4)}
@@ -623,6 +627,7 @@ ENDLESS_STEPS = [line.strip() for line in r"""
     local s, t = ('\0'):rep(1e5), {} for i = 1, 1e5 do t[i] = s end table.sort(t)
     local function f(n) if n > 0 then coroutine.wrap(f)(n - 1) coroutine.wrap(f)(n - 1) end end f(60)
     loadstring('return ' .. ('a or '):rep(1e6) .. 'a')
+    local t = {} for i = 1, 3e5 do t[i] = 1 end for i = 1, 3e5 do t[i] = nil end local all, one = {}, {set = t} for i = 1, 1e5 do all[i] = one end return all
     local t = {1} for i = 1, 30 do t = {t, t} end while true do pcall(cjson.encode, t) end
     local t = {1} for i = 1, 15 do t = {t, t, t, t} end while true do pcall(cmsgpack.pack, t) end
 """.strip().splitlines()]
@@ -639,6 +644,8 @@ HUGE_STEPS = [
      "not enough memory"),
     ("local t = {} for i = 1, 500 do t[i] = 'long' end return #redis.call('mget', unpack(t))", "not enough memory"),
     ("return cmsgpack.unpack(('\\1'):rep(8e6))", "too many return values"),
+    *[("local t = {} KEYS.left = t pcall(function() for i = 1, 1e9 do t[i] = ('x'):rep(1e6 + i) end end) "
+       "return #t < 35 and 'limited'", "limited")] * 3,
     ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
     ("return " + "a or " * 1_000_000 + "a", "takes too much memory or time"),
 ]

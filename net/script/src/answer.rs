@@ -4,71 +4,39 @@ use std::ffi::c_int;
 
 use fulmar_protocol::{CommandError, ReplySink};
 
-use crate::lua::{Item, Stack};
+use crate::lua::{Item, Raised, Stack, before_zero};
 use crate::number::format_general;
+use crate::recording::Recording;
 
 /// The most levels of nested tables. Deeper ones are replaced by an error.
 const DEPTH_MAX: usize = 1_000;
+/// The work of one value, for `State::spend`.
+const VALUE_WORK: usize = 50;
 
 /// The most bytes of a reply. A table that occurs in others several times counts each time.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
-/// What a table counts beside its values, since it takes long to find out which kind of reply it is.
-const TABLE_BYTES: usize = 64;
 
-/// Replies with the value on top of the stack.
-///
-/// # Errors
-/// If the reply would be too long. Then nothing is written.
-pub(crate) fn answer(
-    stack: &mut Stack<'_>,
-    is_resp3: bool,
-    reply: &mut dyn ReplySink,
-) -> Result<(), CommandError> {
-    let (at, mut left) = (stack.top(), BYTES_MAX);
-    if !fits(stack, at, 0, &mut left) {
-        return Err(too_long());
+/// Records the value on top of the stack. The inner error is for a reply that would be too long.
+pub(crate) fn answer(stack: &mut Stack<'_>) -> Result<Result<(), CommandError>, Raised> {
+    let state = stack.state;
+    let mut reply = state.recording.borrow_mut();
+    reply.reset(BYTES_MAX);
+    answer_at(stack, stack.top(), 0, &mut reply);
+    match state.must_end() {
+        true => Err(Raised::Limit),
+        false if reply.is_too_long() => Ok(Err(too_long())),
+        false => Ok(Ok(())),
     }
-    answer_at(stack, at, (0, is_resp3), reply);
-    Ok(())
 }
 
 pub(crate) fn too_long() -> CommandError {
     CommandError::script("ERR the script's reply is too long")
 }
 
-/// Subtracts the size of a value from the bytes that are left; false if it is larger.
-fn fits(stack: &mut Stack<'_>, at: c_int, depth: usize, left: &mut usize) -> bool {
-    let (bytes, is_table) = match stack.item(at) {
-        Item::Text(text) => (text.len(), false),
-        Item::Table => (TABLE_BYTES, depth < DEPTH_MAX),
-        _ => (0, false),
-    };
-    // With its header and line breaks.
-    let Some(rest) = left.checked_sub(bytes + 16) else {
-        return false;
-    };
-    *left = rest;
-    !is_table || {
-        let top = stack.top();
-        let mut fits = stack.has_room();
-        stack.push_nil();
-        while fits && stack.next(at) {
-            fits = (top + 1..=top + 2).all(|at| self::fits(stack, at, depth + 1, left));
-            stack.set_top(top + 1);
-        }
-        stack.set_top(top);
-        fits
-    }
-}
-
-fn answer_at(
-    stack: &mut Stack<'_>,
-    at: c_int,
-    (depth, is_resp3): (usize, bool),
-    reply: &mut dyn ReplySink,
-) {
+/// Records a value; false if the reply is given up.
+fn answer_at(stack: &mut Stack<'_>, at: c_int, depth: usize, reply: &mut Recording) -> bool {
     match stack.item(at) {
-        Item::Boolean(value) if is_resp3 => reply.boolean(value),
+        Item::Boolean(value) if stack.state.is_resp3.get() => reply.boolean(value),
         Item::Boolean(true) => reply.integer(1),
         #[expect(clippy::cast_possible_truncation, reason = "as Redis does")]
         Item::Number(number) => reply.integer(number as i64),
@@ -76,40 +44,42 @@ fn answer_at(
         Item::Table => {
             let top = stack.top();
             match depth < DEPTH_MAX && stack.has_room() {
-                true => answer_table(stack, at, (depth + 1, is_resp3), reply),
+                true => answer_table(stack, at, depth + 1, reply),
                 false => reply.error(&CommandError::script("ERR reached lua stack limit")),
             }
             stack.set_top(top);
         }
         _ => reply.null(),
     }
+    stack.state.spend(VALUE_WORK);
+    !reply.is_too_long() && !stack.state.must_end()
 }
 
 /// Leaves values on the stack.
-fn answer_table(stack: &mut Stack<'_>, at: c_int, depth: (usize, bool), reply: &mut dyn ReplySink) {
+fn answer_table(stack: &mut Stack<'_>, at: c_int, depth: usize, reply: &mut Recording) {
     let value = stack.top() + 1;
     if let Item::Text(text) = field(stack, at, value, "err") {
+        let text = before_zero(text);
         let end = text.iter().rposition(|byte| !b"\r\n".contains(byte));
         let text = &text[..end.map_or(0, |last| last + 1)];
         return reply.error(&CommandError::script(text));
     }
     if let Item::Text(text) = field(stack, at, value, "ok") {
-        return reply.status(&one_line(text));
+        return reply.status(&one_line(before_zero(text)));
     }
     if let Item::Number(number) = field(stack, at, value, "double") {
         return reply.double(&format_general(number, 17));
     }
     if let Item::Table = field(stack, at, value, "map") {
-        reply.map(pairs_count(stack, value));
+        reply.map(stack.pairs_count(value));
         return for_each_pair(stack, value, |stack, key| {
-            answer_at(stack, key, depth, reply);
-            answer_at(stack, key + 1, depth, reply);
+            answer_at(stack, key, depth, reply) && answer_at(stack, key + 1, depth, reply)
         });
     }
     if let Item::Table = field(stack, at, value, "set") {
-        reply.set(pairs_count(stack, value));
+        reply.set(stack.pairs_count(value));
         return for_each_pair(stack, value, |stack, key| {
-            answer_at(stack, key, depth, reply);
+            answer_at(stack, key, depth, reply)
         });
     }
     if let Item::Text(number) = field(stack, at, value, "big_number") {
@@ -127,13 +97,16 @@ fn answer_table(stack: &mut Stack<'_>, at: c_int, depth: (usize, bool), reply: &
     let mut count = 0;
     while stack.push_element(at, count + 1) {
         stack.set_top(value - 1);
+        stack.state.spend(VALUE_WORK / 4);
         count += 1;
     }
     reply.array(usize::try_from(count).unwrap_or_default());
     for number in 1..=count {
         stack.set_top(value - 1);
         stack.push_element(at, number);
-        answer_at(stack, value, depth, reply);
+        if !answer_at(stack, value, depth, reply) {
+            return;
+        }
     }
 }
 
@@ -144,22 +117,15 @@ fn field<'s>(stack: &'s mut Stack<'_>, table: c_int, value: c_int, name: &str) -
     stack.item(value)
 }
 
-fn pairs_count(stack: &mut Stack<'_>, table: c_int) -> usize {
-    let mut count = 0;
-    for_each_pair(stack, table, |_, _| count += 1);
-    count
-}
-
-/// Calls `visit` with the stack index of each key. The value is at the next index, on top.
+/// Calls `visit` with the stack index of each key, until it returns false. The value is at the next index, on top.
 fn for_each_pair(
     stack: &mut Stack<'_>,
     table: c_int,
-    mut visit: impl FnMut(&mut Stack<'_>, c_int),
+    mut visit: impl FnMut(&mut Stack<'_>, c_int) -> bool,
 ) {
     stack.push_nil();
     let key = stack.top();
-    while stack.next(table) {
-        visit(stack, key);
+    while stack.next(table) && visit(stack, key) {
         stack.set_top(key);
     }
 }

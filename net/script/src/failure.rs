@@ -5,7 +5,7 @@ use std::fmt::Display;
 use fulmar_protocol::CommandError;
 
 use crate::digest::Digest;
-use crate::lua::{End, Item, Raised, Returned, Stack};
+use crate::lua::{End, Item, Raised, Returned, Stack, before_zero};
 
 /// The name of a script's text in error messages, as in Redis.
 pub(crate) const SCRIPT_NAME: &str = "@user_script";
@@ -16,21 +16,15 @@ pub(crate) fn handle_error(stack: &mut Stack<'_>) -> Returned {
     Ok(End::Values(1))
 }
 
-/// The error reply for a script that has raised an error, or was ended for the reason `ending`.
-pub(crate) fn failure(
-    stack: &mut Stack<'_>,
-    digest: Digest,
-    raised: &Raised,
-    ending: Option<&str>,
-) -> CommandError {
+/// The error reply for a script that has raised an error, or was ended.
+pub(crate) fn failure(stack: &mut Stack<'_>, digest: Digest, raised: &Raised) -> CommandError {
     let place = stack.state.place.take();
-    let mut text = match (raised, ending) {
+    let mut text = match (raised, stack.state.ending.get()) {
         (_, Some(ending)) => ending.as_bytes().to_vec(),
         (Raised::Top, None) => error_text(stack),
         (_, None) => return out_of_memory(digest),
     };
-    // Redis reads it as a string of C.
-    text.truncate(memchr::memchr(0, &text).unwrap_or(text.len()));
+    text.truncate(before_zero(&text).len());
     match place {
         Some(place) => failed_in(text, digest, &place.source, place.line),
         None => failed_at(text, digest, 1),

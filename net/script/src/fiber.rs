@@ -9,8 +9,7 @@ use std::rc::Rc;
 
 use corosensei::Coroutine;
 use corosensei::stack::DefaultStack;
-
-use crate::lua::Raised;
+use fulmar_protocol::CommandError;
 
 /// Scripts and their pattern matching can be deeply recursive. Only pages that are used take memory.
 const STACK_BYTES: usize = 16 << 20;
@@ -18,7 +17,7 @@ const STACK_BYTES: usize = 16 << 20;
 /// It is told whether to begin another call, and yields the result of a call if there is one.
 type Yielder = corosensei::Yielder<bool, Option<Ending>>;
 /// The result of a call.
-type Ending = Result<(), Raised>;
+type Ending = Result<(), CommandError>;
 
 /// Calls one function again and again. A call can suspend itself, by [`Suspender`].
 pub(crate) struct Fiber(Coroutine<bool, Option<Ending>, ()>);

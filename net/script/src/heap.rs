@@ -42,6 +42,12 @@ impl Heap {
         self.plan_collection();
     }
 
+    /// Until [`begin`](Self::begin) there is no limit, and no garbage is collected.
+    pub(crate) fn lift_limit(&self) {
+        self.limit.set(usize::MAX);
+        self.collect_at.set(usize::MAX);
+    }
+
     /// The bytes that are left below the limit.
     pub(crate) fn room(&self) -> usize {
         self.limit.get().saturating_sub(self.used.get())

@@ -7,16 +7,16 @@ use std::rc::Rc;
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Outcome, ValueSink};
 
-use crate::answer::answer;
 use crate::digest::{Digest, DigestMap};
-use crate::failure::{SCRIPT_NAME, failure, handle_error};
+use crate::execution::{FUNCTIONS, execute, prepare, set_up, tidy};
+use crate::failure::SCRIPT_NAME;
 use crate::fiber::Fiber;
 use crate::host::{Host, Script};
-use crate::lua::{Lua, Raised, Stack};
+use crate::libraries;
+use crate::lua::{Lua, Raised};
 use crate::plain::Program;
 use crate::shebang::read_shebang;
 use crate::state::State;
-use crate::{libraries, sandbox};
 
 /// The most bytes in the texts of compiled scripts. Beyond this all of them are dropped.
 const TEXTS_BYTES_MAX: usize = 2 << 20;
@@ -30,29 +30,11 @@ struct Compiled {
     writes: Option<bool>,
 }
 
-/// Stack indices of what all scripts need, at the bottom of the stack: first the real table of global variables.
-const GLOBALS: c_int = 1;
-/// The function [`handle_error`].
-const ERROR_HANDLER: c_int = 2;
-/// The table of compiled functions.
-const FUNCTIONS: c_int = 3;
-
-/// The tables with a script's input, and their global names.
-const KEYS: (c_int, &str) = (4, "KEYS");
-const ARGV: (c_int, &str) = (5, "ARGV");
-/// With more strings than this a new table is made, which costs less than checking the last one.
-const FEW_TEXTS: usize = 8;
-/// The number of scripts that share a table. One that was large once stays slow to check.
-const RUNS_PER_TABLE: u32 = 256;
-
 /// The Lua interpreter of a core.
 pub struct Interpreter {
     compiled: DigestMap<Compiled>,
     /// The length of their texts.
     texts_bytes: usize,
-    /// The script that has begun and not ended.
-    running: Option<Digest>,
-    /// Calls the function on top of the stack.
     fiber: Fiber,
     lua: Rc<Lua>,
 }
@@ -65,25 +47,15 @@ impl Interpreter {
     pub fn new(script_bytes_max: usize, seed: u32) -> io::Result<Self> {
         let lua = Rc::new(Lua::new(State::new(script_bytes_max)));
         libraries::math::seed(lua.state(), seed);
-        let mut stack = lua.stack();
-        sandbox::build(&mut stack);
-        stack.push_function(handle_error, 0);
-        assert_eq!(stack.push_table(), FUNCTIONS);
-        stack.set_top(ARGV.0);
+        set_up(&mut lua.stack());
         let shared = Rc::clone(&lua);
         let call = move || {
-            let mut stack = shared.stack();
-            stack.plan_check();
-            let result = stack.call(0, Some(1), Some(ERROR_HANDLER));
-            let must_end = stack.state.must_end();
-            // Here it can be suspended. Only the result is left for later.
-            tidy(&stack);
-            if must_end { Err(Raised::Limit) } else { result }
+            let digest = shared.state().running.get().expect("a script has begun");
+            execute(&mut shared.stack(), digest)
         };
         Ok(Self {
             compiled: DigestMap::default(),
             texts_bytes: 0,
-            running: None,
             fiber: Fiber::new(Rc::clone(&lua.state().suspender), call)?,
             lua,
         })
@@ -93,6 +65,10 @@ impl Interpreter {
     #[must_use]
     pub fn knows(&self, digest: Digest) -> bool {
         self.compiled.contains_key(&digest)
+    }
+
+    fn is_running(&self) -> bool {
+        self.lua.state().running.get().is_some()
     }
 
     /// Runs a script, and replies with its result. `None`: it is suspended, and there is no reply yet.
@@ -105,7 +81,7 @@ impl Interpreter {
         host: &mut dyn Host,
         reply: &mut dyn ValueSink,
     ) -> Option<Outcome> {
-        assert!(self.running.is_none(), "one script at a time");
+        assert!(!self.is_running(), "one script at a time");
         let refuse = |text, reply| Some(finish(Err(CommandError::script(text)), reply));
         let Some(compiled) = self.compiled.get(&script.digest) else {
             return refuse("ERR no such script", reply);
@@ -119,13 +95,8 @@ impl Interpreter {
             let result = program.run(script, may_write, &self.lua, host, reply);
             return Some(finish(result, reply));
         }
-        let mut stack = self.lua.stack();
-        let may_reuse = !stack.state.run.get().is_multiple_of(RUNS_PER_TABLE);
-        set_input(&mut stack, KEYS, script.keys, may_reuse);
-        set_input(&mut stack, ARGV, script.args, may_reuse);
-        stack.push_element(FUNCTIONS, compiled.number);
-        stack.state.begin(may_write);
-        self.running = Some(script.digest);
+        prepare(&mut self.lua.stack(), script, compiled.number);
+        self.lua.state().begin(script.digest, may_write);
         self.resume(host, reply)
     }
 
@@ -134,25 +105,19 @@ impl Interpreter {
     /// # Panics
     /// If there is none.
     pub fn resume(&mut self, host: &mut dyn Host, reply: &mut dyn ValueSink) -> Option<Outcome> {
-        let digest = self.running.expect("a script has begun");
-        let mut stack = self.lua.stack();
-        let state = stack.state;
+        let state = self.lua.state();
         let result = state.host.lend(host, || self.fiber.resume())?;
-        self.running = None;
-        let result = match (result, state.ending.take()) {
-            (Ok(()), _) => answer(&mut stack, state.is_resp3.get(), reply),
-            (Err(raised), ending) => Err(failure(&mut stack, digest, &raised, ending)),
-        };
-        stack.set_top(ARGV.0);
-        if tidy(&stack) {
-            state.heap.keep();
-        }
+        state.running.set(None);
+        state.ending.set(None);
+        let mut recording = state.recording.borrow_mut();
+        let result = result.map(|()| recording.replay(reply));
+        recording.reset(0);
         Some(finish(result, reply))
     }
 
     /// Makes the suspended script fail with this error when it is resumed. The script can't catch it.
     pub fn abort(&mut self, error: &'static str) {
-        if self.running.is_some() {
+        if self.is_running() {
             self.lua.state().abort(error);
         }
     }
@@ -170,7 +135,7 @@ impl Interpreter {
         digest: Digest,
         continues: &mut dyn FnMut() -> bool,
     ) -> Result<(), CommandError> {
-        assert!(self.running.is_none(), "Lua is in use");
+        assert!(!self.is_running(), "Lua is in use");
         let (program, writes) = read_shebang(text)?;
         let mut stack = self.lua.stack();
         stack.state.heap.begin();
@@ -181,7 +146,7 @@ impl Interpreter {
             };
             let text = [b"ERR Error compiling script (new function): ", why].concat();
             stack.pop();
-            tidy(&stack);
+            tidy(&mut stack);
             return Err(CommandError::script(text));
         }
         self.texts_bytes += text.len();
@@ -221,51 +186,6 @@ fn finish(result: Result<(), CommandError>, reply: &mut dyn ValueSink) -> Outcom
             Outcome::Failed
         }
     }
-}
-
-/// Collects garbage if scripts have left much of it; false if they have not.
-fn tidy(stack: &Stack<'_>) -> bool {
-    let heap = &stack.state.heap;
-    let is_untidy = heap.is_untidy();
-    if is_untidy {
-        stack.collect_garbage(|| !heap.is_untidy());
-    }
-    is_untidy
-}
-
-/// Sets a script's `KEYS` or `ARGV`. The table of the last script is used again, unless other values are left in it.
-fn set_input(stack: &mut Stack<'_>, (at, name): (c_int, &str), texts: &[&[u8]], may_reuse: bool) {
-    let fill = |stack: &mut Stack<'_>| {
-        for (number, text) in (1..).zip(texts) {
-            stack.push_text(text);
-            stack.set_element(at, number);
-        }
-    };
-    if may_reuse && texts.len() <= FEW_TEXTS {
-        fill(stack);
-        if has_only(stack, at, texts.len()) {
-            return;
-        }
-    }
-    stack.push_table();
-    stack.replace(at);
-    stack.push_copy(at);
-    stack.set_field(GLOBALS, name);
-    fill(stack);
-}
-
-/// Whether a table has exactly `count` values, and no metatable.
-fn has_only(stack: &mut Stack<'_>, table: c_int, count: usize) -> bool {
-    let top = stack.top();
-    let is_plain = !stack.push_metatable(table);
-    let mut found = 0;
-    stack.push_nil();
-    while is_plain && found <= count && stack.next(table) {
-        found += 1;
-        stack.set_top(top + 1);
-    }
-    stack.set_top(top);
-    is_plain && found == count
 }
 
 #[cfg(test)]

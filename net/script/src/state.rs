@@ -1,15 +1,17 @@
 //! The state that the sandbox's functions share: about the running script, its limits and its host.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ptr::NonNull;
 use std::rc::Rc;
 
 use mlua_sys::lua_State;
 
+use crate::digest::Digest;
 use crate::fiber::Suspender;
 use crate::heap::Heap;
 use crate::lent::LentHost;
 use crate::lua::Place;
+use crate::recording::Recording;
 
 /// The work between two questions whether a script's time is up, in about nanoseconds.
 const WORK_PER_CHECK: usize = 2_000;
@@ -22,6 +24,10 @@ pub(crate) struct State {
     pub(crate) host: LentHost,
     pub(crate) suspender: Rc<Suspender>,
     work_left: Cell<usize>,
+    /// Many arguments of a script, the reply of a command, or that of the script.
+    pub(crate) recording: RefCell<Recording>,
+    /// The script that has begun and not ended.
+    pub(crate) running: Cell<Option<Digest>>,
     /// The number of the running script, among those that were run with Lua.
     pub(crate) run: Cell<u32>,
     pub(crate) is_resp3: Cell<bool>,
@@ -42,6 +48,8 @@ impl State {
             host: LentHost::default(),
             suspender: Rc::default(),
             work_left: Cell::default(),
+            recording: RefCell::default(),
+            running: Cell::default(),
             run: Cell::default(),
             is_resp3: Cell::default(),
             may_write: Cell::default(),
@@ -52,8 +60,8 @@ impl State {
     }
 
     /// Prepares for the next script.
-    pub(crate) fn begin(&self, may_write: bool) {
-        self.heap.begin();
+    pub(crate) fn begin(&self, digest: Digest, may_write: bool) {
+        self.running.set(Some(digest));
         self.work_left.set(WORK_PER_CHECK);
         self.run.set(self.run.get().wrapping_add(1));
         self.is_resp3.set(false);

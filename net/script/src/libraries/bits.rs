@@ -61,10 +61,12 @@ fn to_hex(stack: &mut Stack<'_>) -> Returned {
     ONE
 }
 
-/// An argument modulo 2^32.
+/// An argument modulo 2^32, rounded.
 fn bits(stack: &Stack<'_>, at: c_int) -> Result<u32, Raised> {
+    // Beside 2^52 + 2^51 a number's last bit stands for 1.
+    let shifted = stack.number(at)? + 6_755_399_441_055_744.0;
     #[expect(clippy::cast_possible_truncation, reason = "the lower bits count")]
-    Ok(stack.number(at)?.round_ties_even() as i64 as u32)
+    Ok(shifted.to_bits() as u32)
 }
 
 fn push(stack: &mut Stack<'_>, bits: u32) -> Returned {

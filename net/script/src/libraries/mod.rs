@@ -27,7 +27,7 @@ pub(crate) const ALL: [(&str, AddTo); 9] = [
     ("bit", bits::add_to),
     ("cjson", json::add_to),
     ("cmsgpack", msgpack::add_to),
-    ("coroutine", |_, _| {}),
+    ("coroutine", add_coroutines),
     ("math", math::add_to),
     ("redis", redis::add_to),
     ("string", strings::add_to),
@@ -46,6 +46,15 @@ fn add(stack: &mut Stack<'_>, library: c_int, functions: &[(&str, Body)]) {
         stack.push_function(body, 1);
         stack.set_field(library, name);
     }
+}
+
+/// A coroutine inherits the number of instructions until its first check.
+fn add_coroutines(stack: &mut Stack<'_>, library: c_int) {
+    let checked: Body = |stack| {
+        stack.hasten_check();
+        Ok(End::Original)
+    };
+    add(stack, library, &[("create", checked), ("wrap", checked)]);
 }
 
 fn add_texts(stack: &mut Stack<'_>, library: c_int, texts: &[(&str, &str)]) {
@@ -73,23 +82,23 @@ fn texts_bytes(stack: &Stack<'_>) -> usize {
 }
 
 /// The highest index of an array, and the number of its elements that are not nil; `None` if the table has other keys.
-fn array_extent(stack: &mut Stack<'_>, table: c_int) -> Result<Option<(c_int, c_int)>, Raised> {
+fn array_extent(stack: &mut Stack<'_>, table: c_int) -> Option<(c_int, c_int)> {
     let (top, mut last, mut count) = (stack.top(), 0, 0);
     stack.push_nil();
     while stack.next(table) {
         stack.pop();
-        stack.spend(20)?;
-        let index = match stack.item(-1) {
-            Item::Number(key) if key >= 1.0 && key.fract() == 0.0 => key,
-            _ => {
-                stack.set_top(top);
-                return Ok(None);
-            }
+        let key = match stack.item(-1) {
+            Item::Number(key) => key,
+            _ => 0.0,
         };
-        #[expect(clippy::cast_possible_truncation, reason = "too sparse either way")]
-        let index = index as c_int;
+        #[expect(clippy::cast_possible_truncation, reason = "it is compared below")]
+        let index = key as c_int;
+        if index < 1 || f64::from(index) != key {
+            stack.set_top(top);
+            return None;
+        }
         last = last.max(index);
         count += 1;
     }
-    Ok(Some((last, count)))
+    Some((last, count))
 }

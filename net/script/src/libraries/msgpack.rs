@@ -95,7 +95,7 @@ fn pack_table(
         return Err("Too many arguments for MessagePack pack.".into());
     }
     let next = stack.top() + 1;
-    if let Some((length, _)) = array_extent(stack, table)?.filter(|(last, count)| last == count) {
+    if let Some((length, _)) = array_extent(stack, table).filter(|(last, count)| last == count) {
         pack_header(stack, &ARRAY, length.unsigned_abs() as usize, out)?;
         for number in 1..=length {
             stack.push_element(table, number);
@@ -104,13 +104,7 @@ fn pack_table(
         }
         return Ok(());
     }
-    let mut count = 0;
-    stack.push_nil();
-    while stack.next(table) {
-        stack.pop();
-        stack.spend(VALUE_WORK)?;
-        count += 1;
-    }
+    let count = stack.pairs_count(table);
     pack_header(stack, &MAP, count, out)?;
     stack.push_nil();
     while stack.next(table) {

@@ -8,9 +8,10 @@ use fulmar_shard::session::REDIS_VERSION;
 use super::{NONE, ONE, add, add_texts};
 use crate::answer::BYTES_MAX;
 use crate::digest::Digest;
-use crate::lua::{Item, Raised, Returned, Stack};
+use crate::lua::{Item, Raised, Returned, Stack, before_zero};
 use crate::number::format_argument;
-use crate::reply::{LuaReply, push_tagged};
+use crate::recording::{Part, TextKind};
+use crate::reply::{push_reply, push_tagged};
 
 const NO_ARGUMENT: &str = "ERR Please specify at least one argument for this redis lib call";
 /// The error for a command's argument that is neither a string nor a number.
@@ -82,22 +83,30 @@ fn call(stack: &mut Stack<'_>) -> Returned {
 fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     stack.spend(COMMAND_WORK)?;
     let state = stack.state;
-    with_args(stack, |args, stack| {
-        let mut reply = LuaReply::new(stack);
-        match args {
-            Ok(args) => {
-                let may_write = state.may_write.get();
-                (state.host).with(|host| host.call(args, may_write, &mut reply));
-            }
-            Err(text) => reply.error(&CommandError::script(text)),
+    let mut reply = state.recording.borrow_mut();
+    reply.reset(state.heap.room());
+    with_args(stack, |args| match args {
+        Ok(args) => {
+            let may_write = state.may_write.get();
+            (state.host).with(|host| host.call(args, may_write, &mut *reply));
         }
-        reply.finish()
-    })
+        Err(text) => reply.error(&CommandError::script(text)),
+    });
+    if reply.is_cut() {
+        return Err(Raised::Limit);
+    }
+    push_reply(stack, &mut reply.parts())?;
+    let is_error = matches!(
+        reply.parts().next(),
+        Some((Part::Text(TextKind::Error, _), _))
+    );
+    reply.reset(0);
+    Ok(!is_error)
 }
 
 fn may_call(stack: &mut Stack<'_>) -> Returned {
     let state = stack.state;
-    let answer = with_args(stack, |args, _| {
+    let answer = with_args(stack, |args| {
         let args = args?;
         let answer = state.host.with(|host| host.may_call(args)).flatten();
         answer.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")
@@ -111,7 +120,7 @@ fn may_call(stack: &mut Stack<'_>) -> Returned {
 /// Calls a function with all values on the stack as the arguments of a command, or with the reason why they are not.
 fn with_args<'l, R>(
     stack: &mut Stack<'l>,
-    use_them: impl FnOnce(Result<&[&'l [u8]], &'static str>, &mut Stack<'l>) -> R,
+    use_them: impl FnOnce(Result<&[&'l [u8]], &'static str>) -> R,
 ) -> R {
     let count = usize::try_from(stack.top()).unwrap_or_default();
     let (mut few, mut many) = ([&[][..]; FEW_ARGS], Vec::new());
@@ -126,7 +135,7 @@ fn with_args<'l, R>(
             stack.replace(at);
         }
         let Some(text) = stack.lend_text(at) else {
-            return use_them(Err(NOT_TEXT), stack);
+            return use_them(Err(NOT_TEXT));
         };
         *arg = text;
         bytes += text.len();
@@ -136,7 +145,7 @@ fn with_args<'l, R>(
         _ if bytes > BYTES_MAX => Err(TOO_LONG),
         _ => Ok(&*args),
     };
-    use_them(args, stack)
+    use_them(args)
 }
 
 // --- replies ---
@@ -145,9 +154,7 @@ fn error_reply(stack: &mut Stack<'_>) -> Returned {
     let Some(text) = only_text(stack) else {
         return tagged(stack, "err", NOT_ONE_TEXT);
     };
-    let text = text.strip_prefix(b"-").unwrap_or(text);
-    // Redis reads the text up to the first zero byte.
-    let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
+    let text = before_zero(text.strip_prefix(b"-").unwrap_or(text));
     let (code, mut message) = match memchr::memchr(b' ', text) {
         Some(space) => (&text[..space], &text[space + 1..]),
         None => (&b"ERR"[..], text),
@@ -232,7 +239,7 @@ fn boolean(stack: &mut Stack<'_>, value: bool) -> Returned {
 }
 
 fn tagged(stack: &mut Stack<'_>, name: &str, text: impl AsRef<[u8]>) -> Returned {
-    push_tagged(stack, name, |stack| stack.push_text(text));
+    push_tagged(stack, name, text);
     ONE
 }
 

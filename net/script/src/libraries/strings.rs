@@ -7,7 +7,7 @@ use memchr::{memchr, memmem};
 
 use super::pattern::{Capture, Matcher};
 use super::{NONE, ONE, add, with_bounded_texts};
-use crate::lua::{Buffer, End, Item, Raised, Returned, Stack, upvalue};
+use crate::lua::{Buffer, End, Item, Raised, Returned, Stack, before_zero, upvalue};
 
 /// A pattern without these bytes is plain text.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
@@ -115,12 +115,7 @@ fn search_arguments<'l>(stack: &mut Stack<'l>) -> Result<(&'l [u8], &'l [u8], us
     Ok((text, pattern, from))
 }
 
-/// In Lua 5.1 a pattern ends at a zero byte.
-fn before_zero(pattern: &[u8]) -> &[u8] {
-    &pattern[..memchr(0, pattern).unwrap_or(pattern.len())]
-}
-
-/// The pattern without a leading `^`, and whether it had one.
+/// The pattern without a leading `^`, and whether it had one. In Lua 5.1 it ends at a zero byte.
 fn split_anchor(pattern: &[u8]) -> (&[u8], bool) {
     match before_zero(pattern) {
         [b'^', rest @ ..] => (rest, true),

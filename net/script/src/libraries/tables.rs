@@ -4,7 +4,7 @@
 use std::ffi::c_int;
 
 use super::{NONE, ONE, add, texts_bytes};
-use crate::lua::{End, Item, Raised, Returned, Stack, upvalue};
+use crate::lua::{Buffer, End, Item, Raised, Returned, Stack, upvalue};
 use crate::sandbox::expect_writable;
 
 pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
@@ -12,6 +12,7 @@ pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
         stack,
         library,
         &[
+            ("concat", concatenate),
             ("foreach", with_checked_callback),
             ("foreachi", with_checked_callback),
             ("insert", insert),
@@ -19,6 +20,33 @@ pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
             ("sort", sort),
         ],
     );
+}
+
+/// Lua's own makes several times its result in garbage, which can't be collected meanwhile.
+fn concatenate(stack: &mut Stack<'_>) -> Returned {
+    let separator = match stack.item(2) {
+        Item::Nil => &[],
+        _ => stack.text(2)?,
+    };
+    stack.expect_table(1)?;
+    let first = stack.optional(3, Stack::int)?.unwrap_or(1);
+    let last = stack.optional(4, Stack::int)?;
+    let mut out = Buffer::new(stack);
+    for number in first..=last.unwrap_or_else(|| stack.length(1)) {
+        out.add(stack, if number == first { &[] } else { separator })?;
+        stack.push_element(1, number);
+        stack.as_text(-1);
+        let Item::Text(text) = stack.item(-1) else {
+            let name = stack.type_name(-1);
+            return Err(
+                format!("invalid value ({name}) at index {number} in table for 'concat'").into(),
+            );
+        };
+        out.add(stack, text)?;
+        stack.pop();
+    }
+    out.push(stack);
+    ONE
 }
 
 fn insert(stack: &mut Stack<'_>) -> Returned {

@@ -43,7 +43,7 @@ impl Both {
 }
 
 fn run(stack: &mut Stack<'_>, text: &str) -> String {
-    stack.state.begin(true);
+    stack.state.heap.begin();
     let loaded = stack.load(text.as_bytes(), b"@test", &mut || true);
     let has_run = loaded.and_then(|()| stack.call(0, Some(1), None)).is_ok();
     let result = stack.as_text(-1).unwrap().escape_ascii().to_string();
@@ -112,7 +112,7 @@ fn patterns_match_as_in_lua() {
 
 #[test]
 fn any_arguments_are_treated_as_in_lua() {
-    const FUNCTIONS: &str = "table.insert table.remove table.sort table.foreach table.foreachi unpack next rawget \
+    const FUNCTIONS: &str = "table.concat table.insert table.remove table.sort table.foreach table.foreachi unpack next rawget \
         string.rep string.find string.match string.gsub string.char string.format math.max math.min";
     const VALUES: [&str; 16] = [
         "t",

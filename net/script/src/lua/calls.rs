@@ -6,7 +6,7 @@ use std::ptr::{self, NonNull};
 
 use mlua_sys::{self as ffi, lua_Debug, lua_State};
 
-use super::Stack;
+use super::{Stack, before_zero};
 use crate::state::State;
 
 /// The work of entering a function, for [`Stack::spend`].
@@ -117,7 +117,7 @@ impl Stack<'_> {
         continues: &mut dyn FnMut() -> bool,
     ) -> Result<(), Raised> {
         // The parser does not keep its own copy of the name from being collected (CVE-2025-49844).
-        self.push_text(name.split(|&byte| byte == 0).next().unwrap_or_default());
+        self.push_text(before_zero(name));
         let name_at = self.top();
         // SAFETY: it only reads.
         let name = unsafe { ffi::lua_tostring(self.lua(), name_at) };

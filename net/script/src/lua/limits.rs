@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Lua's instructions | `hook`, the more often the more memory there is for one instruction to scan |
 //! | Lua's own functions, its parser and its collector | `allocate`; their time is linear in the script's memory |
-//! | our functions, which also replace those of Lua that can take longer | [`Stack::spend`] |
+//! | our functions, which also replace those of Lua that can take longer; conversions of replies | [`Stack::spend`] |
 
 use std::ffi::{c_int, c_void};
 use std::ptr;
@@ -15,7 +15,7 @@ use super::{Raised, Stack};
 use crate::state::State;
 
 /// The fewest and the most instructions between two checks.
-const INSTRUCTIONS_MIN: usize = 8;
+const INSTRUCTIONS_MIN: usize = 4;
 const INSTRUCTIONS_MAX: usize = 250;
 /// Within these bounds, the most bytes that the instructions between two checks could scan.
 const SCANNED_BYTES_MAX: usize = 32 << 20;
@@ -32,6 +32,12 @@ impl Stack<'_> {
             true => self.make_room(0),
             false => Ok(()),
         }
+    }
+
+    /// The work of a step that is mostly short, but can scan all of the script's memory: empty slots of a table, or
+    /// strings with the same hash.
+    pub(crate) fn scan_work(&self) -> usize {
+        10 + self.state.heap.grown_bytes() / 16_384
     }
 
     /// Fails if the script must end, or can't have this many more bytes even without its garbage.
@@ -72,13 +78,25 @@ impl Stack<'_> {
 
     /// Sets the number of instructions until the next check.
     pub(crate) fn plan_check(&self) {
+        let is_main = self
+            .state
+            .main
+            .get()
+            .is_some_and(|main| main.as_ptr() == self.lua());
         let count = match self.state.must_end() {
             // Wherever the error is caught, the next instruction raises it again.
             true => 1,
+            // The allocator can't ask a coroutine for a check, since it does not know which one is running.
+            false if !is_main => INSTRUCTIONS_MIN,
             false => (SCANNED_BYTES_MAX / self.state.heap.grown_bytes().max(1))
                 .clamp(INSTRUCTIONS_MIN, INSTRUCTIONS_MAX),
         };
         set_hook(self.lua(), count);
+    }
+
+    /// Has the next instruction checked, also that of a coroutine that is created before it.
+    pub(crate) fn hasten_check(&self) {
+        set_hook(self.lua(), 1);
     }
 
     /// Raises a memory error. Unlike others it passes no handler of `xpcall`, which could run for ever: inside a hook

@@ -90,3 +90,8 @@ impl Drop for Lua {
         unsafe { ffi::lua_close(self.main.as_ptr()) };
     }
 }
+
+/// The part of a string that functions of C see.
+pub(crate) fn before_zero(text: &[u8]) -> &[u8] {
+    &text[..memchr::memchr(0, text).unwrap_or(text.len())]
+}

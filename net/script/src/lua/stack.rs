@@ -295,7 +295,18 @@ impl<'l> Stack<'l> {
     /// false.
     pub(crate) fn next(&mut self, table: c_int) -> bool {
         self.take(1);
+        self.state.spend(self.scan_work());
         // SAFETY: it is a table (3), and the key is nil or from it, so this raises no error.
         unsafe { ffi::lua_next(self.lua(), table) != 0 }
+    }
+
+    pub(crate) fn pairs_count(&mut self, table: c_int) -> usize {
+        let mut count = 0;
+        self.push_nil();
+        while self.next(table) {
+            self.pop();
+            count += 1;
+        }
+        count
     }
 }

@@ -78,7 +78,7 @@ impl Encoder<'_> {
 
     /// The length of a table if it becomes an array. An empty one becomes an object.
     fn array_length(&self, stack: &mut Stack<'_>, table: c_int) -> Result<Option<c_int>, Raised> {
-        let Some((last, count @ 1..)) = array_extent(stack, table)? else {
+        let Some((last, count @ 1..)) = array_extent(stack, table) else {
             return Ok(None);
         };
         let ratio = self.settings.get(Setting::SparseRatio);

@@ -1,0 +1,183 @@
+//! A reply that is kept for a moment, on its way into Lua or out of it.
+//!
+//! Converting a large reply can take long, but a script can't be suspended while a command or the client's output is
+//! being written. So these only copy from or to a recording.
+
+use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::ValueSink;
+
+/// What each part counts beside its text: about its memory here, or in a table.
+const PART_BYTES: usize = 32;
+/// The most memory that is kept for the next reply.
+const IDLE_BYTES_MAX: usize = 64 << 10;
+
+/// A value, or the start of a collection with its number of values or pairs.
+#[derive(Clone, Copy)]
+pub(crate) enum Part {
+    Null,
+    Boolean(bool),
+    Integer(i64),
+    /// A text of this length.
+    Text(TextKind, usize),
+    Array(usize),
+    Set(usize),
+    Map(usize),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TextKind {
+    Bulk,
+    Status,
+    Error,
+    Double,
+    BigNumber,
+    Verbatim,
+}
+
+#[derive(Default)]
+pub(crate) struct Recording {
+    parts: Vec<Part>,
+    /// The texts of all parts.
+    bytes: Vec<u8>,
+    bytes_max: usize,
+    /// A part came after the limit was exceeded, and was left out.
+    is_cut: bool,
+}
+
+impl Recording {
+    /// Empties it for the next reply. One part may exceed `bytes_max`.
+    pub(crate) fn reset(&mut self, bytes_max: usize) {
+        if self.bytes.capacity() + self.parts.capacity() * size_of::<Part>() > IDLE_BYTES_MAX {
+            *self = Self::default();
+        }
+        self.parts.clear();
+        self.bytes.clear();
+        (self.bytes_max, self.is_cut) = (bytes_max, false);
+    }
+
+    pub(crate) fn is_too_long(&self) -> bool {
+        self.bytes.len() + self.parts.len() * PART_BYTES > self.bytes_max
+    }
+
+    pub(crate) fn is_cut(&self) -> bool {
+        self.is_cut
+    }
+
+    /// Its parts, each with its text.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (Part, &[u8])> {
+        let mut bytes = &self.bytes[..];
+        self.parts.iter().map(move |&part| match part {
+            Part::Text(_, length) => (part, bytes.split_off(..length).unwrap_or_default()),
+            _ => (part, &[][..]),
+        })
+    }
+
+    /// Writes it to a sink.
+    pub(crate) fn replay(&self, reply: &mut dyn ReplySink) {
+        for (part, bytes) in self.parts() {
+            let text = || String::from_utf8_lossy(bytes);
+            match part {
+                Part::Null => reply.null(),
+                Part::Boolean(value) => reply.boolean(value),
+                Part::Integer(value) => reply.integer(value),
+                Part::Text(TextKind::Bulk, _) => reply.bulk(bytes),
+                Part::Text(TextKind::Status, _) => reply.status(&text()),
+                Part::Text(TextKind::Error, _) => reply.error(&CommandError::script(bytes)),
+                Part::Text(TextKind::Double, _) => reply.double(&text()),
+                Part::Text(TextKind::BigNumber, _) => reply.big_number(&text()),
+                Part::Text(TextKind::Verbatim, _) => reply.verbatim(&text()),
+                Part::Array(count) => reply.array(count),
+                Part::Set(count) => reply.set(count),
+                Part::Map(count) => reply.map(count),
+            }
+        }
+    }
+
+    /// Adds the part that `write` returns.
+    fn add_with(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Part) {
+        self.is_cut |= self.is_too_long();
+        if !self.is_cut {
+            self.parts.push(write(&mut self.bytes));
+        }
+    }
+
+    fn add(&mut self, part: Part) {
+        self.add_with(|_| part);
+    }
+
+    fn add_text(&mut self, kind: TextKind, write: impl FnOnce(&mut Vec<u8>)) {
+        self.add_with(|bytes| {
+            let start = bytes.len();
+            write(bytes);
+            Part::Text(kind, bytes.len() - start)
+        });
+    }
+
+    fn add_str(&mut self, kind: TextKind, text: &str) {
+        self.add_text(kind, |bytes| bytes.extend_from_slice(text.as_bytes()));
+    }
+}
+
+impl ReplySink for Recording {
+    fn status(&mut self, text: &str) {
+        self.add_str(TextKind::Status, text);
+    }
+
+    fn error(&mut self, error: &CommandError) {
+        self.add_text(TextKind::Error, |bytes| error.write_to(bytes));
+    }
+
+    fn null(&mut self) {
+        self.add(Part::Null);
+    }
+
+    fn null_array(&mut self) {
+        self.null();
+    }
+
+    fn integer(&mut self, value: i64) {
+        self.add(Part::Integer(value));
+    }
+
+    fn bulk(&mut self, text: &[u8]) {
+        self.add_text(TextKind::Bulk, |bytes| bytes.extend_from_slice(text));
+    }
+
+    fn bulk_parts(&mut self, bytes_count: usize, parts: &mut dyn Iterator<Item = &[u8]>) {
+        self.add_text(TextKind::Bulk, |bytes| {
+            bytes.reserve(bytes_count);
+            parts.for_each(|part| bytes.extend_from_slice(part));
+        });
+    }
+
+    fn array(&mut self, count: usize) {
+        self.add(Part::Array(count));
+    }
+
+    fn set(&mut self, count: usize) {
+        self.add(Part::Set(count));
+    }
+
+    fn map(&mut self, count: usize) {
+        self.add(Part::Map(count));
+    }
+
+    fn double(&mut self, text: &str) {
+        self.add_str(TextKind::Double, text);
+    }
+
+    fn boolean(&mut self, value: bool) {
+        self.add(Part::Boolean(value));
+    }
+
+    fn big_number(&mut self, text: &str) {
+        self.add_str(TextKind::BigNumber, text);
+    }
+
+    fn verbatim(&mut self, text: &str) {
+        self.add_str(TextKind::Verbatim, text);
+    }
+}
+
+/// It copies all values, so none is leased.
+impl ValueSink for Recording {}
