@@ -4,8 +4,8 @@
 /// up to 32 MiB once such a buffer was freed. Copying the output of one slow client then stops its core for 10
 /// ms and more.
 ///
-/// Also has small blocks merged as they are freed. Otherwise glibc merges all of a script's garbage at once, which
-/// takes as long.
+/// Also has small blocks merged as they are freed. Otherwise glibc merges them all at once, such as the
+/// subscriptions of a client that has gone, which takes as long.
 pub(crate) fn avoid_allocator_pauses() {
     #[cfg(target_env = "gnu")]
     for (parameter, bytes) in [
