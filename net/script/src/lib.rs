@@ -1,9 +1,9 @@
 //! Lua scripts, as Redis 7 runs them: EVAL's language, sandbox and libraries.
 //!
 //! ```text
-//! text -> Interpreter (compiles it once) -> function -> redis.call -> Host: executes the command
-//!                                             |                          reply.rs: its reply as a Lua value
-//!                                             +-> answer.rs: what it returned, as a reply
+//! text -> Interpreter (compiles it once) -> execution.rs -> redis.call -> Host: executes the command
+//!                                             |                            reply.rs: its reply as a Lua value
+//!                                             +-> answer.rs: what the script returned, as a reply
 //! ```
 //!
 //! Scripts that only call commands, compare and return need no Lua: `plain` runs them.

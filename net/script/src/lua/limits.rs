@@ -3,7 +3,8 @@
 //! | what runs | is checked by |
 //! |---|---|
 //! | Lua's instructions | `hook`, the more often the more memory there is for one instruction to scan |
-//! | Lua's own functions, its parser and its collector | `allocate`; their time is linear in the script's memory |
+//! | Lua's own functions and its collector | `allocate`; their time is linear in the script's memory |
+//! | Lua's parser | [`Stack::load`], for each piece of the text |
 //! | our functions, which also replace those of Lua that can take longer; conversions of replies | [`Stack::spend`] |
 
 use std::ffi::{c_int, c_void};
