@@ -78,9 +78,10 @@ SCRIPTS |= {
         "redis.call('set', KEYS[1], due, 'ex', math.ceil(due - now)) return {1, tostring(due - now)}",
         "rate:__rand_int__", "2"),
     "json": (
-        "local user = cjson.decode(redis.call('get', KEYS[1]) or ARGV[1]) user.visits = user.visits + 1 "
+        """local new = '{"name":"Ann Example","visits":0,"roles":["reader","editor"]}' """
+        "local user = cjson.decode(redis.call('get', KEYS[1]) or new) user.visits = user.visits + 1 "
         "redis.call('set', KEYS[1], cjson.encode(user)) return string.match(user.name, '^%a+')",
-        "user:__rand_int__", '{"name":"Ann Example","visits":0,"roles":["reader","editor"]}'),
+        "user:__rand_int__"),
 }
 
 
