@@ -1,13 +1,15 @@
 //! The SHA-1 of a script's text, by which clients refer to it.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use fulmar_protocol::command::number::parse_hex;
 use rustc_hash::FxHashMap;
 use sha1::{Digest as _, Sha1};
 
 /// The SHA-1 of a script's text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(align(8))]
 pub struct Digest([u8; 20]);
 
 impl Digest {
@@ -21,6 +23,12 @@ impl Digest {
     #[must_use]
     pub fn parse(hex: &[u8]) -> Option<Self> {
         parse_hex(hex).map(Self)
+    }
+}
+
+impl Hash for Digest {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write_u64(u64::from_le_bytes(self.0.as_chunks().0[0]));
     }
 }
 

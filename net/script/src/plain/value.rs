@@ -10,7 +10,9 @@ use crate::answer::one_line;
 use crate::lua::Lua;
 use crate::number::format_argument;
 
+/// With a tag of one byte it would be moved in unaligned pieces, for which the CPU stalls.
 #[derive(Clone, Default)]
+#[repr(u64)]
 pub(super) enum Value<'r> {
     #[default]
     Nil,

@@ -45,7 +45,10 @@ impl Default for Watchdog {
 impl Watchdog {
     /// Registers a script until the result is dropped.
     pub(super) fn register(&self, switch: KillSwitch) -> Arc<KillSwitch> {
-        let switch = Arc::new(switch);
+        let switch = Arc::new(KillSwitch {
+            is_registered: true,
+            ..switch
+        });
         let mut running = lock(&self.running);
         running.retain(|other| other.strong_count() > 0);
         running.push(Arc::downgrade(&switch));
@@ -105,7 +108,11 @@ fn exceeds(us: u64, limit_ms: &AtomicU32) -> bool {
 
 /// A script either writes or is killed, whichever comes first, so that a kill leaves nothing half done.
 #[derive(Default)]
-pub(super) struct KillSwitch(AtomicU8);
+pub(super) struct KillSwitch {
+    state: AtomicU8,
+    /// Other cores can kill the script.
+    is_registered: bool,
+}
 
 impl KillSwitch {
     const WRITES: u8 = 1;
@@ -113,6 +120,11 @@ impl KillSwitch {
 
     /// False if the script was killed.
     pub(super) fn begin_write(&self) -> bool {
+        if !self.is_registered {
+            // This spares short scripts a locked instruction.
+            self.state.store(Self::WRITES, Ordering::Relaxed);
+            return true;
+        }
         self.decide(Self::WRITES)
     }
 
@@ -122,11 +134,11 @@ impl KillSwitch {
     }
 
     pub(super) fn is_killed(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == Self::KILLED
+        self.state.load(Ordering::Relaxed) == Self::KILLED
     }
 
     fn decide(&self, state: u8) -> bool {
-        let result = (self.0).compare_exchange(0, state, Ordering::Relaxed, Ordering::Relaxed);
+        let result = (self.state).compare_exchange(0, state, Ordering::Relaxed, Ordering::Relaxed);
         result.is_ok() || result == Err(state)
     }
 }

@@ -4,7 +4,7 @@
 //! bit in each byte, and compared as two words. The words' hash is perfect: its table is built at compile
 //! time, where a collision fails the build.
 
-use super::{COMMANDS, CommandId, CommandSpec, Group};
+use super::{COMMANDS, CommandId, CommandSpec};
 use crate::command::CommandError;
 
 /// Bit 5 of a byte turns an ASCII capital into a small letter, and no other character into a letter.
@@ -109,8 +109,8 @@ const fn is_command(spec: &CommandSpec) -> bool {
             return false;
         }
         assert!(
-            name[index].is_ascii_lowercase() || name[index] == b'_',
-            "names of commands are small letters and `_`"
+            name[index].is_ascii_lowercase() || name[index] == b'_' && index + 3 == name.len(),
+            "names of commands are small letters, and a `_` before the last two"
         );
         index += 1;
     }
@@ -125,9 +125,9 @@ pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     if *NAMES.get(index)? != folded {
         return None;
     }
-    // Folding turns another byte into `_`, so names with a `_` are compared exactly.
+    // Folding turns another byte into `_`, so names with a `_` are compared exactly. All of them end in `_ro`.
     let is_exact = |spec: &&CommandSpec| {
-        !matches!(spec.group, Group::Scripting | Group::Bitmap)
+        !matches!(spec.name.as_bytes(), [.., b'_', _, _])
             || spec.name.as_bytes().eq_ignore_ascii_case(name)
     };
     COMMANDS.get(index).filter(is_exact)
