@@ -110,18 +110,17 @@ impl<'n> LongScripts<'n> {
                 && script.ending(process).is_none()
         };
         let place = (self.queue.iter()).position(|long| !(may_rest && rests(long)));
-        self.are_resting = place.is_none();
+        if std::mem::replace(&mut self.are_resting, place.is_none()) {
+            // A rest earns no longer slice.
+            self.suspended_us = now_us;
+        }
+        let place = place?;
         let slice_us = match now_us.saturating_sub(self.suspended_us) {
-            _ if self.are_resting => {
-                // A rest earns no longer slice.
-                self.suspended_us = now_us;
-                return None;
-            }
             waited_us @ WAIT_US_MAX.. => SLICE_US_MAX.min(waited_us),
             _ if has_replies => return None,
             waited_us if has_waiters => SLICE_US_MIN.max(waited_us),
             _ => SLICE_US_MIN,
         };
-        Some((self.queue.remove(place?)?, slice_us))
+        Some((self.queue.remove(place)?, slice_us))
     }
 }
