@@ -193,7 +193,11 @@ def cut_large_values(context):
             for number in range(60):
                 with Connection(server.port) as ghost:
                     ghost.send(head + b"x" * (size * number // 60))
-            require(link.call("GET", "big") == b"old", "half a value was stored")
+                    # Together they have more than the memory, and would rightly evict the old value.
+                    ghost.socket.shutdown(socket.SHUT_WR)
+                    require(ghost.is_closed(), "the server closes the connection")
+            left = link.call("GET", "big")
+            require(left == b"old", f"the old value has become {left!r:.20}")
             for _ in range(3):
                 require(link.call("SET", "big", b"y" * size) == b"OK", "SET of 4 MiB")
             require(link.call("GET", "big") == b"y" * size, "GET of 4 MiB")

@@ -62,7 +62,12 @@ def writes_are_refused(context: Context) -> None:
         require(refused and held == 30_000 - refused, f"{held} keys of 30000, {refused} refused")
         theirs.ok("SET", "page:0", b"x" * 40)
         theirs.ok("CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory", "1")
-        long = b"x" * 3000
+        long, keys = b"x" * 3000, itertools.count()
+        # The buffers of the flood return their memory at the next ticks.
+        for _ in range(3):
+            time.sleep(0.15)
+            while link.call("SET", f"more:{next(keys)}", long) == b"OK":
+                pass
         for command in (("SET", "new", long), ("MSET", "new", long), ("SETNX", "new", long), ("GETSET", "new", long),
                         ("APPEND", "new", long), ("SETRANGE", "new", 5, long), ("GET", "page:0"), ("TTL", "page:0"),
                         ("EXISTS", "new"), ("CONFIG", "GET", "maxmemory-policy"), ("DEL", "page:0"), ("PING",)):
