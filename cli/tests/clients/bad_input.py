@@ -195,7 +195,7 @@ def cut_large_values(context):
                     ghost.send(head + b"x" * (size * number // 60))
                     # Together they have more than the memory, and would rightly evict the old value.
                     ghost.socket.shutdown(socket.SHUT_WR)
-                    require(ghost.is_closed(), "the server closes the connection")
+                    require(ghost.socket.recv(1) == b"", "the server closes the connection")
             left = link.call("GET", "big")
             require(left == b"old", f"the old value has become {left!r:.20}")
             for _ in range(3):

@@ -35,7 +35,7 @@ class Memory:
             for node in self.cluster.nodes:
                 try:
                     used = rss_bytes(node.pid)
-                except (AssertionError, OSError):
+                except (AssertionError, AttributeError, OSError):
                     continue
                 self.most[node.index] = max(used, self.most.get(node.index, 0))
 
