@@ -161,6 +161,16 @@ def memory_is_made_resident_on_the_socket_of_its_shard(context):
                        f"memory of shard {shard} is made resident on CPU {cpu}")
 
 
+@check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
+def prefaulting_keeps_its_priority(context):
+    """With a lower one the thread would hold the lock on the address space for seconds on a busy machine."""
+    with context.serve() as server:
+        thread = thread_named(server, "populate")
+        wait_until(lambda: os.sched_getscheduler(thread) == os.SCHED_BATCH, 10, "it does not interrupt the cores")
+        own, main = (os.getpriority(os.PRIO_PROCESS, one) for one in (thread, server.pid))
+        require(own == main, f"its niceness is {own}, not {main}")
+
+
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="granted"))

@@ -80,10 +80,15 @@ pub(crate) fn pin_to(cpus: &[usize]) {
     let _ = rustix::thread::sched_setaffinity(None, &set);
 }
 
-/// Gives this thread the lowest priority.
+/// Keeps this thread from taking the CPU of another when it wakes.
+///
+/// Its priority stays. With a lower one it would wait for seconds on a busy machine while it holds the kernel's lock on
+/// the address space, and so would each core that maps memory.
 pub(crate) fn yield_to_others() {
-    const NICENESS: i32 = 15;
-    let _ = rustix::process::setpriority_process(None, NICENESS);
+    // SAFETY: its fields, which depend on the C library, are all integers.
+    let parameters: libc::sched_param = unsafe { std::mem::zeroed() };
+    // SAFETY: it only reads the parameters. If it fails, the thread is scheduled as before.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const parameters) };
 }
 
 /// Whether even unused address space is limited: `ulimit -v` counts it, and the strict mode of

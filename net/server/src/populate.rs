@@ -2,7 +2,7 @@
 //!
 //! Linux clears memory when it is first used, a huge page of 2 MiB at a time. This takes a core 0.2 ms, and
 //! up to 9 ms if a hypervisor has to provide the memory first. With this thread no client waits for it: it
-//! has a lower priority than the cores, and these use small pages if they need memory earlier.
+//! does not interrupt the cores, and these use small pages if they need memory earlier.
 //!
 //! Memory is allocated close to the CPU that uses it first, so this thread runs on the socket of a shard's
 //! core for the shard's memory.
