@@ -84,13 +84,12 @@ def writes_are_refused(context: Context) -> None:
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def long_writes_are_refused_at_once(context: Context) -> None:
-    """With volatile-lru and no TTL anywhere, a long value does not wait a second for memory that can't come."""
+    """With volatile-lru and no TTL anywhere, long values fill the node, and then wait for no memory that can't come."""
     with context.serve(max_memory="32MiB", eviction="volatile-lru") as server, Connection(server.port) as link:
-        keys = itertools.count()
-        wait_until(lambda: any(link.call("SET", next(keys), bytes(72_000)) == OOM for _ in range(100)), 30, "it is full")
-        # The check's time-out ends long before 200 waits would.
-        replies = [link.call("SET", next(keys), bytes(72_000)) for _ in range(200)]
-        require(replies.count(OOM) > 150, f"{replies.count(OOM)} were refused")
+        # About 450 fit. If each of the others waited a second, the check would time out.
+        replies = [link.call("SET", key, bytes(72_000)) for key in range(1000)]
+        require(set(replies) == {b"OK", OOM}, f"{set(replies)}")
+        require(replies.index(OOM) > 350, f"only {replies.index(OOM)} were stored before the first was refused")
 
 
 @check(timeout=60, shards=(1, 2, 4), dispatch=("borrow",), only="fulmar")

@@ -175,10 +175,10 @@ impl Process {
         Self {
             homes: HomeTable::even(parts.config.shards),
             hasher: parts.hasher,
-            shards: parts.shards.into_iter().map(TokenCell::new).collect(),
-            cores: (0..cores_count)
-                .map(|_| CoreHandle::new(cores_count))
+            cores: { parts.shards.iter() }
+                .map(|shard| CoreHandle::new(cores_count, shard.stats(parts.started)))
                 .collect(),
+            shards: parts.shards.into_iter().map(TokenCell::new).collect(),
             clients: Clients::new(&parts.config),
             key_events: Arc::new(KeyEvents::new(&pubsub, &pushes, parts.cluster.as_ref())),
             tracking: Arc::new(Tracking::new(
@@ -339,7 +339,7 @@ fn moves_clients(config: &Config) -> bool {
 }
 
 impl CoreHandle {
-    fn new(cores_count: usize) -> Self {
+    fn new(cores_count: usize, shard_stats: ShardStats) -> Self {
         // There is room for all batches that can arrive, as requests or as replies.
         let batches_max = 2 * BATCHES_IN_FLIGHT_MAX * cores_count;
         let (sender, inbox) = bounded(batches_max);
@@ -354,7 +354,7 @@ impl CoreHandle {
             doorbell: AtomicI32::new(-1),
             counters: Counters::default(),
             commands: CommandCounters::default(),
-            shard_stats: Mutex::default(),
+            shard_stats: Mutex::new(shard_stats),
         }
     }
 

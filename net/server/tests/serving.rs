@@ -514,6 +514,15 @@ fn http_and_resp_see_the_same_keys() {
     });
 }
 
+/// A long value waits for another shard's memory only if that shard's statistics show some.
+#[test]
+fn statistics_are_published_before_the_first_tick() {
+    let server = Running::start(2, Dispatch::Borrow, None);
+    let metrics = get(&server, "/-/metrics");
+    let pages = { metrics.lines() }.filter(|line| line.starts_with("fulmar_pages{"));
+    assert_eq!(pages.filter(|line| !line.ends_with(" 0")).count(), 2);
+}
+
 #[test]
 fn one_client_too_many_gets_an_error_and_room_comes_back() {
     for io in IOS {
