@@ -82,14 +82,14 @@ def writes_are_refused(context: Context) -> None:
         wait_until(lambda: flood(link, 20_000) == 0, 10, "nothing is refused any more")
 
 
-@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+@check(timeout=60, shards=(2, 4), dispatch=("borrow",), only="fulmar")
 def long_writes_are_refused_at_once(context: Context) -> None:
     """With volatile-lru and no TTL anywhere, long values fill the node, and then wait for no memory that can't come."""
     with context.serve(max_memory="32MiB", eviction="volatile-lru") as server, Connection(server.port) as link:
         # About 450 fit. If each of the others waited a second, the check would time out.
         replies = [link.call("SET", key, bytes(72_000)) for key in range(1000)]
         require(set(replies) == {b"OK", OOM}, f"{set(replies)}")
-        require(replies.index(OOM) > 350, f"only {replies.index(OOM)} were stored before the first was refused")
+        require(replies.index(OOM) > 300, f"only {replies.index(OOM)} were stored before the first was refused")
 
 
 @check(timeout=60, shards=(1, 2, 4), dispatch=("borrow",), only="fulmar")

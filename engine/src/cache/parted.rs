@@ -16,6 +16,11 @@ use crate::slab::{ClassId, Handle};
 use crate::time::Time;
 
 impl Cache {
+    /// The eviction policy.
+    pub fn eviction(&self) -> Eviction {
+        self.config.eviction
+    }
+
     /// Evicts by another policy from now on.
     ///
     /// Items that the new policy protects are safe at once. `advance` has to sort all existing items; until then a

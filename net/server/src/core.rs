@@ -170,7 +170,7 @@ impl<'n, B: Backend> Core<'n, B> {
             balancer: (index == 0).then(|| {
                 let config = &process.config;
                 let bytes = usize::try_from(config.memory_bytes_max).unwrap_or(usize::MAX);
-                Balancer::new(process.shards.len(), bytes, config.value_bytes_max)
+                Balancer::new(Arc::clone(&process.loans), bytes, config.value_bytes_max)
             }),
             is_balancing: false,
             connecting: Connecting::default(),

@@ -7,11 +7,10 @@ use std::sync::atomic::{
 use std::sync::{Arc, Condvar, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use fulmar_cluster::HomeTable;
+use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_engine::KeyHasher;
-use fulmar_engine::limits::RESERVED_PAGES_MAX;
 use fulmar_protocol::command::table::{CommandId, CommandSpec};
-use fulmar_shard::{CommandCounts, DURATIONS_COUNT, Durations, Outcome, Shard, ShardStats};
+use fulmar_shard::{CommandCounts, DURATIONS_COUNT, Durations, Loans, Outcome, Shard, ShardStats};
 
 use crate::access::Access;
 use crate::clients::Clients;
@@ -36,6 +35,7 @@ pub(crate) struct Process {
     pub(crate) hasher: KeyHasher,
     pub(crate) shards: Box<[TokenCell]>,
     pub(crate) cores: Box<[CoreHandle]>,
+    pub(crate) loans: Arc<Loans>,
     pub(crate) clients: Clients,
     pub(crate) pushes: Arc<Pushes>,
     pub(crate) pubsub: Arc<PubSub>,
@@ -179,6 +179,7 @@ impl Process {
                 .map(|shard| CoreHandle::new(cores_count, shard.stats(parts.started)))
                 .collect(),
             shards: parts.shards.into_iter().map(TokenCell::new).collect(),
+            loans: Arc::new(Loans::new(cores_count)),
             clients: Clients::new(&parts.config),
             key_events: Arc::new(KeyEvents::new(&pubsub, &pushes, parts.cluster.as_ref())),
             tracking: Arc::new(Tracking::new(
@@ -227,15 +228,11 @@ impl Process {
         (sum, sum_us)
     }
 
-    /// Whether a full shard could get memory from another one.
-    pub(crate) fn has_memory_to_move(&self) -> bool {
-        let eviction = self.tuning.eviction();
-        let has_memory = |core: &CoreHandle| {
-            let engine = core.shard_stats().engine;
-            eviction.may_lose(engine.items_with_ttl > 0)
-                || engine.pages_in_use + (RESERVED_PAGES_MAX as u64) < engine.pages_total
-        };
-        self.shards.len() > 1 && self.cores.iter().any(has_memory)
+    /// Whether this shard, which is full, could get memory from another one.
+    pub(crate) fn has_memory_for(&self, shard: ShardIndex) -> bool {
+        // Items that are being sent or received can't be evicted now, but soon.
+        let may_evict_all = self.tuning.eviction().may_lose(false);
+        self.shards.len() > 1 && (may_evict_all || self.loans.is_worth_waiting(shard.index()))
     }
 
     /// Whether clients are moved between cores, so that only as many cores serve as the load needs.

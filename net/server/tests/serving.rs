@@ -514,7 +514,6 @@ fn http_and_resp_see_the_same_keys() {
     });
 }
 
-/// A long value waits for another shard's memory only if that shard's statistics show some.
 #[test]
 fn statistics_are_published_before_the_first_tick() {
     let server = Running::start(2, Dispatch::Borrow, None);

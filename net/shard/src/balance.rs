@@ -48,6 +48,8 @@ pub(crate) struct Share {
     pub(crate) evicted: u64,
     /// The bytes that were used in all shards since the last use of the items that go next.
     pub(crate) idle_bytes: u64,
+    /// Its policy may spare new items, so memory that it fills may never be free again.
+    pub(crate) spares_items: bool,
     /// It is still emptying what it lost, and loses no more meanwhile.
     pub(crate) is_giving: bool,
 }
@@ -72,6 +74,7 @@ impl Share {
             used_bytes: cache.used_bytes_ever(),
             evicted: stats.evicted,
             idle_bytes: cache.oldest_idle_bytes(),
+            spares_items: !cache.eviction().may_lose(false),
             is_giving: false,
         }
     }
@@ -105,6 +108,23 @@ pub(crate) struct Transfer {
     pub(crate) bytes: usize,
 }
 
+/// The memory that a shard can lose.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Losable {
+    /// If it goes on filling at its present rate.
+    pub(crate) sure_bytes: usize,
+    /// If it stops filling.
+    pub(crate) possible_bytes: usize,
+}
+
+impl Losable {
+    /// Subtracts memory that it has lost.
+    pub(crate) fn lose(&mut self, bytes: usize) {
+        self.sure_bytes = self.sure_bytes.saturating_sub(bytes);
+        self.possible_bytes = self.possible_bytes.saturating_sub(bytes);
+    }
+}
+
 /// The state kept between two decisions.
 #[derive(Clone, Debug)]
 pub(crate) struct Balance {
@@ -132,7 +152,10 @@ impl Balance {
 
     /// Measures how much memory the shards have used since the last call. To be called at regular intervals.
     pub(crate) fn observe(&mut self, shares: &[Share]) {
-        self.left_bytes.resize(shares.len(), 0);
+        // Before the first call, all memory for items was free.
+        let unseen = shares.iter().skip(self.left_bytes.len());
+        let for_items = |share: &Share| share.limit_bytes.saturating_sub(share.reserved_bytes);
+        self.left_bytes.extend(unseen.map(for_items));
         self.wanted_bytes.resize(shares.len(), 0);
         self.seen.resize(shares.len(), Share::default());
         let free_bytes = FREE_STEPS * step_bytes_min(shares);
@@ -169,14 +192,20 @@ impl Balance {
     }
 
     /// How much each shard can lose: free memory, and memory with items.
-    pub(crate) fn losable_bytes(&self, shares: &[Share]) -> Vec<usize> {
+    pub(crate) fn losable(&self, shares: &[Share]) -> Vec<Losable> {
         let snapshot = self.snapshot(shares);
-        let bytes = |(place, share): (usize, &Share)| {
-            snapshot
-                .above_kept(place)
-                .min(share.free_bytes + share.items_bytes)
+        let losable = |(place, share): (usize, &Share)| {
+            let bytes_beside = |wanted_bytes| {
+                let kept_bytes = if share.spares_items { wanted_bytes } else { 0 };
+                let free_bytes = share.free_bytes.saturating_sub(kept_bytes);
+                { snapshot.above_kept(place) }.min(free_bytes + share.items_bytes)
+            };
+            Losable {
+                sure_bytes: bytes_beside(self.wanted_bytes[place]),
+                possible_bytes: bytes_beside(FREE_STEPS * snapshot.step_bytes),
+            }
         };
-        shares.iter().enumerate().map(bytes).collect()
+        shares.iter().enumerate().map(losable).collect()
     }
 
     fn snapshot<'a>(&'a self, shares: &'a [Share]) -> Snapshot<'a> {

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 
 use fulmar_engine::Cache;
+use fulmar_engine::limits::LOAN_BYTES;
 
-use crate::balance::{Balance, KEPT_DIVISOR, Share, Transfer};
+use crate::balance::{Balance, KEPT_DIVISOR, Losable, Share, Transfer};
 use crate::loans::Loans;
 
 /// At most this fraction of the node's memory is lent.
@@ -42,13 +43,13 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// For `shards_count` shards with `memory_bytes_max` together, and values of up to this length.
-    pub fn new(shards_count: usize, memory_bytes_max: usize, value_bytes_max: usize) -> Self {
+    /// For the shards of `loans` with `memory_bytes_max` together, and values of up to this length.
+    pub fn new(loans: Arc<Loans>, memory_bytes_max: usize, value_bytes_max: usize) -> Self {
         Self {
             balance: Balance::new(value_bytes_max),
             memory_bytes_max,
-            loans: Arc::new(Loans::new(memory_bytes_max / LOANS_DIVISOR, shards_count)),
-            shares: vec![Share::default(); shards_count],
+            shares: vec![Share::default(); loans.shards_count()],
+            loans,
             unavailable: Vec::new(),
             pending: Vec::new(),
         }
@@ -137,7 +138,7 @@ impl Balancer {
     fn decide(&mut self, engines: &mut impl Engines) {
         let mut shares = self.expected();
         self.balance.observe(&shares);
-        let mut losable_bytes = self.balance.losable_bytes(&shares);
+        let mut losable = self.balance.losable(&shares);
         let transfers_max = match self.fit(engines) {
             true => 0,
             false => TRANSFERS_MAX.saturating_sub(self.pending.len()),
@@ -153,17 +154,25 @@ impl Balancer {
                     self.pending.push(transfer);
                 }
                 shares[from].free_bytes = shares[from].free_bytes.saturating_sub(bytes);
-                losable_bytes[from] = losable_bytes[from].saturating_sub(bytes);
+                losable[from].lose(bytes);
                 shares[to].gain(bytes);
             }
             // Only one transfer per tick, even if this one failed.
             shares[from].is_giving = true;
         }
-        // Only memory that the other shards could lose is lent.
-        let all_losable: usize = losable_bytes.iter().sum();
-        for (place, own) in losable_bytes.into_iter().enumerate() {
-            let bytes_max = (self.memory_bytes_max / LOANS_DIVISOR).min(all_losable - own);
-            self.loans.set_bytes_max(place, bytes_max);
+        let unpaid_bytes = shares.iter().map(|share| share.lent_bytes).sum();
+        self.set_credits(&losable, unpaid_bytes);
+    }
+
+    /// Lets each shard borrow only what the others are sure to be able to lose.
+    fn set_credits(&self, losable: &[Losable], unpaid_bytes: usize) {
+        let sure_bytes: usize = losable.iter().map(|one| one.sure_bytes).sum();
+        let possible_bytes: usize = losable.iter().map(|one| one.possible_bytes).sum();
+        for (place, own) in losable.iter().enumerate() {
+            let bytes_max =
+                (self.memory_bytes_max / LOANS_DIVISOR).min(sure_bytes - own.sure_bytes);
+            let is_exhausted = possible_bytes - own.possible_bytes < unpaid_bytes + LOAN_BYTES;
+            self.loans.set_credit(place, bytes_max, is_exhausted);
         }
     }
 

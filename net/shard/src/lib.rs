@@ -58,6 +58,7 @@ pub use databases::Databases;
 pub use execute::{Outcome, SCAN_COUNT_MAX, ScanPart, execute, execute_scan};
 pub use hot_keys::HotKey;
 pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};
+pub use loans::Loans;
 pub use now::Now;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};
 pub use replica::ShardStore;

@@ -7,10 +7,12 @@
 
 mod perfect_lru;
 
+use std::sync::Arc;
+
 use fastrand::Rng;
 use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, Config, Eviction, Expiry, Key, KeyHasher, Time};
-use fulmar_shard::{Balancer, Engines};
+use fulmar_shard::{Balancer, Engines, Loans};
 
 use perfect_lru::{ITEM_BYTES, PerfectLru};
 
@@ -79,9 +81,10 @@ impl Walk {
         config.value_bytes_max = setup.value_bytes_max;
         config.eviction = setup.eviction;
         let cache = |_| Cache::new(config).expect("address space");
+        let loans = Arc::new(Loans::new(setup.shards_count));
         Self {
             caches: Caches((0..setup.shards_count).map(cache).collect()),
-            balancer: Balancer::new(setup.shards_count, setup.limit, setup.value_bytes_max),
+            balancer: Balancer::new(loans, setup.limit, setup.value_bytes_max),
             hasher,
             perfect: PerfectLru::new(setup.limit),
             random: Rng::with_seed(1),
@@ -433,6 +436,27 @@ fn where_nothing_may_go_one_shard_gets_what_is_free_and_no_more() {
         "{} bytes are lent for good",
         walk.lent_bytes()
     );
+}
+
+/// A shard can't borrow free memory that the others are about to fill, since it would never be repaid.
+#[test]
+fn the_limit_holds_if_all_shards_fill_up_with_items_that_must_stay() {
+    let mut walk = Walk::new(Setup {
+        limit: 64 * MIB,
+        shards_count: 8,
+        value_bytes_max: 8_000,
+        eviction: Eviction::Never,
+    });
+    let mut stored = 0;
+    for number in 0..20_000_u64 {
+        let bytes = number.to_le_bytes();
+        let (key, now) = (walk.key(&bytes), walk.now());
+        let cache = &mut walk.caches.0[walk.random.usize(0..8)];
+        stored += usize::from(cache.set(&key, &[7; 8_000], Expiry::Never, now).is_ok());
+        walk.pass(0.03);
+    }
+    assert!(stored * 8_000 > 54 * MIB, "{stored} stored");
+    assert_eq!(walk.lent_bytes(), 0);
 }
 
 /// Engines, one of which may be busy.

@@ -99,7 +99,7 @@ impl Streamed {
         match pushed {
             Ok(()) => {}
             Err(StoreError::OutOfMemory)
-                if may_wait && context.dispatcher.process().has_memory_to_move() =>
+                if may_wait && context.dispatcher.process().has_memory_for(staged.shard) =>
             {
                 let bytes = bytes[staged.chain.len() - len..].to_vec();
                 self.waiting = Some(Waiting { bytes, since });
