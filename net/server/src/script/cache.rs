@@ -10,6 +10,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::{Digest, DigestMap, declares_all_keys};
 use fulmar_shard::{Placement, Route, ShardMask};
 
+use super::identity::Identity;
 use super::interpreters::Pooled;
 use super::watchdog::Watchdog;
 use crate::clock::thread_cpu_time;
@@ -52,14 +53,6 @@ struct Text {
     declares_all_keys: bool,
 }
 
-/// The SHA-1 of a script; `None` if the client's text is not a valid one.
-pub(super) fn digest_of(eval: &Eval<'_>) -> Option<Digest> {
-    match eval.is_digest {
-        true => Digest::parse(eval.script),
-        false => Some(Digest::of(eval.script)),
-    }
-}
-
 impl Scripts {
     pub(crate) fn new(config: &Config) -> Self {
         let bytes_max = SCRIPT_BYTES_MAX.min(config.memory_bytes_max / 16);
@@ -86,14 +79,32 @@ impl Scripts {
         known.texts.get(&digest).map(|text| Arc::clone(&text.bytes))
     }
 
+    /// The identity of a command's script; `None` if its digest is unknown.
+    #[inline]
+    pub(super) fn identify(&self, eval: &Eval<'_>) -> Option<Identity> {
+        Identity::of(eval, || {
+            let digest = match eval.is_digest {
+                true => Digest::parse(eval.script)?,
+                false => Digest::of(eval.script),
+            };
+            let known = lock(&self.known)
+                .texts
+                .get(&digest)
+                .map(|text| text.declares_all_keys);
+            let examine = || (!eval.is_digest).then(|| declares_all_keys(eval.script));
+            Some(Identity {
+                digest,
+                declares_all_keys: known.or_else(examine)?,
+            })
+        })
+    }
+
     /// The shards that a script needs: those of its keys, if it is known to use only these.
     pub(crate) fn route(&self, eval: &Eval<'_>, placement: &Placement<'_>) -> Route<'static> {
         if placement.homes.shards_count() == 1 && !eval.keys.is_empty() {
             return Route::All;
         }
-        let is_known_to = |digest| Some(lock(&self.known).texts.get(&digest)?.declares_all_keys);
-        let declares_all = digest_of(eval).and_then(is_known_to);
-        if !declares_all.unwrap_or_else(|| !eval.is_digest && declares_all_keys(eval.script)) {
+        if !self.identify(eval).is_some_and(|one| one.declares_all_keys) {
             return Route::All;
         }
         let mut mask = ShardMask::EMPTY;

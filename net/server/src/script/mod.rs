@@ -5,6 +5,7 @@
 pub(crate) mod cache;
 mod caller;
 mod history;
+mod identity;
 mod interpreters;
 mod run;
 mod suspended;

@@ -1,10 +1,10 @@
 //! Starts a script.
 
 use fulmar_protocol::command::Eval;
-use fulmar_script::Script;
+use fulmar_script::{Digest, Script};
 use fulmar_shard::{Now, Outcome, ValueSink};
 
-use super::cache::{Scripts, digest_of, no_script};
+use super::cache::{Scripts, no_script};
 use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
 use super::history::{note_run, was_long};
 use super::suspended::Suspended;
@@ -23,7 +23,8 @@ impl Scripts {
     /// Whether a script must not start yet. Long ones that overlap could keep a command from ever getting all its shards.
     #[inline]
     pub(crate) fn must_yield(&self, eval: &Eval<'_>) -> bool {
-        self.watchdog.is_command_starving() && digest_of(eval).is_some_and(was_long)
+        self.watchdog.is_command_starving()
+            && self.identify(eval).is_some_and(|one| was_long(one.digest))
     }
 
     /// Runs the first time slice of a script, on the shards that it needs.
@@ -38,7 +39,11 @@ impl Scripts {
             true => self.text(eval.script),
             false => Some(eval.script.into()),
         };
-        let compiled = digest_of(eval).ok_or_else(no_script);
+        // The interpreter may still know a script whose text was dropped.
+        let digest = self.identify(eval).map(|one| one.digest);
+        let compiled = digest
+            .or_else(|| Digest::parse(eval.script))
+            .ok_or_else(no_script);
         let compiled = compiled.and_then(|digest| Ok((digest, self.compiled(digest, text)?)));
         let (digest, mut interpreter) = match compiled {
             Ok(compiled) => compiled,

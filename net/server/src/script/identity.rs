@@ -1,0 +1,51 @@
+//! The scripts that this core was recently asked to run. Most calls thus need neither SHA-1 nor a lock that all cores
+//! share. What is kept follows from a script's text alone, so SCRIPT FLUSH does not outdate it.
+
+use std::cell::RefCell;
+
+use fulmar_protocol::command::Eval;
+use fulmar_script::Digest;
+use rustc_hash::FxHashMap;
+
+/// Beyond this many, all are forgotten.
+const COUNT_MAX: usize = 64;
+/// Longer texts are not kept.
+const TEXT_BYTES_MAX: usize = 4_096;
+
+/// What is needed of a script before it runs.
+#[derive(Clone, Copy)]
+pub(super) struct Identity {
+    pub(super) digest: Digest,
+    /// It uses only the keys that it declares.
+    pub(super) declares_all_keys: bool,
+}
+
+/// Scripts by the argument that names them.
+type Recent = FxHashMap<Box<[u8]>, Identity>;
+
+thread_local! {
+    /// Those of EVAL, and those of EVALSHA.
+    static RECENT: RefCell<[Recent; 2]> = RefCell::default();
+}
+
+impl Identity {
+    /// That of a recent script, or else the one that `find` returns.
+    #[inline]
+    pub(super) fn of(eval: &Eval<'_>, find: impl FnOnce() -> Option<Self>) -> Option<Self> {
+        if eval.script.len() > TEXT_BYTES_MAX {
+            return find();
+        }
+        RECENT.with_borrow_mut(|recent| {
+            let recent = &mut recent[usize::from(eval.is_digest)];
+            if let Some(&identity) = recent.get(eval.script) {
+                return Some(identity);
+            }
+            let identity = find()?;
+            if recent.len() == COUNT_MAX {
+                recent.clear();
+            }
+            recent.insert(eval.script.into(), identity);
+            Some(identity)
+        })
+    }
+}
