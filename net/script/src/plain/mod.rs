@@ -55,3 +55,5 @@ enum Operand {
 
 /// The most arguments of a command.
 const ARGS_MAX: usize = 8;
+/// The most local variables at a time.
+const LOCALS_MAX: usize = 16;

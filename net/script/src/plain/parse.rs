@@ -1,6 +1,8 @@
 //! Parses plain scripts.
 
-use super::{ARGS_MAX, Block, Expression, Operand, Program, Statement, Value};
+use arrayvec::ArrayVec;
+
+use super::{ARGS_MAX, Block, Expression, LOCALS_MAX, Operand, Program, Statement, Value};
 use crate::tokens::{Token, tokens};
 
 /// In longer scripts Lua takes only a small part of the time.
@@ -16,7 +18,7 @@ impl Program {
         let mut parser = Parser {
             text,
             tokens: &tokens,
-            locals: Vec::new(),
+            locals: ArrayVec::new(),
         };
         let program = parser.block()?;
         parser.tokens.is_empty().then_some(Self(program))
@@ -28,7 +30,7 @@ struct Parser<'t, 'a> {
     /// The remaining tokens.
     tokens: &'t [Token<'a>],
     /// The names of the local variables that are visible here.
-    locals: Vec<&'a [u8]>,
+    locals: ArrayVec<&'a [u8], LOCALS_MAX>,
 }
 
 impl<'a> Parser<'_, 'a> {
@@ -77,7 +79,7 @@ impl<'a> Parser<'_, 'a> {
                 return None;
             }
             let value = self.expression()?;
-            self.locals.push(name);
+            self.locals.try_push(name).ok()?;
             return Some(Statement::Local(value));
         }
         if self.consume_word(b"return") {

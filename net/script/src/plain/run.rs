@@ -1,9 +1,10 @@
 //! Runs a plain script.
 
+use arrayvec::ArrayVec;
 use fulmar_protocol::{CommandError, ReplySink};
 
 use super::value::Reply;
-use super::{ARGS_MAX, Block, Expression, Operand, Program, Statement, Value};
+use super::{ARGS_MAX, Block, Expression, LOCALS_MAX, Operand, Program, Statement, Value};
 use crate::answer::{BYTES_MAX, too_long};
 use crate::failure::{failed_at, out_of_memory};
 use crate::host::{Host, Script};
@@ -29,7 +30,7 @@ impl Program {
             may_write,
             lua,
             host,
-            locals: Vec::new(),
+            locals: ArrayVec::new(),
         };
         let value = run.block(&self.0).map_err(|failure| *failure)?;
         let value = value.unwrap_or_default();
@@ -49,7 +50,7 @@ struct Run<'r, 'h> {
     may_write: bool,
     lua: &'h Lua,
     host: &'h mut dyn Host,
-    locals: Vec<Value<'r>>,
+    locals: ArrayVec<Value<'r>, LOCALS_MAX>,
 }
 
 impl<'r> Run<'r, '_> {

@@ -191,6 +191,7 @@ fn what_is_not_plain_is_left_to_lua() {
         "return redis.call 'get'",
         "return redis.call()",
         "return redis.call('mget', 1, 2, 3, 4, 5, 6, 7, 8)",
+        &"local a = 1 ".repeat(17),
     ] {
         assert!(Program::parse(text.as_bytes()).is_none(), "{text}");
     }

@@ -117,8 +117,17 @@ impl Reply {
         self.whole
     }
 
+    #[inline]
+    fn put(&mut self, value: Value<'static>) {
+        match self.open.is_empty() {
+            true => self.whole = value,
+            false => self.put_in_array(value),
+        }
+    }
+
     /// Adds a value to the innermost array, and does the same with each array that this completes.
-    fn put(&mut self, mut value: Value<'static>) {
+    #[inline(never)]
+    fn put_in_array(&mut self, mut value: Value<'static>) {
         while let Some((values, count)) = self.open.last_mut() {
             values.push(value);
             if values.len() < *count {
