@@ -362,6 +362,17 @@ pub(crate) mod tests {
         assert!((10..800).contains(&failures), "{failures}");
     }
 
+    /// Between a call and one that takes its results, Lua's stack seems to end below the function's registers.
+    #[test]
+    fn a_collection_keeps_all_registers() {
+        let nils = ", nil".repeat(200);
+        let body = format!("type(text:sub(i)) n = n + select('#'{nils})");
+        let text =
+            format!("local text, n = ('x'):rep(1e6), 0 for i = 1, 50 do {body} end return n");
+        let mut interpreter = Interpreter::new(32 << 20, 1).unwrap();
+        assert_eq!(run(&mut interpreter, &text, &[], &[]), ":10000 ");
+    }
+
     #[test]
     fn compiling_ends_when_it_is_told_to() {
         let (mut interpreter, mut pieces) = (interpreter(), 0);

@@ -23,6 +23,8 @@ const SCANNED_BYTES_MAX: usize = 32 << 20;
 /// The work of allocating or freeing a small block, and of a step of the collector.
 const BLOCK_WORK: usize = 20;
 const STEP_WORK: usize = 1_000;
+/// The most registers of a function in Lua.
+const REGISTERS_MAX: c_int = 250;
 
 impl Stack<'_> {
     /// Counts work, in about nanoseconds or bytes, and checks the script after enough of it.
@@ -77,6 +79,16 @@ impl Stack<'_> {
         }
     }
 
+    /// Keeps the collector from cutting registers of the running function off the stack. Inside a hook, Lua 5.1 ends the
+    /// frame just above the top, which is low between `g()` and `f` in `f(g())`.
+    fn protect_registers(&mut self) {
+        let heap = &self.state.heap;
+        let was_limited = heap.is_limited.replace(false);
+        // It fails only if the top is far above the registers.
+        self.has_room_for(REGISTERS_MAX);
+        heap.is_limited.set(was_limited);
+    }
+
     /// Sets the number of instructions until the next check.
     pub(crate) fn plan_check(&self) {
         let is_main = self
@@ -125,9 +137,13 @@ fn set_hook(lua: *mut lua_State, instructions_count: usize) {
 /// Lua calls this between instructions.
 unsafe extern "C-unwind" fn hook(lua: *mut lua_State, _: *mut lua_Debug) {
     // SAFETY: Lua has called this function.
-    let stack = unsafe { Stack::of(lua) };
-    // A script may be above its limit by the reply of a command, and still return that.
-    let _ = stack.spend(usize::MAX);
+    let mut stack = unsafe { Stack::of(lua) };
+    stack.state.spend(usize::MAX);
+    if stack.state.heap.needs_collection() {
+        stack.protect_registers();
+        // A script may be above its limit by the reply of a command, and still return that.
+        let _ = stack.make_room(0);
+    }
     if stack.state.must_end() {
         // SAFETY: nothing needs to be dropped.
         unsafe { stack.raise_limit() };
