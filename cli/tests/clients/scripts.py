@@ -9,7 +9,7 @@ import sys
 import time
 
 import script_cases as cases
-from checks import check, parallel, still_serves
+from checks import Context, check, parallel, still_serves
 from cluster import Cluster, slot_of
 from harness import CheckFailed, require, status_field, wait_until
 from redis_py import client, equal, raises
@@ -584,6 +584,16 @@ def long_ones_in_multi(context):
                 equal(str(replies.pop(2))[:len(KILLED)], KILLED)
                 equal([replies, link.reply()], [[b"OK", b"OK", 6, 0, b"OK", b"PONG", [b"30006", blob]], b"30006"])
         equal(other.call("STRLEN", "blob"), len(blob), "the rest of a client that has gone")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def tiny_ones_are_bounded(context: Context) -> None:
+    """Scripts count with their bookkeeping, which is many times the length of a tiny text."""
+    with context.serve() as server, Connection(server.port, timeout=30) as link:
+        for start in range(0, 100_000, 1000):
+            link.send(b"".join(encode("SCRIPT", "LOAD", f"return {start + number}") for number in range(1000)))
+            digests = [link.reply() for _ in range(1000)]
+        equal(link.ok("SCRIPT", "EXISTS", cases.sha("return 0"), digests[0]), [0, 1], "the oldest and a new one")
 
 
 @check(timeout=30, only="fulmar")

@@ -20,6 +20,8 @@ use crate::state::State;
 
 /// The most bytes in the texts of compiled scripts. Beyond this all of them are dropped.
 const TEXTS_BYTES_MAX: usize = 2 << 20;
+/// A shorter text counts as this long, since its function is not much smaller.
+const TEXT_BYTES_MIN: usize = 256;
 
 struct Compiled {
     /// Its index in the table of compiled functions.
@@ -149,17 +151,19 @@ impl Interpreter {
             tidy(&mut stack);
             return Err(CommandError::script(text));
         }
-        self.texts_bytes += text.len();
+        let text_bytes = text.len().max(TEXT_BYTES_MIN);
+        self.texts_bytes += text_bytes;
         if self.texts_bytes > TEXTS_BYTES_MAX {
             self.compiled.clear();
             stack.push_table();
             stack.replace(FUNCTIONS);
-            self.texts_bytes = text.len();
+            self.texts_bytes = text_bytes;
         }
         let next = c_int::try_from(self.compiled.len() + 1).expect("fewer than their bytes");
         let known = self.compiled.get(&digest);
         let number = known.map_or(next, |known| known.number);
         stack.set_element(FUNCTIONS, number);
+        tidy(&mut stack);
         let plain = Program::parse(program);
         let compiled = Compiled {
             number,
@@ -371,6 +375,21 @@ pub(crate) mod tests {
             format!("local text, n = ('x'):rep(1e6), 0 for i = 1, 50 do {body} end return n");
         let mut interpreter = Interpreter::new(32 << 20, 1).unwrap();
         assert_eq!(run(&mut interpreter, &text, &[], &[]), ":10000 ");
+    }
+
+    #[test]
+    fn plain_scripts_and_compiling_leave_little_garbage() {
+        let mut interpreter = interpreter();
+        let is_tidy = |interpreter: &Interpreter| !interpreter.lua.state().heap.is_untidy();
+        let plain = "return tonumber(ARGV[1])";
+        run(&mut interpreter, plain, &[], &[&vec![b'x'; 2 << 20]]);
+        assert!(is_tidy(&interpreter));
+        for letter in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+            let text = format!("return '{}'", letter.repeat(200_000));
+            let digest = Digest::of(text.as_bytes());
+            (interpreter.compile(text.as_bytes(), digest, &mut || true)).unwrap();
+            assert!(is_tidy(&interpreter));
+        }
     }
 
     #[test]

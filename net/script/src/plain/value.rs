@@ -7,6 +7,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::ValueSink;
 
 use crate::answer::one_line;
+use crate::execution::tidy;
 use crate::lua::Lua;
 use crate::number::format_argument;
 
@@ -64,6 +65,7 @@ impl Value<'_> {
             stack.push_text(text);
             let number = stack.as_number(-1);
             stack.pop();
+            tidy(&mut stack);
             number
         })
     }

@@ -22,6 +22,8 @@ use crate::locks::lock;
 const SCRIPT_BYTES_MAX: u64 = 32 << 20;
 /// The most bytes of cached texts. Beyond this the oldest are dropped, and clients have to send them again.
 const TEXTS_BYTES_MAX: usize = 16 << 20;
+/// A shorter text counts as this long, for its entries in the tables.
+const TEXT_BYTES_MIN: usize = 256;
 /// The most CPU time for compiling a script, while its core serves nobody. That is enough for megabytes, but Lua's
 /// parser takes quadratic time for some texts.
 const COMPILE_TIME_MAX: Duration = Duration::from_millis(200);
@@ -51,6 +53,12 @@ struct Text {
     bytes: Arc<[u8]>,
     /// It uses only the keys that it declares.
     declares_all_keys: bool,
+}
+
+impl Text {
+    fn counted_bytes(&self) -> usize {
+        self.bytes.len().max(TEXT_BYTES_MIN)
+    }
 }
 
 impl Scripts {
@@ -115,23 +123,24 @@ impl Scripts {
     }
 
     fn note(&self, digest: Digest, text: &[u8]) {
-        let mut known = lock(&self.known);
-        if known.texts.contains_key(&digest) {
-            return;
-        }
-        known.bytes += text.len();
-        known.order.push_back(digest);
+        // Other cores need not wait for this.
         let text = Text {
             bytes: text.into(),
             declares_all_keys: declares_all_keys(text),
         };
+        let mut known = lock(&self.known);
+        if known.texts.contains_key(&digest) {
+            return;
+        }
+        known.bytes += text.counted_bytes();
+        known.order.push_back(digest);
         known.texts.insert(digest, text);
         while known.bytes > TEXTS_BYTES_MAX {
             let oldest = known.order.pop_front();
             let Some(text) = oldest.and_then(|digest| known.texts.remove(&digest)) else {
                 break;
             };
-            known.bytes -= text.bytes.len();
+            known.bytes -= text.counted_bytes();
         }
     }
 
