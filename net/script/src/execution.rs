@@ -9,7 +9,7 @@ use crate::answer::answer;
 use crate::digest::Digest;
 use crate::failure::{failure, handle_error};
 use crate::host::Script;
-use crate::lua::{Raised, Stack};
+use crate::lua::{Item, Raised, Stack};
 use crate::reply::push_reply;
 use crate::sandbox;
 
@@ -132,14 +132,18 @@ fn replace_input(stack: &mut Stack<'_>, (at, name): (c_int, &str)) {
     stack.replace(at);
 }
 
-/// Whether a table has exactly `count` values, and no metatable.
+/// Whether a table has no metatable and exactly `count` values, which `pairs` visits in the order of their numbers.
 fn has_only(stack: &mut Stack<'_>, table: c_int, count: usize) -> bool {
     let top = stack.top();
-    let is_plain = !stack.push_metatable(table);
+    let mut is_plain = !stack.push_metatable(table);
     let mut found = 0;
     stack.push_nil();
     while is_plain && found <= count && stack.next(table) {
         found += 1;
+        #[expect(clippy::cast_precision_loss, reason = "only a few")]
+        let number = found as f64;
+        is_plain =
+            matches!(stack.item(top + 1), Item::Number(key) if key.total_cmp(&number).is_eq());
         stack.set_top(top + 1);
     }
     stack.set_top(top);

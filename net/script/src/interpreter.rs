@@ -393,6 +393,16 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn arguments_are_in_order_whatever_their_table_held() {
+        let mut interpreter = interpreter();
+        let litter = "for i = 1, 100 do ARGV['n' .. i] = 1 end for key in pairs(ARGV) do ARGV[key] = nil end";
+        run(&mut interpreter, litter, &[], &[]);
+        let join = "local all = '' for _, one in pairs(ARGV) do all = all .. one end return all";
+        let joined = run(&mut interpreter, join, &[], &[b"a", b"b", b"c"]);
+        assert_eq!(joined, "$3 abc ");
+    }
+
+    #[test]
     fn compiling_ends_when_it_is_told_to() {
         let (mut interpreter, mut pieces) = (interpreter(), 0);
         // Each beginning of it is a valid script, too.
