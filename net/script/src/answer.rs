@@ -6,7 +6,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 
 use crate::lua::{Item, Raised, Stack, before_zero};
 use crate::number::format_general;
-use crate::recording::Recording;
+use crate::recording::{Part, Recording};
 
 /// The most levels of nested tables. Deeper ones are replaced by an error.
 const DEPTH_MAX: usize = 1_000;
@@ -71,14 +71,12 @@ fn answer_table(stack: &mut Stack<'_>, at: c_int, depth: usize, reply: &mut Reco
         return reply.double(&format_general(number, 17));
     }
     if let Item::Table = field(stack, at, value, "map") {
-        reply.map(stack.pairs_count(value));
-        return for_each_pair(stack, value, |stack, key| {
+        return answer_pairs(stack, value, Part::Map, reply, |stack, key, reply| {
             answer_at(stack, key, depth, reply) && answer_at(stack, key + 1, depth, reply)
         });
     }
     if let Item::Table = field(stack, at, value, "set") {
-        reply.set(stack.pairs_count(value));
-        return for_each_pair(stack, value, |stack, key| {
+        return answer_pairs(stack, value, Part::Set, reply, |stack, key, reply| {
             answer_at(stack, key, depth, reply)
         });
     }
@@ -117,17 +115,25 @@ fn field<'s>(stack: &'s mut Stack<'_>, table: c_int, value: c_int, name: &str) -
     stack.item(value)
 }
 
-/// Calls `visit` with the stack index of each key, until it returns false. The value is at the next index, on top.
-fn for_each_pair(
+/// Records a map or a set. Calls `record` with the stack index of each key, until it returns false. The value is at the
+/// next index, on top.
+fn answer_pairs(
     stack: &mut Stack<'_>,
     table: c_int,
-    mut visit: impl FnMut(&mut Stack<'_>, c_int) -> bool,
+    header: fn(usize) -> Part,
+    reply: &mut Recording,
+    mut record: impl FnMut(&mut Stack<'_>, c_int, &mut Recording) -> bool,
 ) {
-    stack.push_nil();
-    let key = stack.top();
-    while stack.next(table) && visit(stack, key) {
-        stack.set_top(key);
-    }
+    // A weak table can lose pairs meanwhile, so they can't be counted before.
+    reply.add_aggregate(|reply| {
+        stack.push_nil();
+        let (key, mut count) = (stack.top(), 0);
+        while stack.next(table) && record(stack, key, reply) {
+            stack.set_top(key);
+            count += 1;
+        }
+        header(count)
+    });
 }
 
 /// The text of a status reply, which can't contain line breaks.

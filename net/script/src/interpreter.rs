@@ -403,6 +403,18 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_weak_table_is_answered_with_the_pairs_that_are_announced() {
+        let mut interpreter = interpreter();
+        let text = "local weak = setmetatable({}, {__mode = 'v'}) for i = 1, ARGV[1] do weak[i] = {} end \
+            return {map = weak}";
+        for count in 0..1_500 {
+            let reply = run(&mut interpreter, text, &[], &[count.to_string().as_bytes()]);
+            let header = format!("%{} ", reply.matches(':').count());
+            assert!(reply.starts_with(&header), "{count}");
+        }
+    }
+
+    #[test]
     fn compiling_ends_when_it_is_told_to() {
         let (mut interpreter, mut pieces) = (interpreter(), 0);
         // Each beginning of it is a valid script, too.

@@ -93,6 +93,16 @@ impl Recording {
         }
     }
 
+    /// Adds the elements that `record` adds, and before them the header that it returns.
+    pub(crate) fn add_aggregate(&mut self, record: impl FnOnce(&mut Self) -> Part) {
+        let at = self.parts.len();
+        self.add(Part::Null);
+        let header = record(self);
+        if let Some(part) = self.parts.get_mut(at) {
+            *part = header;
+        }
+    }
+
     /// Adds the part that `write` returns.
     fn add_with(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Part) {
         self.is_cut |= self.is_too_long();
