@@ -54,7 +54,14 @@ impl Proof<'_, '_> {
             Token::Word(b"KEYS") => self.only_reads_keys(at),
             Token::Word(b"redis") => self.is_sign(at + 1, b'.') && self.calls_declared(at + 2),
             // They may only be called: a script that redefines them could return any key.
-            Token::Word(b"unpack" | b"ipairs") => self.is_sign(at + 1, b'('),
+            Token::Word(b"unpack" | b"ipairs") => {
+                let before = at.checked_sub(1).map(|before| self.tokens[before]);
+                let is_own = matches!(
+                    before,
+                    Some(Token::Word(b"function") | Token::Sign(b'.' | b':'))
+                );
+                !is_own && self.is_sign(at + 1, b'(')
+            }
             Token::Word(word) => !OPAQUE.contains(&word),
             Token::Text(_) | Token::Sign(_) => true,
         }
@@ -201,6 +208,9 @@ fn is_bound_once(proof: &Proof<'_, '_>, name: &[u8]) -> bool {
             }
             _ => {}
         }
+        if count > 1 {
+            break;
+        }
     }
     count == 1
 }
@@ -263,6 +273,8 @@ mod tests {
             "local k = KEYS[1] .. 'x' return redis.call('get', k)",
             "local k = KEYS[1] or 'x' return redis.call('get', k)",
             "local unpack = function() return 'x' end return redis.call('del', unpack(KEYS))",
+            "local function unpack() return 'x' end return redis.call('del', unpack(KEYS))",
+            "local t = {['unpack'] = table.remove} t.unpack(KEYS) return redis.call('get', KEYS[1])",
             "return redis.call('get', KEYS[1], [[x]])",
             "rawset(KEYS, 1, 'x') return redis.call('get', KEYS[1])",
             "return loadstring(ARGV[1])()",
