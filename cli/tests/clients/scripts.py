@@ -4,6 +4,7 @@ import collections
 import contextlib
 import itertools
 import random
+import re
 import resource
 import sys
 import time
@@ -584,6 +585,21 @@ def long_ones_in_multi(context):
                 equal(str(replies.pop(2))[:len(KILLED)], KILLED)
                 equal([replies, link.reply()], [[b"OK", b"OK", 6, 0, b"OK", b"PONG", [b"30006", blob]], b"30006"])
         equal(other.call("STRLEN", "blob"), len(blob), "the rest of a client that has gone")
+
+
+@check(timeout=30, shards=(1, 2), dispatch=("borrow",), only="fulmar")
+def a_transaction_has_one_time_limit(context: Context) -> None:
+    """Endless scripts in one MULTI don't get the limit one after the other, which would time this check out."""
+    endless = [("EVAL", "while true do end", 0)] * 400
+    with context.serve() as server, Connection(server.port, timeout=30) as link:
+        link.ok("CONFIG", "SET", "script-time-limit", 200, "busy-reply-threshold", 200)
+        # With SELECT behind them they keep their core.
+        for last in ("PING",), ("SELECT", 0):
+            link.ok("CONFIG", "RESETSTAT")
+            *replies, _ = execute(link, [*endless, last])
+            equal({str(reply)[:16] for reply in replies}, {"ERR Script ended"})
+            counts = re.search(rb"cmdstat_eval:calls=(\d+).*failed_calls=(\d+)", link.ok("INFO", "commandstats"))
+            equal(counts and counts.groups(), (b"400", b"400"), "calls, and failed calls")
 
 
 @check(timeout=60, shards=(1,), only="fulmar")

@@ -430,6 +430,7 @@ impl<'n> Dispatcher<'n> {
             publisher: self.publisher(),
             client,
             may_suspend: false,
+            long_since_us: None,
             suspended: None,
         }
     }

@@ -24,6 +24,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
     pub(crate) suspended: Option<Box<Suspended>>,
+    /// When the first long script of a transaction began. The time limits of all its scripts count from then.
+    pub(crate) long_since_us: Option<u64>,
 }
 
 impl ShardSet for HeldShards<'_, '_> {
@@ -33,11 +35,15 @@ impl ShardSet for HeldShards<'_, '_> {
         let scripts = &self.publisher.process.scripts;
         let outcome = match scripts.start(eval, self, now, reply) {
             Started::Ended(outcome) => outcome,
-            Started::Suspended(script) if self.may_suspend => {
-                self.suspended = Some(script);
-                Outcome::Done
+            Started::Suspended(mut script) => {
+                script.since_us = *self.long_since_us.get_or_insert(script.since_us);
+                if self.may_suspend {
+                    self.suspended = Some(script);
+                    Outcome::Done
+                } else {
+                    script.run_to_end(self, reply)
+                }
             }
-            Started::Suspended(script) => script.run_to_end(self, reply),
         };
         self.database = database;
         outcome

@@ -348,6 +348,11 @@ impl Transaction {
         outcome
     }
 
+    /// The command of the script at which [`execute`](Self::execute) has stopped. The caller counts it when it ends.
+    pub fn suspended_id(&self) -> CommandId {
+        self.queue.commands[self.executed_count - 1].spec.id
+    }
+
     fn is_dirty(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
         self.tokens
             .iter()
@@ -388,7 +393,9 @@ impl Transaction {
                 Ok(Command::Data(command)) => {
                     let outcome = execute(&command, shards, chains, now, reply);
                     replay.note_executed(queued.spec, &args);
-                    replay.count(queued.spec.id, outcome);
+                    if !shards.has_suspended_script() {
+                        replay.count(queued.spec.id, outcome);
+                    }
                 }
                 Ok(Command::Connection(command)) => {
                     let outcome = replay.answer(&command, reply);

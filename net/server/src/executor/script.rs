@@ -62,7 +62,7 @@ impl Call<'_> {
 pub(crate) struct Ended {
     pub(crate) origin: Origin,
     pub(crate) reply: Replies,
-    /// The time of its last script.
+    /// The time since its first long script began.
     pub(crate) us: u64,
 }
 
@@ -98,10 +98,12 @@ fn run_slice<'n>(
         return None;
     };
     let (now, us) = (long.script.now, long.script.elapsed_us());
+    shards.long_since_us = Some(long.script.since_us);
     long.script.finish();
     match &mut long.rest {
         None => dispatcher.count(long.origin.id, executed),
         Some(rest) => {
+            dispatcher.count(rest.transaction.suspended_id(), executed);
             if let Some(script) = continue_queue(rest, &mut shards, now, dispatcher, sink) {
                 long.script = script;
                 dispatcher.long_scripts.push(long);

@@ -25,7 +25,8 @@ pub(crate) struct Suspended {
     pub(super) interpreter: Pooled,
     pub(super) digest: Digest,
     pub(super) switch: Arc<KillSwitch>,
-    pub(super) since_us: u64,
+    /// Its time limits count from then.
+    pub(crate) since_us: u64,
     /// The sum of its time slices.
     pub(super) run_us: u64,
     /// The time for deadlines, which stands still during a script.

@@ -60,13 +60,10 @@ pub fn execute(
     };
     let result = context.dispatch(command);
     context.free_staged();
-    match result {
-        Ok(()) => Outcome::Done,
-        Err(error) => {
-            reply.error(&error);
-            Outcome::Failed
-        }
-    }
+    result.unwrap_or_else(|error| {
+        reply.error(&error);
+        Outcome::Failed
+    })
 }
 
 /// Replies with the values of some keys of an MGET.
@@ -147,13 +144,12 @@ impl Context<'_> {
     }
 
     #[inline]
-    fn dispatch(&mut self, command: &DataCommand<'_>) -> Result<(), CommandError> {
-        match *command {
+    fn dispatch(&mut self, command: &DataCommand<'_>) -> Result<Outcome, CommandError> {
+        let result = match *command {
             DataCommand::Get { key } => self.get(key),
             DataCommand::Set(ref set) => self.set(set),
             DataCommand::Eval(ref eval) => {
-                self.shards.run_script(eval, self.now, self.reply);
-                Ok(())
+                return Ok(self.shards.run_script(eval, self.now, self.reply));
             }
             DataCommand::DelIfEqual { key, value } => self.del_if_equal(key, value),
             DataCommand::GetDel { key } => self.get_del(key),
@@ -192,7 +188,8 @@ impl Context<'_> {
             DataCommand::FlushAll => self.flush_all(),
             DataCommand::FlushDb => self.flush_database(),
             DataCommand::SwapDb { indexes } => self.swap_databases(indexes),
-        }
+        };
+        result.map(|()| Outcome::Done)
     }
 
     /// The value in a form that can be stored. A staged one is taken from `staged`.
