@@ -29,6 +29,8 @@ import re
 import socket
 import sys
 import time
+from collections.abc import Callable
+from functools import partial
 
 import generated_cases
 import script_cases
@@ -44,6 +46,7 @@ TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|rep\((.),(\d+)\)|(script|sha)\(([^)]+)\
 ESCAPES = {"r": b"\r", "n": b"\n", "t": b"\t", '"': b'"', "\\": b"\\"}
 MODES = ("sorted", "scan", "hello", "kind")
 HELLO_FIELDS_SHOWN = (b"proto", b"mode", b"role", b"modules")
+STALL_SECONDS = 0.2
 FAILURES_SHOWN = 40
 
 
@@ -246,6 +249,17 @@ def run_stepwise(case, referee, subject, protocol):
     return differences
 
 
+def run_undisturbed(case: Case, run: Callable[[], list[str]]) -> list[str]:
+    """The differences that `run` finds. They don't count if the machine stalled meanwhile, since TTLs then differ."""
+    seconds_max = STALL_SECONDS + sum(step.data / 1000 for step in case.steps if step.mode == "sleep")
+    for _ in range(3):
+        started = time.monotonic()
+        differences = run()
+        if not differences or time.monotonic() - started < seconds_max:
+            break
+    return differences
+
+
 def run_pipelined(case, referee, subject, generator):
     """The differences of one case, sent as one pipeline split at random places."""
     if any(step.connection != "a" or step.mode for step in case.steps):
@@ -265,7 +279,7 @@ def run_pipelined(case, referee, subject, generator):
     return []
 
 
-@check(timeout=60)
+@check(timeout=120)
 def same_as_redis(context):
     """All cases, in all three ways."""
     generator = random.Random(context.seed)
@@ -277,8 +291,8 @@ def same_as_redis(context):
         differences = []
         for case in cases:
             for protocol in (2, 3):
-                differences += run_stepwise(case, referee, subject, protocol)
-            differences += run_pipelined(case, referee, subject, generator)
+                differences += run_undisturbed(case, partial(run_stepwise, case, referee, subject, protocol))
+            differences += run_undisturbed(case, partial(run_pipelined, case, referee, subject, generator))
         referee.end()
         subject.end()
     steps = sum(len(case.steps) for case in cases)

@@ -66,7 +66,8 @@ def writes_are_refused(context: Context) -> None:
         # The buffers of the flood return their memory at the next ticks.
         for _ in range(3):
             time.sleep(0.15)
-            while link.call("SET", f"more:{next(keys)}", long) == b"OK":
+            # One refusal shows only that one shard is full.
+            while b"OK" in [link.call("SET", f"more:{next(keys)}", long) for _ in range(100)]:
                 pass
         for command in (("SET", "new", long), ("MSET", "new", long), ("SETNX", "new", long), ("GETSET", "new", long),
                         ("APPEND", "new", long), ("SETRANGE", "new", 5, long), ("GET", "page:0"), ("TTL", "page:0"),

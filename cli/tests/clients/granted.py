@@ -150,7 +150,7 @@ def memory_is_made_resident_on_the_socket_of_its_shard(context):
     wrapper = mocking(files, "/sys/devices/system/node")
     with (context.serve(wrapper=wrapper, cpus=",".join(map(str, cpus))) as server,
           Connection(server.port) as link):
-        thread = thread_named(server, "populate")
+        thread = wait_until(lambda: thread_named(server, "populate"), 10, "the thread starts")
         for shard, cpu in enumerate(cpus):
             # Key -> slot -> range of 8 slots -> core.
             names = (name for name in map(str, itertools.count())
@@ -165,7 +165,7 @@ def memory_is_made_resident_on_the_socket_of_its_shard(context):
 def prefaulting_keeps_its_priority(context):
     """With a lower one the thread would hold the lock on the address space for seconds on a busy machine."""
     with context.serve() as server:
-        thread = thread_named(server, "populate")
+        thread = wait_until(lambda: thread_named(server, "populate"), 10, "the thread starts")
         wait_until(lambda: os.sched_getscheduler(thread) == os.SCHED_BATCH, 10, "it does not interrupt the cores")
         own, main = (os.getpriority(os.PRIO_PROCESS, one) for one in (thread, server.pid))
         require(own == main, f"its niceness is {own}, not {main}")

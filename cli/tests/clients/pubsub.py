@@ -33,7 +33,7 @@ OBJECT ENCODING nokey; RENAME r s; RENAME r s; RENAMENX s fresh; COPY s t; COPY 
 GETBIT q 0; BITCOUNT q; BITPOS q 1; BITFIELD q GET u8 0; BITFIELD_RO q GET u8 0; DUMP q; LCS q r; BITOP OR p q r; COPY q p;
 BITFIELD z SET u8 0 0; BITFIELD z SET u8 0 0; BITFIELD z SET u8 80 0; BITFIELD z INCRBY u8 0 1; SETBIT z 0 1; SETBIT z 0 1;
 RESTORE z 0 PAYLOAD REPLACE; RESTORE z 1 PAYLOAD ABSTTL REPLACE; RESTORE z 1 PAYLOAD ABSTTL; RESTORE z 90000 PAYLOAD;
-MULTI; SET m v; INCR m2; EXEC; EVAL return(redis.call('SET','l','v')) 0; FLUSHALL; SET x v PX 20"""
+MULTI; SET m v; INCR m2; EXEC; EVAL return(redis.call('SET','l','v')) 0; FLUSHALL"""
 
 
 def subscribe(port, *channels, command="SUBSCRIBE", protocol=2):
@@ -214,8 +214,9 @@ def key_events(context):
                         while not events or events[-1][2] != b"__key__:":
                             events.append(listener.reply())
                         events.append([b"", b"", b""])
-                    # x expires without being read again.
-                    events += [listener.reply(), listener.reply()]
+                    # It expires without being read again. The events new, set, expire and expired each come twice.
+                    link.ok("SET", "x", "v", "PX", 20)
+                    events += [listener.reply() for _ in range(8)]
                     told.append([event[2:] for event in events])
         for want, got in zip(*told):
             equal(got, want, "an event")

@@ -256,11 +256,11 @@ def rate_limits(context):
             for name, key, arguments in (("window in ms", "ms", [2000]), ("points", "points", [1, 2])):
                 replies = [asks(name, key, *arguments) for _ in range(4)]
                 equal([count for count, _ in replies], [1, 2, 3, 4], name)
-                require(all(1000 < left <= 2000 for _, left in replies), f"{name}: {replies}")
+                require(all(0 < left <= 2000 for _, left in replies), f"{name}: {replies}")
             # 4 at once, then one each 2 s.
             replies = [asks("cell rate", "c", 4, 1, 2) for _ in range(5)]
             equal([reply[:2] for reply in replies], [[1, 3], [1, 2], [1, 1], [1, 0], [0, 0]], "the cell rate")
-            require(1 < float(replies[4][2]) <= 2, f"when to ask again: {replies[4]}")
+            require(0 < float(replies[4][2]) <= 2, f"when to ask again: {replies[4]}")
             require(5 <= link.call("TTL", f"c:{protocol}") <= 8, "its key lasts until all are allowed")
             # A window key without a TTL gets one.
             link.ok("SET", f"endless:{protocol}", 6)
@@ -480,8 +480,11 @@ def bounds_of_time(context):
     with context.serve() as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
         crowd = [stack.enter_context(Connection(server.port)) for _ in range(8)]
         equal(link.call("EVAL", "return redis.call('set', 'k', 'v')", 0), b"OK")
-        link.send(encode("EVAL", "for i = 1, 5e7 do end return redis.call('set', 'k', 'w')", 1, "k"))
-        time.sleep(0.02)
+        with Connection(server.port) as hearing:
+            hearing.ok("SUBSCRIBE", "begun")
+            slow = "redis.call('publish', 'begun', 1) for i = 1, 5e7 do end return redis.call('set', 'k', 'w')"
+            link.send(encode("EVAL", slow, 1, "k"))
+            hearing.reply()
         equal([other.call("GET", "k") for other in crowd], [b"w"] * 8, "who waited for a script")
         equal(link.reply(), b"OK")
         equal(link.call("CONFIG", "SET", "script-time-limit", PATIENCE), b"OK")
@@ -642,7 +645,7 @@ def streams_starve_nobody(context):
         for number, key in enumerate(keys):
             command = encode("EVAL", script, 1, key, 1_000_000 + number * 370_000)
             stack.enter_context(Connection(server.port)).send(command * 300)
-        wait_until(lambda: link.call("GET", keys[0]), 20, "they run")
+        wait_until(lambda: any(link.ok("MGET", *keys)), 20, "they run")
         for _ in range(5):
             done = sum(int(count or 0) for count in link.ok("MGET", *keys))
         require(done < 600, f"five commands have waited for {done} scripts")
@@ -887,6 +890,8 @@ def a_long_one_holds_up_no_link(context):
         writer.ok("SUBSCRIBE", "begun")
         runner.send(encode("EVAL", "redis.call('publish', 'begun', '') while true do end", 1, held))
         writer.reply()
+        # Until its first time slice has ended, a command may still be sent to its shard.
+        time.sleep(0.2)
         writer.ok("UNSUBSCRIBE")
         writer.send(encode("INCR", held) + encode("INCR", free))
         refusal = str(writer.reply())

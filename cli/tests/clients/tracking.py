@@ -93,7 +93,7 @@ class Transcript:
         self.ids = {name: link.ok("CLIENT", "ID") for name, link in self.links.items()}
         self.queueing = set()
         self.links["c"].ok("FLUSHALL")
-        wait_until(lambda: b"tracking_clients:0" in self.links["c"].ok("INFO", "clients"), 5, "the last ones are gone")
+        wait_until(lambda: b"connected_clients:3\r\n" in self.links["c"].ok("INFO", "clients"), 5, "the last ones are gone")
 
     def step(self, text):
         """Sends one command; returns what each connection receives."""
@@ -252,13 +252,12 @@ def current_after_writes(context):
         kept = parallel(lambda function, arguments: function(*arguments), jobs, 45)[:len(keepers)]
         with Connection(server.port) as link:
             current = {key: link.ok("GET", key) for key in KEYS}
-            stats = link.ok("INFO", "stats")
+            wait_until(lambda: b"tracking_total_prefixes:0" in link.ok("INFO", "stats"), 10, "closed clients have no prefixes")
         for values, told in kept:
             stale = {key: (value, current[key]) for key, value in values.items() if value != current[key]}
             require(not stale, f"out of date: {stale}")
             require(len(values) > len(KEYS) / 2 and told > 100, f"{len(values)} kept, told {told} times")
         context.note(f"told {[told for _, told in kept]} times")
-        require(b"tracking_total_prefixes:0" in stats, "prefixes of clients that are gone")
 
 
 @check(timeout=30, shards=(2,), only="fulmar")
