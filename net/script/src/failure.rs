@@ -6,6 +6,7 @@ use fulmar_protocol::CommandError;
 
 use crate::digest::Digest;
 use crate::lua::{End, Item, Raised, Returned, Stack, before_zero};
+use crate::state::OUT_OF_MEMORY;
 
 /// The name of a script's text in error messages, as in Redis.
 pub(crate) const SCRIPT_NAME: &str = "@user_script";
@@ -20,9 +21,9 @@ pub(crate) fn handle_error(stack: &mut Stack<'_>) -> Returned {
 pub(crate) fn failure(stack: &mut Stack<'_>, digest: Digest, raised: &Raised) -> CommandError {
     let place = stack.state.place.take();
     let mut text = match (raised, stack.state.ending.get()) {
-        (_, Some(ending)) => ending.as_bytes().to_vec(),
         (Raised::Top, None) => error_text(stack),
-        (_, None) => return out_of_memory(digest),
+        (_, None | Some(OUT_OF_MEMORY)) => return out_of_memory(digest),
+        (_, Some(ending)) => ending.as_bytes().to_vec(),
     };
     text.truncate(before_zero(&text).len());
     match place {
@@ -60,6 +61,6 @@ fn failed_in(mut text: Vec<u8>, digest: Digest, source: &str, line: impl Display
 }
 
 pub(crate) fn out_of_memory(digest: Digest) -> CommandError {
-    let text = format!("ERR Error running script {digest}, not enough memory");
+    let text = format!("ERR Error running script {digest}, {OUT_OF_MEMORY}");
     CommandError::script(text)
 }

@@ -141,7 +141,9 @@ impl Interpreter {
         let (program, writes) = read_shebang(text)?;
         let mut stack = self.lua.stack();
         stack.state.heap.begin();
-        if let Err(raised) = stack.load(program, SCRIPT_NAME.as_bytes(), continues) {
+        let loaded = stack.load(program, SCRIPT_NAME.as_bytes(), continues);
+        stack.state.ending.set(None);
+        if let Err(raised) = loaded {
             let why = match raised {
                 Raised::Top => stack.as_text(-1).unwrap_or_default(),
                 _ => b"it takes too much memory or time",
@@ -326,7 +328,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Lua ends the process at a memory error in some places. With each of these limits another allocation fails.
+    /// Lua ends the process at a memory error in some places. With each count another allocation fails.
     #[test]
     fn memory_can_run_out_anywhere() {
         const BODIES: [&str; 6] = [
@@ -337,33 +339,71 @@ pub(crate) mod tests {
             "('abc'):gsub('.', function(letter) return cmsgpack.pack({letter}) end)",
             "loadstring('return function(...) return {...} end')()(1)",
         ];
-        let mut interpreter = Interpreter::new(512 << 10, 1).unwrap();
-        let mut failures = 0;
         for body in BODIES {
             let text = format!(
                 "local many, fill = {{}} for i = 1, 3000 do many[i] = i end
                 local co, wrapped = coroutine.create(function() end), coroutine.wrap(function() end)
-                local function body() local _ = {body} end
-                local spare = ('x'):rep(ARGV[1])
-                local function grow() while true do fill = {{fill}} end end
-                for i = 1, 3 do pcall(grow) end
-                spare = nil
-                pcall(collectgarbage)
-                body()"
+                for i = 1, ARGV[1] do fill = {{fill}} end
+                local _ = {body}"
             );
-            for spare in (0..150).map(|step| 8 * step * step) {
+            let is_refused = |count: usize| {
+                let mut interpreter = Interpreter::new(512 << 10, 1).unwrap();
                 let reply = run(
                     &mut interpreter,
                     &text,
                     &[],
-                    &[spare.to_string().as_bytes()],
+                    &[count.to_string().as_bytes()],
                 );
-                let is_refused = reply.contains("memory") || reply.contains("too many");
-                assert!(reply == "_ " || is_refused, "{body}: {reply}");
-                failures += usize::from(is_refused);
-            }
+                assert!(
+                    reply == "_ " || reply.contains("not enough memory"),
+                    "{body}: {reply}"
+                );
+                reply != "_ "
+            };
+            // From the first count that leaves too little, each leaves less.
+            let counts: Vec<usize> = (0..10_000).collect();
+            let first = counts.partition_point(|&count| !is_refused(count));
+            assert!((1..9_000).contains(&first), "{body}: {first}");
+            let failures = (0..100).filter(|step| is_refused(first + step * step / 8));
+            assert!(failures.count() > 50, "{body}");
         }
-        assert!((10..800).contains(&failures), "{failures}");
+    }
+
+    /// Lua leaves a table broken if it can grow only one of its two parts, and skips a hook for which it has no stack.
+    #[test]
+    fn no_script_outlives_a_refused_allocation() {
+        let mut interpreter = interpreter();
+        for catcher in [
+            "pcall(grow)",
+            "xpcall(grow, tostring)",
+            "coroutine.resume(coroutine.create(grow))",
+            "coroutine.wrap(function() for _ in xpcall, grow, false do end end)()",
+        ] {
+            let text = format!(
+                "local function grow() local t while true do t = {{t}} end end {catcher} return 1"
+            );
+            let reply = run(&mut interpreter, &text, &[], &[]);
+            assert_eq!(reply, "-ERR Error running script SHA, not enough memory ");
+        }
+        let huge = format!("return '{}'", "x".repeat(2 << 20));
+        let compiled = interpreter.compile(huge.as_bytes(), Digest::of(b""), &mut || true);
+        assert!(compiled.is_err());
+        assert_eq!(run(&mut interpreter, "return #{1}", &[], &[]), ":1 ");
+    }
+
+    /// Results that don't fit stay on their coroutine, and Lua calls the last of them when that is resumed again.
+    #[test]
+    fn a_coroutine_whose_results_were_too_many_does_no_harm() {
+        let text = "local many = {} for i = 1, 7999 do many[i] = coroutine.yield end
+            local co = coroutine.create(function() return unpack(many) end)
+            pcall(coroutine.resume, co) coroutine.resume(co, 1) return coroutine.resume(co, 1)";
+        assert_eq!(run(&mut interpreter(), text, &[], &[]), "_ ");
+    }
+
+    #[test]
+    fn xpcall_passes_on_many_results() {
+        let text = "return select('#', xpcall(function() return unpack({}, 1, 30) end, error))";
+        assert_eq!(run(&mut interpreter(), text, &[], &[]), ":31 ");
     }
 
     /// Between a call and one that takes its results, Lua's stack seems to end below the function's registers.

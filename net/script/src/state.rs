@@ -16,6 +16,9 @@ use crate::recording::Recording;
 /// The work between two questions whether a script's time is up, in about nanoseconds.
 const WORK_PER_CHECK: usize = 2_000;
 
+/// Why a script ends whose memory has run out.
+pub(crate) const OUT_OF_MEMORY: &str = "not enough memory";
+
 /// The shared state of an interpreter.
 pub(crate) struct State {
     pub(crate) heap: Heap,

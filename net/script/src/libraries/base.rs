@@ -23,6 +23,7 @@ pub(crate) fn add_to(stack: &mut Stack<'_>, globals: c_int) {
             ("rawset", write_raw),
             ("setmetatable", write_raw),
             ("unpack", unpack),
+            ("xpcall", call_with_handler),
         ],
     );
 }
@@ -76,6 +77,22 @@ fn protected_call(stack: &mut Stack<'_>) -> Returned {
         }
     }
     Ok(End::Values(2))
+}
+
+/// `xpcall`. A loop around Lua's own could escape all checks, if there is no memory for calling the hook.
+fn call_with_handler(stack: &mut Stack<'_>) -> Returned {
+    if stack.top() < 2 {
+        return Err(Raised::argument(2, "value expected"));
+    }
+    stack.set_top(2);
+    stack.insert(1);
+    stack.push_boolean(true);
+    stack.insert(2);
+    if stack.call(0, None, Some(1)).is_err() {
+        stack.push_boolean(false);
+        stack.replace(2);
+    }
+    Ok(End::Values(stack.top() - 1))
 }
 
 /// Lua's own overflows an integer with a range of 2^32 elements (CVE-2025-46817).

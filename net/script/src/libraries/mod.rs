@@ -54,7 +54,23 @@ fn add_coroutines(stack: &mut Stack<'_>, library: c_int) {
         stack.hasten_check();
         Ok(End::Original)
     };
-    add(stack, library, &[("create", checked), ("wrap", checked)]);
+    add(
+        stack,
+        library,
+        &[
+            ("create", checked),
+            ("wrap", checked),
+            ("yield", yield_to_caller),
+        ],
+    );
+}
+
+/// Lua crashes if `yield` is itself the function of a coroutine. Results that were too many to resume can become that.
+fn yield_to_caller(stack: &mut Stack<'_>) -> Returned {
+    match stack.place() {
+        Some(_) => Ok(End::Original),
+        None => Err("cannot resume dead coroutine".into()),
+    }
 }
 
 fn add_texts(stack: &mut Stack<'_>, library: c_int, texts: &[(&str, &str)]) {

@@ -16,6 +16,8 @@ pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
             ("foreach", with_checked_callback),
             ("foreachi", with_checked_callback),
             ("insert", insert),
+            // It must not start once memory has run out: it could loop in a broken table.
+            ("maxn", |_| Ok(End::Original)),
             ("remove", remove),
             ("sort", sort),
         ],

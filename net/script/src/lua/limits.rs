@@ -13,7 +13,7 @@ use std::ptr;
 use mlua_sys::{self as ffi, lua_Debug, lua_State};
 
 use super::{Raised, Stack};
-use crate::state::State;
+use crate::state::{OUT_OF_MEMORY, State};
 
 /// The fewest and the most instructions between two checks.
 const INSTRUCTIONS_MIN: usize = 4;
@@ -168,8 +168,8 @@ pub(super) unsafe extern "C" fn allocate(
         && (state.must_end() || !heap.fits(new_bytes - old_bytes));
     let block = match is_refused {
         true => {
-            // The script may catch the error, and drop something.
-            heap.hasten_collection();
+            // Lua may be left with a broken table, so the script must not catch the error and go on.
+            state.abort(state.ending.get().unwrap_or(OUT_OF_MEMORY));
             ptr::null_mut()
         }
         false => {
