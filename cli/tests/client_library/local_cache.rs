@@ -31,6 +31,26 @@ async fn write_all(client: &Client, value: &str) {
 }
 
 #[test]
+fn a_task_that_only_reads_a_kept_value_sees_it_change() {
+    let cluster = Cluster::start(1);
+    let mut one_thread = tokio::runtime::Builder::new_current_thread();
+    let one_thread = one_thread.enable_all().build().expect("a runtime");
+    one_thread.block_on(async {
+        let writer = connect(&cluster, Options::default()).await;
+        let reader = connect(&cluster, Options::default().local_cache(1_000, 1 << 20)).await;
+        assert_eq!(reader.get("flag").await.expect("answered"), None);
+        tokio::spawn(async move { writer.set("flag", "up").await });
+        let started = Instant::now();
+        while reader.get("flag").await.expect("answered").is_none() {
+            assert!(
+                started.elapsed() < Duration::from_secs(20),
+                "the old value stays"
+            );
+        }
+    });
+}
+
+#[test]
 fn what_others_write_replaces_what_is_kept() {
     let mut cluster = Cluster::start(3);
     let mut victim = cluster.nodes.pop().expect("three");

@@ -43,7 +43,8 @@ struct State {
 #[derive(Debug)]
 struct Entry {
     number: u64,
-    connection: u64,
+    /// The connections over which it was asked for, as [`bit_of`] each.
+    connections: u64,
     /// `None` until the reply has come.
     value: Option<Value>,
     is_used: AtomicBool,
@@ -98,20 +99,24 @@ impl LocalCache {
         entry.value.clone()
     }
 
-    /// Creates the entry for the reply to a GET that is about to be sent; `None` if all entries were dropped
-    /// since `generation`.
+    /// Finds or creates the entry for the reply to a GET that is about to be sent; `None` if all entries were
+    /// dropped since `generation`. Overlapping reads share it, or a key that is always being read would never be kept.
     pub(crate) fn begin(&self, key: &[u8], connection: u64, generation: u64) -> Option<Place> {
         let mut state = write(&self.state);
         if state.generation != generation {
             return None;
         }
         let key = Bytes::copy_from_slice(key);
-        state.remove(&key);
+        if let Some(entry) = state.entries.get_mut(&key) {
+            entry.connections |= bit_of(connection);
+            let number = entry.number;
+            return Some(Place { key, number });
+        }
         let number = state.next_number;
         state.next_number += 1;
         let entry = Entry {
             number,
-            connection,
+            connections: bit_of(connection),
             value: None,
             is_used: AtomicBool::new(false),
         };
@@ -134,12 +139,17 @@ impl LocalCache {
         let mut state = write(&self.state);
         let State { entries, bytes, .. } = &mut *state;
         let entry = entries.get_mut(&place.key);
-        if let Some(entry) = entry.filter(|entry| entry.number == place.number) {
-            *bytes -= entry.bytes(&place.key);
-            entry.value = Some(value);
-            *bytes += entry.bytes(&place.key);
-            self.make_room(&mut state);
+        let Some(entry) = entry.filter(|entry| entry.number == place.number) else {
+            return;
+        };
+        if entry.value.as_ref().is_some_and(|kept| *kept != value) {
+            // It has changed between two reads, and the message is still on its way.
+            return state.remove(&place.key);
         }
+        *bytes -= entry.bytes(&place.key);
+        entry.value = Some(value);
+        *bytes += entry.bytes(&place.key);
+        self.make_room(&mut state);
     }
 
     /// Handles a server's message: some keys have changed, or all.
@@ -173,7 +183,7 @@ impl LocalCache {
         let mut state = write(&self.state);
         let State { entries, bytes, .. } = &mut *state;
         entries.retain(|key, entry| {
-            let stays = entry.connection != connection;
+            let stays = entry.connections & bit_of(connection) == 0;
             *bytes -= if stays { 0 } else { entry.bytes(key) };
             stays
         });
@@ -209,6 +219,11 @@ impl LocalCache {
             order.retain(|(key, number)| entries.get(key).is_some_and(|one| one.number == *number));
         }
     }
+}
+
+/// Connections that share a bit only make each other's values be dropped too often.
+fn bit_of(connection: u64) -> u64 {
+    1 << (connection % 64)
 }
 
 impl State {
@@ -247,7 +262,10 @@ mod tests {
             &|| cache.handle(invalidate(Value::Array(vec![value("x"), value("k")]))),
             &|| cache.remove(b"k"),
             &|| cache.forget(7),
-            &|| drop(cache.begin(b"k", 8, generation)),
+            &|| {
+                cache.begin(b"k", 8, generation);
+                cache.forget(8);
+            },
             &|| cache.handle(invalidate(Value::Null)),
         ];
         for between in between {
@@ -261,6 +279,17 @@ mod tests {
         keep(&cache, "k", 7);
         cache.forget(8);
         assert_eq!(cache.get(b"k"), Some(value("k")));
+    }
+
+    #[test]
+    fn the_first_of_overlapping_reads_fills_the_entry() {
+        let cache = LocalCache::new(10, 10_000);
+        let [first, second] =
+            [7, 8].map(|connection| cache.begin(b"k", connection, 0).expect("a place"));
+        cache.fill(&first, &value("old"));
+        assert_eq!(cache.get(b"k"), Some(value("old")));
+        cache.fill(&second, &value("new"));
+        assert_eq!(cache.get(b"k"), None);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::command::{Kind, Request};
@@ -61,6 +62,8 @@ impl Router {
     /// Executes a command within the time-out.
     pub(crate) async fn call(&self, request: &Request) -> Result<Value> {
         if let Some(value) = self.kept(request) {
+            // A task that only reads kept values must let the connections read their invalidations.
+            consume_budget().await;
             return Ok(value);
         }
         let deadline = Instant::now() + self.options.timeout;
@@ -98,6 +101,7 @@ impl Router {
         let kept = |request| self.kept(request).ok_or_else(Error::timed_out);
         let mut results: Vec<Result<Value>> = requests.iter().map(kept).collect();
         let is_asked: Vec<bool> = results.iter().map(Result::is_err).collect();
+        consume_budget().await;
         let calls = requests
             .into_iter()
             .enumerate()
