@@ -50,6 +50,10 @@ SESSIONS = {
         a: CLIENT CACHING no; a: GET k l; a: GET k; b: SET k 4; a: CLIENT CACHING no; a: nosuch; a: GET k; b: SET k 5;
         a: CLIENT CACHING no; a: CLIENT nosuch; a: GET k; b: SET k 6; a: CLIENT CACHING no; a: MGET """ + " ".join(MANY) + """; a: GET k;
         b: SET x7 1; b: SET k 7; a: MGET """ + " ".join(MANY) + "; b: SET x7 2; b: SET x1199 2",
+    "choosing in a transaction": """
+        a: HELLO 3; a: CLIENT TRACKING on OPTIN; a: MULTI; a: GET j; a: CLIENT CACHING yes; a: GET k; a: GET l; a: EXEC; a: GET m;
+        b: SET j 1; b: SET k 1; b: SET l 1; b: SET m 1; a: MULTI; a: CLIENT TRACKING off; a: GET j; a: CLIENT TRACKING on; a: GET k;
+        a: EXEC; b: SET j 2; b: SET k 2""",
     "all keys with a prefix": """
         a: HELLO 3; a: CLIENT TRACKING on BCAST PREFIX u: PREFIX v:; a: CLIENT TRACKINGINFO; b: SET k 1; b: SET u:1 1; b: SET v:1 1 EX 100;
         b: DEL u:1; b: DEL u:1; a: SET u:2 1; a: GET u:2; b: SET u:2 2; a: CLIENT TRACKING on BCAST PREFIX u:x;

@@ -14,7 +14,7 @@ use fulmar_shard::session::{
     ClientState, ClusterView, ConfigChange, Failover, Node, NodeConfig, NodeFacts, NodeLag,
     NodeStats, NotChangeable, Operation, Progress, Subscriptions, TlsFile, visit_slot,
 };
-use fulmar_shard::{AclLog, Durations, Now, SlowLog};
+use fulmar_shard::{AclLog, Durations, Now, Shard, SlowLog};
 
 use crate::cluster::AdminRequest;
 use crate::dispatch::Dispatcher;
@@ -42,6 +42,18 @@ impl<'v, 'n> InfoView<'v, 'n> {
             .ok_or(CommandError::ClusterDisabled)?;
         let is_taken = nodes.shared().admin.submit(request);
         is_taken.then_some(()).ok_or(CommandError::Busy)
+    }
+
+    /// Calls `change` with each shard. One that is in use all the time must follow at its core's next tick.
+    fn change_shards(&mut self, change: impl Fn(&mut Shard)) {
+        let process = self.dispatcher.process();
+        for shard in (0..process.config.shards).map(ShardIndex) {
+            let mut other = Tokens::new(&process.shards);
+            let held = self.tokens.as_deref_mut().filter(|held| held.holds(shard));
+            if let Some(tokens) = held.or_else(|| other.take_soon(shard).then_some(&mut other)) {
+                change(tokens.shard(shard));
+            }
+        }
     }
 
     fn held_shards(&self) -> Vec<ShardIndex> {
@@ -174,10 +186,7 @@ impl Node for InfoView<'_, '_> {
         process.tracking.set(&registration, wanted, target);
         // A broadcast needs shards to report their changes now. Otherwise the first read sees to that.
         if wanted.is_broadcast {
-            let mut none = Tokens::new(&process.shards);
-            let held = self.tokens.as_deref_mut().unwrap_or(&mut none);
-            let other = Tokens::new(&process.shards);
-            process.tracking.listen_to_all(held, other);
+            self.change_shards(|shard| _ = process.tracking.listen(shard));
         }
     }
 
@@ -244,7 +253,8 @@ impl Node for InfoView<'_, '_> {
                     process.scripts.watchdog.ms_max.store(ms, Ordering::Relaxed);
                 }
                 ConfigChange::KeyEvents(classes) => {
-                    process.key_events.set_classes(classes, &process.shards);
+                    process.key_events.set_classes(classes);
+                    self.change_shards(|shard| process.key_events.listen(shard));
                 }
                 ConfigChange::TrackedKeysMax(count) => process.tracking.set_keys_max(count),
                 ConfigChange::SubscriberLimit(limit) => process.pushes.set_limit(limit),

@@ -212,6 +212,11 @@ impl Shard {
         self.update_end_listener();
     }
 
+    /// Whether there is a listener for key events.
+    pub fn has_key_listener(&self) -> bool {
+        self.listener.is_some()
+    }
+
     /// Registers with the engine for keys that expire or are evicted, if there is a listener.
     pub(crate) fn update_end_listener(&mut self) {
         let (listener, changes) = (self.listener.clone(), self.changes.clone());

@@ -12,8 +12,6 @@ use crate::token::Tokens;
 pub(super) struct AppliedSettings {
     hot_copy_ms: u16,
     hot_key_rps: u32,
-    /// The shard reports events of its keys.
-    reports_events: bool,
 }
 
 impl AppliedSettings {
@@ -21,7 +19,6 @@ impl AppliedSettings {
         Self {
             hot_copy_ms: config.hot_copy_ms,
             hot_key_rps: config.hot_key_rps,
-            reports_events: false,
         }
     }
 }
@@ -55,13 +52,7 @@ impl<'n> Dispatcher<'n> {
                 self.applied.hot_key_rps = key_rps;
                 tokens.shard(self.own).detect_hot_keys(key_rps);
             }
-            let key_events = &self.process.key_events;
-            let are_enabled = key_events.classes().are_enabled();
-            if std::mem::replace(&mut self.applied.reports_events, are_enabled) != are_enabled {
-                tokens
-                    .shard(self.own)
-                    .set_key_listener(key_events.listener());
-            }
+            self.process.key_events.listen(tokens.shard(self.own));
             self.process.tracking.tick(tokens.shard(self.own));
             let eviction = self.process.tuning.eviction();
             tokens.shard(self.own).cache.set_eviction(eviction);

@@ -6,15 +6,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use fulmar_cluster::{Range, ShardIndex};
+use fulmar_cluster::Range;
 use fulmar_engine::Database;
 use fulmar_protocol::command::Publication;
-use fulmar_shard::{KeyEvent, KeyEventClasses, KeyListener};
+use fulmar_shard::{KeyEvent, KeyEventClasses, Shard};
 
 use super::PubSub;
 use crate::cluster::{Owner, Shared, Views};
 use crate::pushes::Pushes;
-use crate::token::{TokenCell, Tokens};
 
 /// The publisher of key events.
 pub(crate) struct KeyEvents {
@@ -43,24 +42,19 @@ impl KeyEvents {
         KeyEventClasses::from_bits(self.classes.load(Ordering::Relaxed))
     }
 
-    /// Changes the setting. If a shard is in use all the time, it follows at its core's next tick.
-    pub(crate) fn set_classes(self: &Arc<Self>, classes: KeyEventClasses, shards: &[TokenCell]) {
+    /// Changes the setting. Shards follow at [`listen`](Self::listen).
+    pub(crate) fn set_classes(&self, classes: KeyEventClasses) {
         self.classes.store(classes.to_bits(), Ordering::Relaxed);
-        for shard in (0..).map(ShardIndex).take(shards.len()) {
-            let mut tokens = Tokens::new(shards);
-            if tokens.take_soon(shard) {
-                tokens.shard(shard).set_key_listener(self.listener());
-            }
-        }
     }
 
-    /// The listener for shards, if any events are selected.
-    pub(crate) fn listener(self: &Arc<Self>) -> Option<KeyListener> {
-        let own = Arc::clone(self);
-        let listener = move |event, database, key: &[u8]| own.publish(event, database, key);
-        self.classes()
-            .are_enabled()
-            .then(|| Arc::new(listener) as _)
+    /// Makes a shard report its events if any are selected, and none otherwise.
+    pub(crate) fn listen(self: &Arc<Self>, shard: &mut Shard) {
+        let is_wanted = self.classes().are_enabled();
+        if is_wanted != shard.has_key_listener() {
+            let own = Arc::clone(self);
+            let listener = move |event, database, key: &[u8]| own.publish(event, database, key);
+            shard.set_key_listener(is_wanted.then(|| Arc::new(listener) as _));
+        }
     }
 
     fn publish(&self, event: KeyEvent, database: Database, key: &[u8]) {

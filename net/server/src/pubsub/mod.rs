@@ -31,6 +31,7 @@ use fulmar_shard::session::ChannelCounts;
 
 pub(crate) use self::key_events::KeyEvents;
 use self::patterns::Patterns;
+pub(crate) use self::subscribers::shrink;
 use self::subscribers::{ByName, Subscribers};
 use crate::clients::Registration;
 use crate::locks::lock;

@@ -53,8 +53,8 @@ pub(super) fn remove(all: &mut ByName, name: &[u8], client: &Registration) -> bo
     is_empty
 }
 
-/// Frees memory if most of it is unused, since a client may have had very many subscriptions.
-pub(super) fn shrink<K: Eq + Hash + Borrow<[u8]>, V>(all: &mut HashMap<K, V>) {
+/// Frees memory if most of it is unused, since a client may have added very many names.
+pub(crate) fn shrink<K: Eq + Hash + Borrow<[u8]>, V>(all: &mut HashMap<K, V>) {
     if all.capacity() > 64 && all.len() < all.capacity() / 8 {
         all.shrink_to(2 * all.len());
     }

@@ -23,6 +23,14 @@ impl Executing {
         Self(())
     }
 
+    /// The client has changed its choice inside a transaction.
+    pub(crate) fn choose(keeps_values: bool) {
+        CLIENT.set(CLIENT.get().map(|client| Client {
+            keeps_values,
+            ..client
+        }));
+    }
+
     /// The client, for a script that is suspended.
     pub(crate) fn client() -> Option<Client> {
         CLIENT.get()

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use fulmar_cluster::ShardIndex;
+use fulmar_cluster::Range;
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::command::table::{CommandSpec, Flags, Scope};
 use fulmar_protocol::resp::{Encoder, RespVersion};
@@ -194,19 +194,6 @@ impl Tracking {
         is_new
     }
 
-    /// The same for all shards, of which `held` may have some. A shard that is in use all the time follows at
-    /// its core's next tick.
-    pub(crate) fn listen_to_all(self: &Arc<Self>, held: &mut Tokens<'_>, mut other: Tokens<'_>) {
-        for shard in (0..).map(ShardIndex).take(held.shards_count()) {
-            if held.holds(shard) {
-                self.listen(held.shard(shard));
-            } else if other.take_soon(shard) {
-                self.listen(other.shard(shard));
-                other.release_all();
-            }
-        }
-    }
-
     // --- what is read ---
 
     /// Until the result is dropped, all that this thread executes counts as the client's, if it uses
@@ -224,8 +211,7 @@ impl Tracking {
         for shard in shards.iter() {
             self.listen(tokens.shard(shard));
         }
-        let keeps_values = tracking.is_next_kept() && !tracking.is_broadcast;
-        Some(Executing::begin(client.id, keeps_values))
+        Some(Executing::begin(client.id, tracking.is_next_noted()))
     }
 
     /// This thread has executed a command, and still holds its shards.
@@ -285,9 +271,7 @@ impl Tracking {
             Change::End(key) => self.note_key(key, None),
             Change::Range(range) => {
                 self.has_missed.store(true, Ordering::Relaxed);
-                for (key, readers) in self.table.take_range(range) {
-                    self.notify(&readers, &key, None);
-                }
+                self.drop_range(range);
             }
             Change::All => self.invalidate_all(),
         }
@@ -357,7 +341,21 @@ impl Tracking {
             }
         }
         if self.clients_count.load(Ordering::Relaxed) == 0 && self.table.keys_count() > 0 {
-            self.invalidate_all();
+            self.drop_some_ranges();
+        }
+    }
+
+    /// Drops a tick's share of the keys, since freeing a million would stall the core.
+    fn drop_some_ranges(&self) {
+        let left_count = self.table.keys_count().saturating_sub(DROPPED_PER_TICK);
+        for range in Range::all().take_while(|_| self.table.keys_count() > left_count) {
+            self.drop_range(range);
+        }
+    }
+
+    fn drop_range(&self, range: Range) {
+        for (key, readers) in self.table.take_range(range) {
+            self.notify(&readers, &key, None);
         }
     }
 

@@ -3,12 +3,14 @@
 //! It has one part per range, so that all keys of a range that moves away are found at once. Cores hardly
 //! ever wait for each other here: if two use the same key, they have already waited for its shard.
 
-use crate::locks::lock;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use fulmar_cluster::{RANGES_COUNT, Range};
+
+use crate::locks::lock;
+use crate::pubsub::shrink;
 
 /// The memory of a key excluding its bytes, with one reader.
 const KEY_BYTES: usize = 136;
@@ -51,7 +53,13 @@ impl Table {
         if self.keys_count() == 0 {
             return None;
         }
-        let readers = self.part(range)?.remove(key)?;
+        self.take_from(&mut *self.part(range)?, key)
+    }
+
+    fn take_from(&self, part: &mut Part, key: &[u8]) -> Option<Readers> {
+        let readers = part.remove(key)?;
+        // Only its keys count towards the limit.
+        shrink(part);
         self.note_gone(key, &readers);
         Some(readers)
     }
@@ -74,8 +82,7 @@ impl Table {
             .filter_map(|range| self.part(range));
         parts.find_map(|mut part| {
             let key = part.keys().next()?.clone();
-            let readers = part.remove(&key)?;
-            self.note_gone(&key, &readers);
+            let readers = self.take_from(&mut part, &key)?;
             Some((key, readers))
         })
     }
@@ -123,6 +130,15 @@ mod tests {
     use fulmar_cluster::Range;
 
     use super::Table;
+
+    #[test]
+    fn memory_follows_the_keys() {
+        let (table, range) = (Table::default(), Range::of(b"tag"));
+        let keys = || (0..10_000_u32).map(u32::to_le_bytes);
+        keys().for_each(|key| table.insert(range, &key, 1));
+        keys().for_each(|key| drop(table.take(range, &key)));
+        assert!(table.take_range(range).capacity() <= 64);
+    }
 
     #[test]
     fn counts_follow_whatever_way_keys_go() {

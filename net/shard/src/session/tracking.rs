@@ -40,6 +40,11 @@ impl Tracking {
         self.is_on && !is_refused && !(self.is_opt_out && self.is_choice_given)
     }
 
+    /// Whether they are tracked one by one, and not by their prefixes.
+    pub fn is_next_noted(&self) -> bool {
+        self.is_next_kept() && !self.is_broadcast
+    }
+
     /// The id of the client that gets the messages; -1: none does.
     pub(super) fn target(&self) -> i64 {
         if self.is_on {

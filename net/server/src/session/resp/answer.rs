@@ -14,6 +14,7 @@ use crate::executor::{Context, detach_queue, permit_queued};
 use crate::info_view::InfoView;
 use crate::latency_monitor::clock_us;
 use crate::message::ReplyForm;
+use crate::tracking::Executing;
 
 impl RespSession {
     /// Answers a command on the connection. The shards that it needs must be held.
@@ -211,6 +212,7 @@ impl Replay for Answerer<'_, '_> {
         let executed = execute_connection(command, self.client, &mut view, now, reply);
         if changes_state(command) {
             self.registration.note_state(self.client);
+            Executing::choose(self.client.tracking.is_next_noted());
             self.has_changed = true;
         }
         executed
