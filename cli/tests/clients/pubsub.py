@@ -6,11 +6,12 @@ Replies of single commands are compared with redis-server's in cases/pubsub.txt.
 import asyncio
 import contextlib
 import itertools
+import select
 import sys
 import threading
 import time
 
-from checks import check
+from checks import Context, check
 from cluster import Cluster, slot_of
 from harness import CheckFailed, Skip, require, rss_bytes, status_field, wait_until
 from redis_py import equal
@@ -152,6 +153,38 @@ def never_read(context):
         require(left < 20 and most <= limit + server.base_bytes, f"{left} are left, {most} bytes")
 
 
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def one_long_message_for_many(context: Context) -> None:
+    """A message is not copied for more subscribers than there is memory for."""
+    limit = 128 << 20
+    with context.serve(max_memory="128MiB") as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
+        for _ in range(100):
+            stack.enter_context(subscribe(server.port, "news"))
+        equal(link.ok("PUBLISH", "news", bytes(5_000_000)), 100)
+        wait_until(lambda: link.ok("PUBSUB", "NUMSUB", "news")[1] < 50, 10, "most are disconnected")
+        most = status_field(server.pid, "VmHWM")
+        require(most <= limit + server.base_bytes, f"{most >> 20} MiB")
+        equal(str(link.call("PUBLISH", "c" * 16_384, "m")), "ERR argument is too long", "a long channel")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def messages_follow_writes(context: Context) -> None:
+    """A message comes after the earlier writes of its pipeline, also if these are forwarded to a node that stalls."""
+    with Cluster(context, 2, replicas=0) as cluster, contextlib.ExitStack() as stack:
+        here, owner = cluster.nodes
+        owners = cluster.slots()
+        key = next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is owner)
+        link, hearing = stack.enter_context(here.connect()), stack.enter_context(subscribe(here.port, "changed"))
+        owner.pause()
+        try:
+            link.send(encode("SET", key, "new") + encode("PUBLISH", "changed", key))
+            is_early = bool(select.select([hearing.socket], [], [], 0.2)[0])
+        finally:
+            owner.resume()
+        require(not is_early, "the message has overtaken the write")
+        equal(hearing.reply()[-1], key.encode())
+
+
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def many_subscriptions(context):
     """One client's 100,000 channels and patterns do not slow PUBLISH, and are freed when it disconnects."""
@@ -226,6 +259,25 @@ def key_events(context):
             for number in range(40):
                 link.ok("SET", f"k{number}", "x" * 1_000_000)
             require(int(listener.reply()[-1][1:]) < 20, "an old one is evicted")
+
+
+@check(timeout=30, shards=(1,))
+def key_events_start_at_once(context: Context) -> None:
+    """Also in a pipeline that holds the shard."""
+    commands = ("SET", "unheard", 1), ("CONFIG", "SET", "notify-keyspace-events", "EA"), ("SET", "heard", 1)
+    with context.serve() as server, Connection(server.port) as link, subscribe(server.port, "__keyevent@0__:set") as hearing:
+        link.send(b"".join(encode(*command) for command in commands))
+        equal(hearing.reply()[-1], b"heard")
+
+
+@check(timeout=30, shards=(1,))
+def monitors_are_never_idle(context: Context) -> None:
+    """`timeout` does not disconnect them."""
+    with context.serve() as server, Connection(server.port) as watcher, Connection(server.port) as idle:
+        watcher.ok("MONITOR")
+        idle.ok("CONFIG", "SET", "timeout", 1)
+        require(select.select([idle.socket], [], [], 10)[0] and idle.is_closed(), "an idle client is disconnected")
+        equal(watcher.call("PING"), b"PONG")
 
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",))

@@ -436,24 +436,30 @@ impl Connection {
         if self.unsent_bytes() == 0 {
             self.output.forget_pushed();
         }
-        self.output.lend(pool);
-        let is_bounded = self.session.take_pushes(&mut self.output);
-        self.output.give_back_unused(pool);
-        self.limit_pushes(!is_bounded, dispatcher);
-        self.account(dispatcher);
+        // This comes first, or one long message would be copied for any number of subscribers.
+        self.limit_pushes(dispatcher);
+        if self.phase == Phase::Open {
+            self.output.lend(pool);
+            self.session.take_pushes(&mut self.output);
+            self.output.give_back_unused(pool);
+            self.account(dispatcher);
+        }
     }
 
     /// Disconnects a client that has too many unread messages. Less is allowed while all clients of this core
     /// use much memory.
-    pub(crate) fn limit_pushes(&mut self, is_overfull: bool, dispatcher: &Dispatcher<'_>) {
+    pub(crate) fn limit_pushes(&mut self, dispatcher: &Dispatcher<'_>) {
+        let Some(mailbox) = self.session.mailbox() else {
+            return;
+        };
         let pushes = &dispatcher.process().pushes;
         // Long replies have other limits.
-        let unread = self.unsent_bytes().min(self.output.pushed_bytes());
+        let unread = self.unsent_bytes().min(self.output.pushed_bytes()) + mailbox.bytes();
         let (hard, soft) = pushes.bytes_max();
         let now = dispatcher.now().time;
         self.too_much_since = (unread > soft).then(|| self.too_much_since.unwrap_or(now));
         let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
-        let reason = if is_overfull || unread > hard {
+        let reason = if mailbox.is_overfull() || unread > hard {
             format!("more than {hard}")
         } else if self.too_much_since.is_some_and(is_late) {
             format!("more than {soft} for too long")

@@ -11,7 +11,7 @@
 //!   at the end of its turn, wakes that core       at the end of its turn, and before the client's next command:
 //!                                                   appends the mailbox's messages to the replies
 //! ```
-//! When a client moves to another core, its mailbox moves with it. A mailbox is in the list only once, so the
+//! When a client moves to another core, its mailbox moves with it. A mailbox is in the list at most twice, so the
 //! length of the list is limited by the number of connections. The messages that a client has not read yet
 //! are limited by the [`BufferLimit`]. Beyond it the client is disconnected, and no sender waits for it.
 
@@ -78,6 +78,11 @@ impl Mailbox {
     /// Whether there were too many messages.
     pub(crate) fn is_overfull(&self) -> bool {
         self.is_overfull.load(Ordering::Relaxed)
+    }
+
+    /// The length of its messages.
+    pub(crate) fn bytes(&self) -> usize {
+        lock(&self.contents).bytes
     }
 
     /// Whether the client is connected.
@@ -164,7 +169,8 @@ impl Pushes {
         } else {
             contents.pushes.push(push);
         }
-        if !mailbox.has_some.swap(true, Ordering::Relaxed) {
+        // Its core may have seen it already, and left the messages for after a long reply.
+        if !mailbox.has_some.swap(true, Ordering::Relaxed) || mailbox.is_overfull() {
             self.list(contents.place);
         }
     }
@@ -279,8 +285,10 @@ mod tests {
             pushes.send(&mailbox, large.clone());
         }
         assert!(!mailbox.is_overfull());
+        assert_eq!(pushes.take(0).len(), 1);
         pushes.send(&mailbox, large);
         assert!(mailbox.is_overfull());
+        assert_eq!(pushes.take(0).len(), 1, "its core must disconnect it");
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "");
     }
 }

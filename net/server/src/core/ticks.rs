@@ -121,7 +121,7 @@ impl<B: Backend> Core<'_, B> {
             };
             connection.is_watched = false;
             connection.check_slow_reader();
-            connection.limit_pushes(false, &self.dispatcher);
+            connection.limit_pushes(&self.dispatcher);
             let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
             self.follow(id, progress);
         }

@@ -28,6 +28,7 @@ use crate::cluster::Reply;
 use crate::dispatch::Dispatcher;
 use crate::executor::Context;
 use crate::output::Output;
+use crate::pushes::Mailbox;
 use crate::service::Service;
 use crate::token::Tokens;
 
@@ -134,13 +135,19 @@ impl Session {
         }
     }
 
-    /// Appends messages for its client to the replies; false if there were too many.
-    pub(crate) fn take_pushes(&self, output: &mut Output) -> bool {
-        let Self::Resp(session) = self else {
-            return true;
-        };
-        session.take_pushes(output);
-        session.are_pushes_bounded()
+    /// Appends messages for its client to the replies.
+    pub(crate) fn take_pushes(&self, output: &mut Output) {
+        if let Self::Resp(session) = self {
+            session.take_pushes(output);
+        }
+    }
+
+    /// The messages for its client that are not in the output yet.
+    pub(crate) fn mailbox(&self) -> Option<&Mailbox> {
+        match self {
+            Self::Resp(session) => Some(session.mailbox()),
+            _ => None,
+        }
     }
 
     /// The connection uses TLS.

@@ -39,6 +39,7 @@ use crate::executor::{Call, Context, route_data};
 use crate::message::ReplyForm;
 use crate::output::Output;
 use crate::pending::Pending;
+use crate::pushes::Mailbox;
 use crate::service::Service;
 
 /// The state of a RESP connection.
@@ -146,9 +147,8 @@ impl RespSession {
         }
     }
 
-    /// Whether there were not too many messages.
-    pub(crate) fn are_pushes_bounded(&self) -> bool {
-        !self.registration.mailbox.is_overfull()
+    pub(crate) fn mailbox(&self) -> &Mailbox {
+        &self.registration.mailbox
     }
 
     /// The connection uses TLS.
@@ -172,9 +172,10 @@ impl RespSession {
         self.registration.note_transaction(queued, watched_keys);
     }
 
-    /// `None` for a subscriber, which waits for messages.
+    /// `None` for a subscriber or a monitor, which wait for messages.
     pub(crate) fn last_active(&self) -> Option<Time> {
-        (!self.client.is_subscriber()).then(|| self.registration.last_active())
+        let waits = self.client.is_subscriber() || self.client.is_monitor;
+        (!waits).then(|| self.registration.last_active())
     }
 
     /// Whether its client has not authenticated itself for this long.

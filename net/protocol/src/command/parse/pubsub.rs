@@ -3,6 +3,7 @@
 use super::Parsed;
 use crate::command::table::CommandId as Id;
 use crate::command::{ChannelKind, CommandError, PubSubCommand, Publication};
+use crate::resp::ARGUMENT_BYTES_MAX;
 
 pub(super) fn parse<'a>(id: Id, args: &'a [&'a [u8]]) -> Parsed<PubSubCommand<'a>> {
     let names = args.get(1..).unwrap_or_default();
@@ -15,6 +16,10 @@ pub(super) fn parse<'a>(id: Id, args: &'a [&'a [u8]]) -> Parsed<PubSubCommand<'a
         (Id::Unsubscribe, _) => unsubscribe(ChannelKind::Channel),
         (Id::PUnsubscribe, _) => unsubscribe(ChannelKind::Pattern),
         (Id::SUnsubscribe, _) => unsubscribe(ChannelKind::Shard),
+        // Only the message may be long. Matching a channel takes its length times that of the pattern.
+        (Id::Publish | Id::SPublish, &[_, channel, _]) if channel.len() > ARGUMENT_BYTES_MAX => {
+            return Err(CommandError::ArgumentTooLong);
+        }
         (Id::Publish | Id::SPublish, &[_, channel, message]) => {
             PubSubCommand::Publish(Publication {
                 is_sharded: id == Id::SPublish,

@@ -34,10 +34,12 @@ impl RespSession {
         };
         let staged = chains.iter().flatten();
         staged.for_each(|staged| mask.insert(staged.shard));
+        // A message may announce the writes before it, so it must not overtake them.
+        let may_publish = is_exec || spec.is_publish();
+        if context.output.pending_count() > 0 && (may_publish || !mask.is_empty()) {
+            return Outcome::Wait;
+        }
         if !mask.is_empty() {
-            if context.output.pending_count() > 0 {
-                return Outcome::Wait;
-            }
             let stale = self.client_mode().reads_replicas;
             let taken = match is_exec {
                 true => take_for_queue(&self.transaction, context),
