@@ -38,6 +38,9 @@ impl Cache {
         if emptied.map(|&one| self.database_len(one)).sum::<usize>() == self.len() {
             return self.flush();
         }
+        if self.database_len(database) == 0 {
+            return;
+        }
         let unused = loop {
             let mut others = (self.config.databases_count..=DATABASES_COUNT_MAX).map(Database);
             match others.find(|other| !self.flushed.contains(other)) {
