@@ -36,8 +36,15 @@ impl Ghost {
         }
     }
 
+    /// Whether its size is within a factor of two of that for this limit.
+    pub(crate) fn suits(&self, memory_bytes_max: usize) -> bool {
+        let wanted = Self::buckets_count(memory_bytes_max);
+        (wanted / 2..=wanted * 2).contains(&self.buckets.len())
+    }
+
+    /// At least one.
     const fn buckets_count(memory_bytes_max: usize) -> usize {
-        (memory_bytes_max / MEMORY_BYTES_PER_KEY).div_ceil(WAYS)
+        memory_bytes_max.saturating_sub(1) / (MEMORY_BYTES_PER_KEY * WAYS) + 1
     }
 
     /// Remembers a key by its hash. O(1).

@@ -56,6 +56,12 @@ impl Cache {
     /// When it falls, pages are emptied as by [`set_reserved_bytes`](Self::set_reserved_bytes).
     pub fn set_memory_bytes_max(&mut self, bytes: usize) {
         self.config.memory_bytes_max = bytes.min(self.config.growth_bytes_max);
+        if let Some(ghost) = &mut self.ghost
+            && !ghost.suits(self.config.memory_bytes_max)
+        {
+            *ghost = Ghost::new(self.config.memory_bytes_max);
+            self.side_bytes = Self::side_bytes_for(&self.config);
+        }
         self.fit_budget();
         self.slab
             .keep_reserve(self.reserve_count(self.slab.resident_max()));

@@ -263,6 +263,12 @@ impl Snapshot<'_> {
                 true,
             ));
         }
+        // A shard that is giving has more free memory for a later tick, which is better than any eviction.
+        let has_more =
+            |place: usize| self.shares[place].is_giving && self.unwanted(place) >= self.step_bytes;
+        if self.places().any(has_more) {
+            return None;
+        }
         let from = self.oldest()?;
         let bytes = { lent_bytes.min(STEP_BYTES_MAX) }.min(self.evictable(from));
         Some((Transfer { from, to, bytes }, false))
@@ -340,11 +346,16 @@ impl Snapshot<'_> {
         bytes.min(self.shares[place].growth_bytes)
     }
 
-    /// Its free memory beyond what it should have.
+    /// The free memory that it can lose now.
     fn spare(&self, place: usize) -> usize {
-        if self.shares[place].is_giving {
-            return 0;
+        match self.shares[place].is_giving {
+            true => 0,
+            false => self.unwanted(place),
         }
+    }
+
+    /// Its free memory beyond what it should have.
+    fn unwanted(&self, place: usize) -> usize {
         let bytes = { self.shares[place].free_bytes }.saturating_sub(self.wanted_bytes[place]);
         bytes.min(self.above_kept(place))
     }

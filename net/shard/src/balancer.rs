@@ -179,21 +179,29 @@ impl Balancer {
     /// Makes the shards' limits add up to the node's; true if they did not.
     fn fit(&self, engines: &mut impl Engines) -> bool {
         let shards_count = self.shares.len();
-        let limits = { self.shares.iter() }.map(|share| share.limit_bytes - share.lent_bytes);
+        let sum = |bytes: fn(&Share) -> usize| self.shares.iter().map(bytes).sum::<usize>();
         let pending: usize = self.pending.iter().map(|transfer| transfer.bytes).sum();
-        let all_bytes = limits.sum::<usize>() + pending;
+        let all_bytes =
+            (sum(|one| one.limit_bytes) + pending).saturating_sub(sum(|one| one.lent_bytes));
         let more_bytes = self.memory_bytes_max.saturating_sub(all_bytes) / shards_count;
         let excess_bytes = all_bytes.saturating_sub(self.memory_bytes_max);
         if more_bytes == 0 && excess_bytes == 0 {
             return false;
         }
-        // All lose the same fraction of what they have beyond the minimum.
+        // Beyond the minimum, all lose the same fraction of their free memory, and then of the rest.
         let least_bytes = self.memory_bytes_max / shards_count / KEPT_DIVISOR;
-        let beyond = |share: &Share| share.limit_bytes.saturating_sub(least_bytes) as u128;
-        let all_beyond: u128 = self.shares.iter().map(beyond).sum();
+        let beyond = |share: &Share| share.limit_bytes.saturating_sub(least_bytes);
+        let free = |share: &Share| share.free_bytes.min(beyond(share));
+        let all_free: usize = self.shares.iter().map(free).sum();
+        let all_used = self.shares.iter().map(beyond).sum::<usize>() - all_free;
+        let free_lost = excess_bytes.min(all_free);
         for (place, share) in self.shares.iter().enumerate() {
-            let lost = (excess_bytes as u128 * beyond(share)).div_ceil(all_beyond.max(1));
-            let lost = usize::try_from(lost).unwrap_or(usize::MAX);
+            let lost = part_of(free_lost, free(share), all_free)
+                + part_of(
+                    excess_bytes - free_lost,
+                    beyond(share) - free(share),
+                    all_used,
+                );
             // A shard that is in use is changed at the next tick.
             engines.with(place, |cache| {
                 cache.set_memory_bytes_max((limit_of(cache) + more_bytes).saturating_sub(lost));
@@ -211,6 +219,12 @@ impl Balancer {
         }
         shares
     }
+}
+
+/// The fraction `own / all` of `bytes`, rounded up.
+fn part_of(bytes: usize, own: usize, all: usize) -> usize {
+    let part = (bytes as u128 * own as u128).div_ceil(all.max(1) as u128);
+    usize::try_from(part).expect("no more than all")
 }
 
 fn limit_of(cache: &Cache) -> usize {

@@ -408,6 +408,62 @@ fn memory_follows_a_limit_that_changes() {
     }
 }
 
+fn is_kept(walk: &Walk, key: u64) -> bool {
+    let bytes = key.to_le_bytes();
+    let cache = &walk.caches.0[walk.place(key)];
+    cache.peek(&walk.key(&bytes), walk.now()).is_some()
+}
+
+/// Free memory that is resident is returned in small steps, which the borrower must wait for.
+#[test]
+fn a_loan_is_not_repaid_with_its_own_value_while_memory_is_free() {
+    let mut walk = Walk::new(Setup {
+        limit: 64 * MIB,
+        shards_count: 2,
+        value_bytes_max: 64 * MIB,
+        eviction: Eviction::Lru,
+    });
+    for number in 0..70_000 {
+        walk.set((number << 8) | (number % 2), 1_000, None);
+    }
+    walk.caches.0.iter_mut().for_each(Cache::flush);
+    walk.pass(1_000.0);
+    walk.set(0, 40 * MIB, None);
+    walk.pass(2_000.0);
+    assert!(is_kept(&walk, 0));
+    assert_eq!(walk.lent_bytes(), 0);
+}
+
+#[test]
+fn a_lower_limit_evicts_nothing_that_fits() {
+    let mut walk = Walk::new(Setup {
+        limit: 512 * MIB,
+        shards_count: 2,
+        value_bytes_max: 64 * MIB,
+        eviction: Eviction::Lru,
+    });
+    walk.set(0, 60 * MIB, None);
+    walk.setup.limit = 80 * MIB;
+    walk.balancer.set_memory_bytes_max(80 * MIB);
+    walk.pass(1_000.0);
+    assert!(is_kept(&walk, 0));
+    assert_eq!(walk.lent_bytes(), 0);
+}
+
+#[test]
+fn the_ghost_of_s3_fifo_shrinks_with_the_limit() {
+    let mut walk = Walk::new(Setup {
+        limit: 1_024 * MIB,
+        shards_count: 2,
+        value_bytes_max: MIB,
+        eviction: Eviction::S3Fifo,
+    });
+    walk.balancer.set_memory_bytes_max(16 * MIB);
+    walk.pass(1_000.0);
+    (0..10).for_each(|number| walk.set((number << 8) | (number % 2), MIB, None));
+    assert_eq!(walk.caches.0.iter().map(Cache::len).sum::<usize>(), 10);
+}
+
 /// The shard is not lent memory that the others cannot free.
 #[test]
 fn where_nothing_may_go_one_shard_gets_what_is_free_and_no_more() {
