@@ -10,7 +10,7 @@ import struct
 import sys
 import time
 
-from checks import check, parallel, still_serves
+from checks import Context, check, parallel, still_serves
 from harness import require
 from resp import Closed, Connection, ErrorReply, encode
 
@@ -327,6 +327,21 @@ def transaction_across_a_closing_pipeline(context):
             require(not end.partial, f"after QUIT: {end.partial}")
         with Connection(server.port) as other:
             require(other.call("GET", KEYS[0]) == b"1", "a queued SET was run")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def replies_are_bounded(context: Context) -> None:
+    """Beyond the limit for a client's buffers, reads of a transaction get an error. Its writes are executed."""
+    too_long, value = "ERR reply is too long", bytes(10_000)
+    with (context.serve(max_memory="512MiB", client_output_buffer_limit="64MiB") as server,
+          Connection(server.port, timeout=30) as link):
+        link.ok("SET", "k", value)
+        for reads in [("DUMP", "k")] * 8000, [("MGET", *["k"] * 8000)]:
+            *replies, _, written = execute(link, [*reads, ("SELECT", 1), ("INCR", "n")])
+            replies = replies if len(reads) > 1 else replies[0]
+            require(len(replies) == 8000 and 6000 < replies.index(too_long) < 7000, "about 64 MiB are sent")
+            require(written == link.ok("DEL", "n") == 1, f"the write is made in its database: {written}")
+            link.ok("SELECT", 0)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,9 @@ use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
 use fulmar_shard::session::ClientState;
-use fulmar_shard::{Databases, Now, Outcome, Placement, Shard, ShardSet, ValueSink};
+use fulmar_shard::{
+    Databases, Now, Outcome, Placement, QUEUE_BYTES_MAX, Shard, ShardSet, ValueSink,
+};
 
 use crate::pubsub::publisher::Publisher;
 use crate::script::{Started, Suspended};
@@ -47,6 +49,11 @@ impl ShardSet for HeldShards<'_, '_> {
         };
         self.database = database;
         outcome
+    }
+
+    fn reply_bytes_max(&self) -> usize {
+        let config = &self.publisher.process.config;
+        config.client_buffer_bytes_max.max(QUEUE_BYTES_MAX)
     }
 
     fn has_suspended_script(&self) -> bool {

@@ -227,6 +227,10 @@ impl ReplySink for RespSink<'_> {
 }
 
 impl ValueSink for RespSink<'_> {
+    fn copied_bytes(&self) -> usize {
+        self.encoder.position()
+    }
+
     fn takes_leases(&self) -> bool {
         true
     }

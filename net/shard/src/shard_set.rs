@@ -47,6 +47,11 @@ pub trait ShardSet {
         Outcome::Failed
     }
 
+    /// Beyond this many bytes in the buffer, a command or transaction that is executed in one piece reads no more values.
+    fn reply_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Whether the last script was left unfinished, and has no reply yet. Its transaction must wait for it.
     fn has_suspended_script(&self) -> bool {
         false

@@ -19,7 +19,7 @@
 use std::ops::Range;
 
 use fulmar_engine::Database;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope};
+use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Scope};
 use fulmar_protocol::command::{Argv, Command, ConnectionCommand, StagedArgument};
 use fulmar_protocol::{CommandError, ReplySink};
 
@@ -370,7 +370,7 @@ impl Transaction {
         if executed.is_empty() {
             reply.array(rest.len());
         }
-        let mut args = Vec::new();
+        let (mut args, bytes_max) = (Vec::new(), shards.reply_bytes_max());
         let last = executed.last();
         let (mut args_start, mut staged_start) =
             last.map_or((0, 0), |last| (last.args_end, last.staged_end));
@@ -388,7 +388,10 @@ impl Transaction {
                 staged: &self.queue.staged[staged.clone()],
             };
             let chains = &mut self.chains[staged];
-            let permitted = replay.permit(queued.spec, &args);
+            let permitted = match reply.copied_bytes() > bytes_max && may_reply_much(queued.spec) {
+                true => Err(CommandError::ReplyTooLong),
+                false => replay.permit(queued.spec, &args),
+            };
             match permitted.and_then(|()| Command::parse(queued.spec, argv)) {
                 Ok(Command::Data(command)) => {
                     let outcome = execute(&command, shards, chains, now, reply);
@@ -422,6 +425,15 @@ impl Transaction {
         self.needed = None;
         self.executed_count = 0;
         self.queue.clear();
+    }
+}
+
+/// Whether repeating a command can make a reply of any length. `GETDEL` and the like return a value only once.
+fn may_reply_much(spec: &CommandSpec) -> bool {
+    match spec.scope {
+        Scope::Connection => !spec.flags.contains(Flags::FAST),
+        Scope::Script => true,
+        _ => !spec.is_write() || spec.id == CommandId::GetEx,
     }
 }
 

@@ -22,6 +22,11 @@ pub struct Leased {
 
 /// A sink that can send long values without a copy.
 pub trait ValueSink: ReplySink {
+    /// The bytes of all replies in its buffer; 0 if it limits them itself.
+    fn copied_bytes(&self) -> usize {
+        0
+    }
+
     /// Whether [`bulk_leased`](Self::bulk_leased) may be called.
     fn takes_leases(&self) -> bool {
         false
@@ -37,6 +42,11 @@ pub trait ValueSink: ReplySink {
 }
 
 /// This copies all values.
-impl ValueSink for resp::Encoder<'_> {}
+impl ValueSink for resp::Encoder<'_> {
+    fn copied_bytes(&self) -> usize {
+        self.position()
+    }
+}
+
 /// This copies all values, since it escapes them.
 impl ValueSink for http::Encoder<'_> {}

@@ -132,6 +132,9 @@ pub enum CommandError {
     /// More than the node queues for one connection.
     #[error("ERR transaction is too large")]
     TransactionTooLarge,
+    /// The replies before this one take too much memory.
+    #[error("ERR reply is too long")]
+    ReplyTooLong,
     /// Said once to a connection that is then closed.
     #[error("ERR max number of clients reached")]
     TooManyClients,

@@ -110,8 +110,13 @@ impl Context<'_> {
     }
 
     pub(super) fn get_each(&mut self, keys: &[&[u8]]) {
-        let time = self.now.time;
-        self.for_each_key(keys, |shard, key, reply| reply_get(shard, key, time, reply));
+        let (time, bytes_max) = (self.now.time, self.shards.reply_bytes_max());
+        self.for_each_key(keys, |shard, key, reply| {
+            match reply.copied_bytes() > bytes_max {
+                true => reply.error(&CommandError::ReplyTooLong),
+                false => reply_get(shard, key, time, reply),
+            }
+        });
     }
 
     pub(super) fn str_len(&mut self, key: &[u8]) -> Result<(), CommandError> {
