@@ -62,6 +62,10 @@ impl Cache {
             *ghost = Ghost::new(self.config.memory_bytes_max);
             self.side_bytes = Self::side_bytes_for(&self.config);
         }
+        self.fit_limit();
+    }
+
+    fn fit_limit(&mut self) {
         self.fit_budget();
         self.slab
             .keep_reserve(self.reserve_count(self.slab.resident_max()));
@@ -78,7 +82,9 @@ impl Cache {
         let bytes = LOAN_BYTES.min(self.growth_bytes());
         let is_lent = bytes > 0 && self.lender.as_mut().is_some_and(|lender| lender(bytes));
         if is_lent {
-            self.set_memory_bytes_max(self.config.memory_bytes_max + bytes);
+            // All of it is for items, so the ghost must not grow.
+            self.config.memory_bytes_max += bytes;
+            self.fit_limit();
         }
         is_lent
     }
