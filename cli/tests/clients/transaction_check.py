@@ -337,7 +337,9 @@ def replies_are_bounded(context: Context) -> None:
           Connection(server.port, timeout=30) as link):
         link.ok("SET", "k", value)
         for reads in [("DUMP", "k")] * 8000, [("MGET", *["k"] * 8000)]:
-            *replies, _, written = execute(link, [*reads, ("SELECT", 1), ("INCR", "n")])
+            writes = [("SELECT", 1), ("SET", "n", 5), ("GETSET", "n", 0), ("INCR", "n")]
+            *replies, _, _, old, written = execute(link, reads + writes)
+            require(old == too_long, f"GETSET: {old!r}")
             replies = replies if len(reads) > 1 else replies[0]
             require(len(replies) == 8000 and 6000 < replies.index(too_long) < 7000, "about 64 MiB are sent")
             require(written == link.ok("DEL", "n") == 1, f"the write is made in its database: {written}")

@@ -20,7 +20,10 @@ use std::ops::Range;
 
 use fulmar_engine::Database;
 use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Scope};
-use fulmar_protocol::command::{Argv, Command, ConnectionCommand, StagedArgument};
+use fulmar_protocol::command::{
+    Argv, Command, ConnectionCommand, DataCommand, SetReply, StagedArgument,
+};
+use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
 
 use crate::{
@@ -388,11 +391,19 @@ impl Transaction {
                 staged: &self.queue.staged[staged.clone()],
             };
             let chains = &mut self.chains[staged];
-            let permitted = match reply.copied_bytes() > bytes_max && may_reply_much(queued.spec) {
+            let is_full = reply.copied_bytes() > bytes_max;
+            let permitted = match is_full && may_reply_much(queued.spec) {
                 true => Err(CommandError::ReplyTooLong),
                 false => replay.permit(queued.spec, &args),
             };
             match permitted.and_then(|()| Command::parse(queued.spec, argv)) {
+                Ok(Command::Data(command)) if is_full && returns_value(&command) => {
+                    let mut dropped = Vec::new();
+                    let mut sink = Encoder::new(&mut dropped, RespVersion::Resp2);
+                    execute(&command, shards, chains, now, &mut sink);
+                    reply.error(&CommandError::ReplyTooLong);
+                    replay.count(queued.spec.id, Outcome::Failed);
+                }
                 Ok(Command::Data(command)) => {
                     let outcome = execute(&command, shards, chains, now, reply);
                     replay.note_executed(queued.spec, &args);
@@ -428,12 +439,26 @@ impl Transaction {
     }
 }
 
-/// Whether repeating a command can make a reply of any length. `GETDEL` and the like return a value only once.
+/// Whether a command is left out once the reply is too long: a script, or one that changes nothing.
 fn may_reply_much(spec: &CommandSpec) -> bool {
     match spec.scope {
-        Scope::Connection => !spec.flags.contains(Flags::FAST),
+        // Those that scripts can't call change the connection or the server.
+        Scope::Connection => {
+            !spec.flags.contains(Flags::FAST) && !spec.flags.contains(Flags::NO_SCRIPT)
+        }
         Scope::Script => true,
-        _ => !spec.is_write() || spec.id == CommandId::GetEx,
+        _ => !spec.is_write(),
+    }
+}
+
+/// Whether a write replies with a value.
+fn returns_value(command: &DataCommand<'_>) -> bool {
+    match command {
+        DataCommand::Set(set) => set.reply == SetReply::Old,
+        command => matches!(
+            command,
+            DataCommand::GetDel { .. } | DataCommand::GetEx { .. }
+        ),
     }
 }
 

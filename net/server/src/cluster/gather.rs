@@ -14,9 +14,9 @@ pub(crate) use queue::QueuePart;
 use std::collections::BTreeMap;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
-use fulmar_protocol::ReplySink;
 use fulmar_protocol::command::table::{CommandId, CommandSpec};
 use fulmar_protocol::resp::{Token, next_token};
+use fulmar_protocol::{CommandError, ReplySink};
 
 use super::forwards::{FORWARD_MS_MAX, Failure, Reply};
 use super::view::{Owner, View};
@@ -375,11 +375,12 @@ fn shares_by_owner<'a>(spec: &CommandSpec, args: &[&'a [u8]], view: &View) -> Ve
     shares
 }
 
-/// Writes a bulk string or null.
+/// Writes a bulk string, null, or the error for a value beyond the limit of a reply.
 fn put(token: Token<'_>, sink: &mut dyn ReplySink) -> Option<()> {
     match token {
         Token::Bulk(bytes) => sink.bulk(bytes),
         Token::Null => sink.null(),
+        Token::Error(text) => sink.error(&CommandError::script(text)),
         _ => return None,
     }
     Some(())
