@@ -27,7 +27,7 @@ use crate::backend::ConnectionId;
 /// A link with this many waiting bytes, including those being sent, accepts no more frames.
 pub(crate) const LINK_BYTES_MAX: usize = 4 << 20;
 /// The same for published messages.
-const PUBLISHED_BYTES_MAX: usize = 32 << 20;
+pub(crate) const PUBLISHED_BYTES_MAX: usize = 32 << 20;
 /// TCP waits a second before it resends the packet that opens a connection. So after this time another socket is
 /// connected beside the first, up to this many.
 const CONNECT_AGAIN_MS: u64 = 100;

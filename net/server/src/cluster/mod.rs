@@ -65,7 +65,7 @@ pub(crate) use forwards::{
 pub(crate) use gather::{Gather, LAST_TRY_MS, MergedReply, QueuePart, SubCommand};
 pub(crate) use greeting::{AuthenticatedNode, Greeter, Refusal, Welcome};
 pub(crate) use lateness::Lateness;
-pub(crate) use links::{LinkAction, LinkName, Remote, socket_for};
+pub(crate) use links::{LinkAction, LinkName, PUBLISHED_BYTES_MAX, Remote, socket_for};
 pub use prepare::ClusterStartError;
 pub(crate) use prepare::Prepared;
 pub(crate) use relays::Passed;

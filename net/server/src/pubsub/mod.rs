@@ -34,6 +34,7 @@ use self::patterns::Patterns;
 pub(crate) use self::subscribers::shrink;
 use self::subscribers::{ByName, Subscribers};
 use crate::clients::Registration;
+use crate::cluster::PUBLISHED_BYTES_MAX;
 use crate::locks::lock;
 use crate::pushes::{Push, Pushes};
 
@@ -184,9 +185,13 @@ impl PubSub {
 
     /// Publishes a message at the other nodes, too, when this core's turn is over.
     fn publish_remotely(&self, core: usize, message: &Publication<'_>) {
+        let mut outgoing = lock(&self.outgoing[core]);
+        // A script can publish any amount in one turn. No link would take more.
+        if outgoing.len() >= PUBLISHED_BYTES_MAX {
+            return;
+        }
         let mut bytes = Vec::with_capacity(message.channel.len() + message.message.len() + 8);
         message.encode(&mut bytes);
-        let mut outgoing = lock(&self.outgoing[core]);
         let mut encoder = node::Encoder::new(&mut outgoing);
         let mut parts = bytes.chunks(node::PUBLISHED_BYTES_MAX).peekable();
         while let Some(part) = parts.next() {

@@ -3,7 +3,7 @@
 use super::Parsed;
 use crate::command::table::CommandId as Id;
 use crate::command::{ChannelKind, CommandError, PubSubCommand, Publication};
-use crate::resp::ARGUMENT_BYTES_MAX;
+use crate::resp::{ARGUMENT_BYTES_MAX, FRAME_BYTES_MAX};
 
 pub(super) fn parse<'a>(id: Id, args: &'a [&'a [u8]]) -> Parsed<PubSubCommand<'a>> {
     let names = args.get(1..).unwrap_or_default();
@@ -19,6 +19,12 @@ pub(super) fn parse<'a>(id: Id, args: &'a [&'a [u8]]) -> Parsed<PubSubCommand<'a
         // Only the message may be long. Matching a channel takes its length times that of the pattern.
         (Id::Publish | Id::SPublish, &[_, channel, _]) if channel.len() > ARGUMENT_BYTES_MAX => {
             return Err(CommandError::ArgumentTooLong);
+        }
+        // A script can pass a longer value than a client, but other nodes would refuse it.
+        (Id::Publish | Id::SPublish, &[_, channel, message])
+            if channel.len() + message.len() > FRAME_BYTES_MAX =>
+        {
+            return Err(CommandError::CommandTooLarge);
         }
         (Id::Publish | Id::SPublish, &[_, channel, message]) => {
             PubSubCommand::Publish(Publication {
