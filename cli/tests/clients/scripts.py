@@ -813,6 +813,15 @@ def in_a_cluster(context):
         loaded = "return redis.call('strlen', KEYS[1])"
         equal(links[0].call("SCRIPT", "LOAD", loaded), cases.sha(loaded).encode())
         equal({links[0].call("EVALSHA", cases.sha(loaded), 1, key) for key in keys[100:]}, {4}, "a loaded script")
+        for number, some in enumerate(([key] for key in keys[100:110]), 1):
+            for queued in some, keys[110:120]:
+                digest = links[0].ok("SCRIPT", "LOAD", f"{loaded} -- {number} {len(queued)}")
+                equal(set(execute(links[0], [("EVALSHA", digest, 1, key) for key in queued])), {4}, "a loaded script in MULTI")
+        # A replica answers scripts that only read, also long ones.
+        replica = next(replicas[0] for first, last, _, replicas in cluster.map() if first <= slot_of(keys[0]) <= last)
+        with Connection(replica.replica_port) as link:
+            for script in read, f"for i = 1, 3e6 do end {read}":
+                equal(link.call("EVAL_RO", script, 1, keys[0]), values[0], "at a replica")
         # Several keys.
         here, there = keys[0], next(key for key in keys if owners[key] is not owners[keys[0]])
         both = "return {redis.call('get', KEYS[1]), redis.call('get', KEYS[2])}"
@@ -874,6 +883,23 @@ def long_ones_in_a_cluster(context):
             reply = str(runner.reply())
             require("it delayed a failover" in reply, reply)
         cluster.wait_ready(40, nodes=[other, owner])
+
+
+@check(timeout=60, shards=(1,), dispatch=("borrow",), only="fulmar")
+def wait_covers_undeclared_keys(context: Context) -> None:
+    """WAIT does not confirm a script's write that no replica has."""
+    with Cluster(context, 2) as cluster:
+        owner, replica = cluster.nodes
+        owners = cluster.slots()
+        key = next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is owner)
+        with owner.connect() as link:
+            replica.pause()
+            try:
+                link.ok("EVAL", "return redis.call('set', ARGV[1], 'v')", 0, key)
+                equal(link.call("WAIT", 1, 50), 0)
+            finally:
+                replica.resume()
+            equal(link.call("WAIT", 1, 10_000), 1)
 
 
 @check(timeout=60, shards=(2,), only="fulmar")

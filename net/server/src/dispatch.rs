@@ -429,6 +429,7 @@ impl<'n> Dispatcher<'n> {
             database: Database::FIRST,
             publisher: self.publisher(),
             client,
+            allows_stale: false,
             may_suspend: false,
             long_since_us: None,
             suspended: None,

@@ -23,6 +23,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) publisher: Publisher<'n>,
     /// The client whose rights limit the commands of scripts; `None`: they are not limited.
     pub(crate) client: Option<&'t ClientState>,
+    /// Scripts may read the values of replicas.
+    pub(crate) allows_stale: bool,
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
     pub(crate) suspended: Option<Box<Suspended>>,

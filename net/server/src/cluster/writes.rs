@@ -1,17 +1,19 @@
 //! The writes of a connection, for WAIT: in which ranges they were, and whether they may be lost.
 //!
 //! Positions in the log are not kept, because WAIT waits for all earlier writes to these ranges, whichever
-//! client made them. This takes 280 bytes for a connection that writes, however much, and none for one that
+//! client made them. This takes about 300 bytes for a connection that writes, however much, and none for one that
 //! only reads.
 
 use fulmar_cluster::{Epoch, Range, RangeSet};
 
-use super::view::View;
+use super::view::{Owner, View};
 
 /// The writes of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Writes {
     ranges: RangeSet,
+    /// The nodes whose ranges in `epoch` are all among these, which spares most scripts a pass over all ranges.
+    whole_nodes: Vec<Owner>,
     /// Up to this epoch no such write was lost.
     epoch: Epoch,
     /// Some writes went to a primary that died before they were acknowledged, or that the cluster had not
@@ -25,6 +27,7 @@ impl Writes {
     pub(crate) fn new(view: &View) -> Self {
         Self {
             ranges: RangeSet::EMPTY,
+            whole_nodes: Vec::new(),
             epoch: view.topology().epoch(),
             is_lost: false,
             is_reported: false,
@@ -46,6 +49,17 @@ impl Writes {
         self.is_lost |= topology.branch().is_some();
     }
 
+    /// The same for a script that may write to any range of a node.
+    pub(crate) fn note_node(&mut self, owner: Owner, view: &View) {
+        let is_current = !self.is_reported && self.epoch == view.topology().epoch();
+        if !is_current || !self.whole_nodes.contains(&owner) {
+            let ranges = Range::all().filter(|&range| view.owner(range) == owner);
+            ranges.for_each(|range| self.note(range, view));
+            self.whole_nodes.retain(|&other| other != owner);
+            self.whole_nodes.push(owner);
+        }
+    }
+
     /// Checks whether the writes are still valid in `view`.
     #[cold]
     pub(crate) fn follow(&mut self, view: &View) {
@@ -55,6 +69,7 @@ impl Writes {
             self.is_lost |= self.ranges.iter().any(is_broken);
         }
         self.epoch = view.topology().epoch();
+        self.whole_nodes.clear();
     }
 
     /// The ranges that WAIT must check.

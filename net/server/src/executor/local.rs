@@ -100,6 +100,7 @@ impl<'a> Call<'a> {
         sink: &mut dyn ValueSink,
     ) -> Executed {
         let mut shards = dispatcher.shards(tokens, self.client);
+        shards.allows_stale = self.allows_stale;
         execute(self.command, &mut shards, &mut [], dispatcher.now(), sink)
     }
 }

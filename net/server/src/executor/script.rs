@@ -38,7 +38,7 @@ impl Call<'_> {
             return Outcome::Busy;
         }
         let mut held = dispatcher.shards(context.tokens, self.client);
-        held.database = database;
+        (held.database, held.allows_stale) = (database, self.allows_stale);
         let replied = context.output.writer().len();
         let started = with_sink(form, context.output.replies(), |sink| {
             let scripts = &dispatcher.process().scripts;

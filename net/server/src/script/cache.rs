@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fulmar_protocol::command::{Eval, ScriptCommand};
+use fulmar_protocol::command::table::{CommandId, CommandSpec, lookup};
+use fulmar_protocol::command::{Argv, Command, DataCommand, Eval, ScriptCommand};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::{Digest, DigestMap, declares_all_keys};
 use fulmar_shard::{Placement, Route, ShardMask};
@@ -81,7 +82,7 @@ impl Scripts {
     }
 
     /// The text of a cached script.
-    pub(crate) fn text(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
+    pub(super) fn text(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
         let digest = Digest::parse(digest)?;
         let known = lock(&self.known);
         known.texts.get(&digest).map(|text| Arc::clone(&text.bytes))
@@ -105,6 +106,31 @@ impl Scripts {
                 declares_all_keys: known.or_else(examine)?,
             })
         })
+    }
+
+    /// Whether the script of this command is known to use only the keys that it declares.
+    pub(crate) fn uses_only_declared_keys(
+        &self,
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+    ) -> bool {
+        let command = Command::parse(spec, Argv { args, staged: &[] });
+        let Ok(Command::Data(DataCommand::Eval(eval))) = command else {
+            return false;
+        };
+        self.identify(&eval)
+            .is_some_and(|one| one.declares_all_keys)
+    }
+
+    /// The name and the first argument with which EVALSHA is sent to another node, which may not know the script.
+    /// `None` for other commands and for unknown scripts.
+    pub(crate) fn spelled_out(&self, args: &[&[u8]]) -> Option<(&'static [u8], Arc<[u8]>)> {
+        let name = match lookup(args).ok()?.id {
+            CommandId::EvalSha => &b"EVAL"[..],
+            CommandId::EvalShaRo => b"EVAL_RO",
+            _ => return None,
+        };
+        Some((name, self.text(args[1])?))
     }
 
     /// The shards that a script needs: those of its keys, if it is known to use only these.

@@ -197,9 +197,12 @@ impl Caller<'_, '_, '_> {
             }
             return may_execute;
         };
-        let placement = self.shards.placement;
+        let (placement, access) = (
+            self.shards.placement,
+            Access::of(spec, self.shards.allows_stale),
+        );
         let shard = self.shards.tokens.shard(shard);
-        let may_execute = shard.can_serve(key.range(), Access::of(spec, false));
+        let may_execute = shard.can_serve(key.range(), access);
         if may_execute {
             let mut shard = Single::new(shard, Some(key), placement);
             execute(command, &mut shard, &mut [], self.now, reply);
@@ -220,7 +223,7 @@ impl Caller<'_, '_, '_> {
 
     /// Whether this node may execute a command on these keys.
     fn has_keys(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let access = Access::of(spec, false);
+        let access = Access::of(spec, self.shards.allows_stale);
         spec.keys_in(args).all(|key| {
             let (shard, key) = self.shards.locate(key);
             shard.can_serve(key.range(), access)

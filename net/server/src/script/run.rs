@@ -88,6 +88,7 @@ impl Scripts {
             switch: self.watchdog.register(switch),
             now,
             database: shards.database,
+            allows_stale: shards.allows_stale,
         }))
     }
 }

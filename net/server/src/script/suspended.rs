@@ -33,6 +33,7 @@ pub(crate) struct Suspended {
     pub(crate) now: Now,
     /// The database that it has selected.
     pub(super) database: Database,
+    pub(super) allows_stale: bool,
     /// Its client and its declared keys, if that client uses tracking.
     pub(crate) tracking: Option<TrackingClient>,
     pub(super) tracked_keys: Vec<Box<[u8]>>,
@@ -72,7 +73,7 @@ impl Suspended {
         if let Some(error) = self.ending(process) {
             self.interpreter.abort(error);
         }
-        shards.database = self.database;
+        (shards.database, shards.allows_stale) = (self.database, self.allows_stale);
         let keys: Vec<&[u8]> = self.tracked_keys.iter().map(|key| &**key).collect();
         let mut caller = Caller {
             shards,

@@ -37,7 +37,8 @@ impl RespSession {
             return Some(self.refuse_queue(&CommandError::TryAgain, context));
         }
         let mut gather = Gather::new(CommandId::Exec, since);
-        let Some(parts) = gather.split_queue(&self.transaction.commands(), &view, now) else {
+        let split = |queue: &[Vec<&[u8]>]| gather.split_queue(queue, &view, now);
+        let Some(parts) = self.with_portable_queue(context.dispatcher, split) else {
             return Some(self.refuse_queue(&CommandError::TransactionTooLarge, context));
         };
         let (version, user) = (self.client.version(), self.script_user());

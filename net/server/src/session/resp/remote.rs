@@ -66,18 +66,10 @@ impl RespSession {
         let mode = self.client_mode();
         let view = context.dispatcher.nodes()?.view()?;
         let route = route_in_cluster(spec, argv.args, view, mode);
-        if let (DataCommand::Eval(eval), ClusterRoute::Forward(_)) = (command, route)
-            && eval.is_digest
-            && let Some(text) = context.dispatcher.process().scripts.text(eval.script)
+        if let (DataCommand::Eval(_), ClusterRoute::Forward(_)) = (command, route)
+            && let Some((name, text)) = context.dispatcher.process().scripts.spelled_out(argv.args)
         {
-            // The other node may not know the script.
-            let mut args = argv.args.to_vec();
-            args[0] = if eval.may_write {
-                b"EVAL"
-            } else {
-                &b"EVAL_RO"[..]
-            };
-            args[1] = &text;
+            let args = [&[name, &text], &argv.args[2..]].concat();
             let argv = Argv {
                 args: &args,
                 staged: &[],

@@ -6,7 +6,7 @@ use fulmar_cluster::{Range, Slot};
 use fulmar_protocol::acl::User;
 use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope, lookup};
 use fulmar_protocol::command::{Argv, CommandError};
-use fulmar_shard::StagedChain;
+use fulmar_shard::{QUEUE_BYTES_MAX, StagedChain};
 
 use super::remote::with_values;
 use super::{Context, RespSession, release};
@@ -129,6 +129,25 @@ impl RespSession {
         has_script.then(|| Arc::clone(&client.user))
     }
 
+    /// Calls `encode` with the queued commands as other nodes need them: with the texts of their scripts.
+    pub(super) fn with_portable_queue<R>(
+        &self,
+        dispatcher: &Dispatcher<'_>,
+        encode: impl FnOnce(&[Vec<&[u8]>]) -> Option<R>,
+    ) -> Option<R> {
+        let mut commands = self.transaction.commands();
+        let scripts = &dispatcher.process().scripts;
+        let spell = |(place, args): (usize, &Vec<&[u8]>)| Some((place, scripts.spelled_out(args)?));
+        let texts: Vec<_> = commands.iter().enumerate().filter_map(spell).collect();
+        if texts.iter().map(|(_, (_, text))| text.len()).sum::<usize>() > QUEUE_BYTES_MAX {
+            return None;
+        }
+        for (place, (name, text)) in &texts {
+            commands[*place][..2].copy_from_slice(&[name, text]);
+        }
+        encode(&commands)
+    }
+
     /// Executes EXEC if the queue belongs to other nodes; `None` if it is executed here.
     pub(super) fn exec_remote(&mut self, context: &mut Context<'_, '_>) -> Option<Outcome> {
         if self.is_queue_split {
@@ -153,7 +172,7 @@ impl RespSession {
         if !context.dispatcher.nodes_mut()?.has_room(1, context.id) {
             return Some(Outcome::Wait);
         }
-        let Some(args) = encode_transaction(&self.transaction.commands()) else {
+        let Some(args) = self.with_portable_queue(context.dispatcher, encode_transaction) else {
             return Some(self.refuse_queue(&CommandError::TransactionTooLarge, context));
         };
         self.note_writes(CommandId::Exec.spec(), &[], context);

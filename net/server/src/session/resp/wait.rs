@@ -19,6 +19,7 @@ use crate::cluster::{Acknowledgements, Destination, Forward, Owner, Reply, Targe
 use crate::dispatch::Outcome;
 use crate::message::ReplyForm;
 use crate::pending::Pending;
+use crate::script::cache::Scripts;
 
 /// How long another node may take to answer one request.
 const REQUEST_MS_MAX: u64 = 2_000;
@@ -180,7 +181,7 @@ impl RespSession {
     /// Notes the writes of a command that is executed now or soon.
     pub(super) fn note_writes(
         &mut self,
-        spec: &CommandSpec,
+        spec: &'static CommandSpec,
         args: &[&[u8]],
         context: &Context<'_, '_>,
     ) {
@@ -188,17 +189,24 @@ impl RespSession {
             return;
         };
         let is_cluster_aware = self.client.is_cluster_client;
+        let scripts = &context.dispatcher.process().scripts;
         if spec.id == CommandId::Exec {
             let (writes, transaction) = (&mut self.writes, &self.transaction);
             transaction.visit_queue(|args| {
                 if let Ok(spec) = table::lookup(args)
                     && spec.is_write()
                 {
-                    note(writes, spec, args, view, is_cluster_aware);
+                    note(writes, (spec, args), view, scripts, is_cluster_aware);
                 }
             });
         } else if spec.is_write() {
-            note(&mut self.writes, spec, args, view, is_cluster_aware);
+            note(
+                &mut self.writes,
+                (spec, args),
+                view,
+                scripts,
+                is_cluster_aware,
+            );
         } else {
             return;
         }
@@ -218,9 +226,9 @@ impl RespSession {
 
 fn note(
     writes: &mut Option<Box<Writes>>,
-    spec: &CommandSpec,
-    args: &[&[u8]],
+    (spec, args): (&'static CommandSpec, &[&[u8]]),
     view: &View,
+    scripts: &Scripts,
     is_cluster_aware: bool,
 ) {
     let writes = writes.get_or_insert_with(|| Box::new(Writes::new(view)));
@@ -229,6 +237,10 @@ fn note(
         fulmar_cluster::Range::all()
             .filter(|&range| is_meant(range))
             .for_each(|range| writes.note(range, view));
+    }
+    if spec.scope == Scope::Script && !scripts.uses_only_declared_keys(spec, args) {
+        let first = spec.keys_in(args).next().map(fulmar_cluster::Range::of);
+        writes.note_node(first.map_or(Owner::Own, |range| view.owner(range)), view);
     }
     for key in spec.keys_in(args) {
         writes.note(fulmar_cluster::Range::of(key), view);
