@@ -902,6 +902,41 @@ def wait_covers_undeclared_keys(context: Context) -> None:
             equal(link.call("WAIT", 1, 10_000), 1)
 
 
+@check(timeout=90, shards=(1,), dispatch=("borrow",), only="fulmar")
+def a_long_one_ends_for_a_failover_that_others_decide(context: Context) -> None:
+    """Three of five nodes need no vote of the script's node, but that node must take over its share."""
+    with Cluster(context, 5) as cluster:
+        victim = cluster.nodes[-1]
+        heir = next(replicas[0] for _, _, primary, replicas in cluster.map() if primary is victim)
+        owners = cluster.slots()
+        key = next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is heir)
+        with heir.connect() as runner:
+            victim.kill()
+            time.sleep(0.5)
+            runner.send(encode("EVAL", "while true do end", 1, key))
+            wait_until(lambda: victim not in cluster.owners(heir), 20, "the script's node has the new topology")
+            heir.call("SCRIPT", "KILL")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_long_one_keeps_no_other_shard_paused(context: Context) -> None:
+    """A join can't take ranges from a script's node. Writes to that node's other shard go on meanwhile."""
+    with Cluster(context, 2) as cluster:
+        owner, owners = cluster.nodes[0], cluster.slots()
+        keys = [key for key in map(str, range(2000)) if owners[slot_of(key)] is owner]
+        held, free = ([key for key in keys if slot_of(key) // 8 % 2 == shard] for shard in (0, 1))
+        with owner.connect() as runner, owner.connect() as writer:
+            writer.ok("CONFIG", "SET", "script-time-limit", 0)
+            joiner = cluster.make_node()
+            joiner.start()
+            wait_until(lambda: joiner in cluster.owners(owner), 30, "primaries begin to move", 0.002)
+            runner.send(encode("EVAL", "while true do end", 1, held[-1]))
+            time.sleep(1)
+            wait_until(lambda: {writer.call("SET", key, 1) for key in free[::20]} == {b"OK"}, 15, "writes succeed")
+            for node in cluster.nodes:
+                node.call("SCRIPT", "KILL")
+
+
 @check(timeout=60, shards=(2,), only="fulmar")
 def a_long_one_holds_up_no_link(context):
     """During an endless script, forwarded commands reach the other shard; blocked ones are reported as not run."""

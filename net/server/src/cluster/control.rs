@@ -495,6 +495,11 @@ impl<'n> Control<'n> {
     // --- tasks on shards ---
 
     fn begin(&mut self, work: Work) {
+        if matches!(work, Work::Install(_) | Work::ResumeWrites) {
+            // A pause that waits for a long script's shard would keep the other shards paused.
+            self.tasks
+                .retain(|task| !matches!(task.work, Work::PauseWrites(..)));
+        }
         let shards = (0..self.process.config.shards).map(ShardIndex);
         self.tasks.push_back(Task {
             work,
@@ -515,7 +520,11 @@ impl<'n> Control<'n> {
             }
             !is_taken
         });
-        let is_waiting = !task.left.is_empty() && !self.silent.is_empty();
+        // The others may have removed the dead member without this node, which still has to seal its copies.
+        let is_seal = |one: &Task| matches!(one.work, Work::Seal { .. });
+        let is_failover =
+            !self.silent.is_empty() || is_seal(&task) || self.tasks.iter().any(is_seal);
+        let is_waiting = !task.left.is_empty() && is_failover;
         let watchdog = &self.process.scripts.watchdog;
         (watchdog.is_failover_waiting).store(is_waiting, Ordering::Relaxed);
         if !task.left.is_empty() {
