@@ -34,7 +34,7 @@ from functools import partial
 
 import generated_cases
 import script_cases
-from checks import check
+from checks import Context, check
 from harness import CheckFailed, require
 from resp import Closed, Connection, Expected, decode, encode
 
@@ -47,6 +47,7 @@ ESCAPES = {"r": b"\r", "n": b"\n", "t": b"\t", '"': b'"', "\\": b"\\"}
 MODES = ("sorted", "scan", "hello", "kind")
 HELLO_FIELDS_SHOWN = (b"proto", b"mode", b"role", b"modules")
 STALL_SECONDS = 0.2
+REPLY_SECONDS_MAX = 5
 FAILURES_SHOWN = 40
 
 
@@ -175,7 +176,7 @@ class Side:
     def connection(self, name):
         """The connection of that name, opened when first used."""
         if name not in self.connections:
-            connection = Connection(self.port, timeout=5)
+            connection = Connection(self.port, timeout=REPLY_SECONDS_MAX)
             self.connections[name] = connection
             if self.protocol == 3:
                 connection.ok("HELLO", 3)
@@ -249,14 +250,15 @@ def run_stepwise(case, referee, subject, protocol):
     return differences
 
 
-def run_undisturbed(case: Case, run: Callable[[], list[str]]) -> list[str]:
-    """The differences that `run` finds. They don't count if the machine stalled meanwhile, since TTLs then differ."""
-    seconds_max = STALL_SECONDS + sum(step.data / 1000 for step in case.steps if step.mode == "sleep")
-    for _ in range(3):
-        started = time.monotonic()
-        differences = run()
-        if not differences or time.monotonic() - started < seconds_max:
-            break
+def run_undisturbed(context: Context, case: Case, run: Callable[[], list[str]]) -> list[str]:
+    """The differences that `run` finds. It runs again if the machine stalled meanwhile, since TTLs then differ."""
+    started = time.monotonic()
+    differences = run()
+    seconds = time.monotonic() - started - sum(step.data / 1000 for step in case.steps if step.mode == "sleep")
+    # A reply that never comes takes the whole time-out, and is no stall.
+    if differences and STALL_SECONDS < seconds < REPLY_SECONDS_MAX:
+        context.note(f"once more after {seconds:.1f} s: {differences[0]}")
+        return run()
     return differences
 
 
@@ -291,8 +293,8 @@ def same_as_redis(context):
         differences = []
         for case in cases:
             for protocol in (2, 3):
-                differences += run_undisturbed(case, partial(run_stepwise, case, referee, subject, protocol))
-            differences += run_undisturbed(case, partial(run_pipelined, case, referee, subject, generator))
+                differences += run_undisturbed(context, case, partial(run_stepwise, case, referee, subject, protocol))
+            differences += run_undisturbed(context, case, partial(run_pipelined, case, referee, subject, generator))
         referee.end()
         subject.end()
     steps = sum(len(case.steps) for case in cases)

@@ -634,7 +634,7 @@ ENDLESS_STEPS = [line.strip() for line in r"""
 
 # Single steps that would take gigabytes, and a part of their replies. The key `long` has 4 MB.
 MANY = "local s, t = redis.call('get', 'long'), {} for i = 1, 500 do t[i] = s end "
-FILL = "local t = {} KEYS.left = t pcall(function() for i = 1, 1e9 do t[i] = ('x'):rep(1e6 + i) end end) "
+FILL = "local t = {} KEYS.left = t for i = 1, %d do t[i] = ('x'):rep(1e6 + i) end return 'filled'"
 HUGE_STEPS = [
     (MANY + "return struct.pack(('c0'):rep(500), unpack(t))", "not enough memory"),
     (MANY + "return cmsgpack.pack(t)", "not enough memory"),
@@ -646,7 +646,7 @@ HUGE_STEPS = [
     ("local t = {} for i = 1, 500 do t[i] = 'long' end return #redis.call('mget', unpack(t))", "not enough memory"),
     ("return cmsgpack.unpack(('\\1'):rep(8e6))", "too many return values"),
     # What it leaves in KEYS does not raise the limit for its next run.
-    *[(FILL + "return #t < 35 and 'limited'", "limited")] * 3,
+    *[(FILL % 25, "filled"), (FILL % 35, "not enough memory")] * 2,
     ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
     ("return " + "a or " * 1_000_000 + "a", "takes too much memory or time"),
 ]
