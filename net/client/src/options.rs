@@ -249,7 +249,7 @@ impl Options {
     ///
     /// The servers report changed keys. So another client's write becomes visible as soon as this message has
     /// come, which takes much less than a millisecond in one data centre. Writes of this client and its
-    /// clones are visible at once. If a [`Command`] writes several keys, this holds only for its first.
+    /// clones are visible at once. If a command writes several keys, this holds only for its first.
     /// If a connection is lost without notice, its values are dropped after up to
     /// [`ping_interval`](Self::ping_interval) and [`reply_timeout`](Self::reply_timeout).
     /// [`Command::at_primary`] always asks the server.
