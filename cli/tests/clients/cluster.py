@@ -11,6 +11,7 @@ What the nodes print and report is read here and nowhere else: `Node.is_ready`, 
 
 import binascii
 import contextlib
+import itertools
 import os
 import random
 import shutil
@@ -395,6 +396,11 @@ class Cluster:
     def owners(self, ask=None):
         """The nodes that own slots."""
         return sorted(set(self.slots(ask)) - {None}, key=lambda node: node.index)
+
+    def key_of(self, node: Node) -> str:
+        """A key whose primary is `node`."""
+        owners = self.slots()
+        return next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is node)
 
     def owner_of(self, key, ask=None):
         """The primary of a key's slot."""

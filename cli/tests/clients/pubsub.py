@@ -172,8 +172,7 @@ def messages_follow_writes(context: Context) -> None:
     """A message comes after the earlier writes of its pipeline, also if these are forwarded to a node that stalls."""
     with Cluster(context, 2, replicas=0) as cluster, contextlib.ExitStack() as stack:
         here, owner = cluster.nodes
-        owners = cluster.slots()
-        key = next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is owner)
+        key = cluster.key_of(owner)
         link, hearing = stack.enter_context(here.connect()), stack.enter_context(subscribe(here.port, "changed"))
         owner.pause()
         try:

@@ -256,11 +256,11 @@ def rate_limits(context):
             for name, key, arguments in (("window in ms", "ms", [2000]), ("points", "points", [1, 2])):
                 replies = [asks(name, key, *arguments) for _ in range(4)]
                 equal([count for count, _ in replies], [1, 2, 3, 4], name)
-                require(all(0 < left <= 2000 for _, left in replies), f"{name}: {replies}")
+                require(all(1000 < left <= 2000 for _, left in replies), f"{name}: {replies}")
             # 4 at once, then one each 2 s.
             replies = [asks("cell rate", "c", 4, 1, 2) for _ in range(5)]
             equal([reply[:2] for reply in replies], [[1, 3], [1, 2], [1, 1], [1, 0], [0, 0]], "the cell rate")
-            require(0 < float(replies[4][2]) <= 2, f"when to ask again: {replies[4]}")
+            require(1 < float(replies[4][2]) <= 2, f"when to ask again: {replies[4]}")
             require(5 <= link.call("TTL", f"c:{protocol}") <= 8, "its key lasts until all are allowed")
             # A window key without a TTL gets one.
             link.ok("SET", f"endless:{protocol}", 6)
@@ -869,8 +869,7 @@ def long_ones_in_a_cluster(context):
             "local last = ms() + ARGV[1] while ms() < last do end return 1")
     with Cluster(context, 3) as cluster:
         other, owner, victim = cluster.nodes
-        owners = cluster.slots()
-        key = next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is owner)
+        key = cluster.key_of(owner)
         with owner.connect() as runner, other.connect() as writer:
             writer.ok("SET", key, "first")
             runner.send(encode("EVAL", spin, 1, key, 200))
@@ -890,8 +889,7 @@ def wait_covers_undeclared_keys(context: Context) -> None:
     """WAIT does not confirm a script's write that no replica has."""
     with Cluster(context, 2) as cluster:
         owner, replica = cluster.nodes
-        owners = cluster.slots()
-        key = next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is owner)
+        key = cluster.key_of(owner)
         with owner.connect() as link:
             replica.pause()
             try:
@@ -908,8 +906,7 @@ def a_long_one_ends_for_a_failover_that_others_decide(context: Context) -> None:
     with Cluster(context, 5) as cluster:
         victim = cluster.nodes[-1]
         heir = next(replicas[0] for _, _, primary, replicas in cluster.map() if primary is victim)
-        owners = cluster.slots()
-        key = next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is heir)
+        key = cluster.key_of(heir)
         with heir.connect() as runner:
             victim.kill()
             time.sleep(0.5)

@@ -211,14 +211,15 @@ impl Walk {
         usize::from(key.to_le_bytes()[0])
     }
 
+    fn is_kept(&self, key: u64) -> bool {
+        let bytes = key.to_le_bytes();
+        let cache = &self.caches.0[self.place(key)];
+        cache.peek(&self.key(&bytes), self.now()).is_some()
+    }
+
     /// The share of a perfect LRU's bytes that is missing.
     fn shortfall(&self) -> f64 {
-        let now = self.now();
-        let missing = self.perfect.missing(|key| {
-            let bytes = key.to_le_bytes();
-            let named = self.key(&bytes);
-            self.caches.0[self.place(key)].peek(&named, now).is_some()
-        });
+        let missing = self.perfect.missing(|key| self.is_kept(key));
         missing as f64 / self.setup.limit as f64
     }
 
@@ -408,12 +409,6 @@ fn memory_follows_a_limit_that_changes() {
     }
 }
 
-fn is_kept(walk: &Walk, key: u64) -> bool {
-    let bytes = key.to_le_bytes();
-    let cache = &walk.caches.0[walk.place(key)];
-    cache.peek(&walk.key(&bytes), walk.now()).is_some()
-}
-
 /// Free memory that is resident is returned in small steps, which the borrower must wait for.
 #[test]
 fn a_loan_is_not_repaid_with_its_own_value_while_memory_is_free() {
@@ -430,7 +425,7 @@ fn a_loan_is_not_repaid_with_its_own_value_while_memory_is_free() {
     walk.pass(1_000.0);
     walk.set(0, 40 * MIB, None);
     walk.pass(2_000.0);
-    assert!(is_kept(&walk, 0));
+    assert!(walk.is_kept(0));
     assert_eq!(walk.lent_bytes(), 0);
 }
 
@@ -446,7 +441,7 @@ fn a_lower_limit_evicts_nothing_that_fits() {
     walk.setup.limit = 80 * MIB;
     walk.balancer.set_memory_bytes_max(80 * MIB);
     walk.pass(1_000.0);
-    assert!(is_kept(&walk, 0));
+    assert!(walk.is_kept(0));
     assert_eq!(walk.lent_bytes(), 0);
 }
 
