@@ -370,6 +370,7 @@ impl Cache {
         self.slab.set_meta(handle, meta);
         layout.write_key(&mut self.slab, handle, key.bytes());
         self.give_segments(handle, chain.segments);
+        Extensions::set_stamp(&mut self.slab, handle, meta, 0);
         self.write_version(handle, version);
         let old = self.find(key);
         self.publish(key, handle, old, deadline)

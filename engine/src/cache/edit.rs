@@ -1,9 +1,11 @@
 //! Changing part of a value: append, set_range.
 
+use std::num::NonZeroU128;
+
 use crate::cache::Cache;
 use crate::cache::chain::{Chain, Source};
 use crate::error::StoreError;
-use crate::item::{ItemValue, Layout, Meta};
+use crate::item::{Extensions, ItemValue, Layout, Meta};
 use crate::key::Key;
 use crate::slab::{ClassId, Handle};
 use crate::time::Time;
@@ -40,6 +42,26 @@ impl Cache {
             return Ok(self.value_len(old));
         }
         self.write_at(key, old, offset, bytes)
+    }
+
+    /// Labels the present state of a key's value, so that a change can name the state that it applies to. Does nothing
+    /// unless the value is a chain.
+    ///
+    /// A new or copied value has no stamp. A write in place keeps the old one, so the caller must replace it.
+    pub fn set_stamp(&mut self, key: &Key<'_>, stamp: NonZeroU128) {
+        let Some(handle) = self.find(key) else {
+            return;
+        };
+        let meta = self.slab.meta(handle);
+        if meta.has(Meta::CHAIN) {
+            Extensions::set_stamp(&mut self.slab, handle, meta, stamp.get());
+        }
+    }
+
+    /// Overwrites a chain's bytes from `offset` on, and ignores those behind its end.
+    pub fn chain_overwrite(&mut self, chain: &mut Chain, offset: usize, bytes: &[u8]) {
+        let inside = chain.len().saturating_sub(offset).min(bytes.len());
+        self.overwrite_segments(chain.segments, offset, &bytes[..inside]);
     }
 
     fn value_len(&self, found: Option<Handle>) -> usize {

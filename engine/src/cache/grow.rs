@@ -84,6 +84,8 @@ impl Cache {
         layout.write_key(&mut self.slab, new, key.bytes());
         let segments = Extensions::chain(&self.slab, handle, old);
         self.give_segments(new, segments);
+        let stamp = Extensions::stamp(&self.slab, handle, old);
+        Extensions::set_stamp(&mut self.slab, new, meta, stamp);
         self.write_version(new, version);
         let len = segments.len;
         let none = Segments {

@@ -129,6 +129,11 @@ impl Cache {
         })
     }
 
+    /// The whole value of a lease, even if its key has another one by now.
+    pub fn leased_value(&self, lease: &Lease) -> ItemValue<'_> {
+        ItemValue::new(&self.slab, lease.handle, self.slab.meta(lease.handle))
+    }
+
     /// Ends a lease. Frees the item if it has left the cache meanwhile and this was its last lease.
     ///
     /// # Panics

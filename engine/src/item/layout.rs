@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! byte  0      4          8      12
-//!       meta | previous | next | TTL 12 or 16 | chain 12 | version 8 | client flags 4
+//!       meta | previous | next | TTL 12 or 16 | chain 28 | version 8 | client flags 4
 //!            | long key 4 | key | value
 //!
 //! TTL:      wheel previous | wheel next | deadline u32 (ms modulo 2^32), or u64 in two words
-//! chain:    first segment | last segment | value length u32
+//! chain:    first segment | last segment | value length u32 | stamp 16
 //! long key: key length u32
 //!
 //! segment:  meta | previous | next | payload
@@ -25,7 +25,9 @@ const HEADER_BYTES: u8 = 12;
 const TTL_AT: usize = HEADER_BYTES as usize;
 const TTL_NEAR_BYTES: u8 = 12;
 const TTL_FAR_BYTES: u8 = 16;
-const CHAIN_BYTES: u8 = 12;
+const CHAIN_BYTES: u8 = 28;
+const STAMP_AT: usize = 12;
+const STAMP_BYTES: usize = 16;
 const VERSION_BYTES: u8 = 8;
 const CLIENT_FLAGS_BYTES: u8 = 4;
 const LONG_KEY_BYTES: usize = 4;
@@ -263,6 +265,17 @@ impl Extensions {
         slab.set_word(handle, at, chain.first.0);
         slab.set_word(handle, at + 4, chain.last.0);
         slab.set_word(handle, at + 8, chain.len as u32);
+    }
+
+    /// The stamp of a long value; 0 if it has none.
+    pub(crate) fn stamp(slab: &Slab, handle: Handle, meta: Meta) -> u128 {
+        let bytes = slab.bytes(handle, Self::chain_at(meta) + STAMP_AT, STAMP_BYTES);
+        u128::from_le_bytes(bytes.try_into().expect("16 bytes"))
+    }
+
+    pub(crate) fn set_stamp(slab: &mut Slab, handle: Handle, meta: Meta, stamp: u128) {
+        slab.bytes_mut(handle, Self::chain_at(meta) + STAMP_AT, STAMP_BYTES)
+            .copy_from_slice(&stamp.to_le_bytes());
     }
 
     /// The version, if the item was given one.

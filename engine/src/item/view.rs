@@ -1,5 +1,6 @@
 //! Items as readers see them: borrowed from the cache, copied nowhere.
 
+use std::num::NonZeroU128;
 use std::ops::Range;
 
 use crate::item::header::Meta;
@@ -63,6 +64,12 @@ impl<'a> Item<'a> {
     #[inline]
     pub fn version(&self) -> Option<Version> {
         Extensions::version(self.slab, self.handle, self.meta)
+    }
+
+    /// Its stamp, if `Cache::set_stamp` gave it one.
+    pub fn stamp(&self) -> Option<NonZeroU128> {
+        let is_long = self.meta.has(Meta::CHAIN);
+        NonZeroU128::new(is_long.then(|| Extensions::stamp(self.slab, self.handle, self.meta))?)
     }
 }
 
