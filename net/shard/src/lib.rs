@@ -29,6 +29,7 @@ mod counters;
 mod databases;
 mod digests;
 mod dump;
+mod edit;
 mod execute;
 mod f80;
 mod hot_keys;

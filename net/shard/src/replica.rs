@@ -1,15 +1,21 @@
-//! The replication of a shard, and the shard's items in the form that replication uses.
+//! The replication of a shard.
 //!
 //! Commands append to the log of writes ([`Shard::note_write`](crate::Shard)). Writes that other nodes send
 //! as primaries are applied through [`ShardStore`].
 
-use fulmar_cluster::Range;
-use fulmar_cluster::replication::{ItemView, Replication, StageId, Store};
-use fulmar_engine::{Cache, Chain, Expiry, Item, Key, KeyHasher, Time};
+mod changes;
+mod pins;
+mod store;
 
-use crate::changes::{Change, ChangeListener};
-use crate::watch::Watches;
+use fulmar_cluster::Range;
+use fulmar_cluster::replication::{Replication, Stamp};
+use fulmar_engine::{Cache, Chain, Key, KeyHasher};
+
 use crate::{Now, Shard};
+
+pub(crate) use changes::{ChangesEncoder, WRITE_HEADER_BYTES};
+use pins::Pins;
+pub use store::ShardStore;
 
 /// A shard's replication, and its state in the shard.
 pub(crate) struct Replica {
@@ -17,43 +23,46 @@ pub(crate) struct Replica {
     hasher: KeyHasher,
     /// Long values that are arriving, by the number of their stage.
     stages: Vec<Option<Chain>>,
+    pins: Pins,
 }
 
-/// A shard's items at one moment.
-pub struct ShardStore<'s> {
-    cache: &'s mut Cache,
-    watches: &'s mut Watches,
-    changes: Option<&'s ChangeListener>,
-    stages: &'s mut Vec<Option<Chain>>,
-    hasher: KeyHasher,
-    time: Time,
-    /// How long the changes that are being applied were on their way: the time to live of their keys is
-    /// shorter by this.
-    pub late_ms: u64,
+/// How a write is logged.
+#[derive(Clone, Copy)]
+pub(crate) enum Logged<'a> {
+    /// The key is gone, or its value is too short to have a stamp.
+    Short,
+    /// The key's whole value is sent, and may be long.
+    Whole,
+    /// These changes to the value with this stamp are sent.
+    Effect(Stamp, &'a [u8]),
 }
 
 impl Replica {
-    pub(crate) fn new(replication: Replication, hasher: KeyHasher) -> Self {
-        Self {
-            replication,
-            hasher,
-            stages: Vec::new(),
-        }
-    }
-
     /// Not inlined, since it would make the code of every write larger, and a single node does not need it.
     #[inline(never)]
-    pub(crate) fn log_change(&mut self, key: &Key<'_>, now: Now) {
-        let range = Range::from_index(key.range()).expect("the engine has the cluster's ranges");
-        self.replication
-            .log_change(range, key.bytes(), now.cluster_time());
+    pub(crate) fn log_write(
+        &mut self,
+        cache: &mut Cache,
+        key: &Key<'_>,
+        logged: Logged<'_>,
+        now: Now,
+    ) {
+        let (range, bytes, now) = (range_of(key), key.bytes(), now.cluster_time());
+        let stamp = match logged {
+            Logged::Short => self.replication.log_change(range, bytes, now).and(None),
+            Logged::Whole => self.replication.log_change(range, bytes, now),
+            Logged::Effect(before, changes) => self
+                .replication
+                .log_effect(range, bytes, before, changes, now),
+        };
+        set_stamp(cache, key, stamp);
     }
 
     /// Not inlined, since it would make the code of every read larger, and a single node does not need it.
     #[inline(never)]
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {
-        let range = Range::from_index(key.range()).expect("the engine has the cluster's ranges");
-        self.replication.note_read(range, key.bytes(), key.hash());
+        self.replication
+            .note_read(range_of(key), key.bytes(), key.hash());
     }
 
     pub(crate) fn log_flush_all(&mut self, now: Now) {
@@ -64,7 +73,12 @@ impl Replica {
 impl Shard {
     /// Starts to replicate this shard. `hasher` is that of its engine.
     pub fn start_replication(&mut self, replication: Replication, hasher: KeyHasher) {
-        self.replica = Some(Box::new(Replica::new(replication, hasher)));
+        self.replica = Some(Box::new(Replica {
+            replication,
+            hasher,
+            stages: Vec::new(),
+            pins: Pins::default(),
+        }));
         self.set_connection_bytes(0);
     }
 
@@ -85,180 +99,61 @@ impl Shard {
             replication,
             hasher,
             stages,
+            pins,
         } = replica?;
         let mut store = ShardStore {
             cache,
             watches,
             changes,
             stages,
+            pins,
             hasher: *hasher,
             time: now.time,
             late_ms: 0,
         };
-        Some(act(replication, &mut store))
-    }
-}
-
-impl ShardStore<'_> {
-    fn key<'k>(&self, range: Range, key: &'k [u8]) -> Key<'k> {
-        Key::new(key, range.index(), self.hasher.hash(key))
+        let result = act(replication, &mut store);
+        pins.release_unused(cache);
+        Some(result)
     }
 
-    fn note_change(&mut self, key: &Key<'_>) {
-        if let Some(listener) = self.changes {
-            listener(Change::Key(key.bytes()));
+    /// A key is about to be replaced or deleted. If its value is on its way to a follower, that can still arrive.
+    #[inline]
+    pub(crate) fn pin_if_sending(&mut self, key: &Key<'_>, now: Now) {
+        if self.replica.is_some() {
+            self.pin_for_followers(key, now);
         }
     }
 
-    fn expiry(&self, ttl_ms: Option<u64>) -> Expiry {
-        ttl_ms.map_or(Expiry::Never, |ttl_ms| {
-            let left_ms = ttl_ms.saturating_sub(self.late_ms).max(1);
-            Expiry::At(Time(self.time.0.saturating_add(left_ms)))
-        })
-    }
-
-    fn set_parts(&mut self, key: &Key<'_>, value: &[&[u8]], expiry: Expiry) -> bool {
-        if let [] | [_] = value {
-            let bytes = value.first().copied().unwrap_or_default();
-            return self.cache.set(key, bytes, expiry, self.time).is_ok();
+    #[inline(never)]
+    fn pin_for_followers(&mut self, key: &Key<'_>, now: Now) {
+        if self.replication().is_some_and(Replication::has_transfers) {
+            self.replicate(now, |replication, store| {
+                replication.pin_if_sending(key.bytes(), store);
+            });
         }
-        let mut chain = self
-            .cache
-            .chain_begin(value.iter().map(|part| part.len()).sum());
-        for part in value {
-            if self.cache.chain_push(&mut chain, part).is_err() {
-                self.cache.chain_free(chain);
-                return false;
-            }
-        }
-        self.cache.set_chain(key, chain, expiry, self.time).is_ok()
     }
 
-    fn stage(&mut self, stage: StageId) -> &mut Option<Chain> {
-        &mut self.stages[stage.0 as usize]
-    }
-}
-
-impl Store for ShardStore<'_> {
-    fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool {
-        let item = self.cache.peek(&self.key(range, key), self.time);
-        let Some(item) = item else {
-            return false;
-        };
-        view(&item, self.time, visit);
-        true
-    }
-
-    fn read_part(
+    /// The stamp of a key's value, if a write of `bytes_count` bytes to it is to be logged as an effect. One that makes
+    /// up most of the value is not.
+    pub(crate) fn stamp_for_effect(
         &self,
-        range: Range,
-        key: &[u8],
-        offset: usize,
-        bytes_max: usize,
-        visit: &mut dyn FnMut(&[u8]),
-    ) -> bool {
-        let item = self.cache.peek(&self.key(range, key), self.time);
-        let Some(item) = item else {
-            return false;
-        };
-        item.value()
-            .parts_in(offset..offset.saturating_add(bytes_max))
-            .for_each(visit);
-        true
-    }
-
-    fn set(&mut self, range: Range, key: &[u8], value: &[&[u8]], ttl_ms: Option<u64>) {
-        let key = self.key(range, key);
-        self.watches.bump(&key);
-        if !self.set_parts(&key, value, self.expiry(ttl_ms)) {
-            self.cache.delete(&key, self.time);
-        }
-        self.note_change(&key);
-    }
-
-    fn delete(&mut self, range: Range, key: &[u8]) {
-        let key = self.key(range, key);
-        self.cache.delete(&key, self.time);
-        self.note_change(&key);
-    }
-
-    fn touch(&mut self, range: Range, key: &[u8]) {
-        self.cache.touch(&self.key(range, key), self.time);
-    }
-
-    fn items_count(&self) -> usize {
-        self.cache.len()
-    }
-
-    fn walk_range(
-        &self,
-        range: Range,
-        cursor: u64,
-        count: usize,
-        visit: &mut dyn FnMut(ItemView<'_>),
-    ) -> u64 {
-        self.cache
-            .walk_range(range.index(), cursor, count, self.time, &mut |item| {
-                view(&item, self.time, visit);
-            })
-    }
-
-    fn drop_range(&mut self, range: Range, cursor: u64, count: usize) -> u64 {
-        let next = self.cache.drop_range(range.index(), cursor, count);
-        if let Some(listener) = self.changes.filter(|_| next == 0) {
-            listener(Change::Range(range));
-        }
-        next
-    }
-
-    fn stage_begin(&mut self) -> StageId {
-        let chain = Some(self.cache.chain_begin(0));
-        let free = self.stages.iter().position(Option::is_none);
-        let place = free.unwrap_or(self.stages.len());
-        match self.stages.get_mut(place) {
-            Some(stage) => *stage = chain,
-            None => self.stages.push(chain),
-        }
-        StageId(u32::try_from(place).expect("one stage per source"))
-    }
-
-    fn stage_push(&mut self, stage: StageId, bytes: &[u8]) -> bool {
-        let mut chain = self.stage(stage).take();
-        let pushed = match &mut chain {
-            Some(chain) => self.cache.chain_push(chain, bytes).is_ok(),
-            None => false,
-        };
-        *self.stage(stage) = chain;
-        pushed
-    }
-
-    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], ttl_ms: Option<u64>) {
-        let key = self.key(range, key);
-        self.watches.bump(&key);
-        let expiry = self.expiry(ttl_ms);
-        let chain = self.stage(stage).take();
-        let stored = chain.map(|chain| self.cache.set_chain(&key, chain, expiry, self.time));
-        if !matches!(stored, Some(Ok(()))) {
-            self.cache.delete(&key, self.time);
-        }
-        self.note_change(&key);
-    }
-
-    fn stage_abort(&mut self, stage: StageId) {
-        if let Some(chain) = self.stage(stage).take() {
-            self.cache.chain_free(chain);
-        }
+        key: &Key<'_>,
+        bytes_count: usize,
+        now: Now,
+    ) -> Option<Stamp> {
+        let bytes_max = self.replication()?.effect_bytes_max();
+        let item = self.cache.peek(key, now.time)?;
+        let is_small = bytes_count <= bytes_max.min(item.value().len());
+        item.stamp().filter(|_| is_small).map(Stamp::from_bits)
     }
 }
 
-fn view(item: &Item<'_>, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
-    let value = item.value();
-    visit(ItemView {
-        key: item.key(),
-        value_bytes: value.len(),
-        parts: &mut value.parts(),
-        ttl_ms: item
-            .deadline()
-            .map(|deadline| deadline.0.saturating_sub(now.0).max(1)),
-    });
+fn range_of(key: &Key<'_>) -> Range {
+    Range::from_index(key.range()).expect("the engine has the cluster's ranges")
+}
+
+fn set_stamp(cache: &mut Cache, key: &Key<'_>, stamp: Option<Stamp>) {
+    if let Some(bits) = stamp.and_then(Stamp::to_bits) {
+        cache.set_stamp(key, bits);
+    }
 }

@@ -2,6 +2,7 @@
 
 use fulmar_cluster::replication::Role;
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
+use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{
     Cache, Chain, Config, ConfigError, Database, End, Expiry, IncrError, Key, StoreError, Time,
 };
@@ -10,7 +11,7 @@ use fulmar_protocol::command::table::CommandSpec;
 use crate::changes::{Change, ChangeListener};
 use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
-use crate::replica::Replica;
+use crate::replica::{Logged, Replica};
 use crate::watch::{WatchToken, Watches, WatchesFull};
 use crate::{Counters, Databases, Now, ShardStats};
 
@@ -253,7 +254,7 @@ impl Shard {
 
     /// Whether a write creates its key. Only checked if there is a listener for events.
     #[cold]
-    fn is_new(&self, key: &Key<'_>, now: Now) -> bool {
+    pub(crate) fn is_new(&self, key: &Key<'_>, now: Now) -> bool {
         self.listener.is_some() && self.cache.peek(key, now.time).is_none()
     }
 
@@ -294,14 +295,24 @@ impl Shard {
     ) -> Result<(), StoreError> {
         // A command without an event moves or restores a value, which always creates its key.
         let is_new = self.is_observed && (event.is_none() || self.is_new(key, now));
-        match content {
-            Content::Bytes(bytes) => self.cache.set(key, bytes, expiry, now.time)?,
+        self.pin_if_sending(key, now);
+        let may_be_chain = match content {
+            Content::Bytes(bytes) => {
+                self.cache.set(key, bytes, expiry, now.time)?;
+                key.bytes().len() + bytes.len() > INLINE_ITEM_BYTES_MAX / 2
+            }
             Content::Chain(staged) => {
                 debug_assert_eq!(staged.shard, self.index);
                 self.cache.set_chain(key, staged.chain, expiry, now.time)?;
+                true
             }
-        }
-        self.note_write(key, (event, is_new), now);
+        };
+        let logged = if may_be_chain {
+            Logged::Whole
+        } else {
+            Logged::Short
+        };
+        self.note_write(key, (event, is_new), logged, now);
         if let (Some(KeyEvent::Set), Expiry::At(deadline)) = (event, expiry) {
             self.report(KeyEvent::Expire, key);
             if deadline <= now.time {
@@ -326,9 +337,10 @@ impl Shard {
     /// The same without an event, which the caller reports.
     #[inline]
     pub(crate) fn delete_silently(&mut self, key: &Key<'_>, now: Now) -> bool {
+        self.pin_if_sending(key, now);
         let was_there = self.cache.delete(key, now.time);
         self.hot_keys.note(Use::Write, key);
-        self.log_change(key, now);
+        self.log_write(key, Logged::Short, now);
         if was_there {
             self.note_change(key);
         }
@@ -404,7 +416,13 @@ impl Shard {
 
     /// Informs watched keys, listeners and the log of a write, which may have created the key.
     #[inline]
-    fn note_write(&mut self, key: &Key<'_>, (event, is_new): (Option<KeyEvent>, bool), now: Now) {
+    pub(crate) fn note_write(
+        &mut self,
+        key: &Key<'_>,
+        (event, is_new): (Option<KeyEvent>, bool),
+        logged: Logged<'_>,
+        now: Now,
+    ) {
         if self.is_observed {
             self.watches.bump(key);
             if is_new {
@@ -414,13 +432,13 @@ impl Shard {
             self.note_change(key);
         }
         self.hot_keys.note(Use::Write, key);
-        self.log_change(key, now);
+        self.log_write(key, logged, now);
     }
 
     #[inline]
-    fn log_change(&mut self, key: &Key<'_>, now: Now) {
+    fn log_write(&mut self, key: &Key<'_>, logged: Logged<'_>, now: Now) {
         if let Some(replica) = &mut self.replica {
-            replica.log_change(key, now);
+            replica.log_write(&mut self.cache, key, logged, now);
         }
     }
 
@@ -438,57 +456,12 @@ impl Shard {
         (&mut self.cache, &mut self.watches, changes, replica)
     }
 
-    /// Sets the deadline of a key, if it exists.
-    pub(crate) fn set_expiry(
-        &mut self,
-        key: &Key<'_>,
-        expiry: Expiry,
-        now: Now,
-    ) -> Result<(), StoreError> {
-        if self.cache.set_expiry(key, expiry, now.time)? {
-            let event = match expiry {
-                Expiry::At(_) => KeyEvent::Expire,
-                _ => KeyEvent::Persist,
-            };
-            self.note_write(key, (Some(event), false), now);
-        }
-        Ok(())
-    }
-
     /// Adds `delta` to a key's integer.
     pub(crate) fn incr(&mut self, key: &Key<'_>, delta: i64, now: Now) -> Result<i64, IncrError> {
         let is_new = self.is_observed && self.is_new(key, now);
         let sum = self.cache.incr(key, delta, now.time)?;
-        self.note_write(key, (Some(KeyEvent::IncrBy), is_new), now);
+        self.note_write(key, (Some(KeyEvent::IncrBy), is_new), Logged::Short, now);
         Ok(sum)
-    }
-
-    /// Appends to a key's value; returns the new length.
-    pub(crate) fn append(
-        &mut self,
-        key: &Key<'_>,
-        suffix: &[u8],
-        now: Now,
-    ) -> Result<usize, StoreError> {
-        let is_new = self.is_observed && self.is_new(key, now);
-        let bytes_count = self.cache.append(key, suffix, now.time)?;
-        self.note_write(key, (Some(KeyEvent::Append), is_new), now);
-        Ok(bytes_count)
-    }
-
-    /// Overwrites a part of a key's value; returns the new length. Without an event the caller reports one.
-    pub(crate) fn set_range(
-        &mut self,
-        event: Option<KeyEvent>,
-        key: &Key<'_>,
-        offset: usize,
-        bytes: &[u8],
-        now: Now,
-    ) -> Result<usize, StoreError> {
-        let is_new = self.is_observed && self.is_new(key, now);
-        let bytes_count = self.cache.set_range(key, offset, bytes, now.time)?;
-        self.note_write(key, (event, is_new), now);
-        Ok(bytes_count)
     }
 
     /// Copies a staged value and frees it, for the rare commands that cannot use a chain.

@@ -8,6 +8,7 @@
 //! message:  kind u8 | what the kind has
 //! key:      length u16, bytes       value: length u32, bytes       ttl: ms u64, 0: none
 //! ```
+//! The kinds of format level 2 write the numbers of their payload as varints (LEB128).
 
 use arrayvec::ArrayVec;
 use bytes::{Buf, BufMut, TryGetError};
@@ -16,11 +17,12 @@ use thiserror::Error;
 use super::history::{Fork, PrimaryTerm};
 use super::limits::{ACK_POSITIONS_MAX, FORKS_MAX, PART_BYTES_MAX, SET_BYTES_MAX};
 use super::message::{
-    Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, RemoteCore,
-    StartFrom,
+    Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
+    RemoteCore, StartFrom, Tail,
 };
+use super::{Effect, ItemHead, Stamp};
 use crate::message::{Field, MessageError, structs, write_list};
-use crate::{Range, Seq, ShardIndex, Term};
+use crate::{Epoch, Range, Seq, ShardIndex, Term};
 
 const OFFER: u8 = 1;
 const FOLLOW: u8 = 2;
@@ -37,6 +39,15 @@ const FLUSH: u8 = 12;
 const REACHED: u8 = 13;
 const FETCHED: u8 = 14;
 const TOUCH: u8 = 15;
+const STAMPED_SET: u8 = 16;
+const LANE_BEGIN: u8 = 17;
+const LANE_PART: u8 = 18;
+const LANE_EDIT: u8 = 19;
+const LANE_END: u8 = 20;
+const LANE_ABORT: u8 = 21;
+const EDIT: u8 = 22;
+const EDIT_PART: u8 = 23;
+const LAST_WRITE: u8 = 24;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -44,6 +55,7 @@ const FETCH: u8 = 3;
 const FETCH_END: u8 = 4;
 const REFUSE: u8 = 5;
 const RESET: u8 = 6;
+const MISSING: u8 = 7;
 
 const FROM_NOTHING: u8 = 0;
 const FROM_SEQ: u8 = 1;
@@ -121,32 +133,68 @@ impl EntrySink for EntryEncoder<'_> {
                 out.put_u64_le(sync);
                 encode_history(history, out);
             }
-            EntryKind::Set { key, value, ttl_ms } => {
+            EntryKind::Set {
+                key,
+                value,
+                ttl_ms,
+                stamp,
+            } => {
                 encode_key(key, out);
                 out.put_u64_le(ttl_ms.unwrap_or(0));
                 let bytes_count: usize = value.iter().map(|part| part.len()).sum();
                 out.put_u32_le(u32::try_from(bytes_count).expect("at most SET_BYTES_MAX"));
                 value.iter().for_each(|part| out.put_slice(part));
+                if stamp.is_some() {
+                    encode_stamp(stamp, out);
+                }
             }
             EntryKind::ValueBegin {
+                lane: Lane::ONLY,
                 key,
-                value_bytes,
-                ttl_ms,
+                head,
             } => {
                 encode_key(key, out);
-                out.put_u64_le(ttl_ms.unwrap_or(0));
-                out.put_u64_le(value_bytes);
+                out.put_u64_le(head.ttl_ms.unwrap_or(0));
+                out.put_u64_le(head.value_bytes as u64);
             }
-            EntryKind::ValuePart { bytes } => {
+            EntryKind::ValueBegin { lane, key, head } => {
+                encode_lane(lane, out);
+                encode_key(key, out);
+                encode_head(head, out);
+            }
+            EntryKind::ValuePart { lane, bytes } => {
+                encode_lane(lane, out);
                 out.put_u32_le(u32::try_from(bytes.len()).expect("at most PART_BYTES_MAX"));
                 out.put_slice(bytes);
             }
+            EntryKind::ValueEdit { lane, changes } => {
+                encode_lane(lane, out);
+                encode_tail(changes, out);
+            }
+            EntryKind::ValueEnd { lane, head } => {
+                encode_lane(lane, out);
+                head.into_iter().for_each(|head| encode_head(head, out));
+            }
+            EntryKind::ValueAbort { lane } => encode_lane(lane, out),
+            EntryKind::Edit {
+                key,
+                effect,
+                offset,
+                ttl_ms,
+            } => {
+                encode_key(key, out);
+                encode_stamp(Some(effect.before), out);
+                encode_varint(effect.term.0, out);
+                encode_varint(ttl_ms.unwrap_or(0), out);
+                let bytes = effect.changes;
+                encode_tail(Tail { offset, bytes }, out);
+            }
+            EntryKind::EditPart { changes } => encode_tail(changes, out),
             EntryKind::Delete { key } | EntryKind::Touch { key } => encode_key(key, out),
             EntryKind::Follow
             | EntryKind::Resync
             | EntryKind::SyncEnd
-            | EntryKind::ValueEnd
-            | EntryKind::ValueAbort
+            | EntryKind::LastWrite
             | EntryKind::Flush
             | EntryKind::Reached
             | EntryKind::Fetched => {}
@@ -161,11 +209,26 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Resync => RESYNC,
         EntryKind::SyncBegin { .. } => SYNC_BEGIN,
         EntryKind::SyncEnd => SYNC_END,
-        EntryKind::Set { .. } => SET,
-        EntryKind::ValueBegin { .. } => VALUE_BEGIN,
-        EntryKind::ValuePart { .. } => VALUE_PART,
-        EntryKind::ValueEnd => VALUE_END,
-        EntryKind::ValueAbort => VALUE_ABORT,
+        EntryKind::Set { stamp: None, .. } => SET,
+        EntryKind::Set { .. } => STAMPED_SET,
+        EntryKind::ValueBegin {
+            lane: Lane::ONLY, ..
+        } => VALUE_BEGIN,
+        EntryKind::ValuePart {
+            lane: Lane::ONLY, ..
+        } => VALUE_PART,
+        EntryKind::ValueEnd {
+            lane: Lane::ONLY, ..
+        } => VALUE_END,
+        EntryKind::ValueAbort { lane: Lane::ONLY } => VALUE_ABORT,
+        EntryKind::ValueBegin { .. } => LANE_BEGIN,
+        EntryKind::ValuePart { .. } => LANE_PART,
+        EntryKind::ValueEdit { .. } => LANE_EDIT,
+        EntryKind::ValueEnd { .. } => LANE_END,
+        EntryKind::ValueAbort { .. } => LANE_ABORT,
+        EntryKind::Edit { .. } => EDIT,
+        EntryKind::EditPart { .. } => EDIT_PART,
+        EntryKind::LastWrite => LAST_WRITE,
         EntryKind::Delete { .. } => DELETE,
         EntryKind::Flush => FLUSH,
         EntryKind::Reached => REACHED,
@@ -186,6 +249,10 @@ pub fn decode_entry(
     let range = Range::read(input)?;
     let term = Term::read(input)?;
     let seq = Seq::read(input)?;
+    let lane = match kind {
+        LANE_BEGIN..=LANE_ABORT => decode_lane(input)?,
+        _ => Lane::ONLY,
+    };
     let mut give = |kind: EntryKind<'_>| {
         sink.entry(&Entry {
             range,
@@ -205,26 +272,49 @@ pub fn decode_entry(
             history: &decode_history(input)?,
         }),
         SYNC_END => give(EntryKind::SyncEnd),
-        SET => {
-            let key = decode_key(input)?;
-            let ttl_ms = decode_ttl(input)?;
-            let value = decode_value(input, SET_BYTES_MAX)?;
-            give(EntryKind::Set {
-                key,
-                value: &[value],
-                ttl_ms,
-            });
-        }
-        VALUE_BEGIN => give(EntryKind::ValueBegin {
+        SET | STAMPED_SET => give(EntryKind::Set {
             key: decode_key(input)?,
             ttl_ms: decode_ttl(input)?,
-            value_bytes: input.try_get_u64_le()?,
+            value: &[decode_value(input, SET_BYTES_MAX)?],
+            stamp: if kind == SET {
+                None
+            } else {
+                decode_stamp(input)?
+            },
         }),
-        VALUE_PART => give(EntryKind::ValuePart {
+        VALUE_BEGIN => give(EntryKind::ValueBegin {
+            lane,
+            key: decode_key(input)?,
+            head: ItemHead {
+                ttl_ms: decode_ttl(input)?,
+                value_bytes: to_length(input.try_get_u64_le()?)?,
+                stamp: None,
+            },
+        }),
+        LANE_BEGIN => give(EntryKind::ValueBegin {
+            lane,
+            key: decode_key(input)?,
+            head: decode_head(input)?,
+        }),
+        VALUE_PART | LANE_PART => give(EntryKind::ValuePart {
+            lane,
             bytes: decode_value(input, PART_BYTES_MAX)?,
         }),
-        VALUE_END => give(EntryKind::ValueEnd),
-        VALUE_ABORT => give(EntryKind::ValueAbort),
+        LANE_EDIT => give(EntryKind::ValueEdit {
+            lane,
+            changes: decode_tail(input)?,
+        }),
+        VALUE_END => give(EntryKind::ValueEnd { lane, head: None }),
+        LANE_END => give(EntryKind::ValueEnd {
+            lane,
+            head: Some(decode_head(input)?),
+        }),
+        VALUE_ABORT | LANE_ABORT => give(EntryKind::ValueAbort { lane }),
+        EDIT => give(decode_edit(input)?),
+        EDIT_PART => give(EntryKind::EditPart {
+            changes: decode_tail(input)?,
+        }),
+        LAST_WRITE => give(EntryKind::LastWrite),
         DELETE => give(EntryKind::Delete {
             key: decode_key(input)?,
         }),
@@ -268,8 +358,9 @@ impl ControlSink for ControlEncoder<'_> {
                     }
                 }
             }
-            Control::Fetch { range, term, key } => {
-                out.put_u8(FETCH);
+            Control::Fetch { range, term, key } | Control::Missing { range, term, key } => {
+                let is_fetch = matches!(control, Control::Fetch { .. });
+                out.put_u8(if is_fetch { FETCH } else { MISSING });
                 range.write(out);
                 term.write(out);
                 encode_key(key, out);
@@ -315,11 +406,14 @@ pub fn decode_control(
             };
             sink.control(&Control::Start { range, term, from });
         }
-        FETCH => {
+        FETCH | MISSING => {
             let range = Field::read(input)?;
             let term = Field::read(input)?;
             let key = decode_key(input)?;
-            sink.control(&Control::Fetch { range, term, key });
+            sink.control(&match kind {
+                FETCH => Control::Fetch { range, term, key },
+                _ => Control::Missing { range, term, key },
+            });
         }
         FETCH_END => sink.control(&Control::FetchEnd),
         REFUSE => {
@@ -344,6 +438,100 @@ fn decode_history(input: &mut &[u8]) -> Decoded<ArrayVec<Fork, FORKS_MAX>> {
         return Err(ReplicationError::OutOfRange);
     }
     (0..count).map(|_| Ok(Fork::read(input)?)).collect()
+}
+
+fn decode_edit<'a>(input: &mut &'a [u8]) -> Decoded<EntryKind<'a>> {
+    let key = decode_key(input)?;
+    let before = decode_stamp(input)?.ok_or(ReplicationError::OutOfRange)?;
+    let term = Epoch(decode_varint(input)?);
+    let ttl_ms = Some(decode_varint(input)?).filter(|&ms| ms > 0);
+    let Tail { offset, bytes } = decode_tail(input)?;
+    let effect = Effect {
+        before,
+        term,
+        changes: bytes,
+    };
+    Ok(EntryKind::Edit {
+        key,
+        effect,
+        offset,
+        ttl_ms,
+    })
+}
+
+fn encode_lane(lane: Lane, out: &mut Vec<u8>) {
+    if lane != Lane::ONLY {
+        out.put_u8(lane.0);
+    }
+}
+
+fn decode_lane(input: &mut &[u8]) -> Decoded<Lane> {
+    let lane = Lane(input.try_get_u8()?);
+    let is_valid = (1..Lane::COUNT).contains(&lane.index());
+    is_valid.then_some(lane).ok_or(ReplicationError::OutOfRange)
+}
+
+fn encode_head(head: ItemHead, out: &mut Vec<u8>) {
+    encode_varint(head.value_bytes as u64, out);
+    encode_varint(head.ttl_ms.unwrap_or(0), out);
+    encode_stamp(head.stamp, out);
+}
+
+fn decode_head(input: &mut &[u8]) -> Decoded<ItemHead> {
+    Ok(ItemHead {
+        value_bytes: to_length(decode_varint(input)?)?,
+        ttl_ms: Some(decode_varint(input)?).filter(|&ms| ms > 0),
+        stamp: decode_stamp(input)?,
+    })
+}
+
+fn encode_stamp(stamp: Option<Stamp>, out: &mut Vec<u8>) {
+    encode_varint(stamp.map_or(0, |stamp| stamp.term.0), out);
+    encode_varint(stamp.map_or(0, |stamp| stamp.seq.0), out);
+}
+
+fn decode_stamp(input: &mut &[u8]) -> Decoded<Option<Stamp>> {
+    let (term, seq) = (Epoch(decode_varint(input)?), Seq(decode_varint(input)?));
+    Ok((seq.0 > 0).then_some(Stamp { term, seq }))
+}
+
+fn encode_tail(tail: Tail<'_>, out: &mut Vec<u8>) {
+    encode_varint(tail.offset, out);
+    encode_varint(tail.bytes.len() as u64, out);
+    out.put_slice(tail.bytes);
+}
+
+fn decode_tail<'a>(input: &mut &'a [u8]) -> Decoded<Tail<'a>> {
+    let (offset, length) = (decode_varint(input)?, to_length(decode_varint(input)?)?);
+    if length > PART_BYTES_MAX {
+        return Err(ReplicationError::OutOfRange);
+    }
+    let bytes = take(input, length)?;
+    Ok(Tail { offset, bytes })
+}
+
+fn encode_varint(mut number: u64, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.put_u8(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.put_u8(number.to_le_bytes()[0]);
+}
+
+fn decode_varint(input: &mut &[u8]) -> Decoded<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = input.try_get_u8()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(number);
+        }
+    }
+    Err(ReplicationError::OutOfRange)
+}
+
+fn to_length(number: u64) -> Decoded<usize> {
+    usize::try_from(number).map_err(|_| ReplicationError::OutOfRange)
 }
 
 fn encode_key(key: &[u8], out: &mut Vec<u8>) {
@@ -380,9 +568,9 @@ fn take<'a>(input: &mut &'a [u8], length: usize) -> Decoded<&'a [u8]> {
 #[cfg(test)]
 mod tests {
     use super::{
-        Address, Control, ControlEncoder, ControlSink, CopyPosition, Entry, EntryEncoder,
-        EntryKind, EntrySink, Fork, Header, PrimaryTerm, RemoteCore, ReplicationError, StartFrom,
-        TOUCH, decode_control, decode_entry,
+        Address, Control, ControlEncoder, ControlSink, CopyPosition, Effect, Entry, EntryEncoder,
+        EntryKind, EntrySink, Fork, Header, ItemHead, LAST_WRITE, Lane, PrimaryTerm, RemoteCore,
+        ReplicationError, Stamp, StartFrom, Tail, decode_control, decode_entry,
     };
     use crate::{Epoch, Incarnation, NodeId, Range, Seq, ShardIndex};
 
@@ -402,7 +590,22 @@ mod tests {
         Range::from_index(index).expect("a range")
     }
 
+    const STAMP: Stamp = Stamp {
+        term: Epoch(3),
+        seq: Seq(u64::MAX),
+    };
+    const HEAD: ItemHead = ItemHead {
+        value_bytes: 1 << 29,
+        ttl_ms: Some(u64::MAX),
+        stamp: Some(STAMP),
+    };
+
     fn kinds() -> Vec<EntryKind<'static>> {
+        let lane = Lane::SYNC;
+        let changes = Tail {
+            offset: 1 << 16,
+            bytes: b"changes",
+        };
         vec![
             EntryKind::Offer { history: &[] },
             EntryKind::Offer {
@@ -419,20 +622,58 @@ mod tests {
                 key: b"key",
                 value: &[b"value"],
                 ttl_ms: None,
+                stamp: None,
             },
             EntryKind::Set {
                 key: b"",
                 value: &[b""],
                 ttl_ms: Some(1),
+                stamp: Some(STAMP),
             },
             EntryKind::ValueBegin {
+                lane: Lane::ONLY,
                 key: b"long",
-                value_bytes: 1 << 29,
-                ttl_ms: Some(u64::MAX),
+                head: ItemHead {
+                    stamp: None,
+                    ..HEAD
+                },
             },
-            EntryKind::ValuePart { bytes: b"part" },
-            EntryKind::ValueEnd,
-            EntryKind::ValueAbort,
+            EntryKind::ValuePart {
+                lane: Lane::ONLY,
+                bytes: b"part",
+            },
+            EntryKind::ValueEnd {
+                lane: Lane::ONLY,
+                head: None,
+            },
+            EntryKind::ValueAbort { lane: Lane::ONLY },
+            EntryKind::ValueBegin {
+                lane,
+                key: b"long",
+                head: HEAD,
+            },
+            EntryKind::ValuePart {
+                lane,
+                bytes: b"part",
+            },
+            EntryKind::ValueEdit { lane, changes },
+            EntryKind::ValueEnd {
+                lane,
+                head: Some(HEAD),
+            },
+            EntryKind::ValueAbort { lane },
+            EntryKind::EditPart { changes },
+            EntryKind::Edit {
+                key: b"edited",
+                effect: Effect {
+                    before: STAMP,
+                    term: Epoch(127),
+                    changes: b"changes",
+                },
+                offset: 0,
+                ttl_ms: Some(128),
+            },
+            EntryKind::LastWrite,
             EntryKind::Delete { key: b"gone" },
             EntryKind::Touch { key: b"read" },
             EntryKind::Flush,
@@ -478,6 +719,11 @@ mod tests {
                 term,
                 key: b"key",
             },
+            Control::Missing {
+                range,
+                term,
+                key: b"key",
+            },
             Control::FetchEnd,
             Control::Refuse { range, term },
             Control::Reset,
@@ -516,6 +762,7 @@ mod tests {
             key: b"k",
             value,
             ttl_ms: None,
+            stamp: None,
         }));
         let mut check = |decoded: &Entry<'_>| {
             assert!(matches!(
@@ -559,13 +806,13 @@ mod tests {
         let mut bytes = Vec::new();
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
-        for (at, value) in [(0, 0), (0, TOUCH + 1), (2, 8)] {
+        for (at, value) in [(0, 0), (0, LAST_WRITE + 1), (2, 8)] {
             let mut damaged = bytes.clone();
             damaged[at] = value;
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);
             assert_eq!(result, Err(ReplicationError::OutOfRange), "byte {at}");
         }
-        for bytes in [&[0u8][..], &[7], &[1, 255, 255], &[4 + 1, 255, 255]] {
+        for bytes in [&[0u8][..], &[8], &[1, 255, 255], &[4 + 1, 255, 255]] {
             let result = decode_control(&mut &*bytes, &mut Seen(Vec::new()));
             assert_eq!(result, Err(ReplicationError::OutOfRange), "{bytes:?}");
         }

@@ -41,6 +41,8 @@ pub(super) struct RangeCopy {
     pub(super) seq: Seq,
     /// No value in the copy is of a later write than this.
     pub(super) head: Seq,
+    /// The latest write that its present primary has told of.
+    pub(super) announced: Seq,
     /// The log has all its changes after this.
     pub(super) floor: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
@@ -115,6 +117,7 @@ impl RangeCopy {
             history: History::default(),
             seq: Seq(0),
             head: Seq(0),
+            announced: Seq(0),
             floor: Seq(0),
             log_start: LogOffset(0),
             rewound_to: None,
@@ -201,7 +204,7 @@ impl RangeCopy {
         self.freshness = Freshness::Current;
         self.history = History::default();
         (self.seq, self.head, self.floor) = (Seq(0), Seq(0), Seq(0));
-        self.rewound_to = None;
+        (self.announced, self.rewound_to) = (Seq(0), None);
     }
 
     /// Drops some more of what it holds; true if there is more.

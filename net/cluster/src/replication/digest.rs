@@ -99,7 +99,7 @@ impl DigestWalk {
         let (mut items, mut bytes) = (0, 0);
         self.cursor = store.walk_range(self.range, self.cursor, self.items_wanted, &mut |item| {
             items += 1;
-            bytes += item.key.len() + item.value_bytes;
+            bytes += item.key.len() + item.head.value_bytes;
             digest.sum = digest.sum.wrapping_add(hash(item));
         });
         digest.items += items as u64;
@@ -112,7 +112,7 @@ impl DigestWalk {
 /// The hash of an item: its key's length, its key, whether it expires, its value.
 fn hash(item: ItemView<'_>) -> u128 {
     let key_bytes = (item.key.len() as u64).to_le_bytes();
-    let expires = [u8::from(item.ttl_ms.is_some())];
+    let expires = [u8::from(item.head.ttl_ms.is_some())];
     let head = key_bytes
         .as_slice()
         .chain(item.key)
@@ -145,13 +145,17 @@ impl Read for Parts<'_, '_> {
 #[cfg(test)]
 mod tests {
     use super::{ItemView, hash};
+    use crate::replication::ItemHead;
 
     fn of(key: &[u8], parts: &[&[u8]], ttl_ms: Option<u64>) -> u128 {
         hash(ItemView {
             key,
-            value_bytes: 0,
+            head: ItemHead {
+                value_bytes: 0,
+                ttl_ms,
+                stamp: None,
+            },
             parts: &mut parts.iter().copied(),
-            ttl_ms,
         })
     }
 

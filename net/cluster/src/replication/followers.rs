@@ -1,6 +1,6 @@
 //! A core as the primary of ranges: its followers, what they are sent, and what they have acknowledged.
 
-use super::sender::SendContext;
+use super::sender::{FollowerSender, SendContext};
 use super::{Address, Control, EntrySink, Header, RemoteCore, Replication, Store, Write};
 use crate::{Epoch, Time};
 
@@ -52,6 +52,7 @@ impl Replication {
             touches: &self.touches,
             store,
             limits: &self.limits,
+            format_level: self.format_level,
             now,
         };
         let syncs = self.sync_permit.last;
@@ -65,6 +66,19 @@ impl Replication {
             number,
             group: 0,
         })
+    }
+
+    /// Whether long values are waiting for a follower, or are on their way.
+    #[inline]
+    pub fn has_transfers(&self) -> bool {
+        self.senders.iter().any(FollowerSender::has_transfers)
+    }
+
+    /// A command is about to replace or delete a key. If its value is being sent, that is pinned until it has arrived.
+    pub fn pin_if_sending(&mut self, key: &[u8], store: &mut dyn Store) {
+        for sender in &mut self.senders {
+            sender.pin_if_sending(key, self.log.head(), store);
+        }
     }
 
     /// Messages of a follower's core arrived. If this returns true, pass each to

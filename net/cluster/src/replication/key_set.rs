@@ -3,7 +3,7 @@
 use ahash::RandomState;
 use hashbrown::HashTable;
 
-use super::{Log, LogKind, LogOffset};
+use super::{Log, LogOffset};
 use crate::Range;
 
 /// A set of entries of the log, by range and key. Its memory is reused.
@@ -31,6 +31,14 @@ impl KeySet {
         self.table.find(hash, is_key).is_some()
     }
 
+    pub(super) fn remove(&mut self, log: &Log, range: Range, key: &[u8]) {
+        let hash = self.hasher.hash_one(key);
+        let is_key = |&(other, at): &(u64, LogOffset)| other == hash && is_at(log, at, range, key);
+        if let Ok(entry) = self.table.find_entry(hash, is_key) {
+            entry.remove();
+        }
+    }
+
     /// Adds the key of the entry at `offset`; false if it is there.
     pub(super) fn insert(
         &mut self,
@@ -52,5 +60,5 @@ impl KeySet {
 
 fn is_at(log: &Log, offset: LogOffset, range: Range, key: &[u8]) -> bool {
     let entry = log.at(offset).expect("it was read from here").0;
-    entry.range == range && entry.kind == LogKind::Changed(key)
+    entry.range == range && entry.kind.key() == Some(key)
 }

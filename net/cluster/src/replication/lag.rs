@@ -1,7 +1,7 @@
 //! How far followers are behind: what a failover would lose now.
 
 use super::{Address, Replication};
-use crate::{NodeId, Range, Time};
+use crate::{NodeId, Range, Time, Topology};
 
 /// How far one follower's core is behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,38 @@ pub struct Lag {
     pub ms: u64,
 }
 
+/// What a primary has that no follower is known to have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unsaved {
+    /// Ranges that were written to, and have no complete copy.
+    pub ranges: u64,
+    /// Unacknowledged writes to the other ranges.
+    pub writes: u64,
+}
+
 impl Replication {
+    /// Adds to `unsaved` what is lost if `next` is installed, or without it if this node stops.
+    pub fn count_unsaved(&self, next: Option<&Topology>, unsaved: &mut Unsaved) {
+        let own = self.own.core.node;
+        for (place, copy) in self.copies.iter().enumerate() {
+            let heir = next.map(|next| next.copies(copy.range).primary);
+            if !copy.is_primary() || heir == Some(own) || copy.seq.0 == 0 {
+                continue;
+            }
+            let senders = self.senders.iter();
+            let heirs = senders.filter(|one| heir.is_none_or(|heir| one.core().node == heir));
+            let copies = heirs.filter_map(|sender| sender.of_place(place));
+            match copies
+                .filter(|one| one.is_complete)
+                .map(|one| one.acked)
+                .max()
+            {
+                Some(acked) => unsaved.writes += copy.seq.0.saturating_sub(acked.0),
+                None => unsaved.ranges += 1,
+            }
+        }
+    }
+
     /// How far each follower's core is behind.
     pub fn lags(&self, now: Time) -> impl Iterator<Item = Lag> + '_ {
         self.senders.iter().map(move |sender| {

@@ -26,8 +26,8 @@ pub const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes a second of a core's full syncs by default.
 pub const SYNC_BYTES_PER_SECOND: u64 = 32 << 20;
-/// A full sync pauses while a follower has not acknowledged this many bytes of it (parts of long values don't
-/// count). New writes, and the end of a hand-over, would have to wait behind them.
+/// A full sync pauses while a follower has not acknowledged this many bytes of it. New writes, and the end of a
+/// hand-over, would have to wait behind them.
 pub const SYNC_WINDOW_BYTES_MAX: usize = 512 * 1024;
 /// After a pause, a full sync makes up for at most this long.
 pub const SYNC_BURST_MS: u64 = 20;
@@ -46,6 +46,21 @@ pub const SET_BYTES_MAX: usize = 64 * 1024;
 pub const SET_PARTS_MAX: usize = 32;
 /// Longest part of a long value.
 pub const PART_BYTES_MAX: usize = 64 * 1024;
+/// Longest effect. It is applied in one step; a larger change sends the whole value.
+pub const EFFECT_BYTES_MAX: usize = 16 << 20;
+/// Nor may an effect take more than this fraction of the log.
+pub const EFFECT_LOG_DIVISOR: usize = 8;
+/// Memory for the keys of the long values that wait for one follower. That is several GiB of values; beyond it
+/// their ranges get a full sync.
+pub const TRANSFERS_BYTES_MAX: usize = 8 << 20;
+/// Keys whose values a follower is missing and remembers, for each primary's core. Others count as evicted.
+pub const MISSING_KEYS_MAX: usize = 1_024;
+/// A follower that loses a value again within this time asks for it no sooner. The wait doubles each time,
+pub const MISSING_RETRY_MS: u64 = 1_000;
+/// up to this.
+pub const MISSING_RETRY_MS_MAX: u64 = 60_000;
+/// How often a follower that is behind is told the last write of its ranges.
+pub const LAST_WRITES_MS: u64 = 100;
 /// Items that a full sync takes from the index at a time. A call may return up to an index table more.
 pub const SYNC_ITEMS_PER_STEP: usize = 64;
 /// Items of a range that are dropped at a time; a call may drop an index table more.

@@ -4,9 +4,11 @@
 //! offset  oldest                                                      head
 //!         | range, seq, key | range, seq, key | (rest of the ring) | range, seq | ...
 //!           10 + 2 + key      10 + 2 + key        skipped            flush: no key
+//!
+//! effect: range, seq, key | stamp before 16 | term 8 | length 4 | changes
 //! ```
-//! It has no values: these are read when an entry is sent. Appending is O(1) and allocates nothing. The
-//! oldest entries are dropped when there is no room, or when they are too old.
+//! It has no whole values: these are read when an entry is sent. Appending allocates nothing. The oldest
+//! entries are dropped when there is no room, or when they are too old.
 //!
 //! # Invariants
 //! 1. An entry lies in the ring in one piece. Offsets only rise; an offset's place is its remainder.
@@ -15,7 +17,11 @@
 
 use std::collections::VecDeque;
 
-use crate::{Range, Seq, Time};
+use bytes::{Buf, BufMut};
+
+use super::limits::{EFFECT_BYTES_MAX, EFFECT_LOG_DIVISOR};
+use super::{Effect, Stamp};
+use crate::{Epoch, Range, Seq, Time};
 
 /// A place in the log. Entries before it were appended before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,8 +32,20 @@ pub struct LogOffset(pub u64);
 pub enum LogKind<'a> {
     /// The key was written or deleted.
     Changed(&'a [u8]),
+    /// A part of the key's long value changed, or its deadline.
+    Edited(&'a [u8], Effect<'a>),
     /// The whole range was emptied.
     Flushed,
+}
+
+impl<'a> LogKind<'a> {
+    /// The key, unless it is a flush.
+    pub fn key(&self) -> Option<&'a [u8]> {
+        match *self {
+            Self::Changed(key) | Self::Edited(key, _) => Some(key),
+            Self::Flushed => None,
+        }
+    }
 }
 
 /// An entry.
@@ -54,6 +72,10 @@ pub struct Log {
 const HEADER_BYTES: usize = 2 + 8 + 2;
 /// Stands in place of a key's length: the range was flushed.
 const FLUSHED: u16 = u16::MAX;
+/// Set in a key's length: an effect follows the key.
+const EDITED: u16 = 1 << 15;
+/// Stamp, term and the length of the changes.
+const EFFECT_HEADER_BYTES: usize = 16 + 8 + 4;
 /// Stands in place of a range: the rest of the ring is skipped.
 const SKIP: u16 = u16::MAX;
 /// The precision of ages, in milliseconds.
@@ -91,26 +113,37 @@ impl Log {
         self.ring.len()
     }
 
+    /// The longest changes that an entry may have.
+    pub fn effect_bytes_max(&self) -> usize {
+        (self.ring.len() / EFFECT_LOG_DIVISOR).min(EFFECT_BYTES_MAX)
+    }
+
     /// Appends an entry. `dropped` is called for entries that are dropped to make room for it.
     #[inline]
     pub fn append(&mut self, entry: &LogEntry<'_>, now: Time, dropped: impl FnMut(Range, Seq)) {
-        let (key, length): (&[u8], u16) = match entry.kind {
-            LogKind::Changed(key) => {
-                let length = u16::try_from(key.len()).expect("keys are shorter than 16 KiB");
-                debug_assert!(length != FLUSHED);
-                (key, length)
+        let key = entry.kind.key().unwrap_or_default();
+        let length = u16::try_from(key.len()).expect("keys are shorter than 16 KiB");
+        debug_assert!(length < EDITED);
+        let (length, effect_bytes) = match entry.kind {
+            LogKind::Changed(_) => (length, 0),
+            LogKind::Edited(_, effect) => {
+                (length | EDITED, EFFECT_HEADER_BYTES + effect.changes.len())
             }
-            LogKind::Flushed => (&[], FLUSHED),
+            LogKind::Flushed => (FLUSHED, 0),
         };
+        let entry_bytes = HEADER_BYTES + key.len() + effect_bytes;
         // The mark stands before the skipped rest, as a cursor that has read everything does.
         let mark = self.head;
-        let place = self.make_room(HEADER_BYTES + key.len(), dropped);
-        let bytes = &mut self.ring[place..place + HEADER_BYTES + key.len()];
-        let (header, rest) = bytes.split_at_mut(HEADER_BYTES);
+        let place = self.make_room(entry_bytes, dropped);
+        let (header, rest) = self.ring[place..place + entry_bytes].split_at_mut(HEADER_BYTES);
         header[..2].copy_from_slice(&entry.range.index().to_le_bytes());
         header[2..10].copy_from_slice(&entry.seq.0.to_le_bytes());
         header[10..].copy_from_slice(&length.to_le_bytes());
-        rest.copy_from_slice(key);
+        let (key_place, rest) = rest.split_at_mut(key.len());
+        key_place.copy_from_slice(key);
+        if let LogKind::Edited(_, effect) = entry.kind {
+            write_effect(&effect, rest);
+        }
         let is_new_mark = self
             .marks
             .back()
@@ -118,7 +151,7 @@ impl Log {
         if is_new_mark {
             self.marks.push_back((now, mark));
         }
-        self.head += (HEADER_BYTES + key.len()) as u64;
+        self.head += entry_bytes as u64;
     }
 
     /// Drops entries that are too old.
@@ -153,12 +186,18 @@ impl Log {
             .expect("it was appended as a range");
         let seq = header[2..10].try_into().expect("eight bytes");
         let length = u16::from_le_bytes([header[10], header[11]]);
-        let (kind, key_bytes) = match length {
+        let rest = &self.ring[place + HEADER_BYTES..];
+        let (kind, body_bytes) = match length {
             FLUSHED => (LogKind::Flushed, 0),
-            length => {
-                let start = place + HEADER_BYTES;
-                let key = &self.ring[start..start + usize::from(length)];
-                (LogKind::Changed(key), usize::from(length))
+            ..EDITED => (
+                LogKind::Changed(&rest[..usize::from(length)]),
+                usize::from(length),
+            ),
+            _ => {
+                let (key, rest) = rest.split_at(usize::from(length - EDITED));
+                let effect = read_effect(rest);
+                let body_bytes = key.len() + EFFECT_HEADER_BYTES + effect.changes.len();
+                (LogKind::Edited(key, effect), body_bytes)
             }
         };
         let entry = LogEntry {
@@ -166,7 +205,10 @@ impl Log {
             seq: Seq(u64::from_le_bytes(seq)),
             kind,
         };
-        Some((entry, LogOffset(offset + (HEADER_BYTES + key_bytes) as u64)))
+        Some((
+            entry,
+            LogOffset(offset + (HEADER_BYTES + body_bytes) as u64),
+        ))
     }
 
     /// A lower bound, nearly exact, of the time when the entries from `offset` on were appended.
@@ -234,22 +276,59 @@ impl Log {
     }
 }
 
+fn write_effect(effect: &Effect<'_>, mut out: &mut [u8]) {
+    out.put_u64_le(effect.before.term.0);
+    out.put_u64_le(effect.before.seq.0);
+    out.put_u64_le(effect.term.0);
+    out.put_u32_le(u32::try_from(effect.changes.len()).expect("at most EFFECT_BYTES_MAX"));
+    out.put_slice(effect.changes);
+}
+
+fn read_effect(mut bytes: &[u8]) -> Effect<'_> {
+    let before = Stamp {
+        term: Epoch(bytes.get_u64_le()),
+        seq: Seq(bytes.get_u64_le()),
+    };
+    let (term, length) = (Epoch(bytes.get_u64_le()), bytes.get_u32_le() as usize);
+    Effect {
+        before,
+        term,
+        changes: &bytes[..length],
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
 
     use proptest::prelude::{any, prop, prop_assert_eq, proptest};
 
-    use super::{Log, LogEntry, LogKind, LogOffset};
-    use crate::{Range, Seq, Time};
+    use super::{Effect, Log, LogEntry, LogKind, LogOffset, Stamp};
+    use crate::{Epoch, Range, Seq, Time};
 
     const BYTES_MAX: usize = 2 * 66_000;
+
+    fn effect_of(seq: u64, changes: &[u8]) -> Effect<'_> {
+        let before = Stamp {
+            term: Epoch(!seq),
+            seq: Seq(seq / 2),
+        };
+        Effect {
+            before,
+            term: Epoch(seq / 3),
+            changes,
+        }
+    }
 
     fn read(log: &Log, mut at: LogOffset) -> Vec<(u16, u64, Option<Vec<u8>>)> {
         let mut found = Vec::new();
         while let Some((entry, next)) = log.at(at) {
             let key = match entry.kind {
                 LogKind::Changed(key) => Some(key.to_vec()),
+                LogKind::Edited(key, effect) => {
+                    assert_eq!(effect, effect_of(entry.seq.0, effect.changes));
+                    Some([key, effect.changes].concat())
+                }
                 LogKind::Flushed => None,
             };
             found.push((entry.range.index(), entry.seq.0, key));
@@ -273,7 +352,10 @@ mod tests {
             for (range, seq, key_bytes, ms) in entries {
                 now = now.plus_ms(ms);
                 let key = key_bytes.map(|count| vec![b'k'; count]);
-                let kind = key.as_deref().map_or(LogKind::Flushed, LogKind::Changed);
+                let kind = match key.as_deref().map(|key| key.split_at(key.len() / 3)) {
+                    Some((key, changes)) if seq % 2 == 0 => LogKind::Edited(key, effect_of(seq, changes)),
+                    _ => key.as_deref().map_or(LogKind::Flushed, LogKind::Changed),
+                };
                 let range = Range::from_index(range).expect("below the count");
                 let entry = LogEntry { range, seq: Seq(seq), kind };
                 log.append(&entry, now, |range, seq| gone.push((range.index(), seq.0)));

@@ -5,8 +5,8 @@
 //!    Offer ------------------------------------------>     may rewind, may empty its copy
 //!    <------------------------------------ Start, Fetch
 //!    Follow, or SyncBegin .. SyncEnd ---------------->
-//!    Set, Delete, Flush, Reached -------------------->
-//!    <---------------------------------------------- Ack
+//!    Set, Edit, Delete, Flush, Reached -------------->
+//!    <------------------------------------- Ack, Missing
 //! ```
 //! Entries travel in numbered batches of a session; a session is begun by the primary's core whenever
 //! a connection is new, or when the follower asks for it ([`Control::Reset`]).
@@ -15,7 +15,7 @@
 
 use crate::{Epoch, Incarnation, NodeId, Range, Seq, ShardIndex, Term};
 
-use super::Fork;
+use super::{Effect, Fork, ItemHead, Stamp};
 
 /// A core of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,6 +61,37 @@ pub struct Entry<'a> {
     pub kind: EntryKind<'a>,
 }
 
+/// A session carries one long value at a time in each lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lane(pub(super) u8);
+
+impl Lane {
+    /// The only lane at format level 1. Its values are never edited on their way.
+    pub(super) const ONLY: Self = Self(0);
+    /// The lane of full syncs, whose speed is limited.
+    pub(super) const SYNC: Self = Self(8);
+    pub(super) const COUNT: usize = 9;
+
+    /// The lane for values of about this size: up to 256 KiB, up to 1 MiB, up to 4 MiB and so on. So no value waits
+    /// for a much longer one, and all values under way together are not much longer than the longest.
+    pub(super) fn for_size(value_bytes: usize) -> Self {
+        let lanes = (1..Self::SYNC.0).zip((18..).step_by(2));
+        let mut fitting = lanes.filter(|&(_, bits)| value_bytes <= 1 << bits);
+        Self(fitting.next().map_or(Self::SYNC.0 - 1, |(lane, _)| lane))
+    }
+
+    pub(super) fn index(self) -> usize {
+        self.0.into()
+    }
+}
+
+/// Bytes that continue the `offset` bytes sent before them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tail<'a> {
+    pub offset: u64,
+    pub bytes: &'a [u8],
+}
+
 /// What an entry says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind<'a> {
@@ -90,24 +121,41 @@ pub enum EntryKind<'a> {
         value: &'a [&'a [u8]],
         /// Milliseconds that it has left, if it expires.
         ttl_ms: Option<u64>,
+        /// From format level 2 on, if the value has one.
+        stamp: Option<Stamp>,
     },
-    /// A long value begins. Its parts come in order, in this and later batches, perhaps with entries of
-    /// other keys in between. One at a time in a session.
+    /// A long value begins. Its parts come in order, in this and later batches, with other entries in between.
     ValueBegin {
+        lane: Lane,
         key: &'a [u8],
-        value_bytes: u64,
-        /// Milliseconds that it has left, if it expires.
+        /// The value as it is now.
+        head: ItemHead,
+    },
+    /// The next bytes of a lane's value; at most `PART_BYTES_MAX`, and at least one.
+    ValuePart { lane: Lane, bytes: &'a [u8] },
+    /// A lane's value was edited: change the parts that have arrived. Later parts have the change.
+    ValueEdit { lane: Lane, changes: Tail<'a> },
+    /// A lane's value is complete.
+    ValueEnd {
+        lane: Lane,
+        /// The value as it is now. `None` in [`Lane::ONLY`], where it can't have changed.
+        head: Option<ItemHead>,
+    },
+    /// A lane's value was replaced: forget its parts.
+    ValueAbort { lane: Lane },
+    /// A long value was edited. The effect's changes are only their last part, if `offset` is not 0.
+    Edit {
+        key: &'a [u8],
+        effect: Effect<'a>,
+        /// How many bytes of the changes came before, as `EditPart`.
+        offset: u64,
+        /// Milliseconds that the key has left, if it expires.
         ttl_ms: Option<u64>,
     },
-    /// The next bytes of the long value; at most `PART_BYTES_MAX`.
-    ValuePart {
-        /// The bytes; not empty.
-        bytes: &'a [u8],
-    },
-    /// The long value is complete.
-    ValueEnd,
-    /// The long value has changed: forget its parts.
-    ValueAbort,
+    /// A part of the changes of the next `Edit` or `ValueEdit`, if they are longer than `PART_BYTES_MAX`.
+    EditPart { changes: Tail<'a> },
+    /// The range's last write is `seq`, so that the follower knows how far it is behind.
+    LastWrite,
     /// The key is not there.
     Delete { key: &'a [u8] },
     /// The whole range was emptied.
@@ -140,6 +188,12 @@ pub enum Control<'a> {
     Fetch {
         range: Range,
         /// The term of the offer.
+        term: Term,
+        key: &'a [u8],
+    },
+    /// Asks for the value of a key that an effect did not fit, because the follower has evicted it.
+    Missing {
+        range: Range,
         term: Term,
         key: &'a [u8],
     },

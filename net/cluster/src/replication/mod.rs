@@ -7,7 +7,8 @@
 //! |---|---|
 //! | a topology was decided | `handle_topology` |
 //! | a promise was given | `seal`, `positions` |
-//! | a command changed a key | `log_change`; FLUSHALL: `log_flush_all` |
+//! | a command is about to replace or delete a key | `pin_if_sending` |
+//! | a command changed a key | `log_change` or `log_effect`; FLUSHALL: `log_flush_all` |
 //! | a command read a key | `note_read` |
 //! | a connection to a follower's core opens, closes | `handle_connected`, `handle_disconnected` |
 //! | it can take bytes | `poll_batch`, until it gives none |
@@ -30,6 +31,7 @@ mod message;
 mod primaries;
 mod sender;
 mod source;
+mod stamp;
 mod state;
 mod store;
 mod topology;
@@ -41,16 +43,17 @@ pub use codec::{
 pub use copy::Role;
 pub use digest::{Digest, DigestWalk, NoDigest};
 pub use history::{Fork, History, PrimaryTerm};
-pub use lag::Lag;
+pub use lag::{Lag, Unsaved};
 pub use limits::{
     ACK_POSITIONS_MAX, BATCH_BYTES_MAX, BATCH_ENTRIES_MAX, FORKS_MAX, Limits, PART_BYTES_MAX,
     SET_BYTES_MAX, SET_PARTS_MAX,
 };
 pub use log::{Log, LogEntry, LogKind, LogOffset};
 pub use message::{
-    Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, RemoteCore,
-    StartFrom,
+    Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
+    RemoteCore, StartFrom, Tail,
 };
 pub use source::Verdict;
+pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};
-pub use store::{ItemView, StageId, Store};
+pub use store::{ItemHead, ItemView, Pinned, StageId, Store};

@@ -44,7 +44,7 @@ impl Replication {
             source.check_sequence(header, &mut is_new)
         };
         if is_new {
-            source.abort_stage(store);
+            source.abort_stages(|_| true, store);
             let is_of = |copy: &&mut RangeCopy| {
                 copy.source()
                     .is_some_and(|one| one.core == header.from.core)

@@ -6,8 +6,13 @@ use super::key_set::KeySet;
 use super::sender::{FollowerSender, SyncPermit};
 use super::source::Source;
 use super::touches::Touches;
-use super::{Address, CopyPosition, Limits, Log, LogEntry, LogKind, RemoteCore, Store};
-use crate::{Epoch, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq, ShardIndex, Term, Time};
+use super::{
+    Address, CopyPosition, Effect, Limits, Log, LogEntry, LogKind, RemoteCore, Stamp, Store,
+};
+use crate::{
+    Epoch, FormatLevel, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq, ShardIndex, Term,
+    Time,
+};
 
 /// A write, as its range's primary numbered it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +34,15 @@ pub struct Counts {
     pub refused_batches: u64,
     /// Full syncs begun.
     pub full_syncs: u64,
+    /// Writes that copies knew they lacked when they became primaries.
+    pub writes_behind: u64,
 }
 
 /// One core's replication. See the module for the order of calls.
 pub struct Replication {
     pub(super) own: Address,
     pub(super) epoch: Epoch,
+    pub(super) format_level: FormatLevel,
     pub(super) limits: Limits,
     pub(super) copies: Copies,
     /// Changes only with the topology.
@@ -73,6 +81,7 @@ impl Replication {
                 incarnation,
             },
             epoch: Epoch(0),
+            format_level: FormatLevel::FIRST,
             limits,
             copies: Copies::new(homes, core),
             primary_ranges: RangeSet::EMPTY,
@@ -93,10 +102,41 @@ impl Replication {
         }
     }
 
-    /// Notes that a command wrote or deleted a key. Does nothing if this node is not the range's primary.
+    /// Notes that a command wrote or deleted a key, and returns the stamp that a long value gets. Does nothing if
+    /// this node is not the range's primary.
     #[inline]
-    pub fn log_change(&mut self, range: Range, key: &[u8], now: Time) {
-        self.log(range, LogKind::Changed(key), now);
+    pub fn log_change(&mut self, range: Range, key: &[u8], now: Time) -> Option<Stamp> {
+        self.log(range, LogKind::Changed(key), now)
+    }
+
+    /// The longest changes that [`log_effect`](Self::log_effect) takes; 0 until all members understand effects.
+    pub fn effect_bytes_max(&self) -> usize {
+        match self.format_level >= FormatLevel::EFFECTS {
+            true => self.log.effect_bytes_max(),
+            false => 0,
+        }
+    }
+
+    /// Like [`log_change`](Self::log_change), for changes to the long value with the stamp `before`.
+    ///
+    /// # Panics
+    /// If the changes are too long.
+    pub fn log_effect(
+        &mut self,
+        range: Range,
+        key: &[u8],
+        before: Stamp,
+        changes: &[u8],
+        now: Time,
+    ) -> Option<Stamp> {
+        assert!(changes.len() <= self.effect_bytes_max());
+        let term = self.copies.get(range)?.term;
+        let effect = Effect {
+            before,
+            term,
+            changes,
+        };
+        self.log(range, LogKind::Edited(key, effect), now)
     }
 
     /// Notes that a command read the key with this hash. Does nothing unless others follow its range.
@@ -125,21 +165,20 @@ impl Replication {
     }
 
     #[inline]
-    fn log(&mut self, range: Range, kind: LogKind<'_>, now: Time) {
-        let Some(copy) = self.copies.get_mut(range) else {
-            return;
-        };
-        if !copy.is_primary() {
-            return;
-        }
+    fn log(&mut self, range: Range, kind: LogKind<'_>, now: Time) -> Option<Stamp> {
+        let copy = self
+            .copies
+            .get_mut(range)
+            .filter(|copy| copy.is_primary())?;
         copy.seq = copy.seq.next();
         copy.head = copy.seq;
-        let seq = copy.seq;
+        let (term, seq) = (copy.term, copy.seq);
         self.touches.note_write();
         let copies = &mut self.copies;
         let entry = LogEntry { range, seq, kind };
         self.log
             .append(&entry, now, |range, seq| copies.note_dropped(range, seq));
+        Some(Stamp { term, seq })
     }
 
     /// The last write to `range`; `None` if this node is not its primary.
@@ -191,6 +230,9 @@ impl Replication {
                 self.last_session += 1;
                 sender.begin_session(self.last_session);
             }
+        }
+        for source in &mut self.sources {
+            source.tick(&self.copies, now);
         }
         let is_emptying = self.empty_some(store);
         is_emptying || self.sources.iter().any(Source::is_rewinding)

@@ -1,42 +1,78 @@
 //! The items that are replicated, as this crate sees them: implemented on the engine by the shard.
 
+use std::sync::Arc;
+
+use super::Stamp;
 use crate::Range;
+
+/// What is known of an item without reading its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ItemHead {
+    /// Length of its value.
+    pub value_bytes: usize,
+    /// Milliseconds until it expires, if it does: at least 1.
+    pub ttl_ms: Option<u64>,
+    /// Its last write. Only long values have a stamp.
+    pub stamp: Option<Stamp>,
+}
 
 /// A live item, borrowed.
 pub struct ItemView<'a> {
     /// Its key.
     pub key: &'a [u8],
-    /// Length of its value.
-    pub value_bytes: usize,
+    /// Its length, time to live and stamp.
+    pub head: ItemHead,
     /// The value, piece by piece.
     pub parts: &'a mut dyn Iterator<Item = &'a [u8]>,
-    /// Milliseconds until it expires, if it does: at least 1.
-    pub ttl_ms: Option<u64>,
 }
 
 /// A place in [`Store`] where a long value is assembled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StageId(pub u32);
 
+/// A value that [`Store`] keeps as it was, whatever happens to its key, until the last clone of this is dropped.
+#[derive(Clone, Debug, Default)]
+pub struct Pinned(pub Arc<()>);
+
 /// A core's items at one moment.
 pub trait Store {
     /// Visits a key's live item; false if there is none. Does not count as a use.
     fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
 
-    /// Visits up to `bytes_max` bytes of a live item's value from `offset` on, piece by piece; false if
-    /// there is no item.
-    fn read_part(
-        &self,
-        range: Range,
-        key: &[u8],
-        offset: usize,
-        bytes_max: usize,
-        visit: &mut dyn FnMut(&[u8]),
-    ) -> bool;
+    /// The head of a key's live item.
+    fn head(&self, range: Range, key: &[u8]) -> Option<ItemHead> {
+        let mut head = None;
+        self.read(range, key, &mut |item| head = Some(item.head));
+        head
+    }
+
+    /// Pins a key's live value; `None` if there is none, or too much is pinned.
+    fn pin(&mut self, range: Range, key: &[u8]) -> Option<Pinned>;
+
+    /// Visits a pinned value, without its key; false if it has expired.
+    fn read_pinned(&self, pinned: &Pinned, visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
 
     /// Stores a value. If it can't be stored, the key is deleted: a copy may lack items, but must not have
     /// outdated ones.
-    fn set(&mut self, range: Range, key: &[u8], value: &[&[u8]], ttl_ms: Option<u64>);
+    fn set(
+        &mut self,
+        range: Range,
+        key: &[u8],
+        value: &[&[u8]],
+        ttl_ms: Option<u64>,
+        stamp: Option<Stamp>,
+    );
+
+    /// Applies an effect's changes to a live long value, and gives it a new stamp. If they change its deadline, it
+    /// has `ttl_ms` left. If that fails, the key is deleted and the result is false.
+    fn edit(
+        &mut self,
+        range: Range,
+        key: &[u8],
+        changes: &[u8],
+        ttl_ms: Option<u64>,
+        stamp: Stamp,
+    ) -> bool;
 
     /// Deletes a key.
     fn delete(&mut self, range: Range, key: &[u8]);
@@ -67,8 +103,11 @@ pub trait Store {
     /// Appends to a long value; false if there is no room, and then it can only be aborted.
     fn stage_push(&mut self, stage: StageId, bytes: &[u8]) -> bool;
 
+    /// Applies an effect's changes to what was pushed so far. Fails like `stage_push`.
+    fn stage_edit(&mut self, stage: StageId, changes: &[u8]) -> bool;
+
     /// Stores a long value, or deletes the key if it cannot be stored. Frees the place.
-    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], ttl_ms: Option<u64>);
+    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead);
 
     /// Forgets a long value, and frees the place.
     fn stage_abort(&mut self, stage: StageId);

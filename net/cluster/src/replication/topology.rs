@@ -14,7 +14,7 @@ use super::sender::FollowerSender;
 use super::source::Source;
 use super::{Address, PrimaryTerm, RemoteCore, Replication, Store};
 use crate::topology::{Copies, Member};
-use crate::{NodeId, Range, RangeSet, ShardIndex, Term, Topology};
+use crate::{NodeId, Range, RangeSet, Seq, ShardIndex, Term, Topology};
 
 /// The home of `range` in a node with `cores` cores: ranges are assigned round-robin, as
 /// [`HomeTable::even`](crate::HomeTable::even) does.
@@ -53,6 +53,7 @@ impl Replication {
         // can be relied on.
         let has_skipped = topology.epoch() > self.epoch.next();
         self.epoch = topology.epoch();
+        self.format_level = topology.format_level();
         self.sealed.clear();
         (self.applying, self.hearing) = (None, None);
         let own = self.own;
@@ -91,6 +92,7 @@ impl Replication {
                     if !copy.is_primary()
                         || last.is_none_or(|last| last != primary_term(last.number))
                     {
+                        self.counts.writes_behind += copy.announced.0.saturating_sub(copy.seq.0);
                         // The rest of a copy that was given up must not come back.
                         while copy.go_on_emptying(store) {}
                         self.primary_terms_count += 1;
@@ -108,6 +110,9 @@ impl Replication {
                 }
                 Role::None => copy.unassign(is_member),
             };
+            if !is_same_term || role == Role::Primary {
+                copy.announced = Seq(0);
+            }
             if !is_kept {
                 given_up.push(copy.range);
             }
@@ -173,10 +178,11 @@ impl Replication {
         wanted.sort_unstable_by_key(|from| from.core);
         wanted.dedup();
         for source in &mut self.sources {
-            let is_kept = wanted.contains(&source.from);
-            if !is_kept || source.is_staging_unfollowed(copies) {
-                source.abort_stage(store);
-            }
+            let from = Some(source.from);
+            source.abort_stages(
+                |range| copies.get(range).and_then(RangeCopy::source) != from,
+                store,
+            );
             source.forget_refusals();
         }
         self.sources.retain(|source| wanted.contains(&source.from));

@@ -1,7 +1,8 @@
 //! A topology's bytes, as they are sent and persisted. Integers are little-endian.
 //!
 //! ```text
-//! cluster u64 | epoch u64 | branch: count u64 (0: none), founder u64 | replicas wanted u8
+//! cluster u64 | epoch u64 | branch: count u64 (0: none), founder u64
+//! | u8: format level - 1 in the high half, replicas wanted in the low one
 //! | members count u16 | member*
 //! | run*, until they cover all ranges
 //!
@@ -15,7 +16,7 @@ use bytes::{Buf, BufMut, TryGetError};
 use thiserror::Error;
 
 use super::{Branch, COPIES_MAX, Copies, CopyList, Inconsistent, MEMBERS_MAX, Member, Parts};
-use super::{Topology, ZONE_BYTES_MAX, Zone};
+use super::{FormatLevel, Topology, ZONE_BYTES_MAX, Zone};
 use crate::{ClusterId, Epoch, Incarnation, NodeId, RANGES_COUNT};
 
 const HEADER_BYTES: usize = 8 + 8 + 16 + 1 + 2;
@@ -34,6 +35,8 @@ pub enum TopologyError {
     Truncated,
     #[error("a topology has a field out of range")]
     OutOfRange,
+    #[error("a topology has format level {0}, which needs a newer release")]
+    FormatLevel(u8),
     /// Its parts don't fit together.
     #[error("a topology contradicts itself: {0}")]
     Inconsistent(#[from] Inconsistent),
@@ -53,7 +56,7 @@ impl Topology {
         let (count, founder) = self.branch.map_or((0, 0), |b| (b.count, b.founder.0));
         out.put_u64_le(count);
         out.put_u64_le(founder);
-        out.put_u8(self.replicas_wanted);
+        out.put_u8((self.format_level.number() - 1) << 4 | self.replicas_wanted);
         out.put_u16_le(u16::try_from(self.members.len()).expect("at most MEMBERS_MAX"));
         for member in &self.members {
             encode_member(member, out);
@@ -87,7 +90,9 @@ impl Topology {
         let epoch = Epoch(bytes.try_get_u64_le()?);
         let count = bytes.try_get_u64_le()?;
         let founder = NodeId(bytes.try_get_u64_le()?);
-        let replicas_wanted = bytes.try_get_u8()?;
+        let both = bytes.try_get_u8()?;
+        let (level, replicas_wanted) = ((both >> 4) + 1, both & 0xf);
+        let format_level = FormatLevel::new(level).ok_or(TopologyError::FormatLevel(level))?;
         let members_count = usize::from(bytes.try_get_u16_le()?);
         if members_count > MEMBERS_MAX {
             return Err(TopologyError::OutOfRange);
@@ -109,6 +114,7 @@ impl Topology {
             epoch,
             branch: (count > 0).then_some(Branch { count, founder }),
             replicas_wanted,
+            format_level,
             members,
             table,
         };
@@ -181,7 +187,7 @@ mod tests {
     use proptest::prelude::{Just, Strategy, any, prop, proptest};
 
     use super::{Branch, Copies, CopyList, Member, Parts, TOPOLOGY_BYTES_MAX, Topology, Zone};
-    use super::{MEMBERS_MAX, TopologyError};
+    use super::{FormatLevel, MEMBERS_MAX, TopologyError};
     use crate::topology::Delta;
     use crate::{ClusterId, Epoch, Incarnation, NodeId};
 
@@ -230,6 +236,8 @@ mod tests {
             let members: Vec<Member> = (0..members_count).map(member).collect();
             (Just(members), table).prop_map(move |(members, table)| {
                 let parts = Parts {
+                    format_level: FormatLevel::new(1 + u8::from(cluster % 2 == 1))
+                        .expect("both exist"),
                     cluster: ClusterId(cluster),
                     epoch: Epoch(9),
                     branch: branch.map(|count| Branch {

@@ -41,7 +41,8 @@ impl Delta {
                 base.branch,
                 base.replicas_wanted,
             );
-        (follows && delta.ranges.len() <= RANGES_MAX).then_some(delta)
+        (follows && next.format_level == base.format_level && delta.ranges.len() <= RANGES_MAX)
+            .then_some(delta)
     }
 
     /// The topology that follows `base`.

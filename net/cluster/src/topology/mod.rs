@@ -6,6 +6,7 @@
 mod codec;
 mod copies;
 mod delta;
+mod format_level;
 mod member;
 
 use thiserror::Error;
@@ -16,6 +17,7 @@ pub use codec::{TOPOLOGY_BYTES_MAX, TopologyError};
 pub(crate) use codec::{decode_member, encode_member};
 pub use copies::{COPIES_MAX, Copies, CopyList, REPLICAS_MAX};
 pub use delta::Delta;
+pub use format_level::FormatLevel;
 pub use member::{Member, ZONE_BYTES_MAX, Zone, ZoneTooLong};
 
 /// Most members of a cluster.
@@ -47,6 +49,7 @@ pub struct Topology {
     epoch: Epoch,
     branch: Option<Branch>,
     replicas_wanted: u8,
+    format_level: FormatLevel,
     members: Box<[Member]>,
     /// The members' ranks, sorted by name.
     ranks: Box<[(NodeId, usize)]>,
@@ -79,6 +82,8 @@ pub struct Parts {
     pub branch: Option<Branch>,
     /// Replicas that each range should have, beside its primary; at most [`REPLICAS_MAX`].
     pub replicas_wanted: u8,
+    /// The formats that all members understand.
+    pub format_level: FormatLevel,
     /// By seniority.
     pub members: Vec<Member>,
     /// By range.
@@ -96,6 +101,7 @@ impl Topology {
             epoch,
             branch,
             replicas_wanted,
+            format_level,
             members,
             table,
         } = parts;
@@ -122,6 +128,7 @@ impl Topology {
             epoch,
             branch,
             replicas_wanted,
+            format_level,
             members: members.into_boxed_slice(),
             ranks,
             table: table.into_boxed_slice(),
@@ -138,6 +145,7 @@ impl Topology {
             epoch,
             branch: None,
             replicas_wanted: replicas_wanted.min(REPLICAS_MAX),
+            format_level: FormatLevel::FIRST,
             members: vec![founder],
             table: vec![copies; usize::from(RANGES_COUNT)],
         };
@@ -151,6 +159,7 @@ impl Topology {
             epoch: self.epoch,
             branch: self.branch,
             replicas_wanted: self.replicas_wanted,
+            format_level: self.format_level,
             members: self.members.to_vec(),
             table: self.table.to_vec(),
         }
@@ -174,6 +183,20 @@ impl Topology {
     /// Replicas that each range should have, if there are enough members.
     pub fn replicas_wanted(&self) -> u8 {
         self.replicas_wanted
+    }
+
+    /// The formats that all members understand.
+    pub fn format_level(&self) -> FormatLevel {
+        self.format_level
+    }
+
+    /// The same at another level.
+    #[must_use]
+    pub fn with_format_level(self, format_level: FormatLevel) -> Self {
+        Self {
+            format_level,
+            ..self
+        }
     }
 
     /// All members, the most senior first.

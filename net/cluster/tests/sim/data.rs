@@ -564,8 +564,8 @@ impl Data {
                 Verdict::Ahead => return false,
                 Verdict::Old if self.bugs.applies_late_batches => {
                     let mut store = |entry: &Entry<'_>| {
-                        if let EntryKind::Set { key, value, ttl_ms } = entry.kind {
-                            items.set(entry.range, key, value, ttl_ms);
+                        if let EntryKind::Set { key, value, .. } = entry.kind {
+                            items.set(entry.range, key, value, None, None);
                         }
                     };
                     while !input.is_empty() {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fulmar_cluster::Range;
-use fulmar_cluster::replication::{ItemView, StageId, Store};
+use fulmar_cluster::replication::{ItemHead, ItemView, Pinned, StageId, Stamp, Store};
 
 /// The writes that a copy has.
 pub(crate) type Held = BTreeSet<u64>;
@@ -67,11 +67,19 @@ impl Store for Items {
         is_there
     }
 
-    fn read_part(&self, _: Range, _: &[u8], _: usize, _: usize, _: &mut dyn FnMut(&[u8])) -> bool {
+    fn pin(&mut self, _: Range, _: &[u8]) -> Option<Pinned> {
         unreachable!("no value is long")
     }
 
-    fn set(&mut self, range: Range, key: &[u8], _: &[&[u8]], _: Option<u64>) {
+    fn read_pinned(&self, _: &Pinned, _: &mut dyn FnMut(ItemView<'_>)) -> bool {
+        unreachable!("no value is long")
+    }
+
+    fn edit(&mut self, _: Range, _: &[u8], _: &[u8], _: Option<u64>, _: Stamp) -> bool {
+        unreachable!("no value is long")
+    }
+
+    fn set(&mut self, range: Range, key: &[u8], _: &[&[u8]], _: Option<u64>, _: Option<Stamp>) {
         self.add(range, write_of(key));
     }
 
@@ -111,7 +119,11 @@ impl Store for Items {
         unreachable!("no value is long")
     }
 
-    fn stage_end(&mut self, _: StageId, _: Range, _: &[u8], _: Option<u64>) {
+    fn stage_edit(&mut self, _: StageId, _: &[u8]) -> bool {
+        unreachable!("no value is long")
+    }
+
+    fn stage_end(&mut self, _: StageId, _: Range, _: &[u8], _: ItemHead) {
         unreachable!("no value is long")
     }
 
@@ -123,8 +135,11 @@ impl Store for Items {
 fn view(key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) {
     visit(ItemView {
         key,
-        value_bytes: 0,
+        head: ItemHead {
+            value_bytes: 0,
+            ttl_ms: None,
+            stamp: None,
+        },
         parts: &mut std::iter::empty(),
-        ttl_ms: None,
     });
 }

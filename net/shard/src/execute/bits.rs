@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use fulmar_engine::{Expiry, ItemValue};
+use fulmar_engine::{Expiry, ItemValue, StoreError};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{
     BitCommand, BitField, BitFieldAction, BitFields, BitOperation, BitRange, Overflow,
@@ -10,6 +10,7 @@ use fulmar_protocol::command::{
 
 use super::strings::{cut_range, length, resolve_range};
 use super::{Context, failure};
+use crate::edit::{Edit, Extent};
 use crate::key_events::KeyEvent;
 use crate::shard::Content;
 
@@ -71,7 +72,7 @@ impl Context<'_> {
             false => byte & !bit(offset),
         };
         if old != Some(new) {
-            let event = Some(KeyEvent::SetBit);
+            let event = KeyEvent::SetBit;
             { shard.set_range(event, &key, at, &[new], self.now) }.map_err(failure::grow)?;
         }
         Ok(byte & bit(offset) != 0)
@@ -124,52 +125,30 @@ impl Context<'_> {
         let written = fields
             .flatten()
             .filter(|(_, action)| *action != BitFieldAction::Get);
-        let mut has_changed = false;
-        match written.map(|(field, _)| last_byte(field)).max() {
+        // One more, for the byte that makes the value long enough.
+        let writes_count = written.clone().count() + 1;
+        let last = written.map(|(field, _)| last_byte(field)).max();
+        match last {
             Some(last) if last >= shard.value_bytes_max() => return Err(CommandError::BitOffset),
-            Some(last) if last >= bytes_count.unwrap_or(0) => {
-                shard
-                    .set_range(None, &key, last, &[0], now)
-                    .map_err(failure::grow)?;
-                has_changed = true;
-            }
             Some(_) => {}
             None if bytes_count.is_some() => shard.note_read(&key),
             None => shard.report(KeyEvent::KeyMiss, &key),
         }
+        let extent = Extent {
+            writes_count,
+            bytes_count: writes_count * FIELD_BYTES_MAX,
+        };
         // The replies are collected, since a write can still fail: the first one, if the value is leased.
-        let mut results = Vec::new();
-        for (field, action) in fields.flatten() {
-            let item = shard.cache.peek(&key, time);
-            let bytes = item.map_or(0, |item| bytes_of(&item.value(), field));
-            let old = number_in(bytes << (field.offset % 8), field);
-            let (number, overflow) = match action {
-                BitFieldAction::Get => (old, Overflow::Wrap),
-                BitFieldAction::Add(delta, overflow) => (old + i128::from(delta), overflow),
-                BitFieldAction::Set(value, overflow) if field.is_signed => (value.into(), overflow),
-                BitFieldAction::Set(value, overflow) => (value.cast_unsigned().into(), overflow),
-            };
-            let new = fit(number, field, overflow);
-            if let Some(new) = new.filter(|&new| new != old) {
-                let unused = 128 - u32::from(field.bits);
-                let place = (u128::MAX << unused) >> (field.offset % 8);
-                let moved = (new.cast_unsigned() << unused) >> (field.offset % 8);
-                let bytes = (bytes & !place | moved).to_be_bytes();
-                let first = field.offset / 8;
-                let bytes = &bytes[..=last_byte(field) - first];
-                shard
-                    .set_range(None, &key, first, bytes, now)
-                    .map_err(failure::grow)?;
-                has_changed = true;
+        let results = shard.edit(&key, KeyEvent::SetBit, extent, now, |edit| {
+            if let Some(last) = last.filter(|&last| last >= bytes_count.unwrap_or(0)) {
+                edit.write(last, &[0])?;
             }
-            results.push(match action {
-                BitFieldAction::Set(..) => new.map(|_| old),
-                _ => new,
-            });
-        }
-        if has_changed {
-            shard.report(KeyEvent::SetBit, &key);
-        }
+            let results = fields
+                .flatten()
+                .map(|(field, action)| apply(edit, field, action));
+            results.collect::<Result<Vec<_>, _>>()
+        });
+        let results = results.map_err(failure::grow)?;
         self.reply.array(results.len());
         for result in results {
             match result.map(i64::try_from) {
@@ -181,6 +160,35 @@ impl Context<'_> {
         }
         Ok(())
     }
+}
+
+/// Executes one operation of BITFIELD, and returns its reply.
+fn apply(
+    edit: &mut Edit<'_>,
+    field: BitField,
+    action: BitFieldAction,
+) -> Result<Option<i128>, StoreError> {
+    let bytes = edit.item().map_or(0, |item| bytes_of(&item.value(), field));
+    let old = number_in(bytes << (field.offset % 8), field);
+    let (number, overflow) = match action {
+        BitFieldAction::Get => (old, Overflow::Wrap),
+        BitFieldAction::Add(delta, overflow) => (old + i128::from(delta), overflow),
+        BitFieldAction::Set(value, overflow) if field.is_signed => (value.into(), overflow),
+        BitFieldAction::Set(value, overflow) => (value.cast_unsigned().into(), overflow),
+    };
+    let new = fit(number, field, overflow);
+    if let Some(new) = new.filter(|&new| new != old) {
+        let unused = 128 - u32::from(field.bits);
+        let place = (u128::MAX << unused) >> (field.offset % 8);
+        let moved = (new.cast_unsigned() << unused) >> (field.offset % 8);
+        let bytes = (bytes & !place | moved).to_be_bytes();
+        let first = field.offset / 8;
+        edit.write(first, &bytes[..=last_byte(field) - first])?;
+    }
+    Ok(match action {
+        BitFieldAction::Set(..) => new.map(|_| old),
+        _ => new,
+    })
 }
 
 /// The mask of a bit in its byte.

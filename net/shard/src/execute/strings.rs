@@ -209,7 +209,7 @@ impl Context<'_> {
             return Err(CommandError::StringTooLong);
         }
         let bytes_count = shard
-            .set_range(Some(KeyEvent::SetRange), &key, offset, &bytes, now)
+            .set_range(KeyEvent::SetRange, &key, offset, &bytes, now)
             .map_err(failure::grow)?;
         self.reply.integer(length(bytes_count));
         Ok(())

@@ -8,7 +8,7 @@ use fulmar_shard::{Access, Shard};
 use crate::check::items;
 use crate::world::{ROOMY, Sizes, World};
 
-fn core(id: u64) -> RemoteCore {
+pub(crate) fn core(id: u64) -> RemoteCore {
     RemoteCore {
         node: NodeId(id),
         core: ShardIndex(0),
@@ -16,18 +16,18 @@ fn core(id: u64) -> RemoteCore {
 }
 
 /// Two single-core nodes; the second follows the first.
-fn pair(sizes: Sizes) -> World {
+pub(crate) fn pair(sizes: Sizes) -> World {
     let mut world = World::new(&[1, 1], sizes);
     world.decide_copies(&[1, 2]);
     world.settle();
     world
 }
 
-fn range_a() -> Range {
+pub(crate) fn range_a() -> Range {
     Range::of(b"a")
 }
 
-fn last_write(world: &World, index: usize) -> Option<Write> {
+pub(crate) fn last_write(world: &World, index: usize) -> Option<Write> {
     let replication = world.nodes[index].replication(range_a());
     replication.last_write(range_a())
 }
@@ -39,18 +39,13 @@ fn writes_count(world: &World, index: usize) -> u64 {
     positions.map(|position| position.seq.0).sum()
 }
 
-fn position_of(world: &World, index: usize) -> CopyPosition {
+pub(crate) fn position_of(world: &World, index: usize) -> CopyPosition {
     let position = world.nodes[index].position(range_a());
     position.expect("it has a copy")
 }
 
-fn value_of(world: &World, index: usize, key: &[u8]) -> Option<Vec<u8>> {
-    let held = items(&world.nodes[index], Range::of(key), world.now.time);
-    held.get(key).map(|(value, _)| value.clone())
-}
-
 /// Delivers one batch from node 1 to node 2, and its reply.
-fn pass_one(world: &mut World) -> bool {
+pub(crate) fn pass_one(world: &mut World) -> bool {
     let (from, to) = (core(1), core(2));
     world.connect(from, to);
     if !world.send_batch(from, to) {
@@ -163,7 +158,7 @@ fn hot_keys_are_sent_once_a_batch() {
     world.settle();
     // One entry for the value and one for the position.
     assert_eq!(world.entries - entries, 2);
-    assert_eq!(value_of(&world, 1, b"{a}hot"), Some(b"499".to_vec()));
+    assert_eq!(world.value(1, b"{a}hot"), Some(b"499".to_vec()));
     let (one, other) = (position_of(&world, 0), position_of(&world, 1));
     assert_eq!((one, one.seq), (other, Seq(500)));
 }
@@ -213,7 +208,7 @@ fn a_long_value_that_changes_while_it_is_sent_arrives_whole() {
         world.run(0, &[b"SET", b"{a}short", b"new"]);
         // The long value does not block other keys, but the position does not advance until it is sent.
         assert!(pass_one(&mut world));
-        assert_eq!(value_of(&world, 1, b"{a}short"), Some(b"new".to_vec()));
+        assert_eq!(world.value(1, b"{a}short"), Some(b"new".to_vec()));
         let is_short = matches!(change, "DEL" | "SET");
         assert_eq!(
             position_of(&world, 1).seq,
@@ -350,7 +345,7 @@ fn a_follower_that_was_rewound_meanwhile_gets_what_it_had() {
     world.cut(core(1), core(3), 0);
     world.found_branch(&[3, 2]);
     world.settle();
-    assert_eq!(value_of(&world, 1, b"{a}k"), None);
+    assert_eq!(world.value(1, b"{a}k"), None);
     world.decide_copies(&[1, 2, 3]);
     for index in [1, 2] {
         world.learn(index);
@@ -358,7 +353,7 @@ fn a_follower_that_was_rewound_meanwhile_gets_what_it_had() {
     world.decide_copies(&[1, 2, 3]);
     world.settle();
     world.assert_copies_equal(0);
-    assert_eq!(value_of(&world, 1, b"{a}k"), Some(b"1".to_vec()));
+    assert_eq!(world.value(1, b"{a}k"), Some(b"1".to_vec()));
 }
 
 /// No connection broke, and no write follows.
@@ -372,7 +367,7 @@ fn an_idle_primary_notices_that_its_follower_was_in_a_branch() {
         world.advance_ms(1_000);
         world.settle();
     }
-    assert_eq!(value_of(&world, 1, b"{a}k"), None);
+    assert_eq!(world.value(1, b"{a}k"), None);
     assert!(
         world.nodes[0]
             .replication(range_a())
@@ -395,7 +390,7 @@ fn rewound_in_a_branch() -> (World, Write) {
     world.cut(core(1), core(3), 0);
     world.found_branch(&[3, 2]);
     world.settle();
-    assert_eq!(value_of(&world, 1, b"{a}0"), None);
+    assert_eq!(world.value(1, b"{a}0"), None);
     world.decide_copies(&[1, 2, 3]);
     world.learn_all();
     (world, write.expect("it was logged"))
@@ -451,7 +446,7 @@ fn two_branches_of_one_epoch_with_one_primary_are_distinguished() {
     world.decide_copies(&[1, 2, 3]);
     world.settle();
     world.assert_copies_equal(0);
-    assert_eq!(value_of(&world, 2, b"{a}x"), None);
+    assert_eq!(world.value(2, b"{a}x"), None);
 }
 
 /// Node 2 joined a branch late, after the ranges had restarted empty. It may have been an earlier branch's new primary.
@@ -484,12 +479,12 @@ fn a_branch_leaves_a_whole_copy_that_it_does_not_name_as_it_is() {
         world.decide_copies(next);
         // Checked before node 2 has heard from any other node.
         world.learn(1);
-        assert_eq!(value_of(&world, 1, b"{a}k"), Some(b"1".to_vec()));
+        assert_eq!(world.value(1, b"{a}k"), Some(b"1".to_vec()));
         assert!(world.nodes[1].position(range_a()).is_some());
         world.settle();
         world.assert_copies_equal(0);
-        assert_eq!(value_of(&world, 0, b"{a}k"), Some(b"1".to_vec()));
-        assert_eq!(value_of(&world, 1, b"{a}x"), None);
+        assert_eq!(world.value(0, b"{a}k"), Some(b"1".to_vec()));
+        assert_eq!(world.value(1, b"{a}x"), None);
     }
 }
 
@@ -517,7 +512,7 @@ fn what_was_offered_in_a_branch_that_is_adopted_is_decided() {
     world.run(1, &[b"SET", b"{a}k", b"2"]);
     let write = last_write(&world, 1);
     world.settle();
-    assert_eq!(value_of(&world, 2, b"{a}k"), Some(b"2".to_vec()));
+    assert_eq!(world.value(2, b"{a}k"), Some(b"2".to_vec()));
     let replication = world.nodes[1].replication(range_a());
     assert_eq!(
         replication.acknowledged_by(write.expect("it was logged")),
@@ -662,6 +657,7 @@ fn a_copy_keeps_what_is_read_at_its_primary() {
     let mut world = pair(Sizes {
         memory_bytes: 5 << 20,
         limits,
+        ..ROOMY
     });
     let hot: Vec<String> = (0..HOT).map(|number| format!("{{a}}hot{number}")).collect();
     for key in &hot {
@@ -723,7 +719,7 @@ fn a_sealed_primary_is_neither_followed_nor_acknowledged() {
     world.deliver_batch(&batch);
     assert!(!world.send_reply(core(1), core(2)));
     assert_eq!(position_of(&world, 1), before);
-    assert_eq!(value_of(&world, 1, b"{a}k"), Some(b"1".to_vec()));
+    assert_eq!(world.value(1, b"{a}k"), Some(b"1".to_vec()));
     // The next epoch ends the seal.
     world.decide_copies(&[1, 2]);
     world.settle();
@@ -742,7 +738,7 @@ fn batches_that_vanish_are_sent_again() {
         .expect("it is open");
     pipe.batches.clear();
     world.settle();
-    assert_eq!(value_of(&world, 1, b"{a}k"), None);
+    assert_eq!(world.value(1, b"{a}k"), None);
     world.advance_ms(20_000);
     world.settle();
     world.assert_copies_equal(0);
@@ -784,10 +780,10 @@ fn a_deposed_primary_is_refused_and_rewinds() {
     assert_eq!(world.syncs, syncs, "nothing was synced in full");
     let counts = world.nodes[0].replication(range_a()).counts();
     assert_eq!(counts.divergent_keys, 32);
-    assert_eq!(value_of(&world, 0, b"{a}0"), Some(b"shared".to_vec()));
-    assert_eq!(value_of(&world, 0, b"{a}25"), Some(b"kept".to_vec()));
-    assert_eq!(value_of(&world, 0, b"{a}99"), Some(b"shared".to_vec()));
-    assert_eq!(value_of(&world, 0, b"{a}only"), None);
+    assert_eq!(world.value(0, b"{a}0"), Some(b"shared".to_vec()));
+    assert_eq!(world.value(0, b"{a}25"), Some(b"kept".to_vec()));
+    assert_eq!(world.value(0, b"{a}99"), Some(b"shared".to_vec()));
+    assert_eq!(world.value(0, b"{a}only"), None);
 }
 
 /// Delivers the next batch from `from` to `to`.
@@ -832,7 +828,7 @@ fn what_a_rewind_has_undone_counts_no_longer() {
     assert_eq!(position_of(&world, 0).seq.0, shared.seq.0 + 1);
     assert!(world.send_batch(from, to), "its values");
     deliver(&mut world, from, to);
-    assert_eq!(value_of(&world, 0, b"{a}lost"), None);
+    assert_eq!(world.value(0, b"{a}lost"), None);
     assert_eq!(position_of(&world, 0), shared);
     world.settle();
     world.assert_copies_equal(0);
@@ -870,7 +866,7 @@ fn entries_of_an_earlier_term_of_the_same_primary_are_refused() {
     let write = last_write(&world, 0).expect("it was logged");
     let before = position_of(&world, 1);
     assert!(pass_one(&mut world), "what it wrote");
-    assert_eq!(value_of(&world, 1, b"{a}k"), Some(b"kept".to_vec()));
+    assert_eq!(world.value(1, b"{a}k"), Some(b"kept".to_vec()));
     assert_eq!(position_of(&world, 1), before);
     let replication = world.nodes[0].replication(range_a());
     assert_eq!(replication.acknowledged_by(write), 0);
@@ -920,11 +916,11 @@ fn a_copy_of_an_empty_restart_is_not_followed() {
         Role::None
     );
     world.settle();
-    assert_eq!(value_of(&world, 1, b"{a}k"), Some(b"1".to_vec()));
+    assert_eq!(world.value(1, b"{a}k"), Some(b"1".to_vec()));
     world.decide_copies(&[2, 1]);
     world.settle();
     world.assert_copies_equal(0);
-    assert_eq!(value_of(&world, 0, b"{a}k"), Some(b"1".to_vec()));
+    assert_eq!(world.value(0, b"{a}k"), Some(b"1".to_vec()));
 }
 
 #[test]
@@ -1020,7 +1016,7 @@ fn an_old_copy_counts_for_nothing_before_it_has_caught_up() {
     world.settle();
     assert_eq!(position_of(&world, 1), position_of(&world, 0));
     assert!(position_of(&world, 1).is_complete);
-    assert_eq!(value_of(&world, 1, b"{a}k"), Some(b"2".to_vec()));
+    assert_eq!(world.value(1, b"{a}k"), Some(b"2".to_vec()));
     let counts = world.nodes[0].replication(range_a()).counts();
     assert_eq!(counts.full_syncs, syncs, "it had all but the last write");
 }
@@ -1065,6 +1061,6 @@ fn a_flush_of_one_node_leaves_what_others_own() {
     world.run(0, &[b"FLUSHALL"]);
     world.settle();
     world.assert_copies_equal(0);
-    assert_eq!(value_of(&world, 1, b"{a}k"), None);
-    assert_eq!(value_of(&world, 0, b"{b}k"), Some(b"1".to_vec()));
+    assert_eq!(world.value(1, b"{a}k"), None);
+    assert_eq!(world.value(0, b"{b}k"), Some(b"1".to_vec()));
 }

@@ -64,6 +64,14 @@ impl World {
         self.assert_states();
     }
 
+    /// Asserts, after `settle`, that no value is kept for a follower, and no part of one at a follower.
+    pub(crate) fn assert_nothing_is_pinned(&self) {
+        for shard in self.nodes.iter().flat_map(|node| &node.shards) {
+            let stats = shard.cache.stats();
+            assert_eq!((stats.leased_bytes, stats.uncommitted_bytes), (0, 0));
+        }
+    }
+
     /// Asserts that each copy is in a valid state.
     pub(crate) fn assert_states(&self) {
         for shard in self.nodes.iter().flat_map(|node| &node.shards) {

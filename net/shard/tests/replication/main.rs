@@ -3,8 +3,10 @@
 mod cases;
 mod check;
 mod commands;
+mod edits;
 #[path = "../shard/held.rs"]
 mod held;
+mod long_values;
 mod random;
 mod simulation;
 mod wire;

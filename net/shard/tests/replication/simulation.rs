@@ -4,9 +4,10 @@
 //! `FULMAR_SEED=7 cargo test -p fulmar-shard --test replication` runs one seed alone, `7..100` many.
 
 use fulmar_cluster::replication::Limits;
-use fulmar_cluster::{Copies, NodeId, Range};
+use fulmar_cluster::{Copies, FormatLevel, NodeId, Range};
 
 use crate::commands::{Client, version_of};
+use crate::edits::Editor;
 use crate::random::Random;
 use crate::world::{ROOMY, Sizes, World};
 
@@ -16,6 +17,8 @@ const COPIES: usize = 3;
 struct Simulation {
     world: World,
     client: Client,
+    /// Set if some of the commands are changes to long values.
+    editor: Option<Editor>,
     random: Random,
     /// A node that is partitioned from the others and has not noticed.
     isolated: Option<usize>,
@@ -29,6 +32,7 @@ impl Simulation {
         let mut simulation = Self {
             world: World::new(cores, sizes),
             client: Client::new(),
+            editor: None,
             random: Random(seed),
             isolated: None,
             acknowledged: 0,
@@ -43,7 +47,10 @@ impl Simulation {
         for _ in 0..steps {
             self.world.advance_ms(self.random.next() % 4);
             match self.random.below(100) {
-                0..35 => self.client.run_one(&mut self.world, &mut self.random),
+                roll @ 0..35 => match self.editor.as_mut().filter(|_| roll >= 5) {
+                    Some(editor) => editor.run_one(&mut self.world, &mut self.random),
+                    None => self.client.run_one(&mut self.world, &mut self.random),
+                },
                 35..60 => self.send(),
                 60..90 => self.deliver(),
                 90..96 => {
@@ -57,6 +64,9 @@ impl Simulation {
             if self.random.one_in(20) {
                 self.check_acknowledged();
                 self.world.assert_states();
+                self.editor
+                    .iter()
+                    .for_each(|editor| editor.assert_all_whole(&self.world));
             }
         }
     }
@@ -358,6 +368,39 @@ fn copies_are_equal_when_the_log_is_short() {
 #[test]
 fn copies_are_equal_between_two_nodes() {
     simulate(6, &[1, 1], ROOMY, |_| {});
+}
+
+/// The format level rises in the middle of every other run.
+#[test]
+fn long_values_are_whole_or_absent_whoever_evicts_them() {
+    let (mut edits, mut edits_under_way, mut misses) = (0, 0, 0);
+    for seed in seeds(8) {
+        println!("seed {seed}");
+        let mut sizes = ROOMY;
+        if seed % 2 == 1 {
+            sizes.format_level = FormatLevel::FIRST;
+        }
+        if seed % 3 == 1 {
+            (sizes.limits.log_bytes_max, sizes.limits.log_age_ms_max) = (300_000, 500);
+        }
+        let mut simulation = Simulation::new(seed, &[1, 2, 1], sizes);
+        simulation.editor = Some(Editor::default());
+        simulation.run(1_500, true);
+        simulation.world.sizes.format_level = FormatLevel::NEWEST;
+        simulation.complete();
+        simulation.run(3_000, true);
+        simulation.finish();
+        let world = &mut simulation.world;
+        Editor::touch_all(world);
+        world.settle();
+        world.assert_copies_equal(100_000);
+        world.assert_nothing_is_pinned();
+        edits += world.edits;
+        edits_under_way += world.edits_under_way;
+        misses += world.misses;
+    }
+    println!("{edits} effects, {edits_under_way} on values under way, {misses} missing values");
+    assert!(edits > 0 && edits_under_way > 0 && misses > 0);
 }
 
 #[test]

@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use fulmar_cluster::replication::{
-    Address, CopyPosition, Limits, RemoteCore, Replication, Verdict,
+    Address, Control, ControlEncoder, CopyPosition, EntryEncoder, EntryKind, Limits, RemoteCore,
+    Replication, Verdict,
 };
 use fulmar_cluster::topology::Branch;
 use fulmar_cluster::{
-    ClusterId, Copies, Epoch, HomeTable, Incarnation, Member, NodeId, RANGES_COUNT, Range,
-    ShardIndex, Topology, Zone,
+    ClusterId, Copies, Epoch, FormatLevel, HomeTable, Incarnation, Member, NodeId, RANGES_COUNT,
+    Range, ShardIndex, Topology, Zone,
 };
-use fulmar_engine::{Config, KeyHasher, Time};
+use fulmar_engine::{Config, Key, KeyHasher, Time};
 use fulmar_protocol::command::table::lookup;
 use fulmar_protocol::command::{Argv, Command};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{Now, Placement, RangeOf, Shard, ShardStore, execute};
 
 use crate::held::Held;
-use crate::wire::{Controls, Entries, OwnedBatch, OwnedReply};
+use crate::wire::{Batch, Reply};
 
 /// A process, alive or dead.
 pub(crate) struct Node {
@@ -35,11 +36,11 @@ pub(crate) struct Node {
 #[derive(Default)]
 pub(crate) struct Pipe {
     pub(crate) is_open: bool,
-    pub(crate) batches: VecDeque<OwnedBatch>,
-    pub(crate) replies: VecDeque<OwnedReply>,
+    pub(crate) batches: VecDeque<Batch>,
+    pub(crate) replies: VecDeque<Reply>,
     /// Duplicates and messages from earlier connections that may still arrive.
-    pub(crate) late_batches: Vec<OwnedBatch>,
-    pub(crate) late_replies: Vec<OwnedReply>,
+    pub(crate) late_batches: Vec<Batch>,
+    pub(crate) late_replies: Vec<Reply>,
 }
 
 /// Hash tags of the keys: six ranges, spread over both cores of a two-core node.
@@ -50,6 +51,7 @@ pub(crate) const TAGS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 pub(crate) struct Sizes {
     pub(crate) memory_bytes: usize,
     pub(crate) limits: Limits,
+    pub(crate) format_level: FormatLevel,
 }
 
 pub(crate) const ROOMY: Sizes = Sizes {
@@ -60,6 +62,7 @@ pub(crate) const ROOMY: Sizes = Sizes {
         window_bytes_max: 1 << 20,
         sync_bytes_per_second: u64::MAX,
     },
+    format_level: FormatLevel::NEWEST,
 };
 
 pub(crate) struct World {
@@ -76,6 +79,10 @@ pub(crate) struct World {
     pub(crate) syncs: u64,
     pub(crate) item_bytes: u64,
     pub(crate) entries: u64,
+    pub(crate) wire_bytes: usize,
+    pub(crate) edits: u64,
+    pub(crate) edits_under_way: u64,
+    pub(crate) misses: u64,
 }
 
 impl Node {
@@ -136,6 +143,7 @@ impl World {
         let founded = Topology::founded(ClusterId(1), member(&nodes[0]), 1);
         let mut parts = founded.to_parts();
         parts.members = nodes.iter().map(member).collect();
+        parts.format_level = sizes.format_level;
         let newest = Rc::new(Topology::new(parts).expect("consistent"));
         let mut world = Self {
             nodes,
@@ -151,6 +159,10 @@ impl World {
             syncs: 0,
             item_bytes: 0,
             entries: 0,
+            wire_bytes: 0,
+            edits: 0,
+            edits_under_way: 0,
+            misses: 0,
         };
         world.learn_all();
         world
@@ -165,6 +177,7 @@ impl World {
             .iter()
             .filter(|node| !self.absent.contains(&node.id));
         parts.members = members.map(member).collect();
+        parts.format_level = self.sizes.format_level;
         for range in self.ranges.clone() {
             let copies = &mut parts.table[usize::from(range.index())];
             let primary = copies.primary;
@@ -362,41 +375,59 @@ impl World {
     /// Lets `from` send a batch; false if there is none.
     pub(crate) fn send_batch(&mut self, from: RemoteCore, to: RemoteCore) -> bool {
         let time = fulmar_cluster::Time(self.now.time.0);
-        let mut entries = Entries::default();
+        let mut bytes = Vec::new();
         let header = self.on_core(from, |replication, store| {
-            replication.poll_batch(to, store, time, &mut entries)
+            replication.poll_batch(to, store, time, &mut EntryEncoder(&mut bytes))
         });
         let Some(header) = header else {
             return false;
         };
-        let entries = entries.0;
-        assert!(!entries.is_empty());
-        self.entries += entries.len() as u64;
-        self.syncs += entries.iter().filter(|one| one.is_sync_begin()).count() as u64;
-        let bytes: usize = entries.iter().filter_map(|one| one.item_bytes()).sum();
-        self.item_bytes += bytes as u64;
-        let pipe = self.pipes.entry((from, to)).or_default();
-        pipe.batches.push_back(OwnedBatch { header, entries });
+        assert!((1..1 << 20).contains(&bytes.len()));
+        self.wire_bytes += bytes.len();
+        let batch = Batch { header, bytes };
+        batch.for_each(|entry| {
+            self.entries += 1;
+            match entry.kind {
+                EntryKind::SyncBegin { .. } => self.syncs += 1,
+                EntryKind::Set { key, value, .. } => {
+                    self.item_bytes += (key.len() + value[0].len()) as u64
+                }
+                EntryKind::Edit { .. } => self.edits += 1,
+                EntryKind::ValueEdit { .. } => self.edits_under_way += 1,
+                _ => {}
+            }
+        });
+        self.pipes
+            .entry((from, to))
+            .or_default()
+            .batches
+            .push_back(batch);
         true
     }
 
     /// Lets `to` send its pending messages to `from`; false if there are none.
     pub(crate) fn send_reply(&mut self, from: RemoteCore, to: RemoteCore) -> bool {
-        let mut controls = Controls::default();
+        let mut bytes = Vec::new();
         let header = self.on_core(to, |replication, _| {
-            replication.poll_control(from, &mut controls)
+            replication.poll_control(from, &mut ControlEncoder(&mut bytes))
         });
         let Some(header) = header else {
             return false;
         };
-        let controls = controls.0;
-        let pipe = self.pipes.entry((from, to)).or_default();
-        pipe.replies.push_back(OwnedReply { header, controls });
+        let reply = Reply { header, bytes };
+        reply.for_each(|control| {
+            self.misses += u64::from(matches!(control, Control::Missing { .. }))
+        });
+        self.pipes
+            .entry((from, to))
+            .or_default()
+            .replies
+            .push_back(reply);
         true
     }
 
     /// Delivers a batch. If the receiver needs a newer topology for it, installs that first.
-    pub(crate) fn deliver_batch(&mut self, batch: &OwnedBatch) {
+    pub(crate) fn deliver_batch(&mut self, batch: &Batch) {
         let to = batch.header.to.core;
         if !self.is_alive(to.node) {
             return;
@@ -417,14 +448,12 @@ impl World {
             return;
         }
         self.on_core(to, |replication, store| {
-            for entry in &batch.entries {
-                entry.give(&mut |entry| replication.handle_entry(entry, store, time));
-            }
+            batch.for_each(|entry| replication.handle_entry(entry, store, time));
             replication.end_batch();
         });
     }
 
-    pub(crate) fn deliver_reply(&mut self, reply: &OwnedReply) {
+    pub(crate) fn deliver_reply(&mut self, reply: &Reply) {
         let to = reply.header.to.core;
         if !self.is_alive(to.node) {
             return;
@@ -436,9 +465,7 @@ impl World {
         let time = fulmar_cluster::Time(self.now.time.0);
         self.on_core(to, |replication, _| {
             if replication.begin_control(&reply.header, time) {
-                for control in &reply.controls {
-                    replication.handle_control(&control.as_control());
-                }
+                reply.for_each(|control| replication.handle_control(control));
             }
         });
     }
@@ -518,6 +545,25 @@ impl World {
         let mut reply = Encoder::new(&mut out, RespVersion::Resp2);
         execute(&command, &mut shards, &mut [], now, &mut reply);
         out
+    }
+
+    pub(crate) fn value(&self, index: usize, key: &[u8]) -> Option<Vec<u8>> {
+        let (range, node) = (Range::of(key), &self.nodes[index]);
+        let key = Key::new(key, range.index(), node.hasher.hash(key));
+        let mut value = Vec::new();
+        node.shard(range)
+            .cache
+            .peek(&key, self.now.time)?
+            .value()
+            .copy_to(&mut value);
+        Some(value)
+    }
+
+    /// Removes a key from one node without logging that, as eviction does.
+    pub(crate) fn evict(&mut self, index: usize, key: &[u8]) {
+        let (range, node) = (Range::of(key), &mut self.nodes[index]);
+        let key = Key::new(key, range.index(), node.hasher.hash(key));
+        node.shard_mut(range).cache.delete(&key, self.now.time);
     }
 
     pub(crate) fn advance_ms(&mut self, ms: u64) {

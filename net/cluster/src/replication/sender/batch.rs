@@ -7,7 +7,7 @@ use crate::replication::limits::{
 };
 use crate::replication::touches::Touches;
 use crate::replication::{Entry, EntryKind, EntrySink, Log, Store};
-use crate::{Range, Seq, Term, Time};
+use crate::{FormatLevel, Range, Seq, Term, Time};
 
 /// The data that a batch is made from. None of it changes meanwhile.
 pub(in crate::replication) struct SendContext<'a> {
@@ -16,7 +16,15 @@ pub(in crate::replication) struct SendContext<'a> {
     pub(in crate::replication) touches: &'a Touches,
     pub(in crate::replication) store: &'a dyn Store,
     pub(in crate::replication) limits: &'a Limits,
+    pub(in crate::replication) format_level: FormatLevel,
     pub(in crate::replication) now: Time,
+}
+
+impl SendContext<'_> {
+    /// Whether all followers understand effects, stamps and lanes.
+    pub(super) fn has_effects(&self) -> bool {
+        self.format_level >= FormatLevel::EFFECTS
+    }
 }
 
 /// A batch under construction.
@@ -38,20 +46,27 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds an entry whose key and value have `bytes` bytes.
-    pub(super) fn push(&mut self, entry: &Entry<'_>, bytes: usize) {
-        self.sink.entry(entry);
+    #[inline]
+    pub(super) fn push(
+        &mut self,
+        range: Range,
+        term: Term,
+        seq: Seq,
+        kind: EntryKind<'_>,
+        bytes: usize,
+    ) {
+        self.sink.entry(&Entry {
+            range,
+            term,
+            seq,
+            kind,
+        });
         self.bytes += bytes + ENTRY_OVERHEAD_BYTES;
         self.entries += 1;
     }
 
     pub(super) fn push_marker(&mut self, range: Range, term: Term, seq: Seq, kind: EntryKind<'_>) {
-        let entry = Entry {
-            range,
-            term,
-            seq,
-            kind,
-        };
-        self.push(&entry, 0);
+        self.push(range, term, seq, kind, 0);
     }
 
     pub(super) fn is_full(&self) -> bool {

@@ -29,6 +29,10 @@ pub(in crate::replication) struct Followed {
     pub(super) began: u64,
     /// Whether a new session may go on where the old one was acknowledged.
     pub(super) is_resumable: bool,
+    /// The follower was missing a value since it began to follow. So it may have acknowledged batches without all
+    /// their entries, and may have ignored `Reached`.
+    pub(super) has_missed: bool,
+    pub(super) repeats_reached: bool,
     pub(super) sync: Option<Box<FullSync>>,
 }
 
@@ -67,6 +71,8 @@ impl Followed {
             is_catching_up: false,
             began: 0,
             is_resumable: false,
+            has_missed: false,
+            repeats_reached: false,
             sync: None,
         }
     }
@@ -90,6 +96,7 @@ impl Followed {
     pub(super) fn begin_at(&mut self, seq: Seq, cursor: LogOffset) {
         (self.from, self.sent, self.reached) = (seq, seq, seq);
         self.cursor = cursor;
+        (self.has_missed, self.repeats_reached) = (false, false);
     }
 
     /// Makes the follower empty its copy and start from nothing.

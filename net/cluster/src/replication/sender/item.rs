@@ -4,7 +4,7 @@ use arrayvec::ArrayVec;
 
 use super::batch::{Batch, SendContext};
 use crate::replication::limits::{SET_BYTES_MAX, SET_PARTS_MAX};
-use crate::replication::{Entry, EntryKind};
+use crate::replication::{EntryKind, ItemHead};
 use crate::{Range, Term};
 
 /// The result of sending a key.
@@ -12,8 +12,8 @@ use crate::{Range, Term};
 pub(super) enum Sent {
     /// Its value was sent, or the fact that it doesn't exist.
     Whole,
-    /// Its value is too long for one entry; nothing was sent.
-    Long,
+    /// Its value, of this length, is too long for one entry; nothing was sent.
+    Long(usize),
 }
 
 impl SendContext<'_> {
@@ -28,38 +28,32 @@ impl SendContext<'_> {
         let seq = self.copies.get(range).expect("it is at home here").seq;
         let mut sent = Sent::Whole;
         let is_there = self.store.read(range, key, &mut |item| {
-            if item.value_bytes > SET_BYTES_MAX {
-                sent = Sent::Long;
+            let ItemHead {
+                value_bytes,
+                ttl_ms,
+                stamp,
+            } = item.head;
+            if value_bytes > SET_BYTES_MAX {
+                sent = Sent::Long(value_bytes);
                 return;
             }
             let mut parts = ArrayVec::<&[u8], SET_PARTS_MAX>::new();
             for part in item.parts {
                 if parts.try_push(part).is_err() {
-                    sent = Sent::Long;
+                    sent = Sent::Long(value_bytes);
                     return;
                 }
             }
             let kind = EntryKind::Set {
                 key,
                 value: &parts,
-                ttl_ms: item.ttl_ms,
+                ttl_ms,
+                stamp: stamp.filter(|_| self.has_effects()),
             };
-            let entry = Entry {
-                range,
-                term,
-                seq,
-                kind,
-            };
-            batch.push(&entry, key.len() + item.value_bytes);
+            batch.push(range, term, seq, kind, key.len() + value_bytes);
         });
         if !is_there {
-            let entry = Entry {
-                range,
-                term,
-                seq,
-                kind: EntryKind::Delete { key },
-            };
-            batch.push(&entry, key.len());
+            batch.push(range, term, seq, EntryKind::Delete { key }, key.len());
         }
         sent
     }

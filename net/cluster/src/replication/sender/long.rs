@@ -1,162 +1,192 @@
-//! A long value under way: sent in parts, over several batches, with other entries in between.
+//! Sends long values in parts, over several batches, with other entries in between.
 //!
-//! The value is not copied first, so it can change meanwhile. Every write is in the log, so the log is
-//! checked before each part; if the key was written, the value is sent again from its start. Eviction and
-//! expiry are not in the log, but then the item is gone. A value that is written faster than it can be sent
-//! holds up its range's position and the sender's next long value, nothing else.
+//! A value is not copied first, and its writers don't wait:
+//!
+//! - Parts are read only when the log has been sent to its head, and effects on the value are sent meanwhile. So
+//!   what the follower has assembled is always the beginning of the present value.
+//! - A value that is replaced is pinned and sent to its end; then the key is sent again. Starting over instead
+//!   would never end if it is replaced faster than it can be sent.
+//! - Eviction and expiry are not in the log, but then the item is gone.
+//!
+//! A transfer delays the position of its range, and the values of about its size behind it.
 
+use super::FollowerSender;
 use super::batch::{Batch, SendContext};
 use super::item::Sent;
+use super::sync_permit::SyncPermit;
+use super::transfers::{Origin, Progress, Transfer};
 use crate::replication::limits::PART_BYTES_MAX;
-use crate::replication::{Entry, EntryKind, Log, LogKind, LogOffset};
+use crate::replication::{EntryKind, ItemView, Lane, LogOffset, Store};
 use crate::{Range, Seq, Term};
 
-/// A value of which parts are still to be sent.
-pub(super) struct LongValue {
-    pub(super) range: Range,
-    pub(super) term: Term,
-    key: Box<[u8]>,
-    /// The range's last write when it was begun.
-    seq: Seq,
-    offset: usize,
-    value_bytes: usize,
-    /// The log was checked for the key up to here.
-    checked: LogOffset,
-    origin: Origin,
-}
-
-/// The reason for sending a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
-    /// For this entry of the log.
-    Log(LogOffset),
-    Sync,
-    Fetch,
-}
-
-impl LongValue {
-    /// The entry of the log that must wait until this value is sent.
-    pub(super) fn first_needed(&self) -> Option<LogOffset> {
-        match self.origin {
-            Origin::Log(offset) => Some(offset),
-            Origin::Sync | Origin::Fetch => None,
-        }
-    }
-
-    pub(super) fn is_of(&self, range: Range, key: &[u8]) -> bool {
-        self.range == range && *self.key == *key
-    }
-
-    pub(super) fn is_fetched(&self) -> bool {
-        self.origin == Origin::Fetch
-    }
-
-    pub(super) fn is_of_any_sync(&self) -> bool {
-        self.origin == Origin::Sync
-    }
-
-    pub(super) fn is_of_sync(&self, range: Range) -> bool {
-        self.range == range && self.origin == Origin::Sync
-    }
-
-    /// Whether the key may have been written since the last look.
-    fn is_changed(&mut self, log: &Log) -> bool {
-        let mut at = std::mem::replace(&mut self.checked, log.head());
-        if at < log.oldest() {
-            return true;
-        }
-        while let Some((entry, next)) = log.at(at) {
-            let is_key = match entry.kind {
-                LogKind::Changed(key) => *key == *self.key,
-                LogKind::Flushed => true,
-            };
-            if entry.range == self.range && is_key {
-                return true;
-            }
-            at = next;
-        }
-        false
-    }
-
-    fn entry<'e>(&self, kind: EntryKind<'e>) -> Entry<'e> {
-        Entry {
-            range: self.range,
-            term: self.term,
-            seq: self.seq,
-            kind,
-        }
-    }
-}
-
-impl SendContext<'_> {
-    /// Begins a value that [`SendContext::send_item`] found too long.
-    pub(super) fn begin_long(
-        &self,
-        range: Range,
-        term: Term,
+impl FollowerSender {
+    /// Sends a key's value, or queues it if it is long.
+    pub(super) fn send_value(
+        &mut self,
+        context: &SendContext<'_>,
+        (range, term): (Range, Term),
         key: &[u8],
         origin: Origin,
         batch: &mut Batch<'_>,
-    ) -> Option<LongValue> {
-        let seq = self.copies.get(range).expect("it is at home here").seq;
-        let mut long = None;
-        self.store.read(range, key, &mut |item| {
-            let begun = LongValue {
-                range,
-                term,
-                key: key.into(),
-                seq,
-                offset: 0,
-                value_bytes: item.value_bytes,
-                checked: self.log.head(),
-                origin,
-            };
-            let kind = EntryKind::ValueBegin {
-                key,
-                value_bytes: item.value_bytes as u64,
-                ttl_ms: item.ttl_ms,
-            };
-            batch.push(&begun.entry(kind), key.len());
-            long = Some(begun);
-        });
-        long
+    ) -> Sent {
+        let sent = context.send_item(range, term, key, batch);
+        match sent {
+            Sent::Whole if self.transfers.is_empty() => {}
+            Sent::Whole => {
+                self.transfers.remove(key);
+                self.has_reached = true;
+            }
+            Sent::Long(value_bytes) => {
+                let lane = context.lane(origin, value_bytes);
+                self.transfers.want(key, (range, term), lane, origin);
+            }
+        }
+        sent
+    }
+
+    /// Keeps the present value of `key` if it is being sent. The log ends at `head`.
+    pub(in crate::replication) fn pin_if_sending(
+        &mut self,
+        key: &[u8],
+        head: LogOffset,
+        store: &mut dyn Store,
+    ) {
+        if let Some(transfer) = self.transfers.get_mut(key)
+            && let Some(progress) = &mut transfer.progress
+            && progress.pinned.is_none()
+        {
+            progress.pinned = store.pin(transfer.range, key).map(|pinned| (pinned, head));
+        }
+    }
+
+    /// Whether long values are waiting or under way.
+    #[inline]
+    pub(in crate::replication) fn has_transfers(&self) -> bool {
+        !self.transfers.is_empty()
+    }
+
+    /// Fills the batch with parts; the lanes take turns at being first. A full sync's values need its `permit`.
+    /// Returns how many bytes these took.
+    pub(super) fn send_transfers(
+        &mut self,
+        context: &SendContext<'_>,
+        mut permit: Option<&mut SyncPermit>,
+        batch: &mut Batch<'_>,
+    ) -> usize {
+        let mut paced_bytes = 0;
+        let first = self.next_lane;
+        for lane in (first..Lane::COUNT).chain(0..first) {
+            while let Some(key) = self.transfers.first_of(lane).filter(|_| !batch.is_full()) {
+                self.send_aborts(batch);
+                let transfer = self.transfers.get_mut(&key).expect("it is in a lane");
+                let pace = permit.as_deref_mut().filter(|_| transfer.is_paced);
+                let bytes_max = match &pace {
+                    Some(permit) => permit.bytes_left().min(batch.bytes_left()),
+                    None if transfer.is_paced => 0,
+                    None => batch.bytes_left(),
+                };
+                if bytes_max == 0 {
+                    break;
+                }
+                self.next_lane = (lane + 1) % Lane::COUNT;
+                let (range, term, bytes_before) = (transfer.range, transfer.term, batch.bytes);
+                let step = context.send_parts(&key, transfer, bytes_max, batch);
+                if let Some(permit) = pace {
+                    permit.spend(batch.bytes - bytes_before);
+                    paced_bytes += batch.bytes - bytes_before;
+                }
+                match step {
+                    Step::Paused => break,
+                    Step::Ended(value_bytes) => {
+                        let lane = context.lane(Origin::Change, value_bytes);
+                        self.transfers.finish(&key, lane);
+                    }
+                    Step::Gone => {
+                        self.transfers.restart(&key);
+                        self.send_value(context, (range, term), &key, Origin::Change, batch);
+                    }
+                }
+                self.repeat_reached(context, range);
+            }
+        }
+        self.send_aborts(batch);
+        paced_bytes
+    }
+
+    pub(super) fn send_aborts(&mut self, batch: &mut Batch<'_>) {
+        for (lane, range, term) in self.transfers.aborted.drain(..) {
+            batch.push_marker(range, term, Seq(0), EntryKind::ValueAbort { lane });
+        }
     }
 }
 
-impl LongValue {
-    /// Sends the next parts; gives what is left.
-    pub(super) fn send(mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) -> Option<Self> {
-        if self.is_changed(context.log) {
-            batch.push(&self.entry(EntryKind::ValueAbort), 0);
-            let (range, term, origin) = (self.range, self.term, self.origin);
-            if context.send_item(range, term, &self.key, batch) == Sent::Whole {
-                return None;
+/// What became of a transfer.
+enum Step {
+    Paused,
+    /// It is complete, with this many bytes.
+    Ended(usize),
+    /// Its value was evicted or has expired.
+    Gone,
+}
+
+impl SendContext<'_> {
+    fn lane(&self, origin: Origin, value_bytes: usize) -> Lane {
+        match origin {
+            _ if !self.has_effects() => Lane::ONLY,
+            Origin::Sync => Lane::SYNC,
+            Origin::Change | Origin::Fetch => Lane::for_size(value_bytes),
+        }
+    }
+
+    /// Sends the next bytes of a value, at most `bytes_max`.
+    fn send_parts(
+        &self,
+        key: &[u8],
+        transfer: &mut Transfer,
+        bytes_max: usize,
+        batch: &mut Batch<'_>,
+    ) -> Step {
+        let (range, term, lane) = (transfer.range, transfer.term, transfer.lane);
+        let seq = self.copies.get(range).expect("it is at home here").seq;
+        let progress = &mut transfer.progress;
+        let pinned = progress.as_ref().and_then(|one| one.pinned.clone());
+        let mut step = Step::Gone;
+        let mut send = |item: ItemView<'_>| {
+            let head = item.head;
+            let mut push = |kind, bytes| batch.push(range, term, seq, kind, bytes);
+            let progress = progress.get_or_insert_with(|| {
+                push(EntryKind::ValueBegin { lane, key, head }, key.len());
+                Progress {
+                    sent_bytes: 0,
+                    seen: self.log.head(),
+                    pinned: None,
+                }
+            });
+            let end = head.value_bytes.min(progress.sent_bytes + bytes_max);
+            let mut part_at = 0;
+            while progress.sent_bytes < end {
+                let part = item
+                    .parts
+                    .next()
+                    .expect("the parts have the value's length");
+                let wanted = part.get(progress.sent_bytes - part_at..part.len().min(end - part_at));
+                for bytes in wanted.unwrap_or_default().chunks(PART_BYTES_MAX) {
+                    push(EntryKind::ValuePart { lane, bytes }, bytes.len());
+                    progress.sent_bytes += bytes.len();
+                }
+                part_at += part.len();
             }
-            self = context.begin_long(range, term, &self.key, origin, batch)?;
-        }
-        while self.offset < self.value_bytes && !batch.is_full() {
-            let bytes_max = batch.bytes_left().clamp(1, PART_BYTES_MAX);
-            let mut sent = 0;
-            let mut push = |bytes: &[u8]| {
-                batch.push(&self.entry(EntryKind::ValuePart { bytes }), bytes.len());
-                sent += bytes.len();
-            };
-            context
-                .store
-                .read_part(self.range, &self.key, self.offset, bytes_max, &mut push);
-            if sent == 0 {
-                // Evicted or expired.
-                batch.push(&self.entry(EntryKind::ValueAbort), 0);
-                let key = &self.key;
-                batch.push(&self.entry(EntryKind::Delete { key }), key.len());
-                return None;
+            step = Step::Paused;
+            if end == head.value_bytes {
+                let head = (lane != Lane::ONLY).then_some(head);
+                push(EntryKind::ValueEnd { lane, head }, 0);
+                step = Step::Ended(end);
             }
-            self.offset += sent;
-        }
-        if self.offset < self.value_bytes {
-            return Some(self);
-        }
-        batch.push(&self.entry(EntryKind::ValueEnd), 0);
-        None
+        };
+        match &pinned {
+            Some((pinned, _)) => self.store.read_pinned(pinned, &mut send),
+            None => self.store.read(range, key, &mut send),
+        };
+        step
     }
 }

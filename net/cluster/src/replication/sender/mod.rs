@@ -8,12 +8,13 @@
 //! ```
 //!
 //! # Invariants
-//! 1. Before the `Reached` of a followed range, every change in the log up to it is sent, with the value that
-//!    the key has when it is sent. A long value that is still being sent delays `Reached`.
+//! 1. Before the `Reached` of a followed range, every change in the log up to it is sent, as its effect or with
+//!    the value that the key had then or later. A long value that is still being sent delays `Reached`.
 //! 2. The log was sent for a followed range up to its own cursor or the sender's, whichever is further.
 //! 3. Bytes and batches that are not acknowledged are bounded; so is the work of making a batch.
 
 mod batch;
+mod changes;
 mod followed;
 mod full_sync;
 mod item;
@@ -22,6 +23,7 @@ mod poll;
 mod reply;
 mod sync;
 mod sync_permit;
+mod transfers;
 
 use std::collections::VecDeque;
 
@@ -33,8 +35,8 @@ use crate::{Epoch, Range, Term, Time};
 pub(super) use batch::SendContext;
 use followed::{Followed, Pending, Stage};
 use full_sync::Walk;
-use long::LongValue;
 pub(super) use sync_permit::SyncPermit;
+use transfers::Transfers;
 
 /// The state of sending to one follower's core.
 pub(super) struct FollowerSender {
@@ -56,10 +58,15 @@ pub(super) struct FollowerSender {
     followed: Vec<Followed>,
     /// By the range's place: its position in `followed`.
     positions: Vec<u16>,
-    long: Option<LongValue>,
-    /// A long value that was given up. The follower must be told to forget its parts.
-    aborted: Option<(Range, Term)>,
+    transfers: Transfers,
+    /// The index of the lane that goes first in the next batch.
+    next_lane: usize,
+    /// An effect that did not fit into the last batch, and how many bytes of it are sent.
+    effect_sent: Option<(LogOffset, usize)>,
     fetches: VecDeque<Fetch>,
+    /// Keys whose values the follower is missing.
+    missing: VecDeque<(Range, Term, Box<[u8]>)>,
+    last_writes_sent: Time,
     /// The place up to which read keys were reported, and when that last happened.
     touches_cursor: LogOffset,
     touches_sent: Time,
@@ -87,8 +94,9 @@ pub(super) struct FollowerSender {
 struct InFlightBatch {
     number: u64,
     bytes: usize,
-    /// Of these, what a full sync sent, without long values.
+    /// Of these, what a full sync sent, and the parts of long values.
     sync_bytes: usize,
+    part_bytes: usize,
     cursor: LogOffset,
     /// All writes before this time are in this batch or in earlier ones.
     covered: Time,
@@ -121,9 +129,12 @@ impl FollowerSender {
             in_flight_bytes: 0,
             followed: Vec::new(),
             positions: vec![NOWHERE; copies.count()],
-            long: None,
-            aborted: None,
+            transfers: Transfers::default(),
+            next_lane: 0,
+            effect_sent: None,
             fetches: VecDeque::new(),
+            missing: VecDeque::new(),
+            last_writes_sent: Time(0),
             touches_cursor: LogOffset(0),
             touches_sent: Time(0),
             touches_end: None,
@@ -173,11 +184,6 @@ impl FollowerSender {
         self.followed.get_mut(usize::from(self.positions[place]))
     }
 
-    /// Whether the long value under way is one of `range`.
-    fn is_long_of(&self, range: Range) -> bool {
-        self.long.as_ref().is_some_and(|long| long.range == range)
-    }
-
     /// Sets the followed ranges, in order, with their terms. Ranges that were followed in the same term go
     /// on.
     pub(super) fn set_followed(&mut self, wanted: &[(Range, Term)], copies: &Copies) {
@@ -195,10 +201,7 @@ impl FollowerSender {
             self.positions[place] = u16::try_from(self.followed.len()).expect("few ranges");
             self.followed.push(followed);
         }
-        let goes_on = |long: &LongValue| wanted.contains(&(long.range, long.term));
-        if self.long.as_ref().is_some_and(|long| !goes_on(long)) {
-            self.abort_long();
-        }
+        (self.transfers).remove_all(|range, term| wanted.binary_search(&(range, term)).is_err());
         self.needs_attention = true;
     }
 
@@ -228,7 +231,7 @@ impl FollowerSender {
             // If a session ends before the follower has answered, and nothing was read from the log, the
             // state of the session before still holds.
             followed.is_resumable = if was_served {
-                followed.began > 0 && self.acked_number >= followed.began
+                followed.began > 0 && self.acked_number >= followed.began && !followed.has_missed
             } else {
                 followed.is_resumable && self.acked_cursor == self.resume_cursor
             };
@@ -240,16 +243,11 @@ impl FollowerSender {
         self.resume_cursor = self.acked_cursor;
         self.in_flight.clear();
         self.in_flight_bytes = 0;
-        self.long = None;
-        self.aborted = None;
+        self.transfers = Transfers::default();
+        self.effect_sent = None;
         self.fetches.clear();
+        self.missing.clear();
         self.needs_attention = true;
-    }
-
-    fn abort_long(&mut self) {
-        if let Some(long) = self.long.take() {
-            self.aborted = Some((long.range, long.term));
-        }
     }
 
     /// Repeats offers that were not answered. True if the session is stalled.

@@ -1,18 +1,17 @@
-//! Makes a batch. Offers come first, then what a rewinding follower asked for, the log, the long value and
-//! the full sync, and last the positions reached.
+//! Makes a batch. Offers come first, then what the follower asked for, the log, the full sync and the parts of
+//! long values, and last the positions reached.
 
 use super::batch::{Batch, SendContext};
-use super::followed::{Pending, Stage};
-use super::item::Sent;
-use super::long::{LongValue, Origin};
+use super::followed::{Followed, Pending, Stage};
 use super::sync_permit::SyncPermit;
+use super::transfers::Origin;
 use super::{Fetch, FollowerSender, InFlightBatch};
-use crate::Seq;
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::{
-    BATCH_SCAN_MAX, SYNC_WINDOW_BYTES_MAX, TOUCHES_PER_BATCH, TOUCHES_REPORT_MS, WINDOW_BATCHES_MAX,
+    LAST_WRITES_MS, SYNC_WINDOW_BYTES_MAX, TOUCHES_PER_BATCH, TOUCHES_REPORT_MS, WINDOW_BATCHES_MAX,
 };
-use crate::replication::{Entry, EntryKind, EntrySink, LogKind};
+use crate::replication::{EntryKind, EntrySink};
+use crate::{Range, Seq};
 
 impl FollowerSender {
     /// Makes the next batch, if there is something to send and the window allows it; gives its number.
@@ -33,30 +32,34 @@ impl FollowerSender {
         self.catch_fall(context);
         self.send_pending(context, &mut batch);
         self.answer_fetches(context, &mut batch);
+        self.answer_missing(context, &mut batch);
         self.read_log(context, &mut batch);
-        let is_of_sync = self.long.as_ref().is_some_and(LongValue::is_of_any_sync);
-        let bytes_before = batch.bytes;
-        if let Some(long) = self.long.take() {
-            self.has_reached = true;
-            self.long = long.send(context, &mut batch);
-        }
-        if is_of_sync {
-            permit.spend(batch.bytes - bytes_before);
-        }
         // Other bytes in flight don't count, or writes could stop a sync for ever.
         let sync_bytes = self.in_flight.iter().map(|batch| batch.sync_bytes);
         let may_sync = sync_bytes.sum::<usize>() < SYNC_WINDOW_BYTES_MAX;
         let bytes_before = batch.bytes;
         let sync = may_sync.then(|| self.go_on_with_sync(context, permit, &mut batch));
         let sync = sync.flatten();
-        let sync_bytes = batch.bytes - bytes_before;
+        let mut sync_bytes = batch.bytes - bytes_before;
+        // The other half of the window stays free for new writes.
+        let part_bytes = self.in_flight.iter().map(|batch| batch.part_bytes);
+        let has_room = self.transfers.is_empty()
+            || part_bytes.sum::<usize>() < context.limits.window_bytes_max / 2;
+        let bytes_before = batch.bytes;
+        if has_room && !self.transfers.is_empty() && self.cursor == context.log.head() {
+            sync_bytes +=
+                self.send_transfers(context, may_sync.then_some(&mut *permit), &mut batch);
+        }
+        let part_bytes = batch.bytes - bytes_before;
+        self.send_aborts(&mut batch);
         // This comes after the sender may have got the permit: a note about another sender's window does not
         // apply to it.
-        permit.note_window(self.core(), may_sync);
+        permit.note_window(self.core(), may_sync && has_room);
         self.send_reached(context, permit, &mut batch);
         if let Some(mean) = batch.bytes.checked_div(batch.entries) {
             self.entry_bytes = (self.entry_bytes * 7 + mean) / 8;
         }
+        self.send_last_writes(context, &mut batch);
         self.send_touches(context, &mut batch);
         let (bytes, entries) = (batch.bytes, batch.entries);
         if entries == 0 {
@@ -67,8 +70,8 @@ impl FollowerSender {
         if self.in_flight.is_empty() {
             self.progress = context.now;
         }
-        let first_needed = self.long.as_ref().and_then(LongValue::first_needed);
-        let cursor = first_needed.map_or(self.cursor, |first_needed| first_needed.min(self.cursor));
+        let held = self.transfers.first_held();
+        let cursor = held.map_or(self.cursor, |held| held.min(self.cursor));
         let covered = if cursor == context.log.head() {
             context.now
         } else {
@@ -79,6 +82,7 @@ impl FollowerSender {
             number: self.number,
             bytes,
             sync_bytes,
+            part_bytes,
             cursor,
             covered,
             sync,
@@ -92,19 +96,28 @@ impl FollowerSender {
             return;
         }
         self.cursor = context.log.oldest();
-        for followed in &mut self.followed {
-            let floor = context.copies.get(followed.range).map(|copy| copy.floor);
-            if followed.is_served() && floor.is_some_and(|floor| floor > followed.sent) {
-                followed.resync();
-                self.needs_attention = true;
-            }
+        self.transfers.restart_all(|_, _| true);
+        let has_gap = |one: &&Followed| {
+            let copy = context.copies.get(one.range);
+            one.is_served() && copy.is_some_and(|copy| copy.floor > one.sent)
+        };
+        let ranges: Vec<Range> = self
+            .followed
+            .iter()
+            .filter(has_gap)
+            .map(|one| one.range)
+            .collect();
+        for &range in &ranges {
+            self.of_range(context.copies, range)
+                .into_iter()
+                .for_each(Followed::resync);
         }
+        self.needs_attention |= !ranges.is_empty();
+        (self.transfers).remove_all(|range, _| ranges.binary_search(&range).is_ok());
     }
 
     fn send_pending(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
-        if let Some((range, term)) = self.aborted.take() {
-            batch.push_marker(range, term, Seq(0), EntryKind::ValueAbort);
-        }
+        self.send_aborts(batch);
         if !self.needs_attention {
             return;
         }
@@ -122,13 +135,8 @@ impl FollowerSender {
                     followed.stage = Stage::Offering { since: context.now };
                     let copy = context.copies.get(range).expect("it is at home here");
                     let history = copy.history.forks();
-                    let entry = Entry {
-                        range,
-                        term,
-                        seq: copy.seq,
-                        kind: EntryKind::Offer { history },
-                    };
-                    batch.push(&entry, size_of_val(history));
+                    let kind = EntryKind::Offer { history };
+                    batch.push(range, term, copy.seq, kind, size_of_val(history));
                 }
                 Pending::Follow => {
                     followed.began = self.number + 1;
@@ -144,107 +152,43 @@ impl FollowerSender {
     }
 
     fn answer_fetches(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
-        // What follows a requested long value must not overtake it.
-        while !batch.is_full() && !self.long.as_ref().is_some_and(LongValue::is_fetched) {
-            let Some(fetch) = self.fetches.front() else {
+        while !batch.is_full() {
+            // The end of a group must not overtake its long values.
+            if matches!(self.fetches.front(), Some(Fetch::End)) && self.transfers.has_fetched() {
                 return;
-            };
-            match fetch {
-                Fetch::End => {
-                    self.fetches.pop_front();
-                    let any = self.followed.first();
-                    let Some((range, term)) = any.map(|one| (one.range, one.term)) else {
-                        continue;
-                    };
-                    batch.push_marker(range, term, Seq(0), EntryKind::Fetched);
+            }
+            match self.fetches.pop_front() {
+                None => return,
+                Some(Fetch::Key(range, term, key)) => {
+                    self.send_value(context, (range, term), &key, Origin::Fetch, batch);
                 }
-                Fetch::Key(range, term, key) => {
-                    match context.send_item(*range, *term, key, batch) {
-                        Sent::Whole => {}
-                        Sent::Long if self.long.is_some() => return,
-                        Sent::Long => {
-                            let long = context.begin_long(*range, *term, key, Origin::Fetch, batch);
-                            self.long = long;
-                        }
+                Some(Fetch::End) => {
+                    if let Some(any) = self.followed.first() {
+                        batch.push_marker(any.range, any.term, Seq(0), EntryKind::Fetched);
                     }
-                    self.fetches.pop_front();
                 }
             }
         }
     }
 
-    fn read_log(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
-        for _ in 0..BATCH_SCAN_MAX {
-            if batch.is_full() {
-                break;
+    fn answer_missing(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
+        while !batch.is_full()
+            && let Some((range, term, key)) = self.missing.pop_front()
+        {
+            let followed = self.of_range(context.copies, range);
+            if followed.is_some_and(|one| one.term == term && one.is_served()) {
+                self.send_value(context, (range, term), &key, Origin::Change, batch);
+                self.repeat_reached(context, range);
             }
-            let Some((entry, next)) = context.log.at(self.cursor) else {
-                break;
-            };
-            let place = context
-                .copies
-                .place(entry.range)
-                .expect("it was logged here");
-            let position = usize::from(self.positions[place]);
-            let copy = context.copies.at(place);
-            let is_wanted = self.followed.get(position).is_some_and(|followed| {
-                followed.is_served() && entry.seq > followed.from && self.cursor >= followed.cursor
-            });
-            if !is_wanted {
-                self.cursor = next;
-                continue;
-            }
-            let (range, term) = (entry.range, copy.term);
-            match entry.kind {
-                LogKind::Flushed => {
-                    batch.push_marker(range, term, copy.seq, EntryKind::Flush);
-                    batch.keys.clear();
-                }
-                LogKind::Changed(key) => {
-                    // A long value under way notices by itself that its key was written again.
-                    let is_under_way = self
-                        .long
-                        .as_ref()
-                        .is_some_and(|long| long.is_of(range, key));
-                    if !is_under_way && batch.keys.insert(context.log, self.cursor, range, key) {
-                        match context.send_item(range, term, key, batch) {
-                            Sent::Whole => {}
-                            Sent::Long if self.long.is_some() => break,
-                            Sent::Long => {
-                                let origin = Origin::Log(self.cursor);
-                                self.long = context.begin_long(range, term, key, origin, batch);
-                            }
-                        }
-                    }
-                }
-            }
-            if self.cursor >= copy.start_offset() {
-                self.followed[position].sent = entry.seq;
-                self.has_reached = true;
-            }
-            self.cursor = next;
-        }
-        if self.is_catching_up {
-            self.end_catching_up(context);
         }
     }
 
-    /// When all entries from before this primary's term are sent, the start of the term is reached.
-    fn end_catching_up(&mut self, context: &SendContext<'_>) {
-        self.is_catching_up = false;
-        for followed in self.followed.iter_mut().filter(|one| one.is_catching_up) {
-            let copy = context
-                .copies
-                .get(followed.range)
-                .expect("it is at home here");
-            if self.cursor >= copy.start_offset().max(followed.cursor) {
-                followed.is_catching_up = false;
-                followed.sent = followed.sent.max(copy.start());
-                self.has_reached = true;
-            } else {
-                self.is_catching_up = true;
-            }
+    /// A follower ignores `Reached` while it is missing a value, so it is told again after each that it may have missed.
+    pub(super) fn repeat_reached(&mut self, context: &SendContext<'_>, range: Range) {
+        if let Some(followed) = self.of_range(context.copies, range) {
+            followed.repeats_reached = followed.has_missed;
         }
+        self.has_reached = true;
     }
 
     fn send_reached(
@@ -256,20 +200,36 @@ impl FollowerSender {
         if !std::mem::take(&mut self.has_reached) {
             return;
         }
-        let held = self.long.as_ref().map(|long| long.range);
         for followed in &mut self.followed {
-            if followed.reached == followed.sent || !followed.is_served() {
+            let is_told = followed.reached == followed.sent && !followed.repeats_reached;
+            if is_told || !followed.is_served() || followed.is_catching_up {
                 continue;
             }
-            if held == Some(followed.range) || followed.is_catching_up {
-                self.has_reached = true;
-                continue;
+            let (range, term) = (followed.range, followed.term);
+            let held = self.transfers.held_at(range);
+            let seq = held.map_or(followed.sent, |held| held.min(followed.sent));
+            if std::mem::take(&mut followed.repeats_reached) || seq > followed.reached {
+                followed.reached = followed.reached.max(seq);
+                batch.push_marker(range, term, followed.reached, EntryKind::Reached);
             }
-            followed.reached = followed.sent;
-            let (range, term, seq) = (followed.range, followed.term, followed.sent);
-            batch.push_marker(range, term, seq, EntryKind::Reached);
         }
         self.end_sync(context, permit, batch);
+    }
+
+    /// Tells a follower that is behind how far, so that it can say what a failover has lost.
+    fn send_last_writes(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
+        let is_behind = !self.transfers.is_empty() || self.cursor < context.log.head();
+        let is_due = context.now.ms_since(self.last_writes_sent) >= LAST_WRITES_MS;
+        if !is_behind || !is_due || batch.entries == 0 || !context.has_effects() {
+            return;
+        }
+        self.last_writes_sent = context.now;
+        for followed in self.followed.iter().filter(|one| one.is_served()) {
+            let copy = context.copies.get(followed.range);
+            if let Some(copy) = copy.filter(|copy| copy.seq > followed.reached) {
+                batch.push_marker(copy.range, followed.term, copy.seq, EntryKind::LastWrite);
+            }
+        }
     }
 
     /// Reports from time to time which keys were read, as far as there is room.
@@ -293,20 +253,23 @@ impl FollowerSender {
             self.touches_cursor = next;
             let place = context.copies.place(range).expect("it was read here");
             if let Some(followed) = self.of_place(place).filter(|one| one.is_served()) {
-                let entry = Entry {
+                batch.push(
                     range,
-                    term: followed.term,
-                    seq: Seq(0),
-                    kind: EntryKind::Touch { key },
-                };
-                batch.push(&entry, key.len());
+                    followed.term,
+                    Seq(0),
+                    EntryKind::Touch { key },
+                    key.len(),
+                );
             }
         }
     }
 
     /// Notes that there is nothing left to send.
     fn note_idle(&mut self, context: &SendContext<'_>) {
-        if self.in_flight.is_empty() && self.long.is_none() && self.cursor == context.log.head() {
+        if self.in_flight.is_empty()
+            && self.transfers.is_empty()
+            && self.cursor == context.log.head()
+        {
             self.acked_cursor = self.cursor;
             self.covered = context.now;
         }

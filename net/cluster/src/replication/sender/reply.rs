@@ -3,7 +3,7 @@
 use super::followed::{Pending, Stage};
 use super::{Fetch, FollowerSender};
 use crate::replication::copies::Copies;
-use crate::replication::limits::FETCH_KEYS_MAX;
+use crate::replication::limits::{FETCH_KEYS_MAX, MISSING_KEYS_MAX};
 use crate::replication::{Control, CopyPosition, Header, Log, LogOffset, StartFrom};
 use crate::{Epoch, Range, Term, Time};
 
@@ -40,6 +40,15 @@ impl FollowerSender {
                     .is_some_and(|one| one.term == term);
                 if is_followed && self.fetches.len() <= FETCH_KEYS_MAX {
                     self.fetches.push_back(Fetch::Key(range, term, key.into()));
+                }
+            }
+            Control::Missing { range, term, key } => {
+                if let Some(followed) = self.of_range(copies, range) {
+                    followed.has_missed = true;
+                }
+                // The follower repeats what is dropped here.
+                if self.missing.len() < MISSING_KEYS_MAX {
+                    self.missing.push_back((range, term, key.into()));
                 }
             }
             Control::FetchEnd => {
@@ -160,7 +169,7 @@ impl FollowerSender {
         self.cursor = cursor;
     }
 
-    fn resync(&mut self, range: Range, copies: &Copies) {
+    pub(super) fn resync(&mut self, range: Range, copies: &Copies) {
         if let Some(followed) = self.of_range(copies, range) {
             followed.resync();
         }
@@ -170,8 +179,6 @@ impl FollowerSender {
 
     /// Stops sending what was under way for a range.
     fn give_up(&mut self, range: Range) {
-        if self.is_long_of(range) {
-            self.abort_long();
-        }
+        self.transfers.remove_all(|other, _| other == range);
     }
 }

@@ -11,9 +11,8 @@ use super::FollowerSender;
 use super::batch::{Batch, SendContext};
 use super::followed::Stage;
 use super::full_sync::{FullSync, Walk};
-use super::item::Sent;
-use super::long::Origin;
 use super::sync_permit::SyncPermit;
+use super::transfers::Origin;
 use crate::Range;
 use crate::replication::EntryKind;
 
@@ -38,11 +37,7 @@ impl FollowerSender {
         while !batch.is_full() && permit.may_send() {
             let bytes_before = batch.bytes;
             let Some(key) = sync.next_key() else {
-                let is_under_way = self
-                    .long
-                    .as_ref()
-                    .is_some_and(|long| long.is_of_sync(range));
-                if is_under_way {
+                if self.transfers.has_of_sync() {
                     break;
                 }
                 if sync.find(context, range) {
@@ -53,25 +48,13 @@ impl FollowerSender {
                 self.has_reached = true;
                 break;
             };
-            let is_sent = batch.keys.contains(context.log, range, key)
-                || self
-                    .long
-                    .as_ref()
-                    .is_some_and(|long| long.is_of(range, key));
-            if !is_sent {
-                match context.send_item(range, term, key, batch) {
-                    Sent::Whole => {}
-                    Sent::Long if self.long.is_some() => break,
-                    Sent::Long => {
-                        self.long = context.begin_long(range, term, key, Origin::Sync, batch);
-                    }
-                }
+            if !batch.keys.contains(context.log, range, key) {
+                self.send_value(context, (range, term), key, Origin::Sync, batch);
             }
             sync.skip_key();
             permit.spend(batch.bytes - bytes_before);
         }
-        let is_under_way = self.is_long_of(range);
-        let safe = (range, sync.id, sync.safe(is_under_way));
+        let safe = (range, sync.id, sync.safe(self.transfers.has_of_sync()));
         self.followed[position].sync = Some(sync);
         Some(safe)
     }
@@ -127,12 +110,11 @@ impl FollowerSender {
         if core != self.core() {
             return;
         }
-        let is_held = self.is_long_of(range);
         let Some(followed) = self.of_range(context.copies, range) else {
             return;
         };
         let end = followed.sync.as_ref().and_then(|sync| sync.end);
-        if is_held || end.is_none_or(|end| followed.reached < end) {
+        if end.is_none_or(|end| followed.reached < end) {
             return;
         }
         followed.stage = Stage::Following;

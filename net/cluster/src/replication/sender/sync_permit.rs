@@ -4,7 +4,7 @@ use crate::replication::RemoteCore;
 use crate::replication::limits::SYNC_BURST_MS;
 use crate::{Range, Time};
 
-/// The right to send a full sync. Each core runs one at a time. A token bucket limits its speed; one item may
+/// The right to send a full sync. Each core runs one at a time. A token bucket limits its speed; one entry may
 /// overdraw it.
 #[derive(Debug, Default)]
 pub(in crate::replication) struct SyncPermit {
@@ -52,6 +52,11 @@ impl SyncPermit {
 
     pub(super) fn may_send(&self) -> bool {
         self.bytes > 0
+    }
+
+    /// How much a sync may send now.
+    pub(super) fn bytes_left(&self) -> usize {
+        usize::try_from(self.bytes).unwrap_or(0)
     }
 
     /// Notes that `bytes` bytes of a sync were sent.

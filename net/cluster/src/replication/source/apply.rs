@@ -1,11 +1,14 @@
 //! Applying entries to copies.
 
-use super::{Source, Staged, ms_left};
+use std::borrow::Cow;
+
+use super::Source;
+use super::stages::NotBegun;
 use crate::replication::copies::Copies;
 use crate::replication::copy::RangeCopy;
-use crate::replication::limits::{DROP_ITEMS_PER_STEP, FLUSH_ITEMS_PER_BATCH};
+use crate::replication::limits::{DROP_ITEMS_PER_STEP, EFFECT_BYTES_MAX, FLUSH_ITEMS_PER_BATCH};
 use crate::replication::touches::Touches;
-use crate::replication::{Entry, EntryKind, Log, LogEntry, LogKind, Store};
+use crate::replication::{Effect, Entry, EntryKind, Log, LogEntry, LogKind, Stamp, Store, Tail};
 use crate::{Range, Seq, Time};
 
 /// The data that entries are applied to.
@@ -51,9 +54,17 @@ impl Source {
         if self.is_broken {
             return;
         }
-        if entry.kind == EntryKind::Fetched {
-            self.is_fetch_answered = true;
-            return;
+        match entry.kind {
+            EntryKind::Fetched => return self.is_fetch_answered = true,
+            EntryKind::ValueAbort { lane } => return self.stages.abort(lane, context.store),
+            EntryKind::EditPart { changes } => {
+                match self.join(changes) {
+                    Ok(changes) => self.changes = changes.into_owned(),
+                    Err(NotBegun) => self.break_session(),
+                }
+                return;
+            }
+            _ => {}
         }
         let (from, ignores_terms) = (self.from, context.ignores_terms);
         let is_current = |one: &&mut RangeCopy| {
@@ -64,6 +75,7 @@ impl Source {
             self.refuse(entry.range, entry.term);
             return;
         };
+        copy.announced = copy.announced.max(entry.seq);
         let is_kept = match entry.kind {
             EntryKind::Offer { history } => {
                 let is_kept = copy.handle_offer(entry.seq, history);
@@ -85,6 +97,8 @@ impl Source {
                 copy.end_sync(entry.seq);
                 true
             }
+            EntryKind::LastWrite => return,
+            EntryKind::Reached if self.missing.holds(entry.range, entry.term) => return,
             EntryKind::Reached => {
                 copy.handle_reached(entry.seq);
                 true
@@ -93,10 +107,10 @@ impl Source {
             EntryKind::Touch { key } => return context.store.touch(entry.range, key),
             // An item, or a part of a long value.
             _ => {
-                if copy.begin_change() {
-                    self.change(entry, context);
-                } else {
+                if !copy.begin_change() {
                     self.abort_stage_of(entry.range, context.store);
+                } else if self.change(entry, context).is_err() {
+                    self.break_session();
                 }
                 return;
             }
@@ -107,73 +121,115 @@ impl Source {
         self.queue_answer(entry.range);
     }
 
-    fn change(&mut self, entry: &Entry<'_>, context: &mut ApplyContext<'_>) {
+    fn change(
+        &mut self,
+        entry: &Entry<'_>,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<(), NotBegun> {
+        let (range, now) = (entry.range, context.now);
         match entry.kind {
-            EntryKind::Set { key, value, ttl_ms } => {
-                context.store.set(entry.range, key, value, ttl_ms);
-                context.note_change(entry.range, entry.seq, LogKind::Changed(key));
+            EntryKind::Set {
+                key,
+                value,
+                ttl_ms,
+                stamp,
+            } => {
+                context.store.set(range, key, value, ttl_ms, stamp);
+                self.note_replaced(entry, key, context);
             }
             EntryKind::Delete { key } => {
-                context.store.delete(entry.range, key);
-                context.note_change(entry.range, entry.seq, LogKind::Changed(key));
+                context.store.delete(range, key);
+                self.note_replaced(entry, key, context);
             }
-            EntryKind::ValueBegin {
+            EntryKind::Edit {
                 key,
-                value_bytes,
+                effect,
+                offset,
                 ttl_ms,
             } => {
-                self.abort_stage(context.store);
-                self.stage = Some(Staged {
-                    range: entry.range,
-                    key: key.into(),
-                    value_bytes,
-                    ttl_ms,
-                    begun: context.now,
-                    seq: entry.seq,
-                    pushed: 0,
-                    place: Some(context.store.stage_begin()),
-                });
+                let bytes = effect.changes;
+                let changes = &*self.join(Tail { offset, bytes })?;
+                self.edit(entry, key, Effect { changes, ..effect }, ttl_ms, context);
             }
-            EntryKind::ValuePart { bytes } => self.push(bytes, context.store),
-            EntryKind::ValueEnd => self.end_value(context),
-            EntryKind::ValueAbort => self.abort_stage(context.store),
+            EntryKind::ValueBegin { lane, key, head } => {
+                self.stages
+                    .begin(lane, range, key, head, context.store, now);
+            }
+            EntryKind::ValuePart { lane, bytes } => self.stages.push(lane, bytes, context.store)?,
+            EntryKind::ValueEdit { lane, changes } => {
+                let changes = self.join(changes)?;
+                self.stages.edit(lane, &changes, context.store)?;
+            }
+            EntryKind::ValueEnd { lane, head } => {
+                let key = self.stages.end(lane, range, head, context.store, now)?;
+                self.note_replaced(entry, &key, context);
+            }
             _ => {}
         }
+        Ok(())
     }
 
-    fn push(&mut self, bytes: &[u8], store: &mut dyn Store) {
-        let Some(staged) = &mut self.stage else {
-            return self.break_session();
+    #[inline]
+    fn note_replaced(&mut self, entry: &Entry<'_>, key: &[u8], context: &mut ApplyContext<'_>) {
+        self.missing.note_arrived(key, context.now);
+        context.note_change(entry.range, entry.seq, LogKind::Changed(key));
+    }
+
+    /// The changes of an effect, from their first part up to `tail`.
+    fn join<'t>(&mut self, tail: Tail<'t>) -> Result<Cow<'t, [u8]>, NotBegun> {
+        let mut changes = std::mem::take(&mut self.changes);
+        if tail.offset == 0 {
+            return Ok(tail.bytes.into());
+        }
+        if tail.offset != changes.len() as u64 || changes.len() >= EFFECT_BYTES_MAX {
+            return Err(NotBegun);
+        }
+        changes.extend_from_slice(tail.bytes);
+        Ok(changes.into())
+    }
+
+    /// Applies an effect if the key's value is the one that it was made for.
+    fn edit(
+        &mut self,
+        entry: &Entry<'_>,
+        key: &[u8],
+        effect: Effect<'_>,
+        ttl_ms: Option<u64>,
+        context: &mut ApplyContext<'_>,
+    ) {
+        let (range, seq) = (entry.range, entry.seq);
+        let own = context.store.head(range, key).and_then(|head| head.stamp);
+        // A value is read when it is sent, so it may have later writes already.
+        if own.is_some_and(|own| own.seq >= seq) {
+            return;
+        }
+        let stamp = Stamp {
+            term: effect.term,
+            seq,
         };
-        staged.pushed += bytes.len() as u64;
-        if let Some(place) = staged.place
-            && !store.stage_push(place, bytes)
+        let fits = own == Some(effect.before);
+        if fits
+            && context
+                .store
+                .edit(range, key, effect.changes, ttl_ms, stamp)
         {
-            store.stage_abort(place);
-            staged.place = None;
+            let kind = match effect.changes.len() <= context.log.effect_bytes_max() {
+                true => LogKind::Edited(key, effect),
+                false => LogKind::Changed(key),
+            };
+            return context.note_change(range, seq, kind);
+        }
+        // While the position waits, what the key has is not outdated. The end of a full sync does not wait.
+        let is_awaited = self.missing.want(range, entry.term, key, context.now);
+        let is_filling = context.copies.get(range).is_some_and(RangeCopy::is_filling);
+        if fits || !is_awaited || is_filling {
+            context.store.delete(range, key);
+            context.note_change(range, seq, LogKind::Changed(key));
         }
     }
 
-    fn end_value(&mut self, context: &mut ApplyContext<'_>) {
-        let Some(staged) = self.stage.take() else {
-            return self.break_session();
-        };
-        let is_whole = staged.pushed == staged.value_bytes;
-        let ttl_ms = ms_left(staged.ttl_ms, context.now.ms_since(staged.begun));
-        match staged.place {
-            Some(place) if is_whole && ttl_ms != Some(0) => {
-                context
-                    .store
-                    .stage_end(place, staged.range, &staged.key, ttl_ms);
-            }
-            place => {
-                if let Some(place) = place {
-                    context.store.stage_abort(place);
-                }
-                context.store.delete(staged.range, &staged.key);
-            }
-        }
-        context.note_change(staged.range, staged.seq, LogKind::Changed(&staged.key));
+    fn abort_stage_of(&mut self, range: Range, store: &mut dyn Store) {
+        self.abort_stages(|other| other == range, store);
     }
 
     /// Drops a small range at once. A larger one is dropped in steps and then filled again.

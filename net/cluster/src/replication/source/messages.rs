@@ -69,6 +69,7 @@ impl Source {
         for (range, term) in self.refusals.drain(..) {
             sink.control(&Control::Refuse { range, term });
         }
+        self.missing.ask(&mut sink);
         polled.divergent = self.go_on_rewinding(own, copies, log, keys, &mut sink);
         if !self.answers.is_empty() {
             self.send_answers(copies, &mut sink);

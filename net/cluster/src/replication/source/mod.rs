@@ -10,14 +10,18 @@
 
 mod apply;
 mod messages;
+mod missing;
 mod rewind;
+mod stages;
 
 use super::copies::Copies;
-use super::{Address, Header, RemoteCore, StageId, Store};
-use crate::{Range, RangeSet, Term};
+use super::{Address, Header, RemoteCore, Store};
+use crate::{Range, RangeSet, Term, Time};
 
 pub(super) use apply::ApplyContext;
+use missing::MissingKeys;
 use rewind::Pass;
+use stages::Stages;
 
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +54,10 @@ pub(super) struct Source {
     /// Something is missing in this session, so nothing more of it is applied.
     is_broken: bool,
     refusals: Vec<(Range, Term)>,
-    /// The long value that is under way.
-    stage: Option<Staged>,
+    stages: Stages,
+    /// The first parts of a long effect.
+    changes: Vec<u8>,
+    missing: MissingKeys,
     /// How many items this batch may still drop.
     droppable: usize,
     /// The pass over the log that asks for keys, if one runs.
@@ -60,19 +66,6 @@ pub(super) struct Source {
     needs_pass: bool,
     /// Ranges whose copies may have an answer to send.
     answers: RangeSet,
-}
-
-struct Staged {
-    range: Range,
-    key: Box<[u8]>,
-    value_bytes: u64,
-    ttl_ms: Option<u64>,
-    /// When it began, by the receiver's clock.
-    begun: crate::Time,
-    seq: crate::Seq,
-    pushed: u64,
-    /// `None` if there was no room for the value.
-    place: Option<StageId>,
 }
 
 /// Most refusals that wait to be sent. More can be dropped: the next entries of these ranges are refused
@@ -91,7 +84,9 @@ impl Source {
             is_reset_due: false,
             is_broken: false,
             refusals: Vec::new(),
-            stage: None,
+            stages: Stages::default(),
+            changes: Vec::new(),
+            missing: MissingKeys::default(),
             droppable: 0,
             pass: None,
             is_fetch_answered: true,
@@ -146,6 +141,8 @@ impl Source {
         (self.number, self.acked_number, self.group) = (0, 0, 0);
         (self.is_reset_due, self.is_broken) = (false, false);
         self.refusals.clear();
+        self.changes = Vec::new();
+        self.missing.begin_session();
         self.pass = None;
         self.needs_pass = false;
         self.is_fetch_answered = true;
@@ -161,37 +158,21 @@ impl Source {
     pub(super) fn close(&mut self, store: &mut dyn Store) {
         self.is_open = false;
         self.is_reset_due = self.session > 0;
-        self.abort_stage(store);
+        self.abort_stages(|_| true, store);
     }
 
-    /// Frees the unfinished long value, if there is one.
-    pub(super) fn abort_stage(&mut self, store: &mut dyn Store) {
-        if let Some(place) = self.stage.take().and_then(|staged| staged.place) {
-            store.stage_abort(place);
-        }
+    /// Frees the unfinished long values of the ranges that `is_over` selects.
+    pub(super) fn abort_stages(&mut self, is_over: impl Fn(Range) -> bool, store: &mut dyn Store) {
+        self.stages.abort_all(is_over, store);
     }
 
-    /// The same, if it is of `range`.
-    pub(super) fn abort_stage_of(&mut self, range: Range, store: &mut dyn Store) {
-        if self
-            .stage
-            .as_ref()
-            .is_some_and(|staged| staged.range == range)
-        {
-            self.abort_stage(store);
-        }
-    }
-
-    /// Whether the unfinished long value is of a range that doesn't follow this primary's core any more.
-    pub(super) fn is_staging_unfollowed(&self, copies: &Copies) -> bool {
-        let is_followed = |range| {
-            copies
-                .get(range)
-                .is_some_and(|one| one.source() == Some(self.from))
+    /// Repeats requests for missing values when their time has come.
+    pub(super) fn tick(&mut self, copies: &Copies, now: Time) {
+        let is_followed = |range, term| {
+            let copy = copies.get(range);
+            copy.is_some_and(|copy| copy.source() == Some(self.from) && copy.term == term)
         };
-        self.stage
-            .as_ref()
-            .is_some_and(|staged| !is_followed(staged.range))
+        self.missing.advance(is_followed, now);
     }
 
     /// Forgets refusals, which a newer topology may have made wrong.
@@ -204,9 +185,4 @@ impl Source {
             self.refusals.push((range, term));
         }
     }
-}
-
-/// What is left of a time to live after `passed_ms`.
-fn ms_left(ttl_ms: Option<u64>, passed_ms: u64) -> Option<u64> {
-    ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(passed_ms))
 }

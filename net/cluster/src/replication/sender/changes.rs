@@ -1,0 +1,180 @@
+//! Sends what the log says has changed: whole values, effects and flushes.
+
+use super::FollowerSender;
+use super::batch::{Batch, SendContext};
+use super::item::Sent;
+use super::transfers::Origin;
+use crate::Term;
+use crate::replication::limits::{BATCH_SCAN_MAX, PART_BYTES_MAX};
+use crate::replication::{Effect, EntryKind, Lane, LogEntry, LogKind, LogOffset, Tail};
+
+impl FollowerSender {
+    pub(super) fn read_log(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
+        for _ in 0..BATCH_SCAN_MAX {
+            let Some((entry, next)) = context.log.at(self.cursor).filter(|_| !batch.is_full())
+            else {
+                break;
+            };
+            let place = context.copies.place(entry.range);
+            let place = place.expect("it was logged here");
+            let position = usize::from(self.positions[place]);
+            let is_wanted = self.followed.get(position).is_some_and(|followed| {
+                followed.is_served() && entry.seq > followed.from && self.cursor >= followed.cursor
+            });
+            // A rewinding follower wants no entries yet, but the values that it fetches change.
+            if !is_wanted && self.transfers.is_empty() {
+                self.cursor = next;
+                continue;
+            }
+            let copy = context.copies.at(place);
+            if !self.send_entry(context, &entry, copy.term, is_wanted, batch) {
+                break;
+            }
+            if is_wanted {
+                if let Some(key) = entry.kind.key().filter(|_| !self.transfers.is_empty()) {
+                    let reached = self.followed[position].sent;
+                    self.transfers.hold(key, self.cursor, reached);
+                }
+                if self.cursor >= copy.start_offset() {
+                    self.followed[position].sent = entry.seq;
+                    self.has_reached = true;
+                }
+                if self.transfers.is_full() && self.transfers.held_at(entry.range).is_some() {
+                    self.resync(entry.range, context.copies);
+                }
+            }
+            self.cursor = next;
+        }
+        if self.is_catching_up {
+            self.end_catching_up(context);
+        }
+    }
+
+    /// Sends the entry at the cursor; false if the batch has room for only a part of it.
+    fn send_entry(
+        &mut self,
+        context: &SendContext<'_>,
+        entry: &LogEntry<'_>,
+        term: Term,
+        is_wanted: bool,
+        batch: &mut Batch<'_>,
+    ) -> bool {
+        let (range, at) = (entry.range, self.cursor);
+        let (key, effect) = match entry.kind {
+            LogKind::Changed(key) => (key, None),
+            LogKind::Edited(key, effect) => (key, Some(effect)),
+            LogKind::Flushed => {
+                (self.transfers)
+                    .restart_all(|other, progress| other == range && at >= progress.seen);
+                if is_wanted {
+                    let seq = context.copies.get(range).expect("it is at home here").seq;
+                    batch.push_marker(range, term, seq, EntryKind::Flush);
+                    batch.keys.clear();
+                }
+                return true;
+            }
+        };
+        if let Some(transfer) = self.transfers.get_mut(key) {
+            let (lane, is_older) = (transfer.lane, transfer.is_older_than(at));
+            match (&transfer.progress, effect) {
+                (Some(progress), _) if at < progress.seen => return true,
+                (None, Some(_)) => return true,
+                (Some(_), Some(effect)) if lane != Lane::ONLY && !is_older => {
+                    let Some(changes) = self.send_all_but_tail(entry, term, effect, batch) else {
+                        return false;
+                    };
+                    let progress = self
+                        .transfers
+                        .get_mut(key)
+                        .and_then(|one| one.progress.as_mut());
+                    progress.expect("it has begun").seen = LogOffset(at.0 + 1);
+                    let kind = EntryKind::ValueEdit { lane, changes };
+                    batch.push(range, term, entry.seq, kind, changes.bytes.len());
+                    return true;
+                }
+                (Some(_), _) if !is_older => self.transfers.restart(key),
+                _ => {}
+            }
+            // A value that is short by now ends the transfer.
+            self.send_value(context, (range, term), key, Origin::Change, batch);
+            return true;
+        }
+        if !is_wanted {
+            return true;
+        }
+        // If the value is gone or short by now, that is sent instead of the effect.
+        let head = effect.and_then(|_| context.store.head(range, key));
+        let Some((effect, head)) = effect.zip(head.filter(|head| head.stamp.is_some())) else {
+            if batch.keys.insert(context.log, at, range, key)
+                && self.send_value(context, (range, term), key, Origin::Change, batch)
+                    != Sent::Whole
+            {
+                batch.keys.remove(context.log, range, key);
+            }
+            return true;
+        };
+        let Some(Tail { offset, bytes }) = self.send_all_but_tail(entry, term, effect, batch)
+        else {
+            return false;
+        };
+        let kind = EntryKind::Edit {
+            key,
+            effect: Effect {
+                changes: bytes,
+                ..effect
+            },
+            offset,
+            ttl_ms: head.ttl_ms,
+        };
+        batch.push(range, term, entry.seq, kind, key.len() + bytes.len());
+        true
+    }
+
+    /// Sends the changes of the effect at the cursor up to their last part, and returns that. `None` if the batch is
+    /// full before.
+    fn send_all_but_tail<'e>(
+        &mut self,
+        entry: &LogEntry<'_>,
+        term: Term,
+        effect: Effect<'e>,
+        batch: &mut Batch<'_>,
+    ) -> Option<Tail<'e>> {
+        let begun = self.effect_sent.take().filter(|&(at, _)| at == self.cursor);
+        let mut sent = begun.map_or(0, |(_, sent)| sent);
+        loop {
+            let rest = &effect.changes[sent..];
+            let changes = Tail {
+                offset: sent as u64,
+                bytes: &rest[..rest.len().min(PART_BYTES_MAX)],
+            };
+            if rest.len() <= PART_BYTES_MAX {
+                return Some(changes);
+            }
+            if batch.is_full() {
+                self.effect_sent = Some((self.cursor, sent));
+                return None;
+            }
+            let kind = EntryKind::EditPart { changes };
+            batch.push(entry.range, term, entry.seq, kind, PART_BYTES_MAX);
+            sent += PART_BYTES_MAX;
+        }
+    }
+
+    /// When all entries from before this primary's term are sent, the start of the term is reached.
+    fn end_catching_up(&mut self, context: &SendContext<'_>) {
+        self.is_catching_up = false;
+        for followed in self.followed.iter_mut().filter(|one| one.is_catching_up) {
+            let copy = context
+                .copies
+                .get(followed.range)
+                .expect("it is at home here");
+            if self.cursor >= copy.start_offset().max(followed.cursor) {
+                followed.is_catching_up = false;
+                followed.sent = followed.sent.max(copy.start());
+                self.has_reached = true;
+            } else {
+                self.is_catching_up = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The long values that one follower is waiting for, and the positions that wait for them.
+//!
+//! # Invariants
+//! 1. A key has at most one transfer, which is in exactly one lane. Only the first of a lane can have begun.
+//! 2. `holds` has exactly the holds of all transfers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crate::replication::limits::TRANSFERS_BYTES_MAX;
+use crate::replication::{Lane, LogOffset, Pinned};
+use crate::{Range, Seq, Term};
+
+/// A long value that has to be sent.
+pub(super) struct Transfer {
+    pub(super) range: Range,
+    pub(super) term: Term,
+    pub(super) lane: Lane,
+    /// Only a full sync wants it, so it keeps that sync's pace.
+    pub(super) is_paced: bool,
+    /// Who waits for it beside the log: a full sync, or a rewind.
+    is_of_sync: bool,
+    is_fetched: bool,
+    /// The first entry of the log that it stands in for.
+    hold: Option<LogOffset>,
+    /// The first entry that a pinned value lacks. The key is sent again for it.
+    next_hold: Option<LogOffset>,
+    pub(super) progress: Option<Progress>,
+}
+
+/// How far a transfer is that has begun.
+pub(super) struct Progress {
+    pub(super) sent_bytes: usize,
+    /// The follower's parts have all changes before this place in the log.
+    pub(super) seen: LogOffset,
+    /// The value that is being sent, if it was replaced at this place in the log.
+    pub(super) pinned: Option<(Pinned, LogOffset)>,
+}
+
+/// The reason for sending a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A write, or the follower is missing it.
+    Change,
+    Sync,
+    Fetch,
+}
+
+/// All transfers to one follower.
+#[derive(Default)]
+pub(super) struct Transfers {
+    by_key: BTreeMap<Arc<[u8]>, Transfer>,
+    lanes: [VecDeque<Arc<[u8]>>; Lane::COUNT],
+    /// The entries that transfers stand in for, with the position that their range had reached before.
+    holds: BTreeMap<(Range, LogOffset), Seq>,
+    /// Lanes whose value was given up. The follower must be told to forget its parts.
+    pub(super) aborted: Vec<(Lane, Range, Term)>,
+    heap_bytes: usize,
+    of_sync_count: usize,
+    fetched_count: usize,
+}
+
+impl Transfer {
+    /// Whether the entry at `offset` is about a later value than the one that is being sent.
+    pub(super) fn is_older_than(&self, offset: LogOffset) -> bool {
+        let pinned = self.progress.as_ref().and_then(|one| one.pinned.as_ref());
+        pinned.is_some_and(|&(_, replaced)| offset >= replaced)
+    }
+}
+
+impl Transfers {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.heap_bytes >= TRANSFERS_BYTES_MAX
+    }
+
+    pub(super) fn has_of_sync(&self) -> bool {
+        self.of_sync_count > 0
+    }
+
+    pub(super) fn has_fetched(&self) -> bool {
+        self.fetched_count > 0
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Transfer> {
+        self.by_key.get_mut(key)
+    }
+
+    /// The key whose turn it is in the lane with this index.
+    pub(super) fn first_of(&self, lane: usize) -> Option<Arc<[u8]>> {
+        self.lanes[lane].front().cloned()
+    }
+
+    /// Queues a key in `lane`, unless it has a transfer already.
+    pub(super) fn want(
+        &mut self,
+        key: &[u8],
+        (range, term): (Range, Term),
+        lane: Lane,
+        origin: Origin,
+    ) {
+        if !self.by_key.contains_key(key) {
+            let transfer = Transfer {
+                range,
+                term,
+                lane,
+                is_paced: origin == Origin::Sync,
+                is_of_sync: false,
+                is_fetched: false,
+                hold: None,
+                next_hold: None,
+                progress: None,
+            };
+            let key = Arc::<[u8]>::from(key);
+            self.heap_bytes += heap_bytes(&key);
+            self.lanes[lane.index()].push_back(Arc::clone(&key));
+            self.by_key.insert(key, transfer);
+        }
+        let transfer = self.by_key.get_mut(key).expect("it was added");
+        let (flag, count) = match origin {
+            Origin::Change => return,
+            Origin::Sync => (&mut transfer.is_of_sync, &mut self.of_sync_count),
+            Origin::Fetch => (&mut transfer.is_fetched, &mut self.fetched_count),
+        };
+        *count += usize::from(!std::mem::replace(flag, true));
+    }
+
+    /// A key's transfer, if it has one, stands in for the entry at `offset`. So its range stays at `reached` for now.
+    pub(super) fn hold(&mut self, key: &[u8], offset: LogOffset, reached: Seq) {
+        let Some(transfer) = self.by_key.get_mut(key) else {
+            return;
+        };
+        let hold = match transfer.is_older_than(offset) {
+            true => &mut transfer.next_hold,
+            false => &mut transfer.hold,
+        };
+        if hold.is_none() {
+            *hold = Some(offset);
+            self.holds.insert((transfer.range, offset), reached);
+        }
+    }
+
+    /// The position that a range can't pass for now.
+    pub(super) fn held_at(&self, range: Range) -> Option<Seq> {
+        let (&(found, _), &seq) = self.holds.range((range, LogOffset(0))..).next()?;
+        (found == range).then_some(seq)
+    }
+
+    /// The oldest entry that a transfer stands in for. O(ranges with holds).
+    pub(super) fn first_held(&self) -> Option<LogOffset> {
+        let first = self.holds.keys().next();
+        let of_next_range = |&&(range, _): &&(Range, LogOffset)| {
+            let mut later = self.holds.range((range, LogOffset(u64::MAX))..);
+            later.next().map(|(key, _)| key)
+        };
+        let firsts = std::iter::successors(first, of_next_range);
+        firsts.map(|&(_, offset)| offset).min()
+    }
+
+    /// Makes a key's transfer start over, behind the others of its lane.
+    pub(super) fn restart(&mut self, key: &[u8]) {
+        let transfer = self.by_key.get_mut(key).expect("it has a transfer");
+        if transfer.progress.take().is_some() {
+            (self.aborted).push((transfer.lane, transfer.range, transfer.term));
+            self.lanes[transfer.lane.index()].rotate_left(1);
+        }
+        match (transfer.hold, transfer.next_hold.take()) {
+            (Some(_), Some(later)) => _ = self.holds.remove(&(transfer.range, later)),
+            (first, later) => transfer.hold = first.or(later),
+        }
+    }
+
+    /// Makes the transfers that have begun start over, if `is_outdated` selects them.
+    pub(super) fn restart_all(&mut self, is_outdated: impl Fn(Range, &Progress) -> bool) {
+        for lane in 0..Lane::COUNT {
+            let Some(key) = self.first_of(lane) else {
+                continue;
+            };
+            let Transfer {
+                range, progress, ..
+            } = &self.by_key[&key];
+            if progress
+                .as_ref()
+                .is_some_and(|one| is_outdated(*range, one))
+            {
+                self.restart(&key);
+            }
+        }
+    }
+
+    /// A key's value was sent completely. If it was replaced meanwhile, the key is queued again in `lane`.
+    pub(super) fn finish(&mut self, key: &[u8], lane: Lane) {
+        let transfer = self.by_key.get_mut(key).expect("it has a transfer");
+        transfer.progress = None;
+        let (range, term) = (transfer.range, transfer.term);
+        let next = transfer.next_hold.map(|at| (at, self.holds[&(range, at)]));
+        self.remove(key);
+        if let Some((offset, reached)) = next {
+            self.want(key, (range, term), lane, Origin::Change);
+            self.hold(key, offset, reached);
+        }
+    }
+
+    /// Gives up a key's transfer, if it has one.
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        let Some((key, transfer)) = self.by_key.remove_entry(key) else {
+            return;
+        };
+        let lane = &mut self.lanes[transfer.lane.index()];
+        let place = lane.iter().position(|other| Arc::ptr_eq(other, &key));
+        lane.remove(place.expect("it is in its lane"));
+        self.forget(&key, &transfer);
+    }
+
+    /// Gives up the transfers of the ranges and terms that `is_over` selects.
+    pub(super) fn remove_all(&mut self, is_over: impl Fn(Range, Term) -> bool) {
+        for (key, transfer) in std::mem::take(&mut self.by_key) {
+            if is_over(transfer.range, transfer.term) {
+                self.forget(&key, &transfer);
+            } else {
+                self.by_key.insert(key, transfer);
+            }
+        }
+        for lane in &mut self.lanes {
+            lane.retain(|key| self.by_key.contains_key(key));
+        }
+    }
+
+    fn forget(&mut self, key: &[u8], transfer: &Transfer) {
+        for offset in [transfer.hold, transfer.next_hold].into_iter().flatten() {
+            self.holds.remove(&(transfer.range, offset));
+        }
+        if transfer.progress.is_some() {
+            (self.aborted).push((transfer.lane, transfer.range, transfer.term));
+        }
+        self.heap_bytes -= heap_bytes(key);
+        self.of_sync_count -= usize::from(transfer.is_of_sync);
+        self.fetched_count -= usize::from(transfer.is_fetched);
+    }
+}
+
+/// An estimate, with the nodes of the maps.
+fn heap_bytes(key: &[u8]) -> usize {
+    key.len() + 2 * size_of::<Transfer>()
+}

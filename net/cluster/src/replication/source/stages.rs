@@ -1,0 +1,122 @@
+//! Long values that are arriving in parts, out of sight until they are complete.
+
+use crate::replication::{ItemHead, Lane, StageId, Store};
+use crate::{Range, Time};
+
+/// The values under way from one primary's core, by lane.
+#[derive(Default)]
+pub(super) struct Stages([Option<Staged>; Lane::COUNT]);
+
+struct Staged {
+    range: Range,
+    key: Box<[u8]>,
+    head: ItemHead,
+    /// When it began, by the receiver's clock.
+    begun: Time,
+    pushed_bytes: usize,
+    /// `None` if there was no room for the value.
+    place: Option<StageId>,
+}
+
+/// An entry continues a value that has not begun, so something was lost.
+pub(super) struct NotBegun;
+
+impl Stages {
+    pub(super) fn begin(
+        &mut self,
+        lane: Lane,
+        range: Range,
+        key: &[u8],
+        head: ItemHead,
+        store: &mut dyn Store,
+        now: Time,
+    ) {
+        self.abort(lane, store);
+        self.0[lane.index()] = Some(Staged {
+            range,
+            key: key.into(),
+            head,
+            begun: now,
+            pushed_bytes: 0,
+            place: Some(store.stage_begin()),
+        });
+    }
+
+    pub(super) fn push(
+        &mut self,
+        lane: Lane,
+        bytes: &[u8],
+        store: &mut dyn Store,
+    ) -> Result<(), NotBegun> {
+        let staged = self.0[lane.index()].as_mut().ok_or(NotBegun)?;
+        staged.pushed_bytes += bytes.len();
+        if let Some(place) = staged
+            .place
+            .take_if(|place| !store.stage_push(*place, bytes))
+        {
+            store.stage_abort(place);
+        }
+        Ok(())
+    }
+
+    pub(super) fn edit(
+        &mut self,
+        lane: Lane,
+        changes: &[u8],
+        store: &mut dyn Store,
+    ) -> Result<(), NotBegun> {
+        let staged = self.0[lane.index()].as_mut().ok_or(NotBegun)?;
+        if let Some(place) = staged
+            .place
+            .take_if(|place| !store.stage_edit(*place, changes))
+        {
+            store.stage_abort(place);
+        }
+        Ok(())
+    }
+
+    /// Stores a lane's value, or deletes its key if that is not possible. Returns the key.
+    pub(super) fn end(
+        &mut self,
+        lane: Lane,
+        range: Range,
+        head: Option<ItemHead>,
+        store: &mut dyn Store,
+        now: Time,
+    ) -> Result<Box<[u8]>, NotBegun> {
+        let staged = self.0[lane.index()].take_if(|staged| staged.range == range);
+        let staged = staged.ok_or(NotBegun)?;
+        let passed_ms = now.ms_since(staged.begun);
+        let head = head.unwrap_or_else(|| ItemHead {
+            ttl_ms: staged.head.ttl_ms.map(|ms| ms.saturating_sub(passed_ms)),
+            ..staged.head
+        });
+        match staged.place {
+            Some(place) if staged.pushed_bytes == head.value_bytes && head.ttl_ms != Some(0) => {
+                store.stage_end(place, range, &staged.key, head);
+            }
+            place => {
+                place.into_iter().for_each(|place| store.stage_abort(place));
+                store.delete(range, &staged.key);
+            }
+        }
+        Ok(staged.key)
+    }
+
+    pub(super) fn abort(&mut self, lane: Lane, store: &mut dyn Store) {
+        free(self.0[lane.index()].take(), store);
+    }
+
+    /// Frees the values of the ranges that `is_over` selects.
+    pub(super) fn abort_all(&mut self, is_over: impl Fn(Range) -> bool, store: &mut dyn Store) {
+        for stage in &mut self.0 {
+            free(stage.take_if(|staged| is_over(staged.range)), store);
+        }
+    }
+}
+
+fn free(staged: Option<Staged>, store: &mut dyn Store) {
+    if let Some(place) = staged.and_then(|staged| staged.place) {
+        store.stage_abort(place);
+    }
+}

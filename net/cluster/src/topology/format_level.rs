@@ -1,0 +1,35 @@
+//! What the members of a cluster may send each other and keep.
+
+use std::fmt;
+
+/// The formats that all members understand. Any member can come to hold any range, so two nodes can't agree on this
+/// between themselves: it is part of the topology. A decision raises it once all members offer more, and it never falls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FormatLevel(u8);
+
+impl FormatLevel {
+    /// Release 0.1: replication sends whole values.
+    pub const FIRST: Self = Self(1);
+    /// Release 0.2: effects, stamps and lanes in replication; a drain's own time limit.
+    pub const EFFECTS: Self = Self(2);
+    /// The highest that this release understands.
+    pub const NEWEST: Self = Self::EFFECTS;
+
+    /// The level of this number, if this release understands it.
+    pub fn new(number: u8) -> Option<Self> {
+        (Self::FIRST.0..=Self::NEWEST.0)
+            .contains(&number)
+            .then_some(Self(number))
+    }
+
+    /// Its number, from 1.
+    pub const fn number(self) -> u8 {
+        self.0
+    }
+}
+
+impl fmt::Display for FormatLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

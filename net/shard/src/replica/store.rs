@@ -1,0 +1,243 @@
+//! A shard's items in the form that replication uses.
+
+use fulmar_cluster::Range;
+use fulmar_cluster::replication::{ItemHead, ItemView, Pinned, StageId, Stamp, Store};
+use fulmar_engine::{Cache, Chain, Expiry, Item, Key, KeyHasher, Time};
+
+use super::changes::{ValueChange, apply_all};
+use super::pins::Pins;
+use super::set_stamp;
+use crate::changes::{Change, ChangeListener};
+use crate::watch::Watches;
+
+/// A shard's items at one moment.
+pub struct ShardStore<'s> {
+    pub(super) cache: &'s mut Cache,
+    pub(super) watches: &'s mut Watches,
+    pub(super) changes: Option<&'s ChangeListener>,
+    pub(super) stages: &'s mut Vec<Option<Chain>>,
+    pub(super) pins: &'s mut Pins,
+    pub(super) hasher: KeyHasher,
+    pub(super) time: Time,
+    /// How long the changes that are being applied were on their way: the time to live of their keys is
+    /// shorter by this.
+    pub late_ms: u64,
+}
+
+impl ShardStore<'_> {
+    fn key<'k>(&self, range: Range, key: &'k [u8]) -> Key<'k> {
+        Key::new(key, range.index(), self.hasher.hash(key))
+    }
+
+    fn note_change(&mut self, key: &Key<'_>) {
+        if let Some(listener) = self.changes {
+            listener(Change::Key(key.bytes()));
+        }
+    }
+
+    fn expiry(&self, ttl_ms: Option<u64>) -> Expiry {
+        ttl_ms.map_or(Expiry::Never, |ttl_ms| {
+            let left_ms = ttl_ms.saturating_sub(self.late_ms).max(1);
+            Expiry::At(Time(self.time.0.saturating_add(left_ms)))
+        })
+    }
+
+    fn set_parts(&mut self, key: &Key<'_>, value: &[&[u8]], expiry: Expiry) -> bool {
+        if let [] | [_] = value {
+            let bytes = value.first().copied().unwrap_or_default();
+            return self.cache.set(key, bytes, expiry, self.time).is_ok();
+        }
+        let mut chain = self
+            .cache
+            .chain_begin(value.iter().map(|part| part.len()).sum());
+        for part in value {
+            if self.cache.chain_push(&mut chain, part).is_err() {
+                self.cache.chain_free(chain);
+                return false;
+            }
+        }
+        self.cache.set_chain(key, chain, expiry, self.time).is_ok()
+    }
+
+    /// Stamps a key's new value, or deletes the key if that could not be stored.
+    #[inline]
+    fn end_write(&mut self, key: &Key<'_>, is_stored: bool, stamp: Option<Stamp>) {
+        self.watches.bump(key);
+        if is_stored {
+            set_stamp(self.cache, key, stamp);
+        } else {
+            self.cache.delete(key, self.time);
+        }
+        self.note_change(key);
+    }
+
+    fn stage(&mut self, stage: StageId) -> &mut Option<Chain> {
+        &mut self.stages[stage.0 as usize]
+    }
+}
+
+impl Store for ShardStore<'_> {
+    fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool {
+        let item = self.cache.peek(&self.key(range, key), self.time);
+        let Some(item) = item else {
+            return false;
+        };
+        view(&item, self.time, visit);
+        true
+    }
+
+    fn pin(&mut self, range: Range, key: &[u8]) -> Option<Pinned> {
+        let key = self.key(range, key);
+        self.pins.add(self.cache, &key, self.time)
+    }
+
+    fn read_pinned(&self, pinned: &Pinned, visit: &mut dyn FnMut(ItemView<'_>)) -> bool {
+        let pin = self.pins.get(pinned);
+        if pin.deadline.is_some_and(|deadline| deadline <= self.time) {
+            return false;
+        }
+        let value = self.cache.leased_value(&pin.lease);
+        let head = ItemHead {
+            value_bytes: value.len(),
+            ttl_ms: ms_left(pin.deadline, self.time),
+            stamp: pin.stamp,
+        };
+        let parts = &mut value.parts();
+        visit(ItemView {
+            key: &[],
+            head,
+            parts,
+        });
+        true
+    }
+
+    fn set(
+        &mut self,
+        range: Range,
+        key: &[u8],
+        value: &[&[u8]],
+        ttl_ms: Option<u64>,
+        stamp: Option<Stamp>,
+    ) {
+        let key = self.key(range, key);
+        let is_stored = self.set_parts(&key, value, self.expiry(ttl_ms));
+        self.end_write(&key, is_stored, stamp);
+    }
+
+    fn edit(
+        &mut self,
+        range: Range,
+        key: &[u8],
+        changes: &[u8],
+        ttl_ms: Option<u64>,
+        stamp: Stamp,
+    ) -> bool {
+        let (key, expiry, now) = (self.key(range, key), self.expiry(ttl_ms), self.time);
+        let is_stored = apply_all(changes, |change| match change {
+            ValueChange::Write { offset, bytes } => {
+                self.cache.set_range(&key, offset, bytes, now).is_ok()
+            }
+            ValueChange::Deadline => self.cache.set_expiry(&key, expiry, now) == Ok(true),
+        });
+        self.end_write(&key, is_stored, Some(stamp));
+        is_stored
+    }
+
+    fn delete(&mut self, range: Range, key: &[u8]) {
+        let key = self.key(range, key);
+        self.cache.delete(&key, self.time);
+        self.note_change(&key);
+    }
+
+    fn touch(&mut self, range: Range, key: &[u8]) {
+        self.cache.touch(&self.key(range, key), self.time);
+    }
+
+    fn items_count(&self) -> usize {
+        self.cache.len()
+    }
+
+    fn walk_range(
+        &self,
+        range: Range,
+        cursor: u64,
+        count: usize,
+        visit: &mut dyn FnMut(ItemView<'_>),
+    ) -> u64 {
+        self.cache
+            .walk_range(range.index(), cursor, count, self.time, &mut |item| {
+                view(&item, self.time, visit);
+            })
+    }
+
+    fn drop_range(&mut self, range: Range, cursor: u64, count: usize) -> u64 {
+        let next = self.cache.drop_range(range.index(), cursor, count);
+        if let Some(listener) = self.changes.filter(|_| next == 0) {
+            listener(Change::Range(range));
+        }
+        next
+    }
+
+    fn stage_begin(&mut self) -> StageId {
+        let chain = Some(self.cache.chain_begin(0));
+        let free = self.stages.iter().position(Option::is_none);
+        let place = free.unwrap_or(self.stages.len());
+        match self.stages.get_mut(place) {
+            Some(stage) => *stage = chain,
+            None => self.stages.push(chain),
+        }
+        StageId(u32::try_from(place).expect("a few stages per source"))
+    }
+
+    fn stage_push(&mut self, stage: StageId, bytes: &[u8]) -> bool {
+        let mut chain = self.stage(stage).take();
+        let pushed = match &mut chain {
+            Some(chain) => self.cache.chain_push(chain, bytes).is_ok(),
+            None => false,
+        };
+        *self.stage(stage) = chain;
+        pushed
+    }
+
+    fn stage_edit(&mut self, stage: StageId, changes: &[u8]) -> bool {
+        let Some(chain) = &mut self.stages[stage.0 as usize] else {
+            return false;
+        };
+        apply_all(changes, |change| {
+            if let ValueChange::Write { offset, bytes } = change {
+                self.cache.chain_overwrite(chain, offset, bytes);
+            }
+            true
+        })
+    }
+
+    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead) {
+        let (key, expiry) = (self.key(range, key), self.expiry(head.ttl_ms));
+        let chain = self.stage(stage).take();
+        let stored = chain.map(|chain| self.cache.set_chain(&key, chain, expiry, self.time));
+        self.end_write(&key, stored == Some(Ok(())), head.stamp);
+    }
+
+    fn stage_abort(&mut self, stage: StageId) {
+        if let Some(chain) = self.stage(stage).take() {
+            self.cache.chain_free(chain);
+        }
+    }
+}
+
+fn view(item: &Item<'_>, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
+    let value = item.value();
+    visit(ItemView {
+        key: item.key(),
+        head: ItemHead {
+            value_bytes: value.len(),
+            ttl_ms: ms_left(item.deadline(), now),
+            stamp: item.stamp().map(Stamp::from_bits),
+        },
+        parts: &mut value.parts(),
+    });
+}
+
+fn ms_left(deadline: Option<Time>, now: Time) -> Option<u64> {
+    deadline.map(|deadline| deadline.0.saturating_sub(now.0).max(1))
+}

@@ -1,0 +1,209 @@
+//! Long values: a write costs what it changed, a value that changes on its way arrives, and no key holds up another.
+
+use fulmar_cluster::replication::{Limits, Unsaved};
+use fulmar_cluster::{FormatLevel, NodeId};
+
+use crate::cases::{core, last_write, pair, pass_one, range_a};
+use crate::world::{ROOMY, Sizes, World};
+
+const LONG: &[u8] = b"{a}long";
+
+fn at_level(format_level: FormatLevel) -> Sizes {
+    Sizes {
+        format_level,
+        ..ROOMY
+    }
+}
+
+fn with_long_value(sizes: Sizes) -> World {
+    let mut world = pair(sizes);
+    world.run(0, &[b"SET", LONG, &vec![0; 3 << 20]]);
+    world
+}
+
+fn set_bit(world: &mut World, number: usize) {
+    let bit = (number * 7_919_000 % (3 << 23)).to_string();
+    assert_eq!(
+        world.run(0, &[b"SETBIT", LONG, bit.as_bytes(), b"1"]),
+        b":0\r\n"
+    );
+}
+
+fn is_acknowledged(world: &World) -> bool {
+    let write = last_write(world, 0).expect("it is the primary");
+    world.nodes[0].replication(range_a()).acknowledged_by(write) == 1
+}
+
+#[test]
+fn a_write_costs_what_it_changed() {
+    let mut world = with_long_value(ROOMY);
+    world.settle();
+    let part = vec![b'p'; 300_000];
+    let writes: [(&[&[u8]], usize); 8] = [
+        (&[b"SETBIT", LONG, b"7000000", b"1"], 1),
+        (&[b"APPEND", LONG, b"a line"], 6),
+        (&[b"SETRANGE", LONG, b"3200000", b"behind a gap"], 12),
+        (
+            &[
+                b"BITFIELD",
+                LONG,
+                b"SET",
+                b"u8",
+                b"#5",
+                b"1",
+                b"INCRBY",
+                b"u8",
+                b"#2000000",
+                b"1",
+            ],
+            11,
+        ),
+        (&[b"PEXPIRE", LONG, b"600000"], 0),
+        (&[b"GETEX", LONG, b"PX", b"900000"], 0),
+        (&[b"PERSIST", LONG], 0),
+        (&[b"APPEND", LONG, &part], part.len() + 200),
+    ];
+    for (args, changed_bytes) in writes {
+        let before = world.wire_bytes;
+        world.run(0, args);
+        world.settle();
+        let cost = world.wire_bytes - before;
+        assert!(cost < changed_bytes + 80, "{cost}");
+        world.assert_copies_equal(0);
+    }
+}
+
+#[test]
+fn a_value_that_is_written_before_each_batch_arrives_and_holds_up_nothing() {
+    let replace: fn(&mut World, usize) = |world, number| {
+        let byte = u8::try_from(number).expect("few");
+        world.run(0, &[b"SET", LONG, &vec![byte; 3 << 20]]);
+    };
+    for level in [FormatLevel::FIRST, FormatLevel::NEWEST] {
+        for write in [set_bit, replace] {
+            let mut world = with_long_value(at_level(level));
+            let first = last_write(&world, 0).expect("it is the primary");
+            world.run(0, &[b"SET", b"{b}page", &vec![b'p'; 100_000]]);
+            for number in 0..16 {
+                write(&mut world, number);
+                let small = number.to_string().into_bytes();
+                world.run(0, &[b"SET", b"{b}small", &small]);
+                assert!(pass_one(&mut world));
+                assert_eq!(world.value(1, b"{b}small"), Some(small));
+                let has_page = world.value(1, b"{b}page").is_some();
+                assert!(has_page || number == 0 || level == FormatLevel::FIRST);
+            }
+            assert!(world.value(1, LONG).is_some() && world.value(1, b"{b}page").is_some());
+            assert_eq!(
+                world.nodes[0].replication(range_a()).acknowledged_by(first),
+                1
+            );
+            world.settle();
+            world.assert_copies_equal(0);
+            world.assert_nothing_is_pinned();
+        }
+    }
+}
+
+#[test]
+fn a_full_sync_of_a_busy_value_ends_and_keeps_its_pace() {
+    let limits = Limits {
+        sync_bytes_per_second: 10 << 20,
+        ..ROOMY.limits
+    };
+    let mut world = World::new(&[1, 1], Sizes { limits, ..ROOMY });
+    world.run(0, &[b"SET", LONG, &vec![0; 3 << 20]]);
+    world.decide_copies(&[1, 2]);
+    world.learn_all();
+    let is_complete = |world: &World| {
+        world.nodes[1]
+            .position(range_a())
+            .is_some_and(|one| one.is_complete)
+    };
+    let ms = (0..1_000).find(|&ms| {
+        world.advance_ms(1);
+        set_bit(&mut world, ms);
+        while pass_one(&mut world) {}
+        is_complete(&world)
+    });
+    assert!(ms.is_some_and(|ms| (270..330).contains(&ms)), "{ms:?}");
+    assert!(world.wire_bytes < (3 << 20) + 100_000);
+    assert_eq!(world.value(1, LONG), world.value(0, LONG));
+}
+
+#[test]
+fn a_write_to_a_value_that_the_follower_evicted_is_acknowledged_only_with_the_value() {
+    for breaks_session in [false, true] {
+        let mut world = with_long_value(ROOMY);
+        world.settle();
+        world.evict(1, LONG);
+        set_bit(&mut world, 1);
+        assert!(pass_one(&mut world));
+        if breaks_session {
+            world.cut(core(1), core(2), 0);
+        }
+        while world.value(1, LONG).is_none() {
+            assert!(!is_acknowledged(&world));
+            assert!(pass_one(&mut world));
+        }
+        world.settle();
+        assert!(is_acknowledged(&world));
+        world.assert_copies_equal(0);
+    }
+}
+
+#[test]
+fn a_follower_that_keeps_evicting_a_value_asks_less_and_less_often() {
+    let mut world = with_long_value(ROOMY);
+    world.settle();
+    for number in 0..200 {
+        world.evict(1, LONG);
+        world.advance_ms(100);
+        set_bit(&mut world, number);
+        world.settle();
+        assert!(is_acknowledged(&world));
+    }
+    // At once, then after 1, 2, 4 and 8 s.
+    assert_eq!(world.misses, 5);
+    world.advance_ms(16_000);
+    world.settle();
+    world.assert_copies_equal(0);
+}
+
+#[test]
+fn both_sides_know_what_a_failover_loses() {
+    let mut world = pair(ROOMY);
+    world.run(0, &[b"SET", b"{a}kept", b"1"]);
+    world.settle();
+    world.run(0, &[b"SET", LONG, &vec![0; 3 << 20]]);
+    (1..10).for_each(|number| set_bit(&mut world, number));
+    assert!(pass_one(&mut world));
+    let mut unsaved = Unsaved::default();
+    world.nodes[0]
+        .replication(range_a())
+        .count_unsaved(None, &mut unsaved);
+    assert_eq!(
+        unsaved,
+        Unsaved {
+            ranges: 0,
+            writes: 10
+        }
+    );
+    world.kill(0);
+    world.decide(|_, _, copies| {
+        copies.primary = NodeId(2);
+        copies.replicas.clear();
+    });
+    world.learn_all();
+    let promoted = world.nodes[1].replication(range_a());
+    assert_eq!(promoted.counts().writes_behind, 10);
+    promoted.count_unsaved(None, &mut unsaved);
+    assert_eq!(
+        unsaved,
+        Unsaved {
+            ranges: 1,
+            writes: 10
+        }
+    );
+    world.assert_nothing_is_pinned();
+}
