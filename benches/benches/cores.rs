@@ -52,6 +52,7 @@ fn config(shards: u16, cpus: Vec<usize>) -> Config {
         cluster: None,
         file: None,
         log: None,
+        parameters: Vec::new(),
     }
 }
 

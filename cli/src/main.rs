@@ -21,12 +21,15 @@ use std::sync::Arc;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use fulmar_server::machine::Granted;
-use fulmar_server::{Server, Shutdown, Summary};
+use fulmar_server::{Server, Shutdown, Summary, Unsaved};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::log::{Format, Log};
 use crate::settings::{Reloader, Settings, defaults};
+
+/// The exit code of a node that stopped without handing over all its keys.
+const GAVE_UP: u8 = 4;
 
 /// A distributed in-memory cache. With no command, runs a server with default settings.
 #[derive(Parser)]
@@ -86,7 +89,8 @@ fn main() -> ExitCode {
         .map_err(Box::from)
         .and_then(|started| serve(settings, started, &log));
     match (ended, log.format) {
-        (Ok(()), _) => return ExitCode::SUCCESS,
+        (Ok(None), _) => return ExitCode::SUCCESS,
+        (Ok(Some(_)), _) => return ExitCode::from(GAVE_UP),
         (Err(error), Format::Text) => eprintln!("fulmar: {error}"),
         (Err(error), Format::Json) => tracing::error!("{error}"),
     }
@@ -101,8 +105,12 @@ fn environment() -> Settings {
     }
 }
 
-/// Runs a server. `started` is `settings` merged with the configuration file.
-fn serve(settings: Settings, started: Settings, log: &Arc<Log>) -> Result<(), Box<dyn Error>> {
+/// Runs a server, and returns what its drain lost. `started` is `settings` merged with the configuration file.
+fn serve(
+    settings: Settings,
+    started: Settings,
+    log: &Arc<Log>,
+) -> Result<Option<Unsaved>, Box<dyn Error>> {
     let config = started.resolve();
     let mut config = config.map_err(|error| settings.locate(error))?;
     config.file = settings.file()?;

@@ -207,7 +207,8 @@ pub(crate) struct Settings {
     /// Port advertised to cluster clients; 0 advertises the RESP port [default: the RESP port + 10001]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_CLIENT_PORT")]
     cluster_client_port: Option<u16>,
-    /// Nodes to join, by host and cluster port; if omitted, a new node creates its own cluster
+    /// Nodes to join, by host and cluster port; a name stands for all its addresses. If omitted, a new node creates its
+    /// own cluster
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -215,8 +216,8 @@ pub(crate) struct Settings {
         env = "FULMAR_JOIN"
     )]
     join: Option<Vec<String>>,
-    /// Create the cluster once N nodes have met. The founder is the first node in --join, or a node whose --join lists
-    /// only the others
+    /// Create the cluster once N nodes have met. The founder is named by the first entry of --join, or is a node whose
+    /// --join lists only the others
     #[arg(long, value_name = "N", env = "FULMAR_BOOTSTRAP_EXPECT")]
     bootstrap_expect: Option<u16>,
     /// Replicas per key range, 0 to 3; the founding node's value applies to the whole cluster [default: 1]
@@ -241,6 +242,13 @@ pub(crate) struct Settings {
     /// Delay before lost copies are rebuilt on other nodes [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
+    /// How long a stopping node waits for others to take over its keys; if that is not enough, it exits with 4
+    /// [default: 20]
+    #[arg(long, value_name = "SECONDS", env = "FULMAR_DRAIN_TIMEOUT")]
+    drain_timeout: Option<u32>,
+    /// Keep the cluster's format level from rising above N; with 1, nodes can still be downgraded to 0.1 [default: 2]
+    #[arg(long, value_name = "N", env = "FULMAR_FORMAT_LEVEL")]
+    format_level: Option<u8>,
     /// File containing the secret shared by all nodes of the cluster
     #[arg(long, value_name = "FILE", env = "FULMAR_CLUSTER_SECRET_FILE")]
     #[serde(serialize_with = "file::path_text")]
@@ -602,6 +610,8 @@ impl Settings {
             node_dir: self.node_dir.or(file.node_dir),
             minority: self.minority.or(file.minority),
             rebuild_delay: self.rebuild_delay.or(file.rebuild_delay),
+            drain_timeout: self.drain_timeout.or(file.drain_timeout),
+            format_level: self.format_level.or(file.format_level),
             cluster_secret_file: self.cluster_secret_file.or(file.cluster_secret_file),
         }
     }

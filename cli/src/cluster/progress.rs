@@ -107,6 +107,17 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         }
         if is_gone {
             line.end();
+            let after = look(&node, &others);
+            if let Some(left) = after
+                .map(|one| one.primaries(&own))
+                .filter(|&left| left > 0)
+            {
+                println!(
+                    "{} has stopped without handing over {left} ranges; its log says what was lost",
+                    node.address()
+                );
+                return Ok(Ending::Unwell);
+            }
             println!("{} is drained and has stopped", node.address());
             return Ok(Ending::Well);
         }

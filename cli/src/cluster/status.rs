@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use fulmar_server::FormatLevel;
 use serde::Deserialize;
 
 use crate::size::Size;
@@ -22,7 +23,11 @@ pub(super) struct Status {
     pub(super) shortage: Shortage,
     pub(super) lost_ranges: u64,
     pub(super) lag: Vec<Lag>,
-    /// Older nodes report no detours.
+    /// Older nodes report none of the following.
+    pub(super) waiting_for: Option<String>,
+    pub(super) format_level: Option<u8>,
+    #[serde(default)]
+    pub(super) writes_behind: u64,
     #[serde(default)]
     pub(super) detours: Vec<Detour>,
 }
@@ -133,10 +138,10 @@ pub(super) fn table(status: &Status, seen_by: &str) -> String {
             member.primaries.to_string(),
             member.replicas.to_string(),
             member.learners.to_string(),
-            if is_own && status.draining {
-                "draining"
-            } else {
-                member.state()
+            match is_own {
+                true if status.draining => "draining",
+                true if status.waiting_for.is_some() && member.ready => "waiting",
+                _ => member.state(),
             }
             .to_owned(),
         ]);
@@ -187,6 +192,25 @@ fn write_all(
         "lost:     {} ranges, by decisions of this node",
         status.lost_ranges
     )?;
+    if status.writes_behind > 0 {
+        writeln!(
+            out,
+            "behind:   failovers promoted copies on this node that lacked at least {} writes",
+            status.writes_behind
+        )?;
+    }
+    if let Some(level) = status
+        .format_level
+        .filter(|&level| level < FormatLevel::NEWEST.number())
+    {
+        writeln!(
+            out,
+            "format:   level {level}, until all members offer a higher one"
+        )?;
+    }
+    if let Some(text) = &status.waiting_for {
+        writeln!(out, "state:    {text}")?;
+    }
     for Detour { node, relay } in &status.detours {
         writeln!(
             out,
@@ -273,6 +297,9 @@ pub(super) mod tests {
                 zones: 0,
             },
             lost_ranges: 0,
+            waiting_for: None,
+            format_level: None,
+            writes_behind: 0,
             lag: Vec::new(),
             detours: Vec::new(),
         }

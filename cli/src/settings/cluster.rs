@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use fulmar_server::{ClusterConfig, Minority, ZONE_BYTES_MAX, Zone};
+use fulmar_server::{ClusterConfig, Endpoint, FormatLevel, Minority, ZONE_BYTES_MAX, Zone};
 
 use super::{MinorityMode, Settings};
 
@@ -14,6 +14,8 @@ use super::{MinorityMode, Settings};
 const CLUSTER_PORT_OFFSET: u16 = 10_000;
 const REPLICAS_MAX: u8 = 3;
 const REBUILD_DELAY_SECONDS: u64 = 60;
+/// With the time that clients get to read their replies, a node stops within 30 seconds.
+const DRAIN_TIMEOUT_SECONDS: u32 = 20;
 /// The longest secret, in bytes.
 const SECRET_BYTES_MAX: u64 = 4_096;
 
@@ -25,8 +27,10 @@ pub(crate) enum ClusterSettingsError {
     NotACluster(&'static str),
     #[error("--cluster-port: the default, {0} + 10000, is above 65535; set the port explicitly")]
     NoPort(u16),
-    #[error("--join {0}: expected HOST:PORT with a host that resolves ({1})")]
-    Join(String, io::Error),
+    #[error("--join {0}: expected HOST:PORT")]
+    Join(String),
+    #[error("--format-level {0}: must be from 1 to {newest}", newest = FormatLevel::NEWEST)]
+    FormatLevel(u8),
     #[error("--bootstrap-expect {0}: must be from 1 to 256, and --join must list the nodes")]
     Expect(u16),
     #[error("--replicas {0}: must be from 0 to 3")]
@@ -95,6 +99,15 @@ impl Settings {
                 Some(MinorityMode::Refuse) => Minority::Refuse,
             },
             rebuild_delay: Duration::from_secs(self.rebuild_delay.unwrap_or(REBUILD_DELAY_SECONDS)),
+            drain_timeout: Duration::from_secs(
+                self.drain_timeout.unwrap_or(DRAIN_TIMEOUT_SECONDS).into(),
+            ),
+            format_level: match self.format_level {
+                None => FormatLevel::NEWEST,
+                Some(level) => {
+                    FormatLevel::new(level).ok_or(ClusterSettingsError::FormatLevel(level))?
+                }
+            },
             secret: self.secret()?,
         }))
     }
@@ -113,6 +126,8 @@ impl Settings {
             ("--node-dir", self.node_dir.is_some()),
             ("--minority", self.minority.is_some()),
             ("--rebuild-delay", self.rebuild_delay.is_some()),
+            ("--drain-timeout", self.drain_timeout.is_some()),
+            ("--format-level", self.format_level.is_some()),
             ("--cluster-secret-file", self.cluster_secret_file.is_some()),
         ];
         match given.iter().find(|(_, is_given)| *is_given) {
@@ -143,15 +158,13 @@ impl Settings {
         Ok((host.to_owned(), port))
     }
 
-    fn joined(&self) -> Result<Vec<SocketAddr>, ClusterSettingsError> {
-        let mut addresses = Vec::new();
-        for place in self.join.iter().flatten() {
-            let wrong = |error| ClusterSettingsError::Join(place.clone(), error);
-            let mut found = place.to_socket_addrs().map_err(wrong)?;
-            let address = found.next();
-            addresses.push(address.ok_or_else(|| wrong(io::ErrorKind::NotFound.into()))?);
-        }
-        Ok(addresses)
+    fn joined(&self) -> Result<Vec<Endpoint>, ClusterSettingsError> {
+        let parse = |text: &String| {
+            text.trim()
+                .parse()
+                .map_err(|_| ClusterSettingsError::Join(text.clone()))
+        };
+        self.join.iter().flatten().map(parse).collect()
     }
 
     fn secret(&self) -> Result<Vec<u8>, ClusterSettingsError> {

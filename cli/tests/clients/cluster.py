@@ -12,6 +12,7 @@ What the nodes print and report is read here and nowhere else: `Node.is_ready`, 
 import binascii
 import contextlib
 import itertools
+import json
 import os
 import random
 import shutil
@@ -210,11 +211,21 @@ class Node:
         """The fields of CLUSTER INFO."""
         return fields(self.call("CLUSTER", "INFO"))
 
-    def http(self, path, data=None, timeout=5.0):
+    def status(self):
+        """What `fulmar cluster status --json` prints."""
+        return json.loads(self.cluster.operator("status", "--json", node=self))
+
+    def log_lines(self, text):
+        """The lines with `text` that its latest process has logged."""
+        output = self.server.output("stdout") + self.server.output("stderr")
+        return [line for line in output.splitlines() if text in line]
+
+    def http(self, path, data=None, timeout=5.0, method=None):
         """The status and body of a request."""
         url = f"http://{self.host}:{self.http_port}{path}"
+        request = urllib.request.Request(url, data, {"Content-Type": "application/json"}, method=method)
         try:
-            with urllib.request.urlopen(url, data, timeout) as page:
+            with urllib.request.urlopen(request, timeout=timeout) as page:
                 return page.status, page.read()
         except urllib.error.HTTPError as error:
             return error.code, error.read()
@@ -401,6 +412,11 @@ class Cluster:
         """A key whose primary is `node`."""
         owners = self.slots()
         return next(key for key in map(str, itertools.count()) if owners[slot_of(key)] is node)
+
+    def holders(self, ask=None):
+        """The primary and the replicas of each slot, as one tuple."""
+        return {slot: (primary, *replicas) for first, last, primary, replicas in self.map(ask)
+                for slot in range(first, last + 1)}
 
     def owner_of(self, key, ask=None):
         """The primary of a key's slot."""

@@ -37,7 +37,8 @@ MODULES = ["differential", "random_commands", "redis_py", "redis_tools", "order_
            "pubsub", "integrations", "memory", "eviction", "ttl",
            "idle_and_stop", "connections", "open_loop", "hot_keys", "cluster_clients", "cluster_change", "cluster_plain",
            "cluster_start", "cluster_failover", "cluster_wait", "cluster_partition", "cluster_history",
-           "cluster_pause", "cluster_resync", "cluster_memory", "cluster_hot_keys", "cluster_tls"]
+           "cluster_long_values", "cluster_return",
+           "cluster_pause", "cluster_resync", "cluster_memory", "cluster_hot_keys", "cluster_tls", "cluster_kubernetes"]
 SKIP_EXIT_CODE = 77
 POLL_SECONDS = 0.02
 # For checks that run alongside cluster checks: a third of the default scheduling weight.

@@ -106,8 +106,8 @@ fn errors_of_execution_have_redis_text() {
              you sure your configuration is correct?",
         ),
         (
-            CommandError::NoClusterYet,
-            "CLUSTERDOWN This node has yet to join a cluster; its log says what it waits for",
+            CommandError::NoClusterYet("waiting for a cluster".into()),
+            "CLUSTERDOWN This node has yet to join a cluster; waiting for a cluster",
         ),
         (
             CommandError::ClusterDisabled,

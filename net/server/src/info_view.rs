@@ -324,7 +324,12 @@ impl Node for InfoView<'_, '_> {
 
     fn without_cluster(&self) -> CommandError {
         match self.dispatcher.nodes() {
-            Some(_) => CommandError::NoClusterYet,
+            Some(nodes) => {
+                let why = nodes.shared().admin.status().waiting_for;
+                CommandError::NoClusterYet(
+                    why.unwrap_or_else(|| "it has just started".into()).into(),
+                )
+            }
             None => CommandError::ClusterDisabled,
         }
     }
@@ -362,6 +367,8 @@ impl Node for InfoView<'_, '_> {
             is_synced: admin.is_synced(),
             moves: status.moves,
             counters: status.counters,
+            waiting_for: status.waiting_for,
+            writes_behind: status.writes_behind,
             lags,
             detours: nodes.shared().detours.all(),
         }

@@ -70,10 +70,11 @@ mod tuning;
 mod unix_socket;
 
 pub use bind::{Bind, BindAddress, BindError};
-pub use cluster::{ClusterConfig, ClusterStartError, Minority};
+pub use cluster::{ClusterConfig, ClusterStartError, Endpoint, Minority, NoEndpoint};
 pub use config::{Config, Dispatch, HOT_COPY_MS_MAX, Io, Log, SHARD_BYTES_MIN};
-pub use fulmar_cluster::Zone;
+pub use fulmar_cluster::replication::Unsaved;
 pub use fulmar_cluster::topology::ZONE_BYTES_MAX;
+pub use fulmar_cluster::{FormatLevel, Zone};
 pub use fulmar_engine::{ARENA_BYTES_MAX, DATABASES_COUNT_MAX, Eviction};
 pub use fulmar_protocol::Password;
 pub use fulmar_shard::session::{LogLevel, eviction_named};

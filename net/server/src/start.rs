@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
-use fulmar_cluster::replication::Replication;
+use fulmar_cluster::replication::{Replication, Unsaved};
 use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_engine::{Eviction, KeyHasher};
 use fulmar_shard::Shard;
@@ -23,7 +23,7 @@ use self::listeners::Listeners;
 use self::random::random;
 use crate::access::Access;
 use crate::clock::Clock;
-use crate::cluster::{ControlParts, Shared};
+use crate::cluster::{ControlParts, Shared, report_drain};
 use crate::config::{Config, Dispatch, Io};
 use crate::core::{Arrivals, Listener};
 use crate::machine::{self, numa};
@@ -91,8 +91,8 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// Begins to stop. In a cluster, other nodes first take over this node's ranges, for which it waits half
-    /// a minute at most. Then it accepts no more connections, answers all commands that have arrived, and
+    /// Begins to stop. In a cluster, other nodes first take over this node's ranges, for which it waits up to
+    /// its drain time-out. Then it accepts no more connections, answers all commands that have arrived, and
     /// ends all cores.
     pub fn begin(&self) {
         self.process.leave();
@@ -215,17 +215,17 @@ impl Server {
         self.process.wait_for_finish_request();
     }
 
-    /// Waits until all cores have ended.
+    /// Waits until all cores have ended. Returns what a drain could not hand over, if anything.
     ///
     /// # Errors
     /// The first core's failure.
-    pub fn join(self) -> io::Result<()> {
+    pub fn join(self) -> io::Result<Option<Unsaved>> {
         let mut outcome = Ok(());
         for core in self.cores {
             let ended = core.join();
             outcome = outcome.and(ended);
         }
-        outcome
+        outcome.map(|()| report_drain(&self.process))
     }
 }
 

@@ -50,6 +50,7 @@ impl Running {
             cluster: None,
             file: None,
             log: None,
+            parameters: Vec::new(),
         };
         change(&mut config);
         Self(Some(Server::start(config).expect("a server on free ports")))

@@ -13,6 +13,8 @@ pub struct ReplicationStats {
     pub divergent_keys: u64,
     /// Batches of other nodes that were refused because of a newer topology.
     pub refused_batches: u64,
+    /// Writes that copies knew they lacked when they were promoted.
+    pub writes_behind: u64,
     /// The nodes that follow ranges of this one.
     pub followers: Vec<FollowerLag>,
 }
@@ -42,6 +44,7 @@ impl ReplicationStats {
         self.full_syncs += other.full_syncs;
         self.divergent_keys += other.divergent_keys;
         self.refused_batches += other.refused_batches;
+        self.writes_behind += other.writes_behind;
         other.followers.iter().for_each(|lag| self.add_lag(lag));
     }
 
@@ -76,6 +79,7 @@ impl Shard {
             full_syncs: counts.full_syncs,
             divergent_keys: counts.divergent_keys,
             refused_batches: counts.refused_batches,
+            writes_behind: counts.writes_behind,
             followers: Vec::new(),
         };
         for lag in replication.lags(now.cluster_time()) {
@@ -114,6 +118,7 @@ mod tests {
             full_syncs: 1,
             divergent_keys: 2,
             refused_batches: 3,
+            writes_behind: 0,
             followers,
         };
         let mut sum = stats(vec![lag(1, 5, 40, true), lag(2, 0, 0, true)]);

@@ -9,6 +9,7 @@
 //! ```
 //! Ranges whose primary is on this side stay where they are. The others get a new primary, which only those
 //! follow that answered: a node that is late may have more than the new primary, and keeps its copy as it is.
+//! After a restart of all, nodes that find no quorum and no member with data found a branch among themselves, empty.
 //! A branch has the epoch of the topology that it grew from, and no acknowledgement in it counts for WAIT.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use super::{Coordinator, Event, Minority};
 use crate::decision::{Change, successor};
 use crate::message::{Envelope, Message, Position};
 use crate::topology::Branch;
-use crate::{ClusterId, Epoch, NodeId, Time, Topology};
+use crate::{ClusterId, Epoch, Member, NodeId, Time, Topology};
 
 /// What a node remembers of its branches.
 #[derive(Debug, Default)]
@@ -82,7 +83,8 @@ impl Coordinator {
         }
         let side = self.side(&topology);
         let founder = topology.members().iter().find(|m| side.contains(&m.id));
-        if founder.is_some_and(|founder| founder.id == self.me) && self.is_side_new(&side) {
+        let is_founder = founder.is_some_and(|founder| founder.id == self.me);
+        if is_founder && self.is_side_new(&side) && self.may_found(&topology) {
             self.gather(&topology, side);
         }
     }
@@ -90,21 +92,46 @@ impl Coordinator {
     /// Whether this node is in the minority, and is to serve.
     fn is_cut_off(&self, topology: &Topology) -> bool {
         self.config.minority == Minority::Serve
-            && self.is_current()
+            && self.is_voter()
             && self.is_quorum_lost(self.now)
             && !self.is_behind()
             && !topology.is_quorum(|id| self.is_presumed_alive(id))
     }
 
-    /// The members that are heard, if they have not restarted since the topology.
+    /// A node that has restarted has nothing to serve, so it first waits for the others, and leaves the branch to
+    /// members that have their data.
+    fn may_found(&self, topology: &Topology) -> bool {
+        let has_data = |member: &Member| self.is_heard(member.id) && !self.has_restarted(member);
+        self.is_current()
+            || self.has_waited_for_restarts() && !topology.members().iter().any(has_data)
+    }
+
+    fn has_restarted(&self, member: &Member) -> bool {
+        self.newest_incarnation(member.id) != Some(member.incarnation)
+    }
+
+    /// What a member that has restarted is now, if it can be in a branch. Those of release 0.1 can't.
+    fn restarted(&self, id: NodeId) -> Option<&Member> {
+        if id == self.me {
+            return Some(&self.config.member);
+        }
+        let contact = self.liveness.get(id).filter(|one| one.format_level > 0)?;
+        let hello = self.requests.joiner(id, self.now);
+        hello.filter(|hello| hello.incarnation == contact.incarnation)
+    }
+
+    /// The members that are heard: those that have restarted since the topology if this node has, else the others.
     fn side(&self, topology: &Topology) -> BTreeSet<NodeId> {
-        let is_here = |id: NodeId, incarnation| {
-            id == self.me
-                || (self.is_heard(id) && self.liveness.incarnation(id) == Some(incarnation))
+        let is_current = self.is_current();
+        let is_here = |member: &&Member| match is_current {
+            true => member.id == self.me || !self.has_restarted(member),
+            false => self.restarted(member.id).is_some(),
         };
-        let members = topology.members().iter();
-        let here = members.filter(|member| is_here(member.id, member.incarnation));
-        here.map(|member| member.id).collect()
+        let heard = topology
+            .members()
+            .iter()
+            .filter(|one| self.is_heard(one.id));
+        heard.filter(is_here).map(|member| member.id).collect()
     }
 
     /// Whether there is no branch yet, or one of another set of members.
@@ -160,8 +187,10 @@ impl Coordinator {
 
     fn found_branch(&mut self, topology: &Topology, gathering: &Gathering) {
         let members = topology.members().iter().map(|member| member.id);
+        let side = gathering.side.iter().filter(|_| !self.is_current());
         let change = Change {
             removed: members.filter(|id| !gathering.side.contains(id)).collect(),
+            restarted: side.filter_map(|&id| self.restarted(id).cloned()).collect(),
             ..Change::default()
         };
         let answers = gathering.answers.iter();
@@ -169,7 +198,8 @@ impl Coordinator {
         let outcome = successor(topology, &change, positions);
         let mut parts = outcome.topology.to_parts();
         parts.epoch = topology.epoch();
-        parts.members = topology.members().to_vec();
+        let present = |old: &Member| outcome.topology.member(old.id).unwrap_or(old).clone();
+        parts.members = topology.members().iter().map(present).collect();
         parts.branch = Some(Branch {
             count: gathering.count,
             founder: self.me,
@@ -205,7 +235,8 @@ impl Coordinator {
             (is_same && founded.count > mine.count)
                 || (!is_same && (is_senior || !self.is_heard(mine.founder)))
         });
-        if is_newer && self.is_cut_off(&topology) {
+        let is_named = self.is_current() || branch.is_life_of(self.me, self.incarnation());
+        if is_newer && is_named && self.is_cut_off(&topology) {
             self.install_branch(branch);
         }
     }
@@ -239,10 +270,10 @@ impl Coordinator {
         let members = topology.members().iter().map(|member| member.id);
         let change = Change {
             removed: members.filter(|id| !side.contains(id)).collect(),
-            table: Some(branch.to_parts().table),
             ..Change::default()
         };
-        let mut parts = successor(&topology, &change, std::iter::empty())
+        // The branch has the topology's epoch, and knows which members have restarted.
+        let mut parts = successor(&branch, &change, std::iter::empty())
             .topology
             .to_parts();
         parts.cluster = cluster;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::timing::{DIRECT_MEMBERS_MAX, REBUILD_DELAY_MS};
+use super::timing::{DIRECT_MEMBERS_MAX, LEAVE_MS, REBUILD_DELAY_MS};
 use crate::decision::Vote;
 use crate::placement::{Limits, Step, next_table};
-use crate::{ClusterId, Member, NodeId, Range, Topology};
+use crate::{ClusterId, FormatLevel, Member, NodeId, Range, Topology};
 
 /// Finds the next table: [`next_table`], or something simpler in a simulation.
 pub type PlaceFn = fn(&Topology, &dyn Fn(Range, NodeId) -> bool, Limits) -> Option<Step>;
@@ -27,6 +27,10 @@ pub struct Config {
     pub direct_members_max: usize,
     /// Time between a promotion and rebuilding the lost copies elsewhere.
     pub rebuild_delay_ms: u64,
+    /// How long this node waits at most for others to take its ranges when it leaves.
+    pub leave_ms: u64,
+    /// The highest format level that this node agrees to. A cluster founded here begins with it.
+    pub format_level: FormatLevel,
     /// Finds the next table.
     pub place: PlaceFn,
     /// How much one step may change.
@@ -57,6 +61,8 @@ impl Config {
             minority: Minority::Serve,
             direct_members_max: DIRECT_MEMBERS_MAX,
             rebuild_delay_ms: REBUILD_DELAY_MS,
+            leave_ms: LEAVE_MS,
+            format_level: FormatLevel::NEWEST,
             place: next_table,
             limits: Limits::default(),
             #[cfg(feature = "sabotage")]

@@ -202,7 +202,7 @@ impl Coordinator {
     /// This node is to stop: others take over what it holds, then `Event::Left` tells so.
     pub fn handle_leave(&mut self, now: Time) {
         self.begin(now);
-        self.requests.leave(now);
+        self.requests.leave(now, self.config.leave_ms);
         if !self.is_current() {
             self.outbox.push(Event::Left);
         }
@@ -274,11 +274,11 @@ impl Coordinator {
 
     /// Whether this node may execute commands now.
     pub fn serves(&self, now: Time) -> Serving {
-        if !self.is_current() {
-            return Serving::Outside;
-        }
         if self.branch.is_some() {
             return Serving::Provisional;
+        }
+        if !self.is_current() {
+            return Serving::Outside;
         }
         if self.is_quorum_lost(now) {
             return match self.config.minority {
@@ -320,6 +320,11 @@ impl Coordinator {
     pub fn silent_members(&self, now: Time) -> impl Iterator<Item = NodeId> + '_ {
         self.others()
             .filter(move |&id| self.liveness.is_silent(id, now))
+    }
+
+    /// The members that have given no sign of life lately. Unlike silent ones, they may not have had the time.
+    pub fn unheard_members(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.others().filter(|&id| !self.is_heard(id))
     }
 
     /// Whether a member has said that it acts on `topology`, or on a later one.
@@ -501,7 +506,7 @@ impl Coordinator {
         }
         let member = self.config.member.clone();
         let topology = Topology::founded(cluster, member, self.config.replicas_wanted);
-        let topology = Arc::new(topology);
+        let topology = Arc::new(topology.with_format_level(self.config.format_level));
         self.outbox.persist(Saved {
             topology: Some(Arc::clone(&topology)),
             vote: Some(Vote::new(topology.epoch())),

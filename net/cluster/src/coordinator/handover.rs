@@ -71,7 +71,7 @@ impl Coordinator {
         topology: &Topology,
         joiners: Vec<Member>,
     ) -> Option<(Change, Vec<Range>)> {
-        let leaving = self.requests.leaving(self.now);
+        let leaving = self.requests.leaving(topology, self.now);
         if !self.hears_who_stays(topology, &leaving) {
             return None;
         }

@@ -50,6 +50,7 @@ impl Coordinator {
         for to in targets {
             self.put_heartbeat(to, is_asking, has_quorum);
         }
+        self.ask_for_format_levels(&topology);
     }
 
     /// Tells those who handed ranges to this node that it has the topology. Their clients' writes wait for
@@ -149,6 +150,7 @@ impl Coordinator {
             is_asking,
             has_quorum,
             takes_relayed: true,
+            format_level: self.config.format_level.number(),
             relayed,
         };
         let envelope = self.envelope(Some(to), Message::Heartbeat(heartbeat));

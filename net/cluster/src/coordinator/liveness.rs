@@ -39,6 +39,8 @@ pub(super) struct Contact {
     pub(super) has_quorum: bool,
     /// Whether it understands signs of life that are relayed.
     pub(super) takes_relayed: bool,
+    /// The number of the highest format level that it agrees to; 0 until it has said so.
+    pub(super) format_level: u8,
 }
 
 /// All nodes that this one knows about.
@@ -138,6 +140,7 @@ impl Liveness {
             contact.nonce_at = now;
             contact.shown_at = now;
             contact.takes_relayed = heartbeat.takes_relayed;
+            contact.format_level = heartbeat.format_level;
             contact.epoch = contact.epoch.max(epoch);
             contact.branch = branch;
             contact.has_quorum = heartbeat.has_quorum;
@@ -264,6 +267,7 @@ mod tests {
             is_asking: false,
             has_quorum: true,
             takes_relayed: true,
+            format_level: 1,
             relayed: None,
         }
     }

@@ -32,6 +32,7 @@ mod config;
 mod coordinator;
 mod event;
 mod extra_timeout;
+mod format_level;
 mod handover;
 mod heartbeats;
 mod liveness;

@@ -18,7 +18,7 @@ use super::timing::{
 use crate::decision::{Ballot, Change, HOLDERS_WAIT_MS, Proposer, successor};
 use crate::message::{Accused, Message};
 use crate::topology::Delta;
-use crate::{Epoch, Incarnation, Member, NodeId, Time, Topology};
+use crate::{Epoch, FormatLevel, Incarnation, Member, NodeId, Time, Topology};
 
 /// What a node remembers from one attempt to the next.
 #[derive(Debug, Default)]
@@ -54,11 +54,12 @@ struct Reasons {
     is_stale: bool,
     is_healing: bool,
     has_moves: bool,
+    format_level: Option<FormatLevel>,
 }
 
 impl Reasons {
     fn are_urgent(&self) -> bool {
-        !self.accused.is_empty() || self.is_stale || self.is_healing
+        !self.accused.is_empty() || self.is_stale || self.is_healing || self.format_level.is_some()
     }
 
     fn exist(&self) -> bool {
@@ -123,18 +124,16 @@ impl ProposalSchedule {
         let Some(before) = before else {
             return;
         };
-        let are_all_in = |one: &Topology, other: &Topology| {
-            let mut members = one.members().iter();
-            members.all(|member| other.member(member.id).is_some())
-        };
-        if !are_all_in(topology, before) {
+        // A member that has restarted holds nothing, so it counts as a new one.
+        let mut members = topology.members().iter();
+        if !members.all(|member| before.is_life_of(member.id, member.incarnation)) {
             // Nodes that come and go again and again must not stop all moves.
             if now.ms_since(self.joined_at) > JOIN_GAP_MAX_MS {
                 self.joined_at = now;
             }
             let latest = self.joined_at.plus_ms(JOIN_GAP_MAX_MS);
             self.rebuild_at = now.plus_ms(JOIN_GAP_MS).min(latest);
-        } else if !are_all_in(before, topology) {
+        } else if topology.members().len() < before.members().len() {
             self.rebuild_at = now.plus_ms(rebuild_delay_ms);
         }
     }
@@ -205,6 +204,7 @@ impl Coordinator {
                 restarted: reasons.restarted,
                 table: self.reuse_stale_copies(&topology, &reasons.joiners, None),
                 joiners: reasons.joiners,
+                format_level: reasons.format_level,
             };
             self.begin_attempt(&topology, reasons.accused, change);
         } else {
@@ -257,7 +257,11 @@ impl Coordinator {
             let mut members = topology.members().iter();
             members.all(|member| self.is_heard(member.id))
         };
-        self.is_current() || self.now.ms_since(self.started) >= RESTART_WAIT_MS || are_all_heard()
+        self.is_current() || self.has_waited_for_restarts() || are_all_heard()
+    }
+
+    pub(super) fn has_waited_for_restarts(&self) -> bool {
+        self.now.ms_since(self.started) >= RESTART_WAIT_MS
     }
 
     fn next_silence(&self, topology: &Topology) -> Option<Time> {
@@ -283,8 +287,12 @@ impl Coordinator {
         let joiners = self.requests.joiners(now);
         let new = joiners.filter(|joiner| topology.member(joiner.id).is_none());
         reasons.joiners = new.cloned().collect();
+        // Nothing is known of the level of a node that is only becoming a member.
+        if reasons.accused.is_empty() && reasons.joiners.is_empty() {
+            reasons.format_level = self.higher_format_level(topology);
+        }
         let is_idle = self.schedule.idle_in == Some(self.planned_state(topology));
-        let waits = !self.requests.leaving(now).is_empty();
+        let waits = self.requests.last_leave().is_some();
         reasons.has_moves = (!is_idle || waits)
             && now >= self.schedule.no_moves_before
             && self.branch.is_none()
@@ -323,7 +331,7 @@ impl Coordinator {
         }
     }
 
-    fn newest_incarnation(&self, id: NodeId) -> Option<Incarnation> {
+    pub(super) fn newest_incarnation(&self, id: NodeId) -> Option<Incarnation> {
         if id == self.me {
             return Some(self.incarnation());
         }
@@ -358,6 +366,13 @@ impl Coordinator {
         #[cfg(feature = "sabotage")]
         let attempt = attempt.with_smaller_quorum(self.config.sabotage.quorum_less);
         self.proposer = Some(attempt);
+        if self.requests.is_leaving() {
+            // If all are leaving, those whom this removes should know that the whole cluster stops.
+            self.send_others(
+                topology.members().iter().map(|member| member.id),
+                &Message::Leave,
+            );
+        }
         self.send_all(topology.members().iter().map(|member| member.id), &message);
     }
 

@@ -104,6 +104,7 @@ impl Coordinator {
         if topology.member(from).is_none() || !self.is_voter() {
             return;
         }
+        let incarnation = self.newest_incarnation(from).unwrap_or_default();
         match message {
             Message::Prepare { ballot, accused } => self.receive_prepare(from, ballot, &accused),
             Message::Accept { ballot, topology } => self.receive_accept(from, ballot, topology),
@@ -128,11 +129,9 @@ impl Coordinator {
                 heard_ms_ago,
             } => self.receive_alive(from, ballot, node, heard_ms_ago),
             Message::Complete(completions) => {
-                let incarnation = self.liveness.incarnation(from);
-                let incarnation = incarnation.unwrap_or_else(|| self.incarnation());
                 self.requests.complete(from, incarnation, &completions);
             }
-            Message::Leave => self.requests.note_leaving(from, self.now),
+            Message::Leave => self.requests.note_leaving(from, incarnation, self.now),
             Message::FailOver => self.receive_fail_over(from),
             Message::PauseWrites { ballot, hand_overs } => {
                 self.receive_pause_writes(from, ballot, hand_overs);

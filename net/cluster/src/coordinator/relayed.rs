@@ -165,6 +165,7 @@ mod tests {
             is_asking: false,
             has_quorum: true,
             takes_relayed: true,
+            format_level: 2,
             relayed: None,
         };
         let context = (Epoch(1), true, Time(10_000));
@@ -186,6 +187,7 @@ mod tests {
             is_asking: false,
             has_quorum: true,
             takes_relayed: false,
+            format_level: 2,
             relayed: None,
         };
         let context = (Epoch(1), true, Time(10_000));

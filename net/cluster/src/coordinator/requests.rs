@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use super::timing::{JOINER_MS, JOINERS_MAX, LEAVE_MS, REPEAT_MS, REPORT_FANOUT, RESEND_MS};
 use super::{Coordinator, Event, Start};
 use crate::message::{Completion, Message};
-use crate::{Epoch, Incarnation, Member, NodeId, Range, RangeSet, Term, Time, Topology};
+use crate::{
+    Epoch, FormatLevel, Incarnation, Member, NodeId, Range, RangeSet, Term, Time, Topology,
+};
 
 /// Requests that this node got from others, and its own.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     joiners: BTreeMap<NodeId, Joiner>,
-    leaving: BTreeMap<NodeId, Time>,
+    /// The start of each that asked to leave, and when.
+    leaving: BTreeMap<NodeId, (Incarnation, Time)>,
     complete: BTreeMap<(NodeId, Range), (Incarnation, Term)>,
     /// Counts changes of the above.
     version: u64,
@@ -20,7 +23,8 @@ pub(super) struct Requests {
     own_complete: BTreeMap<Range, Term>,
     /// The ranges of which this process had copies when it was last a member.
     stale_copies: RangeSet,
-    leave_since: Option<Time>,
+    /// Set when this node leaves: the time at which it stops waiting for the others.
+    leave_by: Option<Time>,
     /// This node has left; it is telling the others so.
     is_let_go: bool,
     repeat_at: Time,
@@ -72,20 +76,22 @@ impl Requests {
         self.joiners(now).find(|member| member.id == id)
     }
 
-    /// Members that want to leave, and whether they waited long enough.
-    pub(super) fn leaving(&self, now: Time) -> BTreeMap<NodeId, bool> {
+    /// Members that want to leave, and whether they waited long enough. From format level 2 on, each stops at its
+    /// own time limit.
+    pub(super) fn leaving(&self, topology: &Topology, now: Time) -> BTreeMap<NodeId, bool> {
+        let has_limit = topology.format_level() < FormatLevel::EFFECTS;
         let all = self.leaving.iter();
-        all.map(|(&id, since)| (id, now.ms_since(*since) > LEAVE_MS))
+        all.map(|(&id, &(_, since))| (id, has_limit && now.ms_since(since) > LEAVE_MS))
             .collect()
     }
 
     /// When the latest member asked to leave.
     pub(super) fn last_leave(&self) -> Option<Time> {
-        self.leaving.values().max().copied()
+        self.leaving.values().map(|&(_, since)| since).max()
     }
 
     pub(super) fn is_leaving(&self) -> bool {
-        self.leave_since.is_some()
+        self.leave_by.is_some()
     }
 
     pub(super) fn let_go(&mut self) {
@@ -93,12 +99,11 @@ impl Requests {
     }
 
     fn has_waited(&self, now: Time) -> bool {
-        let since = self.leave_since;
-        since.is_some_and(|since| now.ms_since(since) > LEAVE_MS)
+        self.leave_by.is_some_and(|end| now > end)
     }
 
-    pub(super) fn leave(&mut self, now: Time) {
-        self.leave_since.get_or_insert(now);
+    pub(super) fn leave(&mut self, now: Time, wait_ms: u64) {
+        self.leave_by.get_or_insert(now.plus_ms(wait_ms));
         self.repeat_at = now;
     }
 
@@ -115,9 +120,9 @@ impl Requests {
         fresh.map(|(&node, _)| node)
     }
 
-    pub(super) fn note_leaving(&mut self, node: NodeId, now: Time) {
+    pub(super) fn note_leaving(&mut self, node: NodeId, incarnation: Incarnation, now: Time) {
         let count = self.leaving.len();
-        self.leaving.entry(node).or_insert(now);
+        self.leaving.entry(node).or_insert((incarnation, now));
         self.version += u64::from(self.leaving.len() > count);
     }
 
@@ -142,7 +147,8 @@ impl Requests {
             let member = topology.member(id);
             member.is_none_or(|member| member.incarnation < joiner.member.incarnation)
         });
-        self.leaving.retain(|&id, _| topology.member(id).is_some());
+        self.leaving
+            .retain(|&id, (incarnation, _)| topology.is_life_of(id, *incarnation));
         self.complete.retain(|&(node, range), (_, term)| {
             let copies = topology.copies(range);
             copies.term == *term && copies.learners.contains(&node)
@@ -177,6 +183,21 @@ impl Requests {
 }
 
 impl Coordinator {
+    /// Whether this node and all other members are leaving, so that nobody is left to take anything over.
+    pub fn is_cluster_stopping(&self) -> bool {
+        self.requests.is_leaving()
+            && self
+                .others()
+                .all(|id| self.requests.leaving.contains_key(&id))
+    }
+
+    /// The addresses to ask for a cluster have changed: there are `targets` now.
+    pub fn set_join_targets(&mut self, targets: u16) {
+        if let Start::Join { targets: known } = &mut self.config.start {
+            *known = targets;
+        }
+    }
+
     pub(super) fn receive_hello(
         &mut self,
         (from, theirs): (NodeId, Epoch),

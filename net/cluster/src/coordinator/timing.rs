@@ -73,7 +73,7 @@ pub const RESTART_WAIT_MS: u64 = 10_000;
 pub const GATHER_MS: u64 = 200;
 /// Time between a promotion and rebuilding lost copies elsewhere, by default.
 pub const REBUILD_DELAY_MS: u64 = 60_000;
-/// How long a leaving node waits at most for others to take its ranges.
+/// At format level 1, a leaving node is removed after this time, whatever it still has.
 pub const LEAVE_MS: u64 = 30_000;
 
 /// For how long an operator's request is repeated to the other members.

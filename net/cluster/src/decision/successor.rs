@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::message::Position;
 use crate::topology::{COPIES_MAX, CopyList, MEMBERS_MAX};
-use crate::{Copies, Epoch, Member, NodeId, RANGES_COUNT, Topology};
+use crate::{Copies, Epoch, FormatLevel, Member, NodeId, RANGES_COUNT, Topology};
 
 /// What the next topology should change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct Change {
     pub joiners: Vec<Member>,
     /// The table to start from instead of the last one, for moves.
     pub table: Option<Vec<Copies>>,
+    /// A higher format level.
+    pub format_level: Option<FormatLevel>,
 }
 
 /// A topology, and what it costs.
@@ -59,6 +61,7 @@ pub fn successor<'a>(
     }
     parts.epoch = epoch;
     parts.branch = None;
+    parts.format_level = change.format_level.unwrap_or(parts.format_level);
     parts.members = members;
     let topology = Topology::new(parts).expect("all copies are on members");
     Outcome {

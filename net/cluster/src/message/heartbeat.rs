@@ -1,7 +1,8 @@
 //! Signs of life, and their bytes.
 //!
 //! ```text
-//! heartbeat: nonce u64, its highest bit: takes relayed | echo u64 | flags u8 | relayed, if flagged
+//! heartbeat: nonce u64 | echo u64 | flags u8 | relayed, if flagged
+//! nonce:     1 takes relayed, 7 format level, 56 time. Older releases take all of it for the time
 //! relayed:   echo_ms u16 | count u16 | signs
 //! sign, u8:  1 of the same topology, 1 has a quorum, 6 age in steps of 16 ms; 63: none
 //! ```
@@ -21,6 +22,8 @@ pub const SIGN_STEP_MS: u16 = 16;
 pub const SIGN_MS_MAX: u16 = 62 * SIGN_STEP_MS;
 
 const TAKES_RELAYED: u64 = 1 << 63;
+const LEVEL_SHIFT: u32 = 56;
+const TIME: u64 = (1 << LEVEL_SHIFT) - 1;
 
 const SIGN_STEPS: u8 = 0x3f;
 const SIGN_HAS_QUORUM: u8 = 0x40;
@@ -39,6 +42,8 @@ pub struct Heartbeat {
     pub has_quorum: bool,
     /// Whether the sender understands `relayed`; older releases drop a heartbeat that has it.
     pub takes_relayed: bool,
+    /// The number of the highest format level that the sender agrees to; 0 from release 0.1.
+    pub format_level: u8,
     /// News that the sender relays, in a cluster in which not every node hears every other.
     pub relayed: Option<Relayed>,
 }
@@ -67,7 +72,7 @@ pub struct Sign {
 impl Field for Heartbeat {
     fn write(&self, out: &mut Vec<u8>) {
         let mark = if self.takes_relayed { TAKES_RELAYED } else { 0 };
-        (self.nonce | mark).write(out);
+        (self.nonce | u64::from(self.format_level) << LEVEL_SHIFT | mark).write(out);
         self.echo.write(out);
         [self.is_asking, self.has_quorum, self.relayed.is_some()].write(out);
         self.relayed.iter().for_each(|relayed| relayed.write(out));
@@ -75,11 +80,12 @@ impl Field for Heartbeat {
 
     fn read(input: &mut &[u8]) -> Result<Self, MessageError> {
         let nonce = u64::read(input)?;
-        // Older releases echo the flag, too.
-        let echo = u64::read(input)? & !TAKES_RELAYED;
+        // Older releases echo the high bits, too.
+        let echo = u64::read(input)? & TIME;
         let [is_asking, has_quorum, has_relayed] = Field::read(input)?;
         Ok(Self {
-            nonce: nonce & !TAKES_RELAYED,
+            nonce: nonce & TIME,
+            format_level: (nonce & !TAKES_RELAYED).to_be_bytes()[0],
             echo,
             is_asking,
             has_quorum,

@@ -40,10 +40,11 @@ fn position(index: u16) -> Position {
 fn heartbeat() -> Message {
     Message::Heartbeat(Heartbeat {
         nonce: 17,
-        echo: 1 << 62,
+        echo: 1 << 55,
         is_asking: true,
         has_quorum: false,
         takes_relayed: true,
+        format_level: 2,
         relayed: None,
     })
 }
@@ -63,6 +64,7 @@ fn relaying_heartbeat(members: usize) -> Message {
         is_asking: false,
         has_quorum: true,
         takes_relayed: false,
+        format_level: 2,
         relayed: Some(Relayed {
             echo_ms: 300,
             signs: (0..members).map(sign).collect(),

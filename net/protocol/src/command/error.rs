@@ -225,8 +225,8 @@ pub enum CommandError {
     TimeoutNegative,
     #[error("ERR This instance has cluster support disabled")]
     ClusterDisabled,
-    #[error("CLUSTERDOWN This node has yet to join a cluster; its log says what it waits for")]
-    NoClusterYet,
+    #[error("CLUSTERDOWN This node has yet to join a cluster; {0}")]
+    NoClusterYet(Box<str>),
     /// Another node serves the slot.
     #[error("MOVED {slot} {address}")]
     Moved {

@@ -82,6 +82,9 @@ pub enum Purpose {
 /// still be executed.
 pub const KEEPS_EARLIER: u64 = 1;
 
+/// A feature: the node understands format level 2.
+pub const FORMAT_LEVEL_2: u64 = 2;
+
 /// The identity of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fulmar_cluster::coordinator::Counters;
 use fulmar_cluster::message::Moves;
+use fulmar_cluster::replication::Unsaved;
 
 /// The most waiting requests; others are refused.
 const REQUESTS_MAX: usize = 64;
@@ -25,11 +26,19 @@ pub(crate) enum AdminRequest {
 }
 
 /// The status that operators see.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AdminStatus {
     pub(crate) moves: Moves,
     pub(crate) counters: Counters,
     pub(crate) is_failing_over: bool,
+    /// Why this node is not ready, or has no quorum.
+    pub(crate) waiting_for: Option<String>,
+    /// Writes that this node's copies knew they lacked when they were promoted.
+    pub(crate) writes_behind: u64,
+    /// What other nodes took over during a drain without having it.
+    pub(crate) given_up: Unsaved,
+    /// All members are leaving, so nothing can be handed over.
+    pub(crate) is_cluster_stopping: bool,
 }
 
 /// The requests and the status.
@@ -69,7 +78,7 @@ impl Admin {
     }
 
     pub(crate) fn status(&self) -> AdminStatus {
-        *lock(&self.status)
+        lock(&self.status).clone()
     }
 
     /// Whether all copies that this node should have were complete at some time since its start.

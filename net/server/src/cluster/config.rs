@@ -1,10 +1,11 @@
 //! The cluster's part of the configuration.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use fulmar_cluster::Zone;
+use fulmar_cluster::{FormatLevel, Zone};
+
+use super::names::Endpoint;
 
 /// What a node does without a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub struct ClusterConfig {
     /// RESP if that is free and `announce_port` is not given, 0: none.
     pub client_port: Option<u16>,
     /// The cluster addresses of nodes to join; none: this node founds a cluster.
-    pub join: Vec<SocketAddr>,
+    pub join: Vec<Endpoint>,
     /// The number of nodes that must be present before the first of `join` founds the cluster.
     pub bootstrap_expect: Option<u16>,
     /// Replicas of each range, beside its primary. The founder's value applies to the cluster.
@@ -44,6 +45,10 @@ pub struct ClusterConfig {
     pub minority: Minority,
     /// How long to wait for a node to come back before its copies are replaced.
     pub rebuild_delay: Duration,
+    /// How long a drain waits for other nodes to take this one's ranges.
+    pub drain_timeout: Duration,
+    /// The highest format level to which the cluster may rise.
+    pub format_level: FormatLevel,
     /// The secret that all nodes of the cluster share.
     pub secret: Vec<u8>,
 }

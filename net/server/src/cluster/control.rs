@@ -7,34 +7,36 @@
 //! Tasks on shards need their tokens. They are done in order, on each shard as soon as its token is free,
 //! which may take several turns.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::coordinator::timing::LEAVE_MS;
 use fulmar_cluster::coordinator::{
     Coordinator, Event as CoordinatorEvent, SealedPosition, Serving as ServingState,
 };
 use fulmar_cluster::datagram::{DatagramKind, open_datagram, seal_datagram};
 use fulmar_cluster::decision::Ballot;
-use fulmar_cluster::membership::{Event, Identity, Membership};
+use fulmar_cluster::membership::Identity;
 use fulmar_cluster::message::{Envelope, HandOver};
+use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{ClusterId, Copies, Member, NodeId, Range, ShardIndex, Time, Topology};
 use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
 use fulmar_shard::session::{ClusterStatus, ClusterView, MemberPorts, MemberView};
 use fulmar_shard::{Now, Shard};
 
 use super::admin::{AdminRequest, AdminStatus};
+use super::discovery::Discovery;
 use super::disk::Disk;
-use super::forwards::LINGER_MS;
+use super::forwards::{DEFERRED_MS_MAX, LINGER_MS};
 use super::founding::Founding;
 use super::links::Remote;
 use super::shared::{Serving, Shared};
 use super::state::State;
 use super::users_exchange::UsersExchange;
 use super::view::View;
+use super::waiting::{self, WaitLog};
 use crate::dispatch::Dispatcher;
 use crate::process::Process;
 use crate::token::Tokens;
@@ -48,9 +50,7 @@ const CHECK_MS: u64 = 25;
 const QUIET_CHECK_MS: u64 = 100;
 /// How often copies are checked.
 const COPIES_CHECK_MS: u64 = 50;
-/// How often the addresses of `--join` are contacted while nodes are missing.
-const CALL_MS: u64 = 500;
-/// How much later than the others, who then remove it, a leaving node stops by itself.
+/// How long after its time limit a leaving node stops even if tasks are still waiting for tokens.
 const LEFT_LATE_MS: u64 = 1_000;
 
 /// After this time clients are sent to a new owner even if it has not shown that it has the topology.
@@ -62,8 +62,14 @@ const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTE
 
 /// A task on all shards. Tasks are done one after the other.
 enum Work {
-    /// Apply a topology.
-    Install(Arc<Topology>),
+    /// Apply a topology, and count what is lost by that.
+    Install {
+        topology: Arc<Topology>,
+        /// What other nodes take over without having it.
+        given_up: Unsaved,
+        /// What the copies that are promoted know they lack.
+        writes_behind: u64,
+    },
     /// Stop following these nodes, and report the positions of the copies.
     Seal {
         serial: u64,
@@ -94,7 +100,7 @@ struct Task {
 
 impl Task {
     fn is_install(&self) -> bool {
-        matches!(self.work, Work::Install(_))
+        matches!(self.work, Work::Install { .. })
     }
 }
 
@@ -103,13 +109,9 @@ pub(crate) struct Control<'n> {
     process: &'n Process,
     shared: &'n Shared,
     coordinator: Coordinator,
-    membership: Membership,
+    discovery: Discovery,
     udp: UdpSocket,
     disk: Disk,
-    /// The other nodes that are known, including those that have left.
-    known: BTreeMap<NodeId, Arc<Identity>>,
-    /// When to contact the addresses of `--join` again.
-    call_at: Time,
     tasks: VecDeque<Task>,
     installed: Option<Arc<Topology>>,
     /// Set until there is a cluster.
@@ -128,6 +130,9 @@ pub(crate) struct Control<'n> {
     users_exchange: UsersExchange,
     /// The last published status for operators.
     admin_status: AdminStatus,
+    wait_log: WaitLog,
+    /// Since when this node has served nothing.
+    idle_since: Option<Time>,
     /// The members know that this node has left.
     has_left: bool,
     wake_all: bool,
@@ -148,7 +153,7 @@ pub(crate) struct Control<'n> {
 /// The parts from which control is made.
 pub(crate) struct Parts {
     pub(crate) coordinator: Coordinator,
-    pub(crate) membership: Membership,
+    pub(crate) discovery: Discovery,
     pub(crate) udp: UdpSocket,
     pub(crate) disk: Disk,
 }
@@ -159,11 +164,9 @@ impl<'n> Control<'n> {
             process,
             shared,
             coordinator: parts.coordinator,
-            membership: parts.membership,
+            discovery: parts.discovery,
             udp: parts.udp,
             disk: parts.disk,
-            known: BTreeMap::new(),
-            call_at: Time(0),
             tasks: VecDeque::new(),
             installed: None,
             founding: None,
@@ -175,6 +178,8 @@ impl<'n> Control<'n> {
             silent: Vec::new(),
             users_exchange: UsersExchange::default(),
             admin_status: AdminStatus::default(),
+            wait_log: WaitLog::default(),
+            idle_since: None,
             has_left: false,
             wake_all: false,
             paused: None,
@@ -210,10 +215,11 @@ impl<'n> Control<'n> {
                 self.has_input |= self.coordinator.handle_datagram(now, datagram.payload);
             }
             // The membership counts damaged, forged and foreign datagrams.
-            _ => {
-                self.membership.handle_datagram(bytes, now);
+            _ if self.discovery.has_address() => {
+                self.discovery.membership.handle_datagram(bytes, now);
                 self.has_input = true;
             }
+            _ => {}
         }
     }
 
@@ -266,9 +272,6 @@ impl<'n> Control<'n> {
         if now >= self.coordinator.next_deadline() {
             self.coordinator.handle_timeout(now);
         }
-        if self.membership.next_deadline().is_some_and(|at| now >= at) {
-            self.membership.handle_timeout(now);
-        }
         self.follow_membership(now);
         self.follow_operators(now);
         self.find_cluster(now);
@@ -279,6 +282,7 @@ impl<'n> Control<'n> {
         self.check_copies(now);
         self.follow_coordinator(dispatcher);
         self.publish_state(now);
+        self.publish_status(now);
         if let Some(topology) = &self.installed {
             let who = (&**topology, self.shared.own, &*self.silent);
             (self.users_exchange).turn(who, &self.process.access, now, dispatcher);
@@ -292,7 +296,7 @@ impl<'n> Control<'n> {
 
     fn next_timer(&mut self, now: Time) -> Option<Time> {
         let coordinator = self.coordinator.next_deadline();
-        let membership = self.membership.next_deadline();
+        let membership = self.discovery.membership.next_deadline();
         let at = membership.map_or(coordinator, |at| at.min(coordinator));
         let check_ms = if self.is_quiet(now) {
             QUIET_CHECK_MS
@@ -323,22 +327,14 @@ impl<'n> Control<'n> {
         }
         let config = &self.shared.config;
         let founding = self.founding.get_or_insert_with(|| {
-            Founding::new(
-                self.shared.own,
-                config.join.len(),
-                config.bootstrap_expect,
-                now,
-            )
+            Founding::new(self.shared.own, config.join.len(), config.bootstrap_expect)
         });
         let met: Vec<NodeId> = self.coordinator.met(now).collect();
-        if founding.is_due(&self.shared.seeds, &met, now)
+        if founding.is_due(&self.shared.seeds.all(), &met, now)
             && let Ok(random) = getrandom::u64()
         {
             self.coordinator
                 .handle_found(now, ClusterId::founded(random));
-        }
-        if let Some(text) = founding.waits_for(met.len(), now) {
-            tracing::info!("{text}");
         }
     }
 
@@ -374,7 +370,8 @@ impl<'n> Control<'n> {
             return;
         };
         let has_left = self.has_left || self.shared.serving() == Serving::Outside;
-        let is_late = now.ms_since(since) > LEAVE_MS + LEFT_LATE_MS;
+        let limit_ms = self.shared.config.drain_timeout.as_millis();
+        let is_late = u128::from(now.ms_since(since)) > limit_ms + u128::from(LEFT_LATE_MS);
         if has_left && self.left_at.is_none() && !self.has_work() {
             self.left_at = Some(now);
         }
@@ -387,48 +384,24 @@ impl<'n> Control<'n> {
             0
         };
         if is_late || self.left_at.is_some_and(|at| now.ms_since(at) >= waits_ms) {
-            tracing::info!(has_left, "stopping");
+            tracing::info!("stopping");
             self.process.stop();
         }
     }
 
     fn follow_membership(&mut self, now: Time) {
-        if now >= self.call_at {
-            self.call_at = now.plus_ms(CALL_MS);
-            if self.misses_somebody() {
-                for &seed in &self.shared.config.join {
-                    self.membership.join(seed, now);
-                }
-            }
+        let membership = &mut self.discovery.membership;
+        if membership.next_deadline().is_some_and(|at| now >= at) {
+            membership.handle_timeout(now);
         }
-        while let Some((to, datagram)) = self.membership.poll_datagram() {
+        let decided = self.coordinator.decided().map(|topology| &**topology);
+        if let Some(targets) = self.discovery.call(self.shared, decided, &self.silent, now) {
+            self.coordinator.set_join_targets(targets);
+        }
+        while let Some((to, datagram)) = self.discovery.membership.poll_datagram() {
             self.send_datagram(to, &datagram);
         }
-        while let Some(event) = self.membership.poll_event() {
-            match event {
-                Event::Up(node) | Event::Changed(node) => {
-                    self.is_view_old = true;
-                    self.known.insert(node.node, node);
-                    let known = self.known.values();
-                    let addresses =
-                        known.map(|node| (node.node, node.cluster_address, node.understands_tls()));
-                    self.shared.set_addresses(addresses.collect());
-                }
-                // The address is kept, since the coordinator decides about members.
-                Event::Down(_) | Event::Renewed(_) | Event::ClusterLearnt(_) => {}
-            }
-        }
-    }
-
-    /// Whether no other node is known, or some members are missing. Nodes that were started while the network
-    /// was partitioned know only the nodes of their own side, and would otherwise never find the others.
-    fn misses_somebody(&self) -> bool {
-        let known: BTreeSet<NodeId> = { self.membership.known_nodes() }
-            .map(|(identity, _)| identity.node)
-            .collect();
-        let decided = self.coordinator.decided();
-        let mut members = decided.iter().flat_map(|topology| topology.members());
-        known.is_empty() || members.any(|one| one.id != self.shared.own && !known.contains(&one.id))
+        self.is_view_old |= self.discovery.follow_gossip(self.shared);
     }
 
     fn send_datagram(&self, to: SocketAddr, datagram: &[u8]) {
@@ -471,7 +444,11 @@ impl<'n> Control<'n> {
                     if let Some((_, view)) = &self.published {
                         view.note_superseded();
                     }
-                    self.begin(Work::Install(topology));
+                    self.begin(Work::Install {
+                        topology,
+                        given_up: Unsaved::default(),
+                        writes_behind: 0,
+                    });
                 }
                 CoordinatorEvent::Seal {
                     serial,
@@ -495,7 +472,7 @@ impl<'n> Control<'n> {
     // --- tasks on shards ---
 
     fn begin(&mut self, work: Work) {
-        if matches!(work, Work::Install(_) | Work::ResumeWrites) {
+        if matches!(work, Work::Install { .. } | Work::ResumeWrites) {
             // A pause that waits for a long script's shard would keep the other shards paused.
             self.tasks
                 .retain(|task| !matches!(task.work, Work::PauseWrites(..)));
@@ -532,11 +509,24 @@ impl<'n> Control<'n> {
             return false;
         }
         match task.work {
-            Work::Install(topology) => {
+            Work::Install {
+                topology,
+                given_up,
+                writes_behind,
+            } => {
+                self.note_losses(&topology, given_up, writes_behind);
                 self.shared.set_cluster(topology.cluster());
-                self.membership.learn_cluster(topology.cluster());
+                self.discovery.membership.learn_cluster(topology.cluster());
                 self.paused = None;
                 note(&topology, self.shared.own);
+                if self.installed.is_none()
+                    && topology.format_level() > self.shared.config.format_level
+                {
+                    tracing::warn!(
+                        "--format-level has no effect: the cluster is at level {}",
+                        topology.format_level()
+                    );
+                }
                 if let Some(before) = &self.installed {
                     self.note_members(before, &topology);
                 }
@@ -559,12 +549,49 @@ impl<'n> Control<'n> {
         true
     }
 
+    /// Logs and counts what a failover has lost, and counts what a drain has.
+    fn note_losses(&mut self, topology: &Topology, given_up: Unsaved, writes_behind: u64) {
+        let status = &mut self.admin_status;
+        status.writes_behind += writes_behind;
+        if self.leaving_since.is_some() {
+            status.given_up.ranges += given_up.ranges;
+            status.given_up.writes += given_up.writes;
+        }
+        self.shared.admin.publish_status(status.clone());
+        let Some(before) = &self.installed else {
+            return;
+        };
+        let own = self.shared.own;
+        let is_orphan = |&(range, copies): &(Range, &Copies)| {
+            let old = before.copies(range).primary;
+            let is_same_start = before.member(old) == topology.member(old);
+            copies.primary == own && old != own && (!is_same_start || self.silent.contains(&old))
+        };
+        let ranges = topology.ranges().filter(is_orphan).count();
+        if writes_behind > 0 {
+            tracing::warn!(
+                ranges,
+                writes_behind,
+                "promoted copies that were at least {writes_behind} writes behind"
+            );
+        } else if ranges > 0 {
+            tracing::info!(
+                ranges,
+                writes_behind,
+                "promoted copies that had all writes they were told of"
+            );
+        }
+    }
+
     /// Logs which members have joined and left, and why.
     fn note_members(&self, before: &Topology, topology: &Topology) {
-        let name = |id: NodeId| match self.known.get(&id) {
-            Some(node) => format!("{:016x} at {}", id.0, node.cluster_address),
-            None => format!("{:016x}", id.0),
-        };
+        let name = |id| self.discovery.describe(id);
+        if topology.format_level() > before.format_level() {
+            let level = topology.format_level();
+            tracing::info!(
+                "the format level is now {level}; nodes of older releases can no longer join"
+            );
+        }
         for member in topology.members() {
             match before.member(member.id) {
                 None => tracing::info!("node {} has joined", name(member.id)),
@@ -658,17 +685,51 @@ impl<'n> Control<'n> {
 
     // --- what the other cores see ---
 
-    /// Publishes the state of this node and a new view, if these have changed.
-    fn publish_state(&mut self, now: Time) {
-        let admin_status = AdminStatus {
+    /// Publishes the status for operators, if it has changed.
+    fn publish_status(&mut self, now: Time) {
+        let status = AdminStatus {
             moves: self.coordinator.moves(),
             counters: self.coordinator.counters(),
             is_failing_over: self.coordinator.is_failing_over(),
+            waiting_for: self.waiting_for(now),
+            is_cluster_stopping: self.coordinator.is_cluster_stopping(),
+            ..self.admin_status
         };
-        if admin_status != self.admin_status {
-            self.admin_status = admin_status;
-            self.shared.admin.publish_status(admin_status);
+        self.wait_log.note(status.waiting_for.as_deref(), now);
+        if status != self.admin_status {
+            self.shared.admin.publish_status(status.clone());
+            self.admin_status = status;
         }
+    }
+
+    fn waiting_for(&self, now: Time) -> Option<String> {
+        let mut text = match (self.coordinator.decided(), &self.founding) {
+            _ if self.has_left => return None,
+            (None, founding) => founding
+                .as_ref()?
+                .waits_for(self.coordinator.met(now).count()),
+            (Some(topology), _) if self.coordinator.serves(now) != ServingState::Decided => {
+                waiting::for_members(
+                    self.shared.own,
+                    topology,
+                    &self.coordinator,
+                    &self.discovery,
+                )
+            }
+            _ if self.shared.admin.is_synced() => return None,
+            _ if self.coordinator.moves().is_paused => {
+                "waiting for copies: rebalancing is paused".to_owned()
+            }
+            _ => "waiting for copies to be filled".to_owned(),
+        };
+        for name in self.discovery.unresolved(self.shared) {
+            text.push_str(&format!("; {name} does not resolve"));
+        }
+        Some(text)
+    }
+
+    /// Publishes the state of this node and a new view, if these have changed.
+    fn publish_state(&mut self, now: Time) {
         (self.shared.overload_ms).store(self.coordinator.overload_ms(), Ordering::Relaxed);
         let mut serving_state = self.coordinator.serves(now);
         if self
@@ -691,6 +752,11 @@ impl<'n> Control<'n> {
             ServingState::Decided | ServingState::Provisional => Serving::Everything,
             ServingState::Refused => Serving::Reads,
         };
+        self.idle_since = (!serving.executes(false)).then(|| self.idle_since.unwrap_or(now));
+        let is_down = self
+            .idle_since
+            .is_some_and(|since| now.ms_since(since) >= DEFERRED_MS_MAX);
+        self.shared.set_down(is_down);
         if self.shared.serving() != serving {
             self.shared.set_serving(serving);
             self.is_view_old = true;
@@ -698,12 +764,17 @@ impl<'n> Control<'n> {
         if std::mem::take(&mut self.is_view_old)
             && let Some(topology) = &self.installed
         {
+            if let Some(members) = self.discovery.remember(topology) {
+                self.disk.remember(members);
+            }
             let before = self.shared.views.current();
             let mut view = self.view(topology, serving_state);
             if let Some(before) = &before {
                 view = view.after(&before.cluster);
             }
-            if !self.shared.admin.is_synced() && view.status().is_ready && is_synced(&view) {
+            // A node that restarted into a branch has nothing, and must not let a rolling restart go on.
+            let is_decided = serving_state == ServingState::Decided;
+            if !self.shared.admin.is_synced() && is_decided && is_synced(&view) {
                 tracing::info!("all copies are complete");
                 self.shared.admin.note_synced();
             }
@@ -744,7 +815,7 @@ impl<'n> Control<'n> {
             if id == self.shared.own {
                 return self.shared.member_view.clone();
             }
-            match self.known.get(&id) {
+            match self.discovery.identity_of(id) {
                 Some(identity) => member_view(identity, !self.silent.contains(&id)),
                 None => MemberView::new("".into(), unknown, false),
             }
@@ -773,8 +844,22 @@ impl<'n> Control<'n> {
 impl Work {
     fn run_on(&mut self, shard: &mut Shard, now: Now) {
         match self {
-            Self::Install(topology) => {
+            Self::Install {
+                topology,
+                given_up,
+                writes_behind,
+            } => {
+                let behind = |shard: &Shard| {
+                    shard
+                        .replication()
+                        .map_or(0, |one| one.counts().writes_behind)
+                };
+                let before = behind(shard);
+                if let Some(replication) = shard.replication() {
+                    replication.count_unsaved(Some(topology), given_up);
+                }
                 shard.install(topology, now);
+                *writes_behind += behind(shard) - before;
                 shard.resume_writes();
             }
             Self::Seal {

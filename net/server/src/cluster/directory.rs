@@ -17,6 +17,8 @@ use bytes::{Buf, BufMut};
 use fulmar_cluster::topology::TOPOLOGY_BYTES_MAX;
 use rustix::fs::{FlockOperation, flock};
 
+use super::remembered;
+
 const FILE_NAME: &str = "node.state";
 /// Locked by the process that uses the directory.
 const LOCK_NAME: &str = "node.lock";
@@ -131,6 +133,17 @@ impl Directory {
         file.sync_data()?;
         self.newest = number;
         Ok(())
+    }
+
+    /// Replaces the file with the members' addresses. A torn one would lose only hints, so it is written in place,
+    /// and votes don't wait for a rename.
+    pub(crate) fn remember(&self, members: &str) -> io::Result<()> {
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(false);
+        let file = options.open(self.path.join(remembered::FILE_NAME))?;
+        file.write_all_at(members.as_bytes(), 0)?;
+        file.set_len(members.len() as u64)?;
+        file.sync_data()
     }
 }
 

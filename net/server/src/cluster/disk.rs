@@ -44,6 +44,8 @@ struct WriterState {
 struct State {
     /// The newest requested state that is not being written yet.
     next: Option<Request>,
+    /// The same for the members' addresses. They are only hints, so they are tried once.
+    members: Option<String>,
     done: Done,
     is_over: bool,
 }
@@ -86,6 +88,12 @@ impl Disk {
         self.writer.changed.notify_one();
     }
 
+    /// Requests to write where the other members are.
+    pub(crate) fn remember(&self, members: String) {
+        lock(&self.writer.state).members = Some(members);
+        self.writer.changed.notify_one();
+    }
+
     /// The results since the last call.
     pub(crate) fn take_done(&self) -> Done {
         let mut count = [0; 8];
@@ -102,6 +110,14 @@ impl WriterState {
         let mut state = lock(&self.state);
         loop {
             let Some(request) = state.next.take() else {
+                if let Some(members) = state.members.take() {
+                    drop(state);
+                    if let Err(error) = directory.remember(&members) {
+                        tracing::warn!(%error, "cannot save the addresses of the other members");
+                    }
+                    state = lock(&self.state);
+                    continue;
+                }
                 if state.is_over {
                     return;
                 }

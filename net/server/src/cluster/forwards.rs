@@ -25,6 +25,7 @@ use fulmar_protocol::command::table::CommandId;
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::session::MapPorts;
 
 use super::links::Ended;
 use crate::backend::ConnectionId;
@@ -38,7 +39,7 @@ pub(crate) const FORWARDS_MAX: usize = 1 << 16;
 /// that requests which are on their way are redirected and not lost.
 pub(crate) const LINGER_MS: u64 = 500;
 /// How long a client waits for another node, including a failover.
-pub(crate) const FORWARD_MS_MAX: u64 = 3_000;
+pub(crate) const FORWARD_MS_MAX: u64 = 2_800;
 /// How long a command waits at that node: the refusal must be back before its sender gives up.
 pub(crate) const DEFERRED_MS_MAX: u64 = 2_500;
 /// A command that was not executed is tried again after a random time between these two, or earlier if
@@ -94,8 +95,8 @@ impl From<Failure> for CommandError {
 /// How a client that knows the map is sent to another node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Redirection {
-    /// It needs the port for TLS.
-    pub(crate) is_encrypted: bool,
+    /// The ports that it is given.
+    pub(crate) ports: MapPorts,
 }
 
 /// A forwarded command.

@@ -1,72 +1,45 @@
-//! A node that has no cluster yet decides whether to found one, and logs what it is waiting for.
+//! A node that has no cluster yet decides whether to found one.
 //!
-//! With `--bootstrap-expect` the cluster is founded by the first node in `--join`, or by a node that is not
-//! in its own `--join` at all. Several nodes may fit this description, if each names only the others. They
-//! take turns, so the second one will have heard of the first one's cluster before it would found another.
-
-use std::collections::BTreeMap;
-use std::sync::Mutex;
+//! With `--bootstrap-expect` the cluster is founded by a node that the first entry of `--join` names, or by a node
+//! that is not in its own `--join` at all. Several nodes may fit this description: if that entry is a name with
+//! several addresses, or if each node names only the others. They take turns, so the second one will have heard
+//! of the first one's cluster before it would found another.
 
 use fulmar_cluster::{NodeId, Time};
 
-use crate::locks::lock;
+use super::seeds::Seed;
 
 /// The k-th founder waits k times as long. Meanwhile nodes ask twice a second whether there is a cluster.
 const STAGGER_MS: u64 = 1_500;
-/// How often the log says what the node is waiting for; the first time after this interval.
-const LOG_MS: u64 = 5_000;
-
-/// The nodes that have answered at the addresses of `--join`, by position.
-#[derive(Debug, Default)]
-pub(crate) struct Seeds(Mutex<BTreeMap<u16, NodeId>>);
-
-impl Seeds {
-    pub(crate) fn note(&self, place: u16, node: NodeId) {
-        lock(&self.0).insert(place, node);
-    }
-
-    /// Whether `own` is the first of these `count` nodes, or not among them.
-    fn is_founder(&self, own: NodeId, count: usize) -> bool {
-        let nodes = lock(&self.0);
-        let is_unnamed = nodes.len() == count && nodes.values().all(|&node| node != own);
-        nodes.get(&0) == Some(&own) || is_unnamed
-    }
-
-    fn has(&self, node: NodeId) -> bool {
-        lock(&self.0).values().any(|&named| named == node)
-    }
-}
 
 /// The state of a node without a cluster.
 #[derive(Debug)]
 pub(crate) struct Founding {
     own: NodeId,
-    /// The number of addresses in `--join`.
+    /// The number of entries in `--join`.
     named: usize,
     expect: Option<u16>,
     /// When enough nodes were present.
     complete_since: Option<Time>,
-    log_at: Time,
 }
 
 impl Founding {
-    pub(crate) fn new(own: NodeId, named: usize, expect: Option<u16>, now: Time) -> Self {
+    pub(crate) fn new(own: NodeId, named: usize, expect: Option<u16>) -> Self {
         Self {
             own,
             named,
             expect,
             complete_since: None,
-            log_at: now.plus_ms(LOG_MS),
         }
     }
 
     /// Whether to found the cluster now. `met` are the other nodes that are present and have no cluster
     /// either.
-    pub(crate) fn is_due(&mut self, seeds: &Seeds, met: &[NodeId], now: Time) -> bool {
+    pub(crate) fn is_due(&mut self, seeds: &[Seed], met: &[NodeId], now: Time) -> bool {
         let is_complete = self
             .expect
             .is_some_and(|expect| met.len() + 1 >= expect.into());
-        if !is_complete || !seeds.is_founder(self.own, self.named) {
+        if !is_complete || !self.is_founder(seeds) {
             self.complete_since = None;
             return false;
         }
@@ -74,7 +47,8 @@ impl Founding {
         let before = met.iter().filter(|&&node| node < self.own).count() as u64;
         // If lists name all nodes, either one node is first in all of them, or each in its own. Then the node
         // with the first turn founds, and the others need no turns of their own.
-        let names_all = met.iter().chain([&self.own]).all(|&node| seeds.has(node));
+        let is_named = |&node: &NodeId| seeds.iter().any(|seed| seed.node == Some(node));
+        let names_all = self.named > met.len() && met.iter().chain([&self.own]).all(is_named);
         let wait_ms_max = if names_all {
             STAGGER_MS * 3 / 2
         } else {
@@ -83,14 +57,24 @@ impl Founding {
         now >= since.plus_ms(wait_ms_max.min(before * STAGGER_MS))
     }
 
-    /// The message to log now, if there is one.
-    pub(crate) fn waits_for(&mut self, met: usize, now: Time) -> Option<String> {
-        if now < self.log_at {
-            return None;
-        }
-        self.log_at = now.plus_ms(LOG_MS);
+    fn is_founder(&self, seeds: &[Seed]) -> bool {
+        let mut own = seeds
+            .iter()
+            .filter(|seed| seed.node == Some(self.own))
+            .peekable();
+        let has_answered = |entry| {
+            seeds
+                .iter()
+                .any(|seed| seed.entry == entry && seed.node.is_some())
+        };
+        let is_unnamed = own.peek().is_none() && (0..self.named).all(has_answered);
+        is_unnamed || own.any(|seed| seed.entry == 0)
+    }
+
+    /// What the node is waiting for, if `met` others answer.
+    pub(crate) fn waits_for(&self, met: usize) -> String {
         let here = met + 1;
-        Some(match self.expect {
+        match self.expect {
             Some(expect) if here < expect.into() => {
                 format!(
                     "waiting for a cluster: {here} of the {expect} nodes needed to bootstrap it are present"
@@ -104,7 +88,7 @@ impl Founding {
                  --bootstrap-expect {}, or without --join",
                 self.named + 1
             ),
-        })
+        }
     }
 }
 
@@ -112,20 +96,28 @@ impl Founding {
 mod tests {
     use fulmar_cluster::{NodeId, Time};
 
-    use super::{Founding, STAGGER_MS, Seeds};
+    use super::{Founding, STAGGER_MS, Seed};
 
     const NOW: Time = Time(1_000);
 
     /// Whether node 5 founds the cluster, with these seeds in `--join`.
     fn founds(seeds: &[Option<u64>], met: &[u64], at: Time) -> bool {
-        let known = Seeds::default();
-        for (place, node) in (0..).zip(seeds) {
-            if let Some(node) = node {
-                known.note(place, NodeId(*node));
-            }
+        let entries: Vec<_> = seeds.iter().map(std::slice::from_ref).collect();
+        founds_by_names(&entries, met, at)
+    }
+
+    /// The same if each entry has several addresses.
+    fn founds_by_names(entries: &[&[Option<u64>]], met: &[u64], at: Time) -> bool {
+        let mut known = Vec::new();
+        for (entry, nodes) in entries.iter().enumerate() {
+            known.extend(nodes.iter().map(|node| Seed {
+                entry,
+                address: ([127, 0, 0, 1], 1).into(),
+                node: node.map(NodeId),
+            }));
         }
         let met: Vec<NodeId> = met.iter().map(|&node| NodeId(node)).collect();
-        let mut founding = Founding::new(NodeId(5), seeds.len(), Some(3), NOW);
+        let mut founding = Founding::new(NodeId(5), entries.len(), Some(3));
         founding.is_due(&known, &met, NOW);
         founding.is_due(&known, &met, at)
     }
@@ -148,6 +140,18 @@ mod tests {
         assert!(!founds(&all, &met, NOW.plus_ms(STAGGER_MS)));
         assert!(founds(&all, &met, NOW.plus_ms(2 * STAGGER_MS)));
         assert!(!founds(&all[1..], &met, NOW.plus_ms(2 * STAGGER_MS)));
+    }
+
+    #[test]
+    fn all_nodes_behind_one_name_take_turns() {
+        assert!(founds_by_names(&[&[Some(7), Some(5), None]], &[6, 7], NOW));
+        let (all, met) = ([1, 2, 3, 5].map(Some), [1, 2, 3]);
+        assert!(!founds_by_names(
+            &[&all],
+            &met,
+            NOW.plus_ms(3 * STAGGER_MS - 1)
+        ));
+        assert!(founds_by_names(&[&all], &met, NOW.plus_ms(3 * STAGGER_MS)));
     }
 
     #[test]

@@ -12,11 +12,12 @@
 //! Invariants:
 //! 1. Neither side sends or accepts anything else before the other has proven that it knows the secret.
 //! 2. Two nodes that know their clusters speak only if these are the same.
+//! 3. A node speaks to none that does not understand its cluster's format level.
 
-use fulmar_cluster::{ClusterId, ClusterSecret, Incarnation, NodeId, Role};
+use fulmar_cluster::{ClusterId, ClusterSecret, FormatLevel, Incarnation, NodeId, Role};
 use fulmar_protocol::node::{
-    Challenge, Encoder, Goodbye, Hello, HelloReply, Identity, KEEPS_EARLIER, Proof, Purpose,
-    Versions,
+    Challenge, Encoder, FORMAT_LEVEL_2, Goodbye, Hello, HelloReply, Identity, KEEPS_EARLIER, Proof,
+    Purpose, Versions,
 };
 
 /// The identity of this node in a greeting.
@@ -24,6 +25,7 @@ use fulmar_protocol::node::{
 pub(crate) struct LocalNode<'s> {
     pub(crate) secret: &'s ClusterSecret,
     pub(crate) cluster: Option<ClusterId>,
+    pub(crate) format_level: FormatLevel,
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
     /// Its number of cores, and the index of this one.
@@ -41,12 +43,14 @@ pub(crate) struct AuthenticatedNode {
     pub(crate) purpose: Purpose,
     /// Commands from its earlier connections may still be executed.
     pub(crate) keeps_earlier: bool,
+    /// The highest that it understands.
+    pub(crate) format_level: FormatLevel,
 }
 
 /// Why two nodes refuse each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// They have no common version.
+    /// They have no common version, or one does not understand the cluster's format level.
     Version,
     /// They belong to different clusters.
     OtherCluster,
@@ -96,7 +100,9 @@ impl LocalNode<'_> {
 
     /// Whether this node accepts another with these versions and identity.
     fn check_identity(&self, versions: Versions, identity: Identity) -> Result<(), Refusal> {
-        if Versions::own(0).agree(versions).is_none() {
+        if Versions::own(0).agree(versions).is_none()
+            || format_level_of(versions) < self.format_level
+        {
             return Err(Refusal::Version);
         }
         if identity.node == self.node.0 {
@@ -108,6 +114,13 @@ impl LocalNode<'_> {
             }
             _ => Ok(()),
         }
+    }
+}
+
+fn format_level_of(versions: Versions) -> FormatLevel {
+    match versions.features & FORMAT_LEVEL_2 {
+        0 => FormatLevel::FIRST,
+        _ => FormatLevel::EFFECTS,
     }
 }
 
@@ -128,7 +141,7 @@ impl Greeter {
         out: &mut Vec<u8>,
     ) -> Self {
         Encoder::new(out).hello(&Hello {
-            versions: Versions::own(features),
+            versions: Versions::own(features | FORMAT_LEVEL_2),
             identity: own.identity(),
             purpose,
             challenge,
@@ -169,6 +182,7 @@ impl Greeter {
             core: reply.identity.core,
             purpose: self.purpose,
             keeps_earlier: false,
+            format_level: format_level_of(reply.versions),
         })
     }
 }
@@ -193,7 +207,7 @@ impl Welcome {
     ) -> Result<Self, Refusal> {
         own.check_identity(hello.versions, hello.identity)?;
         Encoder::new(out).hello_reply(&HelloReply {
-            versions: Versions::own(0),
+            versions: Versions::own(FORMAT_LEVEL_2),
             identity: own.identity(),
             challenge,
             proof: own.secret.answer(&hello.challenge, Role::Server),
@@ -222,13 +236,14 @@ impl Welcome {
             core: self.hello.identity.core,
             purpose: self.hello.purpose,
             keeps_earlier: self.hello.versions.features & KEEPS_EARLIER != 0,
+            format_level: format_level_of(self.hello.versions),
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use fulmar_cluster::{ClusterId, ClusterSecret, Incarnation, NodeId};
+    use fulmar_cluster::{ClusterId, ClusterSecret, FormatLevel, Incarnation, NodeId};
     use fulmar_protocol::node::{Decoded, Decoder, Frame, Purpose};
 
     use super::{AuthenticatedNode, Greeter, LocalNode, Refusal, Welcome};
@@ -237,6 +252,7 @@ mod tests {
         LocalNode {
             secret,
             cluster: (cluster > 0).then_some(ClusterId(cluster)),
+            format_level: FormatLevel::NEWEST,
             node: NodeId(node),
             incarnation: Incarnation(7),
             cores: 2,
@@ -291,6 +307,7 @@ mod tests {
                 2,
             );
             let proven = |node| AuthenticatedNode {
+                format_level: FormatLevel::NEWEST,
                 node: NodeId(node),
                 incarnation: Incarnation(7),
                 core: 1,

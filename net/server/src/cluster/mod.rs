@@ -14,6 +14,9 @@
 //! writes.rs    the writes of a connection, for WAIT
 //! acknowledgements.rs  which followers have them
 //! control.rs   coordinator and membership, on the first core
+//!   discovery.rs finding other nodes; names.rs, seeds.rs, remembered.rs: their addresses
+//!   founding.rs  who founds a cluster; waiting.rs: why a node is not ready
+//! drain_report.rs  what a stopped node could not hand over
 //! prepare.rs   preparations before the cores start
 //! user_records.rs  changes of users; users_exchange.rs: how nodes send them to each other
 //! disk.rs      a thread that persists the node's state; directory.rs: the files
@@ -28,7 +31,9 @@ mod control;
 mod delivery;
 mod detours;
 mod directory;
+mod discovery;
 mod disk;
+mod drain_report;
 mod forwards;
 mod founding;
 mod gather;
@@ -36,19 +41,23 @@ mod greeting;
 mod hot_copies;
 mod lateness;
 mod links;
+mod names;
 mod prepare;
 mod relays;
+mod remembered;
 mod remote_nodes;
 mod replicate;
 mod resend;
 mod route;
 mod scan;
+mod seeds;
 mod shared;
 mod state;
 mod transaction_codec;
 mod user_records;
 mod users_exchange;
 mod view;
+mod waiting;
 mod writes;
 
 pub(crate) use acknowledgements::Acknowledgements;
@@ -58,7 +67,9 @@ pub use config::{ClusterConfig, Minority};
 pub(crate) use connection_generations::ConnectionGeneration;
 pub(crate) use control::{Control, Parts as ControlParts};
 pub(crate) use delivery::acknowledged_bytes;
+pub(crate) use discovery::Discovery;
 pub(crate) use disk::Disk;
+pub(crate) use drain_report::report_drain;
 pub(crate) use forwards::{
     DEFERRED_MS_MAX, Destination, FORWARD_MS_MAX, Failure, Forward, Redirection, Reply, Target,
 };
@@ -66,9 +77,11 @@ pub(crate) use gather::{Gather, LAST_TRY_MS, MergedReply, QueuePart, SubCommand}
 pub(crate) use greeting::{AuthenticatedNode, Greeter, Refusal, Welcome};
 pub(crate) use lateness::Lateness;
 pub(crate) use links::{LinkAction, LinkName, PUBLISHED_BYTES_MAX, Remote, socket_for};
+pub use names::{Endpoint, NoEndpoint};
 pub use prepare::ClusterStartError;
 pub(crate) use prepare::Prepared;
 pub(crate) use relays::Passed;
+pub(crate) use remembered::Remembered;
 pub(crate) use remote_nodes::RemoteNodes;
 pub(crate) use route::{
     ClientMode, ClusterRoute, can_be_shared, route_in_cluster, route_keys_in_cluster,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fulmar_cluster::coordinator::timing::PAUSE_MS;
-use fulmar_cluster::{Epoch, NodeId, ShardIndex, Slot, Time};
+use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Slot, Time};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     ARGUMENTS_MAX, AS_USER, Fence, ForwardHead, ForwardOptions, HOPS_MAX, OutOfStep, Part, Purpose,
@@ -105,11 +105,18 @@ impl<'n> RemoteNodes<'n> {
         LocalNode {
             secret: &self.shared.secret,
             cluster: self.shared.cluster(),
+            format_level: self.format_level(),
             node: self.shared.own,
             incarnation: self.shared.incarnation,
             cores: self.cores,
             core: self.core.0,
         }
+    }
+
+    /// The format level of the current topology.
+    pub(crate) fn format_level(&self) -> FormatLevel {
+        self.view()
+            .map_or(FormatLevel::FIRST, |view| view.topology().format_level())
     }
 
     /// The epoch of the current topology; 0 before there is one.
@@ -535,7 +542,7 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn address_of(&self, remote: Remote) -> Option<SocketAddr> {
         match remote {
             Remote::Node(node) => self.shared.address_of(node),
-            Remote::Seed(place) => self.shared.config.join.get(usize::from(place)).copied(),
+            Remote::Seed(place) => self.shared.seeds.address(place),
         }
     }
 
@@ -663,6 +670,8 @@ mod tests {
             directory: "".into(),
             minority: Minority::Serve,
             rebuild_delay: Duration::ZERO,
+            drain_timeout: Duration::from_secs(20),
+            format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: Vec::new(),
         };
         let ports = MemberPorts {

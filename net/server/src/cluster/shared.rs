@@ -13,8 +13,8 @@ use super::admin::Admin;
 use super::config::ClusterConfig;
 use super::connection_generations::ConnectionGenerations;
 use super::detours::Detours;
-use super::founding::Seeds;
 use super::greeting::Refusal;
+use super::seeds::Seeds;
 use super::view::Views;
 use crate::locks::lock;
 
@@ -70,6 +70,8 @@ pub(crate) struct Shared {
     pub(crate) member_view: MemberView,
     cluster: Mutex<Option<ClusterId>>,
     serving: AtomicU8,
+    /// It has served nothing for so long that commands no longer wait for it.
+    is_down: AtomicBool,
     /// A core noticed that the machine was asleep, and control does not know it yet.
     was_asleep: AtomicBool,
     /// How much longer than usual to wait for other nodes, since this one is running late.
@@ -77,7 +79,7 @@ pub(crate) struct Shared {
     messages: (Sender<ControlMessage>, Receiver<ControlMessage>),
     /// The newest connections for commands from other nodes.
     pub(crate) generations: ConnectionGenerations,
-    /// The nodes that have answered at the addresses of `--join`.
+    /// The addresses of `--join`, and the nodes that have answered there.
     pub(crate) seeds: Seeds,
     /// The nodes that are reached through others.
     pub(crate) detours: Detours,
@@ -106,6 +108,7 @@ impl Shared {
             member_view,
             cluster: Mutex::default(),
             serving: AtomicU8::new(Serving::Outside as u8),
+            is_down: AtomicBool::new(false),
             was_asleep: AtomicBool::new(false),
             overload_ms: AtomicU64::new(0),
             messages: bounded(MESSAGES_MAX),
@@ -130,6 +133,15 @@ impl Shared {
 
     pub(crate) fn set_serving(&self, serving: Serving) {
         self.serving.store(serving as u8, Ordering::Release);
+    }
+
+    /// Whether this node has served nothing for so long that commands no longer wait for it.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_down.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_down(&self, is_down: bool) {
+        self.is_down.store(is_down, Ordering::Relaxed);
     }
 
     /// A core noticed that the machine was asleep for so long that other nodes may have taken over. Nothing
@@ -183,7 +195,7 @@ impl Shared {
             ),
             Refusal::Version => (
                 2,
-                "the two nodes have no protocol version in common: upgrade the older one",
+                "the two nodes have no protocol version or format level in common: upgrade the older one",
             ),
             Refusal::Itself | Refusal::OtherNode => {
                 tracing::debug!(who, ?refusal, "no link");

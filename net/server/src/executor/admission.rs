@@ -2,7 +2,7 @@
 
 use fulmar_protocol::CommandError;
 
-use crate::cluster::{RemoteNodes, Serving};
+use crate::cluster::{ClusterRoute, RemoteNodes, Serving, View};
 
 /// The result of this check.
 pub(crate) enum Admission {
@@ -12,13 +12,37 @@ pub(crate) enum Admission {
     Refused(CommandError),
 }
 
-/// Checks a client's command, on keys of this node or of others. A node outside of the cluster has no keys,
-/// and forwards all commands.
-pub(crate) fn admit(nodes: &RemoteNodes<'_>, is_write: bool) -> Admission {
-    match nodes.shared().serving() {
-        Serving::Unconfirmed => Admission::Later,
-        Serving::Outside if nodes.view().is_none() => Admission::Refused(CommandError::ClusterDown),
-        Serving::Reads if is_write => Admission::Refused(CommandError::ClusterDownReadsOnly),
-        Serving::Everything | Serving::Outside | Serving::Reads => Admission::Now,
+/// Checks a client's command, on keys of this node or of others. A node outside of the cluster has no keys, and
+/// forwards all commands. Once it is down, it only takes those whose `route` leads to a node that it hears.
+pub(crate) fn admit(
+    nodes: &RemoteNodes<'_>,
+    is_write: bool,
+    route: impl FnOnce(&View) -> ClusterRoute,
+) -> Admission {
+    let shared = nodes.shared();
+    let is_admitted = match (shared.serving(), nodes.view()) {
+        (Serving::Everything, _) => true,
+        (Serving::Reads, _) if is_write => {
+            return Admission::Refused(CommandError::ClusterDownReadsOnly);
+        }
+        (Serving::Reads, _) => true,
+        (Serving::Unconfirmed, _) if !shared.is_down() => return Admission::Later,
+        (Serving::Unconfirmed, _) | (Serving::Outside, None) => false,
+        (Serving::Outside, Some(view)) => {
+            !shared.is_down() || leads_to_heard_node(route(view), view)
+        }
+    };
+    match is_admitted {
+        true => Admission::Now,
+        false => Admission::Refused(CommandError::ClusterDown),
     }
+}
+
+#[cold]
+fn leads_to_heard_node(route: ClusterRoute, view: &View) -> bool {
+    let (ClusterRoute::Forward(node) | ClusterRoute::Moved(_, node)) = route else {
+        return false;
+    };
+    let rank = view.topology().rank(node);
+    rank.is_some_and(|rank| view.cluster.members()[rank].is_heard())
 }

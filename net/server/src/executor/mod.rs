@@ -17,7 +17,7 @@ mod queue;
 mod remote;
 mod script;
 
-use crate::cluster::{ClientMode, ClusterRoute, route_in_cluster};
+use crate::cluster::{ClientMode, ClusterRoute, View, route_in_cluster};
 use crate::dispatch::{Outcome, with_sink};
 use crate::message::ReplyForm;
 
@@ -35,7 +35,9 @@ pub(crate) use script::{Ended, resume_script};
 /// Executes a command on one key, for a client that may use any node.
 pub(crate) fn run(call: &Call<'_>, form: ReplyForm, context: &mut Context<'_, '_>) -> Outcome {
     if let Some(nodes) = context.dispatcher.nodes() {
-        match admit(nodes, call.spec.is_write()) {
+        let route =
+            |view: &View| route_in_cluster(call.spec, call.args, view, ClientMode::default());
+        match admit(nodes, call.spec.is_write(), route) {
             Admission::Now => {}
             Admission::Later => return Outcome::Park,
             Admission::Refused(error) => {
@@ -43,10 +45,7 @@ pub(crate) fn run(call: &Call<'_>, form: ReplyForm, context: &mut Context<'_, '_
                 return Outcome::Done;
             }
         }
-        let view = nodes.view();
-        let cluster_route =
-            view.map(|view| route_in_cluster(call.spec, call.args, view, ClientMode::default()));
-        if let Some(ClusterRoute::Forward(node)) = cluster_route {
+        if let Some(ClusterRoute::Forward(node)) = nodes.view().map(|view| route(view)) {
             return forward(call, node, true, form, context);
         }
     }

@@ -87,6 +87,11 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
             "Replication batches from other nodes refused because the topology forbids them",
             replication.refused_batches,
         ),
+        (
+            "writes_behind",
+            "Writes that copies on this node knew they lacked when a failover promoted them",
+            replication.writes_behind,
+        ),
     ] {
         let counter = Counter::<u64, AtomicU64>::default();
         counter.inc_by(value);

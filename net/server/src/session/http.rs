@@ -253,17 +253,19 @@ fn with_args<R>(command: &KeyCommand<'_>, use_args: impl FnOnce(&[&[u8]]) -> R) 
     }
 }
 
-/// Why a load balancer should not use this node; `None` if it is ready.
-fn unready(process: &Process) -> Option<&'static [u8]> {
+/// Why a load balancer should not use this node, as JSON; `None` if it is ready.
+fn unready(process: &Process) -> Option<String> {
     if process.is_draining() {
-        return Some(br#"{"status":"draining"}"#);
+        return Some(r#"{"status":"draining"}"#.to_owned());
     }
     let shared = process.cluster.as_ref()?;
-    match shared.serving() {
-        Serving::Everything if shared.admin.is_synced() => None,
-        Serving::Everything | Serving::Outside => Some(br#"{"status":"syncing"}"#),
-        Serving::Reads | Serving::Unconfirmed => Some(br#"{"status":"no quorum"}"#),
-    }
+    let status = match shared.serving() {
+        Serving::Everything if shared.admin.is_synced() => return None,
+        Serving::Everything | Serving::Outside => "syncing",
+        Serving::Reads | Serving::Unconfirmed => "no quorum",
+    };
+    let waiting_for = shared.admin.status().waiting_for;
+    Some(serde_json::json!({"status": status, "waiting_for": waiting_for}).to_string())
 }
 
 fn answer_page(page: Page, form: ReplyForm, context: &mut Context<'_, '_>) {
@@ -273,7 +275,11 @@ fn answer_page(page: Page, form: ReplyForm, context: &mut Context<'_, '_>) {
         Page::Healthz => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ok"}"#),
         Page::Readyz => match unready(process) {
             None => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ready"}"#),
-            Some(why) => encoder.page(Status::ServiceUnavailable, ContentType::Json, why),
+            Some(why) => encoder.page(
+                Status::ServiceUnavailable,
+                ContentType::Json,
+                why.as_bytes(),
+            ),
         },
         Page::Metrics => {
             let text = metrics::render(process);

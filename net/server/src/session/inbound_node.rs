@@ -253,6 +253,11 @@ impl InboundNodeSession {
                 None
             }
             (Frame::Control(message), Purpose::Control) => {
+                // The level may have risen since the greeting.
+                let nodes = context.dispatcher.nodes();
+                if nodes.is_some_and(|nodes| proven.format_level < nodes.format_level()) {
+                    return self.leave(Goodbye::Version, context);
+                }
                 let (from, bytes) = (proven.node, message.to_vec());
                 context
                     .dispatcher

@@ -13,7 +13,9 @@ use super::error::StartError;
 use super::listeners::{ClientPorts, Listeners};
 use super::random::random;
 use crate::clock;
-use crate::cluster::{ClusterStartError, ControlParts, Disk, Minority, Prepared, Shared};
+use crate::cluster::{
+    ClusterStartError, ControlParts, Discovery, Disk, Minority, Prepared, Remembered, Shared,
+};
 use crate::config::Config;
 use crate::service::Service;
 
@@ -99,11 +101,11 @@ impl ClusterParts {
             zone: cluster.zone.clone(),
         };
         let name = ClusterId::founded(random()?);
-        let targets = u16::try_from(cluster.join.len()).unwrap_or(u16::MAX);
-        // With --bootstrap-expect, `cluster/founding.rs` decides later who founds it.
-        let start = match targets {
-            0 => Start::Found(name),
-            targets => Start::Join { targets },
+        // With --bootstrap-expect, `cluster/founding.rs` decides later who founds it. The targets are known once
+        // their names are resolved.
+        let start = match cluster.join.is_empty() {
+            true => Start::Found(name),
+            false => Start::Join { targets: 0 },
         };
         let known = prepared.saved.topology.as_ref();
         let name_known = known.map(|topology| topology.cluster());
@@ -111,6 +113,8 @@ impl ClusterParts {
         coordinator.replicas_wanted = cluster.replicas;
         coordinator.rebuild_delay_ms =
             u64::try_from(cluster.rebuild_delay.as_millis()).unwrap_or(u64::MAX);
+        coordinator.leave_ms = u64::try_from(cluster.drain_timeout.as_millis()).unwrap_or(u64::MAX);
+        coordinator.format_level = cluster.format_level;
         coordinator.minority = match cluster.minority {
             Minority::Serve => CoordinatorMinority::Serve,
             Minority::Refuse => CoordinatorMinority::Refuse,
@@ -121,18 +125,13 @@ impl ClusterParts {
             prepared.incarnation,
             member_view,
         );
-        let own = [bind, ip].map(|ip| SocketAddr::new(ip, prepared.port));
-        for (place, address) in (0..).zip(&cluster.join) {
-            if own.contains(address) {
-                shared.seeds.note(place, prepared.node);
-            }
-        }
+        let gossip = Gossip::new(shared.secret.clone(), name_known);
         let control = ControlParts {
             coordinator: Coordinator::new(coordinator, Time(clock::boot_ms())),
-            membership: Membership::new(
-                identity,
-                Gossip::new(shared.secret.clone(), name_known),
-                random()?,
+            discovery: Discovery::new(
+                Membership::new(identity, gossip, random()?),
+                SocketAddr::new(bind, prepared.port),
+                Remembered::load(&cluster.directory),
             ),
             udp: prepared.udp,
             disk: Disk::start(prepared.directory).map_err(ClusterStartError::Thread)?,

@@ -21,7 +21,7 @@ fn a_node_is_ready_when_its_copies_are_whole() {
     let joiner = &cluster.nodes[1];
     let first = joiner.readyz();
     assert!(first.starts_with("HTTP/1.1 503"), "{first}");
-    assert!(first.ends_with(r#"{"status":"syncing"}"#), "{first}");
+    assert!(first.contains(r#"{"status":"syncing","#), "{first}");
     let mut saw_learners = false;
     settle("it is whole", || {
         let readyz = joiner.readyz();

@@ -35,7 +35,7 @@ impl Running {
             announce_host: Ipv4Addr::LOCALHOST.to_string(),
             announce_port: None,
             client_port: Some(0),
-            join,
+            join: join.into_iter().map(Into::into).collect(),
             bootstrap_expect: None,
             replicas: 1,
             zone: Zone::default(),
@@ -43,6 +43,8 @@ impl Running {
             directory: directory.path().to_owned(),
             minority,
             rebuild_delay: Duration::ZERO,
+            drain_timeout: Duration::from_secs(20),
+            format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: b"secret".to_vec(),
         };
         let config = Config {
@@ -73,6 +75,7 @@ impl Running {
             cluster: Some(cluster),
             file: None,
             log: None,
+            parameters: Vec::new(),
         };
         Self {
             server: Some(Server::start(config).expect("a server on free ports")),

@@ -8,7 +8,9 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use fulmar_protocol::node::{Decoded, Decoder, Encoder, Frame, Hello, Identity, Purpose, Versions};
+use fulmar_protocol::node::{
+    Decoded, Decoder, Encoder, FORMAT_LEVEL_2, Frame, Hello, Identity, Purpose, Versions,
+};
 use fulmar_server::Server;
 use tempfile::TempDir;
 
@@ -73,7 +75,7 @@ fn clusters_do_not_merge() {
 fn hello() -> Vec<u8> {
     let mut out = Vec::new();
     Encoder::new(&mut out).hello(&Hello {
-        versions: Versions::own(0),
+        versions: Versions::own(FORMAT_LEVEL_2),
         identity: Identity {
             cluster: 0,
             node: 77,

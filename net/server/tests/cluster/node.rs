@@ -96,7 +96,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
             announce_host: "127.0.0.1".to_owned(),
             announce_port: None,
             client_port: Some(0),
-            join,
+            join: join.into_iter().map(Into::into).collect(),
             bootstrap_expect: None,
             replicas: 1,
             zone: Zone::default(),
@@ -104,10 +104,13 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
             directory: directory.to_owned(),
             minority: Minority::Serve,
             rebuild_delay: Duration::from_secs(60),
+            drain_timeout: Duration::from_secs(20),
+            format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: secret.to_vec(),
         }),
         file: None,
         log: None,
+        parameters: Vec::new(),
     }
 }
 

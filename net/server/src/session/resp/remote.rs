@@ -35,7 +35,7 @@ impl RespSession {
                 if !self.transaction.is_open() || self.transaction.is_aborted() {
                     return None;
                 }
-                let refused = self.refuse_for_now(spec, chains, context);
+                let refused = self.refuse_for_now(spec, argv.args, chains, context);
                 return refused.or_else(|| self.exec_remote(context));
             }
             Command::Connection(ConnectionCommand::Wait {
@@ -59,7 +59,7 @@ impl RespSession {
             }
             Command::Connection(_) => return None,
         };
-        if let Some(outcome) = self.refuse_for_now(spec, chains, context) {
+        if let Some(outcome) = self.refuse_for_now(spec, argv.args, chains, context) {
             return Some(outcome);
         }
         let form = ReplyForm::Resp(self.client.version());
@@ -210,13 +210,15 @@ impl RespSession {
     fn refuse_for_now(
         &mut self,
         spec: &'static CommandSpec,
+        args: &[&[u8]],
         chains: &mut Vec<Option<StagedChain>>,
         context: &mut Context<'_, '_>,
     ) -> Option<Outcome> {
         let nodes = context.dispatcher.nodes()?;
         let is_exec = spec.id == CommandId::Exec;
         let writes = spec.is_write() || (is_exec && self.queue_writes());
-        let error = match admit(nodes, writes) {
+        let route = |view: &View| route_in_cluster(spec, args, view, self.client_mode());
+        let error = match admit(nodes, writes, route) {
             Admission::Now => return None,
             Admission::Later => return Some(Outcome::Park),
             Admission::Refused(error) => error,

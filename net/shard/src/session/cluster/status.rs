@@ -21,6 +21,10 @@ pub struct Progress {
     pub moves: Moves,
     /// Counts of events since its start.
     pub counters: Counters,
+    /// Why it is not ready, or has no quorum.
+    pub waiting_for: Option<String>,
+    /// Writes that its copies knew they lacked when they were promoted.
+    pub writes_behind: u64,
     /// How far each follower of this node is behind.
     pub lags: Vec<NodeLag>,
     /// Nodes that are reached through another one, and through which.
@@ -51,7 +55,9 @@ struct Status<'v> {
     cluster: String,
     epoch: u64,
     node: String,
+    format_level: u8,
     ready: bool,
+    waiting_for: Option<&'v str>,
     provisional: bool,
     refuses_writes: bool,
     branch_founder: Option<String>,
@@ -62,6 +68,7 @@ struct Status<'v> {
     moves: MovesStatus,
     shortage: ShortageStatus,
     lost_ranges: u64,
+    writes_behind: u64,
     elections: u64,
     divergences: u64,
     aborted_hand_overs: u64,
@@ -194,6 +201,8 @@ impl ClusterView {
             epoch: self.topology.epoch().0,
             node: self.own.to_string(),
             ready: self.status.is_ready && progress.is_synced && !progress.is_draining,
+            format_level: self.topology.format_level().number(),
+            waiting_for: progress.waiting_for.as_deref(),
             provisional: self.status.is_provisional,
             refuses_writes: self.status.refuses_writes,
             branch_founder: self
@@ -218,6 +227,7 @@ impl ClusterView {
                 zones: shortage.ranges_sharing_a_zone,
             },
             lost_ranges: counters.lost_ranges,
+            writes_behind: progress.writes_behind,
             elections: counters.elections,
             divergences: counters.divergences,
             aborted_hand_overs: counters.aborted_hand_overs,

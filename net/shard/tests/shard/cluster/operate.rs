@@ -33,7 +33,8 @@ fn status_tells_all_of_the_cluster_in_one_text() {
     let text = ask(&mut node, &mut client(), "CLUSTER STATUS");
     let text = text.split("\r\n").nth(1).expect("one bulk string");
     for part in [
-        r#""cluster":"00000000000000c1","epoch":7,"node":"0000000000000001","ready":true"#,
+        r#""cluster":"00000000000000c1","epoch":7,"node":"0000000000000001","#,
+        r#""format_level":1,"ready":true,"waiting_for":null"#,
         r#""host":"10.0.0.1","port":7010,"replica_port":7011"#,
         r#""primaries":5,"replicas":0,"learners":0,"heard":true"#,
         r#""primaries":0,"replicas":7,"learners":1,"heard":false,"ready":false"#,
