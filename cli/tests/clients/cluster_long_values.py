@@ -334,6 +334,7 @@ def format_level(context):
             cluster.wait_ready()
             wait_until(lambda: levels() == [2, 2, 2], 15, "the format level rises", 0.1)
             writes.wait_for(150)
+            writes.require_confirmed()
         cluster.wait_still(holder)
         writes.require_intact()
 

@@ -7,8 +7,9 @@ mod changes;
 mod pins;
 mod store;
 
-use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Replication, Stamp};
+use fulmar_cluster::{Range, Time};
+use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Chain, Key, KeyHasher};
 
 use crate::{Now, Shard};
@@ -47,13 +48,15 @@ impl Replica {
         logged: Logged<'_>,
         now: Now,
     ) {
-        let (range, bytes, now) = (range_of(key), key.bytes(), now.cluster_time());
+        let (range, bytes, time) = (range_of(key), key.bytes(), now.cluster_time());
         let stamp = match logged {
-            Logged::Short => self.replication.log_change(range, bytes, now).and(None),
-            Logged::Whole => self.replication.log_change(range, bytes, now),
-            Logged::Effect(before, changes) => self
-                .replication
-                .log_effect(range, bytes, before, changes, now),
+            Logged::Short => self.replication.log_change(range, bytes, time).and(None),
+            Logged::Whole => self.replication.log_change(range, bytes, time),
+            Logged::Effect(before, changes) => {
+                let deadline = cache.peek(key, now.time).and_then(|item| item.deadline());
+                let deadline = deadline.map(|deadline| Time(deadline.0));
+                (self.replication).log_effect(range, bytes, (before, changes), deadline, time)
+            }
         };
         set_stamp(cache, key, stamp);
     }
@@ -143,8 +146,10 @@ impl Shard {
     ) -> Option<Stamp> {
         let bytes_max = self.replication()?.effect_bytes_max();
         let item = self.cache.peek(key, now.time)?;
-        let is_small = bytes_count <= bytes_max.min(item.value().len());
-        item.stamp().filter(|_| is_small).map(Stamp::from_bits)
+        let value_bytes = item.value().len();
+        // A follower may keep a shorter value in one piece, which has no room for a stamp.
+        let pays = value_bytes > INLINE_ITEM_BYTES_MAX && bytes_count <= bytes_max.min(value_bytes);
+        item.stamp().filter(|_| pays).map(Stamp::from_bits)
     }
 }
 

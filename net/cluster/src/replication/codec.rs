@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, TryGetError};
 use thiserror::Error;
 
 use super::history::{Fork, PrimaryTerm};
-use super::limits::{ACK_POSITIONS_MAX, FORKS_MAX, PART_BYTES_MAX, SET_BYTES_MAX};
+use super::limits::{ACK_POSITIONS_MAX, FORKS_MAX, KEY_BYTES_MAX, PART_BYTES_MAX, SET_BYTES_MAX};
 use super::message::{
     Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
     RemoteCore, StartFrom, Tail,
@@ -541,6 +541,9 @@ fn encode_key(key: &[u8], out: &mut Vec<u8>) {
 
 fn decode_key<'a>(input: &mut &'a [u8]) -> Decoded<&'a [u8]> {
     let length = usize::from(input.try_get_u16_le()?);
+    if length > KEY_BYTES_MAX {
+        return Err(ReplicationError::OutOfRange);
+    }
     take(input, length)
 }
 
@@ -812,6 +815,11 @@ mod tests {
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);
             assert_eq!(result, Err(ReplicationError::OutOfRange), "byte {at}");
         }
+        let key = &[b'k'; super::KEY_BYTES_MAX + 1];
+        bytes.clear();
+        EntryEncoder(&mut bytes).entry(&entry(EntryKind::Delete { key }));
+        let result = decode_entry(&mut bytes.as_slice(), &mut nothing);
+        assert_eq!(result, Err(ReplicationError::OutOfRange));
         for bytes in [&[0u8][..], &[8], &[1, 255, 255], &[4 + 1, 255, 255]] {
             let result = decode_control(&mut &*bytes, &mut Seen(Vec::new()));
             assert_eq!(result, Err(ReplicationError::OutOfRange), "{bytes:?}");

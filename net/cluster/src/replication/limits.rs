@@ -40,6 +40,8 @@ pub const BATCH_ENTRIES_MAX: usize = 1_024;
 /// Most entries of the log that are read for one batch. Many may not be sent: those of ranges that the
 /// follower doesn't have, and those of keys that the batch contains already.
 pub const BATCH_SCAN_MAX: usize = 8_192;
+/// Longest key, as in the engine.
+pub const KEY_BYTES_MAX: usize = 16 * 1024 - 1;
 /// Longest value that is sent as one entry. Longer ones are sent in parts.
 pub const SET_BYTES_MAX: usize = 64 * 1024;
 /// Most pieces of a value that is sent as one entry.
@@ -53,12 +55,14 @@ pub const EFFECT_LOG_DIVISOR: usize = 8;
 /// Memory for the keys of the long values that wait for one follower. That is several GiB of values; beyond it
 /// their ranges get a full sync.
 pub const TRANSFERS_BYTES_MAX: usize = 8 << 20;
-/// Keys whose values a follower is missing and remembers, for each primary's core. Others count as evicted.
+/// Values that a follower waits for from each primary's core; others count as evicted. It remembers as many that came.
 pub const MISSING_KEYS_MAX: usize = 1_024;
 /// A follower that loses a value again within this time asks for it no sooner. The wait doubles each time,
 pub const MISSING_RETRY_MS: u64 = 1_000;
 /// up to this.
 pub const MISSING_RETRY_MS_MAX: u64 = 60_000;
+/// How often the waits for missing values are looked at.
+pub const MISSING_CHECKED_MS: u64 = 100;
 /// How often a follower that is behind is told the last write of its ranges.
 pub const LAST_WRITES_MS: u64 = 100;
 /// Items that a full sync takes from the index at a time. A call may return up to an index table more.
@@ -70,6 +74,8 @@ pub const DROP_ITEMS_PER_STEP: usize = 512;
 pub const FLUSH_ITEMS_PER_BATCH: usize = 8_192;
 /// Keys that a rewinding copy asks for at a time.
 pub const FETCH_KEYS_MAX: usize = 256;
+/// Keys that are asked for in one group of messages end with the one that reaches this many bytes.
+pub const ASKED_BYTES_MAX: usize = 256 * 1024;
 /// Entries of its own log that a rewinding core looks at in one step.
 pub const REWIND_SCAN_MAX: usize = 8_192;
 /// Positions in one acknowledgement.

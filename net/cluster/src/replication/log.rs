@@ -5,7 +5,7 @@
 //!         | range, seq, key | range, seq, key | (rest of the ring) | range, seq | ...
 //!           10 + 2 + key      10 + 2 + key        skipped            flush: no key
 //!
-//! effect: range, seq, key | stamp before 16 | term 8 | length 4 | changes
+//! effect: range, seq, key | stamp before 16 | term 8 | deadline 8 | length 4 | changes
 //! ```
 //! It has no whole values: these are read when an entry is sent. Appending allocates nothing. The oldest
 //! entries are dropped when there is no room, or when they are too old.
@@ -32,8 +32,8 @@ pub struct LogOffset(pub u64);
 pub enum LogKind<'a> {
     /// The key was written or deleted.
     Changed(&'a [u8]),
-    /// A part of the key's long value changed, or its deadline.
-    Edited(&'a [u8], Effect<'a>),
+    /// A part of the key's long value changed, or its deadline. Has the deadline after the change.
+    Edited(&'a [u8], Effect<'a>, Option<Time>),
     /// The whole range was emptied.
     Flushed,
 }
@@ -42,7 +42,7 @@ impl<'a> LogKind<'a> {
     /// The key, unless it is a flush.
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
-            Self::Changed(key) | Self::Edited(key, _) => Some(key),
+            Self::Changed(key) | Self::Edited(key, ..) => Some(key),
             Self::Flushed => None,
         }
     }
@@ -74,8 +74,8 @@ const HEADER_BYTES: usize = 2 + 8 + 2;
 const FLUSHED: u16 = u16::MAX;
 /// Set in a key's length: an effect follows the key.
 const EDITED: u16 = 1 << 15;
-/// Stamp, term and the length of the changes.
-const EFFECT_HEADER_BYTES: usize = 16 + 8 + 4;
+/// Stamp, term, deadline and the length of the changes.
+const EFFECT_HEADER_BYTES: usize = 16 + 8 + 8 + 4;
 /// Stands in place of a range: the rest of the ring is skipped.
 const SKIP: u16 = u16::MAX;
 /// The precision of ages, in milliseconds.
@@ -126,7 +126,7 @@ impl Log {
         debug_assert!(length < EDITED);
         let (length, effect_bytes) = match entry.kind {
             LogKind::Changed(_) => (length, 0),
-            LogKind::Edited(_, effect) => {
+            LogKind::Edited(_, effect, _) => {
                 (length | EDITED, EFFECT_HEADER_BYTES + effect.changes.len())
             }
             LogKind::Flushed => (FLUSHED, 0),
@@ -141,8 +141,8 @@ impl Log {
         header[10..].copy_from_slice(&length.to_le_bytes());
         let (key_place, rest) = rest.split_at_mut(key.len());
         key_place.copy_from_slice(key);
-        if let LogKind::Edited(_, effect) = entry.kind {
-            write_effect(&effect, rest);
+        if let LogKind::Edited(_, effect, deadline) = entry.kind {
+            write_effect(&effect, deadline, rest);
         }
         let is_new_mark = self
             .marks
@@ -195,9 +195,9 @@ impl Log {
             ),
             _ => {
                 let (key, rest) = rest.split_at(usize::from(length - EDITED));
-                let effect = read_effect(rest);
+                let (effect, deadline) = read_effect(rest);
                 let body_bytes = key.len() + EFFECT_HEADER_BYTES + effect.changes.len();
-                (LogKind::Edited(key, effect), body_bytes)
+                (LogKind::Edited(key, effect, deadline), body_bytes)
             }
         };
         let entry = LogEntry {
@@ -276,25 +276,29 @@ impl Log {
     }
 }
 
-fn write_effect(effect: &Effect<'_>, mut out: &mut [u8]) {
+fn write_effect(effect: &Effect<'_>, deadline: Option<Time>, mut out: &mut [u8]) {
     out.put_u64_le(effect.before.term.0);
     out.put_u64_le(effect.before.seq.0);
     out.put_u64_le(effect.term.0);
+    out.put_u64_le(deadline.map_or(0, |time| time.0));
     out.put_u32_le(u32::try_from(effect.changes.len()).expect("at most EFFECT_BYTES_MAX"));
     out.put_slice(effect.changes);
 }
 
-fn read_effect(mut bytes: &[u8]) -> Effect<'_> {
+fn read_effect(mut bytes: &[u8]) -> (Effect<'_>, Option<Time>) {
     let before = Stamp {
         term: Epoch(bytes.get_u64_le()),
         seq: Seq(bytes.get_u64_le()),
     };
-    let (term, length) = (Epoch(bytes.get_u64_le()), bytes.get_u32_le() as usize);
-    Effect {
+    let term = Epoch(bytes.get_u64_le());
+    let deadline = Some(Time(bytes.get_u64_le())).filter(|time| time.0 > 0);
+    let length = bytes.get_u32_le() as usize;
+    let effect = Effect {
         before,
         term,
         changes: &bytes[..length],
-    }
+    };
+    (effect, deadline)
 }
 
 #[cfg(test)]
@@ -320,12 +324,17 @@ mod tests {
         }
     }
 
+    fn deadline_of(seq: u64) -> Option<Time> {
+        (!seq.is_multiple_of(3)).then_some(Time(seq))
+    }
+
     fn read(log: &Log, mut at: LogOffset) -> Vec<(u16, u64, Option<Vec<u8>>)> {
         let mut found = Vec::new();
         while let Some((entry, next)) = log.at(at) {
             let key = match entry.kind {
                 LogKind::Changed(key) => Some(key.to_vec()),
-                LogKind::Edited(key, effect) => {
+                LogKind::Edited(key, effect, deadline) => {
+                    assert_eq!(deadline, deadline_of(entry.seq.0));
                     assert_eq!(effect, effect_of(entry.seq.0, effect.changes));
                     Some([key, effect.changes].concat())
                 }
@@ -353,7 +362,7 @@ mod tests {
                 now = now.plus_ms(ms);
                 let key = key_bytes.map(|count| vec![b'k'; count]);
                 let kind = match key.as_deref().map(|key| key.split_at(key.len() / 3)) {
-                    Some((key, changes)) if seq % 2 == 0 => LogKind::Edited(key, effect_of(seq, changes)),
+                    Some((key, changes)) if seq % 2 == 0 => LogKind::Edited(key, effect_of(seq, changes), deadline_of(seq)),
                     _ => key.as_deref().map_or(LogKind::Flushed, LogKind::Changed),
                 };
                 let range = Range::from_index(range).expect("below the count");

@@ -102,11 +102,12 @@ impl Replication {
         }
     }
 
-    /// Notes that a command wrote or deleted a key, and returns the stamp that a long value gets. Does nothing if
-    /// this node is not the range's primary.
+    /// Notes that a command wrote or deleted a key, and returns the stamp that a long value gets, if followers
+    /// understand stamps. Does nothing if this node is not the range's primary.
     #[inline]
     pub fn log_change(&mut self, range: Range, key: &[u8], now: Time) -> Option<Stamp> {
-        self.log(range, LogKind::Changed(key), now)
+        let stamp = self.log(range, LogKind::Changed(key), now);
+        stamp.filter(|_| self.format_level >= FormatLevel::EFFECTS)
     }
 
     /// The longest changes that [`log_effect`](Self::log_effect) takes; 0 until all members understand effects.
@@ -117,7 +118,8 @@ impl Replication {
         }
     }
 
-    /// Like [`log_change`](Self::log_change), for changes to the long value with the stamp `before`.
+    /// Like [`log_change`](Self::log_change), for changes to the long value with the stamp `before`, after
+    /// which it has this `deadline`.
     ///
     /// # Panics
     /// If the changes are too long.
@@ -125,8 +127,8 @@ impl Replication {
         &mut self,
         range: Range,
         key: &[u8],
-        before: Stamp,
-        changes: &[u8],
+        (before, changes): (Stamp, &[u8]),
+        deadline: Option<Time>,
         now: Time,
     ) -> Option<Stamp> {
         assert!(changes.len() <= self.effect_bytes_max());
@@ -136,7 +138,7 @@ impl Replication {
             term,
             changes,
         };
-        self.log(range, LogKind::Edited(key, effect), now)
+        self.log(range, LogKind::Edited(key, effect, deadline), now)
     }
 
     /// Notes that a command read the key with this hash. Does nothing unless others follow its range.

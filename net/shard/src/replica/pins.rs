@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::replication::{Pinned, Stamp};
+use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, Key, Lease, Time};
 
 /// The values that replication has pinned: at most one for each follower and lane.
@@ -21,15 +22,15 @@ impl Pins {
     pub(super) fn add(&mut self, cache: &mut Cache, key: &Key<'_>, now: Time) -> Option<Pinned> {
         let item = cache.peek(key, now)?;
         let (deadline, stamp) = (item.deadline(), item.stamp().map(Stamp::from_bits));
-        // The value that replaces it needs room too.
-        let stats = cache.stats();
-        if stats.leased_bytes + item.value().len() as u64 > stats.memory_bytes_max / 3 {
+        let lease = cache.lease(key, now)?;
+        if !has_room_to_replace(cache, &lease) {
+            cache.release(lease);
             return None;
         }
         let token = Pinned::default();
         self.0.push(Pin {
             token: token.clone(),
-            lease: cache.lease(key, now)?,
+            lease,
             deadline,
             stamp,
         });
@@ -53,4 +54,13 @@ impl Pins {
             cache.release(pin.lease);
         }
     }
+}
+
+/// A write to a leased value needs memory for a second one. It must not fail for the sake of a pin.
+fn has_room_to_replace(cache: &Cache, lease: &Lease) -> bool {
+    let stats = cache.stats();
+    let free_bytes = stats.pages_total.saturating_sub(stats.pages_in_use) * PAGE_BYTES as u64;
+    let is_evictable = cache.eviction().may_lose(false);
+    stats.leased_bytes <= stats.memory_bytes_max / 3
+        && (is_evictable || free_bytes >= 2 * cache.leased_value(lease).len() as u64)
 }

@@ -207,3 +207,81 @@ fn both_sides_know_what_a_failover_loses() {
     );
     world.assert_nothing_is_pinned();
 }
+
+fn raise_format_level(world: &mut World) {
+    world.sizes.format_level = FormatLevel::NEWEST;
+    world.decide(|_, _, _| {});
+    world.learn_all();
+}
+
+#[test]
+fn a_busy_value_that_is_under_way_when_the_format_level_rises_arrives() {
+    let mut world = with_long_value(at_level(FormatLevel::FIRST));
+    assert!(pass_one(&mut world));
+    raise_format_level(&mut world);
+    for number in 0..40 {
+        set_bit(&mut world, number);
+        assert!(pass_one(&mut world));
+    }
+    assert_eq!(world.value(1, LONG), world.value(0, LONG));
+}
+
+/// Writes more long values than a follower can wait for, and returns their keys.
+fn set_many(world: &mut World, key_bytes: usize) -> Vec<Vec<u8>> {
+    let key = |number| format!("{{a}}{number:key_bytes$}").into_bytes();
+    let keys: Vec<_> = (0..1_100).map(key).collect();
+    for key in &keys {
+        world.run(0, &[b"SET", key, &[b'v'; 5_000]]);
+    }
+    world.settle();
+    keys
+}
+
+#[test]
+fn the_first_changes_after_the_format_level_rises_lose_no_value() {
+    let mut world = pair(at_level(FormatLevel::FIRST));
+    let keys = set_many(&mut world, 4);
+    raise_format_level(&mut world);
+    for key in &keys {
+        world.run(0, &[b"APPEND", key, b"more"]);
+    }
+    world.settle();
+    assert_eq!(world.misses, 0);
+    world.assert_copies_equal(0);
+}
+
+#[test]
+fn requests_for_many_missing_values_with_long_keys_fit_into_frames() {
+    let mut world = pair(ROOMY);
+    let keys = set_many(&mut world, 2_000);
+    for key in &keys[..1_000] {
+        world.evict(1, key);
+        world.run(0, &[b"APPEND", key, b"more"]);
+    }
+    while world.send_batch(core(1), core(2)) {}
+    world.settle();
+    assert_eq!(world.misses, 1_000);
+    world.assert_copies_equal(0);
+}
+
+#[test]
+fn a_short_value_behind_a_long_key_is_sent_whole() {
+    let mut world = pair(ROOMY);
+    let key = [b"{a}".as_slice(), &[b'k'; 3_000]].concat();
+    for _ in 0..60 {
+        world.run(0, &[b"APPEND", &key, &[b'v'; 100]]);
+        world.settle();
+        world.assert_copies_equal(0);
+    }
+    assert_eq!(world.misses, 0);
+}
+
+#[test]
+fn an_effect_has_the_deadline_of_its_own_time() {
+    let mut world = with_long_value(ROOMY);
+    world.settle();
+    world.run(0, &[b"PEXPIRE", LONG, b"5000"]);
+    world.run(0, &[b"SET", LONG, &vec![1; 3 << 20]]);
+    assert!(pass_one(&mut world));
+    assert_eq!(world.run(1, &[b"PTTL", LONG]), b":5000\r\n");
+}

@@ -390,7 +390,7 @@ impl World {
             match entry.kind {
                 EntryKind::SyncBegin { .. } => self.syncs += 1,
                 EntryKind::Set { key, value, .. } => {
-                    self.item_bytes += (key.len() + value[0].len()) as u64
+                    self.item_bytes += (key.len() + value[0].len()) as u64;
                 }
                 EntryKind::Edit { .. } => self.edits += 1,
                 EntryKind::ValueEdit { .. } => self.edits_under_way += 1,
@@ -414,9 +414,10 @@ impl World {
         let Some(header) = header else {
             return false;
         };
+        assert!(bytes.len() < 1 << 20, "it fits into a frame");
         let reply = Reply { header, bytes };
         reply.for_each(|control| {
-            self.misses += u64::from(matches!(control, Control::Missing { .. }))
+            self.misses += u64::from(matches!(control, Control::Missing { .. }));
         });
         self.pipes
             .entry((from, to))

@@ -60,9 +60,9 @@ impl FollowerSender {
         batch: &mut Batch<'_>,
     ) -> bool {
         let (range, at) = (entry.range, self.cursor);
-        let (key, effect) = match entry.kind {
-            LogKind::Changed(key) => (key, None),
-            LogKind::Edited(key, effect) => (key, Some(effect)),
+        let (key, effect, deadline) = match entry.kind {
+            LogKind::Changed(key) => (key, None, None),
+            LogKind::Edited(key, effect, deadline) => (key, Some(effect), deadline),
             LogKind::Flushed => {
                 (self.transfers)
                     .restart_all(|other, progress| other == range && at >= progress.seen);
@@ -103,8 +103,13 @@ impl FollowerSender {
             return true;
         }
         // If the value is gone or short by now, that is sent instead of the effect.
-        let head = effect.and_then(|_| context.store.head(range, key));
-        let Some((effect, head)) = effect.zip(head.filter(|head| head.stamp.is_some())) else {
+        let is_long = |_: &Effect<'_>| {
+            context
+                .store
+                .head(range, key)
+                .is_some_and(|head| head.stamp.is_some())
+        };
+        let Some(effect) = effect.filter(is_long) else {
             if batch.keys.insert(context.log, at, range, key)
                 && self.send_value(context, (range, term), key, Origin::Change, batch)
                     != Sent::Whole
@@ -124,7 +129,7 @@ impl FollowerSender {
                 ..effect
             },
             offset,
-            ttl_ms: head.ttl_ms,
+            ttl_ms: deadline.map(|deadline| deadline.ms_since(context.now).max(1)),
         };
         batch.push(range, term, entry.seq, kind, key.len() + bytes.len());
         true

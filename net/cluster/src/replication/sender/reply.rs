@@ -43,7 +43,8 @@ impl FollowerSender {
                 }
             }
             Control::Missing { range, term, key } => {
-                if let Some(followed) = self.of_range(copies, range) {
+                // Requests for other ranges may not have had room in this group.
+                for followed in &mut self.followed {
                     followed.has_missed = true;
                 }
                 // The follower repeats what is dropped here.

@@ -122,6 +122,12 @@ impl Transfers {
             self.by_key.insert(key, transfer);
         }
         let transfer = self.by_key.get_mut(key).expect("it was added");
+        // The format level has risen. In the old lane each effect would start the value over.
+        if transfer.lane == Lane::ONLY && lane != Lane::ONLY && transfer.progress.is_none() {
+            transfer.lane = if transfer.is_paced { Lane::SYNC } else { lane };
+            let key = take_from(&mut self.lanes[Lane::ONLY.index()], key);
+            self.lanes[transfer.lane.index()].push_back(key);
+        }
         let (flag, count) = match origin {
             Origin::Change => return,
             Origin::Sync => (&mut transfer.is_of_sync, &mut self.of_sync_count),
@@ -211,20 +217,23 @@ impl Transfers {
         let Some((key, transfer)) = self.by_key.remove_entry(key) else {
             return;
         };
-        let lane = &mut self.lanes[transfer.lane.index()];
-        let place = lane.iter().position(|other| Arc::ptr_eq(other, &key));
-        lane.remove(place.expect("it is in its lane"));
+        take_from(&mut self.lanes[transfer.lane.index()], &key);
         self.forget(&key, &transfer);
     }
 
     /// Gives up the transfers of the ranges and terms that `is_over` selects.
     pub(super) fn remove_all(&mut self, is_over: impl Fn(Range, Term) -> bool) {
-        for (key, transfer) in std::mem::take(&mut self.by_key) {
-            if is_over(transfer.range, transfer.term) {
-                self.forget(&key, &transfer);
-            } else {
-                self.by_key.insert(key, transfer);
-            }
+        let over = self
+            .by_key
+            .iter()
+            .filter(|(_, one)| is_over(one.range, one.term));
+        let over: Vec<_> = over.map(|(key, _)| Arc::clone(key)).collect();
+        if over.is_empty() {
+            return;
+        }
+        for key in over {
+            let transfer = self.by_key.remove(&key).expect("it was found");
+            self.forget(&key, &transfer);
         }
         for lane in &mut self.lanes {
             lane.retain(|key| self.by_key.contains_key(key));
@@ -242,6 +251,13 @@ impl Transfers {
         self.of_sync_count -= usize::from(transfer.is_of_sync);
         self.fetched_count -= usize::from(transfer.is_fetched);
     }
+}
+
+fn take_from(lane: &mut VecDeque<Arc<[u8]>>, key: &[u8]) -> Arc<[u8]> {
+    let place = lane.iter().position(|other| **other == *key);
+    place
+        .and_then(|place| lane.remove(place))
+        .expect("it is in its lane")
 }
 
 /// An estimate, with the nodes of the maps.

@@ -213,8 +213,9 @@ impl Source {
                 .store
                 .edit(range, key, effect.changes, ttl_ms, stamp)
         {
+            let deadline = ttl_ms.map(|ms| context.now.plus_ms(ms));
             let kind = match effect.changes.len() <= context.log.effect_bytes_max() {
-                true => LogKind::Edited(key, effect),
+                true => LogKind::Edited(key, effect, deadline),
                 false => LogKind::Changed(key),
             };
             return context.note_change(range, seq, kind);

@@ -7,115 +7,129 @@
 use std::collections::BTreeMap;
 
 use crate::replication::limits::{
-    MISSING_KEYS_MAX, MISSING_RETRY_MS, MISSING_RETRY_MS_MAX, STALL_MS,
+    ASKED_BYTES_MAX, MISSING_CHECKED_MS, MISSING_KEYS_MAX, MISSING_RETRY_MS, MISSING_RETRY_MS_MAX,
+    STALL_MS,
 };
 use crate::replication::{Control, ControlSink};
 use crate::{Range, Term, Time};
 
 /// The keys of one primary's core that are missing, or were lately.
 #[derive(Default)]
-pub(super) struct MissingKeys(BTreeMap<Box<[u8]>, Missing>);
+pub(super) struct MissingKeys {
+    awaited: BTreeMap<Box<[u8]>, Missing>,
+    arrived: BTreeMap<Box<[u8]>, Missing>,
+    checked: Time,
+}
 
+#[derive(Clone, Copy)]
 struct Missing {
     range: Range,
     term: Term,
-    state: State,
-    /// When it entered that state.
+    /// A request has to be sent: at once if the value is awaited, else after `wait_ms`.
+    is_wanted: bool,
+    /// When it was last wanted, or arrived.
     since: Time,
     /// The least time from an arrival to the next request.
     wait_ms: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Wanted,
-    Asked,
-    Arrived,
-    /// It arrived at `since`, and is missing again.
-    Postponed,
-}
-
 impl Missing {
-    fn is_awaited(&self) -> bool {
-        matches!(self.state, State::Wanted | State::Asked)
+    fn has_waited(&self, now: Time) -> bool {
+        now.ms_since(self.since) >= self.wait_ms
     }
 
-    fn advance(&mut self, now: Time) {
-        let passed_ms = now.ms_since(self.since);
-        match self.state {
-            State::Asked if passed_ms >= STALL_MS => {}
-            State::Postponed if passed_ms >= self.wait_ms => {
-                self.wait_ms = (2 * self.wait_ms).min(MISSING_RETRY_MS_MAX);
-            }
-            _ => return,
-        }
-        (self.state, self.since) = (State::Wanted, now);
+    fn next_wait_ms(&self) -> u64 {
+        (2 * self.wait_ms).min(MISSING_RETRY_MS_MAX)
     }
 }
 
 impl MissingKeys {
     /// An effect did not fit `key`. True if its value is requested at once, and the range's position waits for it.
     pub(super) fn want(&mut self, range: Range, term: Term, key: &[u8], now: Time) -> bool {
-        if let Some(missing) = self.0.get_mut(key) {
-            if missing.state == State::Arrived {
-                missing.state = State::Postponed;
-            }
+        if let Some(missing) = self.awaited.get_mut(key) {
             missing.term = term;
-            missing.advance(now);
-            return missing.is_awaited();
+            return true;
         }
-        if self.0.len() >= MISSING_KEYS_MAX {
-            self.0.retain(|_, missing| missing.state != State::Arrived);
-        }
-        let has_room = self.0.len() < MISSING_KEYS_MAX;
-        if has_room {
-            let missing = Missing {
-                range,
-                term,
-                state: State::Wanted,
-                since: now,
-                wait_ms: MISSING_RETRY_MS,
-            };
-            self.0.insert(key.into(), missing);
-        }
-        has_room
+        let has_room = self.awaited.len() < MISSING_KEYS_MAX;
+        let wait_ms = match self.arrived.get_mut(key) {
+            Some(missing) if has_room && missing.has_waited(now) => missing.next_wait_ms(),
+            Some(missing) => {
+                (missing.term, missing.is_wanted) = (term, true);
+                return false;
+            }
+            None if has_room => MISSING_RETRY_MS,
+            None => return false,
+        };
+        let missing = Missing {
+            range,
+            term,
+            is_wanted: true,
+            since: now,
+            wait_ms,
+        };
+        self.arrived.remove(key);
+        self.awaited.insert(key.into(), missing);
+        true
     }
 
     /// The key's whole value has arrived, or the fact that it has none.
     #[inline]
     pub(super) fn note_arrived(&mut self, key: &[u8], now: Time) {
-        if let Some(missing) = self.0.get_mut(key) {
-            (missing.state, missing.since) = (State::Arrived, now);
+        if let Some((key, missing)) = self.awaited.remove_entry(key) {
+            if self.arrived.len() >= MISSING_KEYS_MAX {
+                self.arrived.pop_first();
+            }
+            self.arrived.insert(key, missing);
+        }
+        if let Some(missing) = self.arrived.get_mut(key) {
+            (missing.is_wanted, missing.since) = (false, now);
         }
     }
 
     /// Whether the position of `range` waits for a value.
     #[inline]
     pub(super) fn holds(&self, range: Range, term: Term) -> bool {
-        let mut all = self.0.values();
-        all.any(|missing| (missing.range, missing.term) == (range, term) && missing.is_awaited())
+        let mut all = self.awaited.values();
+        all.any(|missing| (missing.range, missing.term) == (range, term))
     }
 
     /// A new session sends the effects again that positions were waiting for.
     pub(super) fn begin_session(&mut self) {
-        self.0.retain(|_, missing| !missing.is_awaited());
+        self.awaited.clear();
     }
 
     /// Makes requests due whose time has come. Forgets old keys, and those of ranges that are not followed any more.
     pub(super) fn advance(&mut self, is_followed: impl Fn(Range, Term) -> bool, now: Time) {
-        self.0.retain(|_, missing| {
-            missing.advance(now);
-            let is_old = missing.state == State::Arrived
-                && now.ms_since(missing.since) > MISSING_RETRY_MS_MAX;
-            !is_old && is_followed(missing.range, missing.term)
+        if now.ms_since(self.checked) < MISSING_CHECKED_MS {
+            return;
+        }
+        self.checked = now;
+        self.awaited.retain(|_, missing| {
+            if now.ms_since(missing.since) >= STALL_MS {
+                (missing.is_wanted, missing.since) = (true, now);
+            }
+            is_followed(missing.range, missing.term)
+        });
+        self.arrived.retain(|key, missing| {
+            let is_due = missing.is_wanted
+                && missing.has_waited(now)
+                && self.awaited.len() < MISSING_KEYS_MAX;
+            let is_old = !missing.is_wanted && now.ms_since(missing.since) > MISSING_RETRY_MS_MAX;
+            let is_followed = is_followed(missing.range, missing.term);
+            if is_due && is_followed {
+                (missing.wait_ms, missing.since) = (missing.next_wait_ms(), now);
+                self.awaited.insert(key.clone(), *missing);
+            }
+            is_followed && !is_due && !is_old
         });
     }
 
-    /// Sends the requests that are due.
+    /// Sends the requests that are due, as far as they have room.
     pub(super) fn ask(&mut self, sink: &mut dyn ControlSink) {
-        for (key, missing) in &mut self.0 {
-            if missing.state == State::Wanted {
-                missing.state = State::Asked;
+        let mut asked_bytes = 0;
+        for (key, missing) in &mut self.awaited {
+            if asked_bytes < ASKED_BYTES_MAX && std::mem::take(&mut missing.is_wanted) {
+                asked_bytes += key.len();
                 let (range, term) = (missing.range, missing.term);
                 sink.control(&Control::Missing { range, term, key });
             }

@@ -8,7 +8,7 @@ use crate::NodeId;
 use crate::replication::copies::Copies;
 use crate::replication::copy::State;
 use crate::replication::key_set::KeySet;
-use crate::replication::limits::{FETCH_KEYS_MAX, REWIND_SCAN_MAX};
+use crate::replication::limits::{ASKED_BYTES_MAX, FETCH_KEYS_MAX, REWIND_SCAN_MAX};
 use crate::replication::{Control, ControlSink, Log, LogEntry, LogKind, LogOffset};
 
 /// A pass over the log.
@@ -40,10 +40,11 @@ impl Source {
             return 0;
         };
         keys.clear();
-        let (mut asked, mut divergent) = (0, 0);
+        let (mut asked, mut asked_bytes, mut divergent) = (0, 0, 0);
         pass.cursor = pass.cursor.max(log.oldest());
         for _ in 0..REWIND_SCAN_MAX {
-            if asked == FETCH_KEYS_MAX || pass.cursor >= pass.end {
+            if asked == FETCH_KEYS_MAX || asked_bytes >= ASKED_BYTES_MAX || pass.cursor >= pass.end
+            {
                 break;
             }
             let Some((entry, next)) = log.at(pass.cursor) else {
@@ -55,11 +56,12 @@ impl Source {
                 match entry.kind {
                     // The log doesn't tell which keys the flush removed, so the copy has to be filled again.
                     LogKind::Flushed => copies.begin_emptying(entry.range),
-                    LogKind::Changed(key) | LogKind::Edited(key, _) => {
+                    LogKind::Changed(key) | LogKind::Edited(key, ..) => {
                         if keys.insert(log, pass.cursor, entry.range, key) {
                             let (range, term) = (entry.range, copy.term);
                             sink.control(&Control::Fetch { range, term, key });
                             asked += 1;
+                            asked_bytes += key.len();
                             let last = copy.history.last();
                             let is_own = last.is_some_and(|fork| fork.primary_term.primary == own);
                             divergent += u64::from(is_own);
