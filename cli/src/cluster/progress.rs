@@ -13,8 +13,9 @@ use super::node::{Node, NodeError};
 use super::status::{self, Status};
 
 const LOOK: Duration = Duration::from_millis(200);
-/// Draining takes at most 30 seconds; connections then get a few more seconds to finish.
-const DRAIN_MAX: Duration = Duration::from_secs(45);
+/// The wait ends when no range was handed over for this long: more than the default limit of a drain, and the few
+/// seconds that connections get after it.
+const DRAIN_STALL_MAX: Duration = Duration::from_secs(45);
 /// A node repeats its failover request for ten seconds.
 const FAILOVER_MAX: Duration = Duration::from_secs(20);
 
@@ -91,9 +92,12 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         return Ok(Ending::Well);
     }
     let mut line = Line::new()?;
-    let started = Instant::now();
-    while started.elapsed() < DRAIN_MAX {
+    let (mut left, mut moved) = (status.primaries(&own), Instant::now());
+    while moved.elapsed() < DRAIN_STALL_MAX {
         let seen = look(&node, &others).unwrap_or_else(|| status.clone());
+        if seen.primaries(&own) < left {
+            (left, moved) = (seen.primaries(&own), Instant::now());
+        }
         let is_gone = node.another(node.address()).is_err();
         match seen.member(&own) {
             Some(member) => line.show(format!(
@@ -107,11 +111,9 @@ pub(super) fn drain(mut node: Node, waits: bool) -> Result<Ending, NodeError> {
         }
         if is_gone {
             line.end();
-            let after = look(&node, &others);
-            if let Some(left) = after
-                .map(|one| one.primaries(&own))
-                .filter(|&left| left > 0)
-            {
+            // If no other member answers, the last that was seen holds.
+            let left = look(&node, &others).map_or(left, |after| after.primaries(&own));
+            if left > 0 && status.members.len() > 1 {
                 println!(
                     "{} has stopped without handing over {left} ranges; its log says what was lost",
                     node.address()

@@ -1,7 +1,7 @@
 //! The state of the state machine, its public calls, and how it handles each message.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::acceptor::Acceptor;
@@ -40,6 +40,8 @@ pub struct Coordinator {
     pub(super) write_pause: Option<WritePause>,
     pub(super) gathering: Option<Gathering>,
     pub(super) branches: Branches,
+    /// Former members that did not agree to this node's format level, and when they were removed.
+    pub(super) absent_older: BTreeMap<NodeId, Time>,
     pub(super) counters: Counters,
     pub(super) now: Time,
     pub(super) started: Time,
@@ -81,6 +83,7 @@ impl Coordinator {
             write_pause: None,
             gathering: None,
             branches: Branches::default(),
+            absent_older: BTreeMap::new(),
             counters: Counters::default(),
             now,
             started: now,
@@ -456,6 +459,11 @@ impl Coordinator {
     /// Acts on a decided topology.
     pub(super) fn install(&mut self, topology: Arc<Topology>) {
         let (me, incarnation) = (self.me, self.incarnation());
+        let removed = self.others().filter(|&id| topology.member(id).is_none());
+        for id in removed.collect::<Vec<_>>() {
+            self.requests.note_removed(id);
+            self.hold_format_level_for(id);
+        }
         let before = self.decided.replace(Arc::clone(&topology));
         if self.branch.take().is_some() {
             self.counters.divergences += 1;

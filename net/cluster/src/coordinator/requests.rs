@@ -25,6 +25,8 @@ pub(super) struct Requests {
     stale_copies: RangeSet,
     /// Set when this node leaves: the time at which it stops waiting for the others.
     leave_by: Option<Time>,
+    /// A member that was to stay has failed while this node was leaving.
+    has_lost_successor: bool,
     /// This node has left; it is telling the others so.
     is_let_go: bool,
     repeat_at: Time,
@@ -103,7 +105,7 @@ impl Requests {
     }
 
     pub(super) fn leave(&mut self, now: Time, wait_ms: u64) {
-        self.leave_by.get_or_insert(now.plus_ms(wait_ms));
+        self.leave_by.get_or_insert_with(|| now.plus_ms(wait_ms));
         self.repeat_at = now;
     }
 
@@ -139,6 +141,11 @@ impl Requests {
         let reported = self.complete.get(&(node, range));
         let wanted = incarnation.map(|incarnation| (incarnation, topology.copies(range).term));
         reported.is_some() && reported.copied() == wanted
+    }
+
+    /// A member is missing from the next topology.
+    pub(super) fn note_removed(&mut self, node: NodeId) {
+        self.has_lost_successor |= self.is_leaving() && !self.leaving.contains_key(&node);
     }
 
     /// Forgets requests that this topology fulfils or makes pointless.
@@ -186,6 +193,7 @@ impl Coordinator {
     /// Whether this node and all other members are leaving, so that nobody is left to take anything over.
     pub fn is_cluster_stopping(&self) -> bool {
         self.requests.is_leaving()
+            && !self.requests.has_lost_successor
             && self
                 .others()
                 .all(|id| self.requests.leaving.contains_key(&id))
@@ -213,7 +221,10 @@ impl Coordinator {
             self.send(from, Message::HelloReply(self.decided.clone()));
         }
         let Some(topology) = &self.decided else {
-            self.requests.meet(from, self.now);
+            // A node that has a cluster is no partner for founding another.
+            if theirs == Epoch(0) {
+                self.requests.meet(from, self.now);
+            }
             return;
         };
         let known = topology.member(from).map(|member| member.incarnation);

@@ -4,12 +4,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::timing::{PAUSE_MS, PROPOSAL_STAGGER_MS, QUORUM_LOST_MS, SILENT_MS, WRITE_PAUSE_MS};
+use super::timing::{
+    OLDER_MEMBER_MS, PAUSE_MS, PROPOSAL_STAGGER_MS, QUORUM_LOST_MS, SILENT_MS, WRITE_PAUSE_MS,
+};
 use super::{Config, Coordinator, Event, Minority, Saved, SealedPosition, Serving, Start};
 use crate::decision::samples::{copies, member, topology_of};
 use crate::decision::{Ballot, HOLDERS_WAIT_MS};
 use crate::message::{Accused, Envelope, HandOver, Heartbeat, Message, Position};
-use crate::{ClusterId, Epoch, Incarnation, NodeId, Range, RangeSet, Seq, Time, Topology};
+use crate::{
+    ClusterId, Epoch, FormatLevel, Incarnation, NodeId, Range, RangeSet, Seq, Time, Topology,
+};
 
 const START: Time = Time(100_000);
 
@@ -75,12 +79,22 @@ fn envelope(from: u64, message: Message) -> Envelope {
 
 /// A heartbeat that answers what the coordinator sent at `echo`.
 fn hear(coordinator: &mut Coordinator, from: u64, now: Time, echo: Time) {
+    hear_offer(coordinator, from, (now, echo), 0);
+}
+
+fn hear_offer(
+    coordinator: &mut Coordinator,
+    from: u64,
+    (now, echo): (Time, Time),
+    format_level: u8,
+) {
     let heartbeat = Heartbeat {
         nonce: now.0,
         echo: echo.0,
         is_asking: false,
         has_quorum: true,
         takes_relayed: false,
+        format_level,
         relayed: None,
     };
     let mut bytes = Vec::new();
@@ -581,6 +595,65 @@ fn a_joiner_is_given_what_it_had_before() {
     let whole = topology_of(5, &[1, 2], copies(1, &[2], &[], 4));
     let wanted = coordinator.moves_wanted(&whole, vec![member(9)]);
     assert_eq!(wanted.map(|(change, _)| change.table), Some(None));
+}
+
+/// Installs a topology of nodes 1 and 2.
+fn remove_third(coordinator: &mut Coordinator) -> Arc<Topology> {
+    let rest = Arc::new(topology_of(6, &[1, 2], copies(1, &[2], &[], 4)));
+    coordinator.handle_message(START, envelope(1, Message::TopologyIs(Arc::clone(&rest))));
+    rest
+}
+
+#[test]
+fn the_format_level_rises_when_all_agree_and_waits_for_an_older_member_to_return() {
+    for third in [0, 1, 2] {
+        let mut coordinator = follower(Minority::Serve);
+        hear_offer(&mut coordinator, 1, (START, START), 2);
+        hear_offer(&mut coordinator, 3, (START, START), third);
+        let agreed = (third == 2).then_some(FormatLevel::EFFECTS);
+        let all = Arc::clone(coordinator.decided().expect("it is a member"));
+        assert_eq!(coordinator.higher_format_level(&all), agreed);
+        let rest = remove_third(&mut coordinator);
+        assert_eq!(coordinator.higher_format_level(&rest), agreed);
+        coordinator.handle_timeout(START.plus_ms(OLDER_MEMBER_MS));
+        assert_eq!(
+            coordinator.higher_format_level(&rest),
+            Some(FormatLevel::EFFECTS)
+        );
+    }
+}
+
+#[test]
+fn a_cluster_is_not_stopping_if_the_member_that_was_to_stay_has_failed() {
+    for is_third_leaving in [false, true] {
+        let mut coordinator = follower(Minority::Serve);
+        coordinator.handle_leave(START);
+        coordinator.handle_message(START, envelope(1, Message::Leave));
+        if is_third_leaving {
+            coordinator.handle_message(START, envelope(3, Message::Leave));
+        }
+        remove_third(&mut coordinator);
+        assert_eq!(coordinator.is_cluster_stopping(), is_third_leaving);
+    }
+}
+
+#[test]
+fn a_node_that_has_a_cluster_is_no_partner_for_founding_one() {
+    let config = Config::new(member(2), Saved::default(), Start::Join { targets: 0 });
+    let mut coordinator = Coordinator::new(config, START);
+    for (from, cluster, epoch) in [(1, Some(ClusterId(7)), 5), (3, None, 0)] {
+        let hello = Message::Hello {
+            member: member(from),
+            stale_copies: Box::default(),
+        };
+        let envelope = Envelope {
+            cluster,
+            epoch: Epoch(epoch),
+            ..envelope(from, hello)
+        };
+        coordinator.handle_message(START, envelope);
+    }
+    assert_eq!(coordinator.met(START).collect::<Vec<_>>(), [NodeId(3)]);
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub const BACKOFF_MAX_MS: u64 = 1_100;
 pub const SEAL_MS: u64 = 2_000;
 /// When writes have been paused for a hand-over for this long, its decision is late.
 pub const WRITE_PAUSE_MS: u64 = 100;
+/// The format level does not rise for this long after a member that kept it down has gone.
+pub const OLDER_MEMBER_MS: u64 = 600_000;
 /// From one `Hello`, report or `FetchTopology` to the next.
 pub const REPEAT_MS: u64 = 500;
 /// A joiner that was not heard for this long is forgotten.

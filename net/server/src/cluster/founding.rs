@@ -54,7 +54,11 @@ impl Founding {
         } else {
             u64::MAX
         };
-        now >= since.plus_ms(wait_ms_max.min(before * STAGGER_MS))
+        // A name may not have all its addresses yet, and one of the others may be in a cluster.
+        let is_one_name =
+            seeds.iter().any(|seed| seed.node == Some(self.own)) && self.named <= met.len();
+        let turn = before + u64::from(is_one_name);
+        now >= since.plus_ms(wait_ms_max.min(turn * STAGGER_MS))
     }
 
     fn is_founder(&self, seeds: &[Seed]) -> bool {
@@ -144,14 +148,16 @@ mod tests {
 
     #[test]
     fn all_nodes_behind_one_name_take_turns() {
-        assert!(founds_by_names(&[&[Some(7), Some(5), None]], &[6, 7], NOW));
+        let name = [Some(7), Some(5), None];
+        assert!(!founds_by_names(&[&name], &[6, 7], NOW));
+        assert!(founds_by_names(&[&name], &[6, 7], NOW.plus_ms(STAGGER_MS)));
         let (all, met) = ([1, 2, 3, 5].map(Some), [1, 2, 3]);
         assert!(!founds_by_names(
             &[&all],
             &met,
-            NOW.plus_ms(3 * STAGGER_MS - 1)
+            NOW.plus_ms(4 * STAGGER_MS - 1)
         ));
-        assert!(founds_by_names(&[&all], &met, NOW.plus_ms(3 * STAGGER_MS)));
+        assert!(founds_by_names(&[&all], &met, NOW.plus_ms(4 * STAGGER_MS)));
     }
 
     #[test]
