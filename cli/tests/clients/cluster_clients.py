@@ -16,6 +16,7 @@ import time
 from checks import check
 from cluster import NO_ANSWER, SLOTS, Cluster, slot_of
 from cluster_data import is_error
+from cluster_network import Network
 from harness import Skip, require, wait_until
 from redis_py import equal, raises
 
@@ -154,6 +155,26 @@ def redirections(context):
                 equal(link.call("ASKING"), b"OK")
                 sizes += link.call("DBSIZE")
         equal(sizes, len(keys), "DBSIZE of all nodes")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def ports_of_the_first_release(context):
+    """The first fulmar-client, which begins with READONLY and READWRITE, is sent to RESP ports; no other client is."""
+    first = [("READONLY",), ("READWRITE",)]
+    # A port that is configured would replace the RESP port. In a namespace, the default one is free.
+    with Cluster(context, 2, Network(), start=False, cluster_client_port=None) as cluster:
+        node, other = cluster.nodes
+        usual = node.client_port = other.client_port = node.port + 10_001
+        cluster.start()
+        key = cluster.key_of(other)
+        for greeting, port in (([], usual), (first, node.port), ([*first, ("CLIENT", "INFO")], usual),
+                               (first[:1], usual), ([("CLUSTER", "SLOTS"), *first], usual)):
+            with node.connect() as link:
+                for command in greeting:
+                    link.ok(*command)
+                link.ok("CLUSTER", "INFO")
+                equal({entry[2][1] for entry in link.ok("CLUSTER", "SLOTS")}, {port}, f"CLUSTER SLOTS after {greeting}")
+                equal(link.call("SET", key, "v"), f"MOVED {slot_of(key)} {other.host}:{port}", f"SET after {greeting}")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))

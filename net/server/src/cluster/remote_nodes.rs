@@ -350,7 +350,7 @@ impl<'n> RemoteNodes<'n> {
             let Some(slot) = slot.filter(|slot| view.is_owner_informed(slot.range())) else {
                 return Some(forward);
             };
-            let cluster = view.cluster_for(redirection.is_encrypted);
+            let cluster = view.cluster_for(redirection.ports);
             self.forwards
                 .refuse(&forward, &cluster.moved(slot.number()));
             return None;

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use fulmar_cluster::{Epoch, NodeId, RANGES_COUNT, Range, Topology};
 use fulmar_protocol::command::ClusterMap;
 use fulmar_protocol::resp::RespVersion;
-use fulmar_shard::session::ClusterView;
+use fulmar_shard::session::{ClusterView, MapPorts};
 
 use crate::locks::lock;
 
-/// The forms of the map: three commands, two versions of RESP, with and without TLS.
-const MAPS_COUNT: usize = 12;
+/// The forms of the map: three commands, two versions of RESP, three kinds of ports.
+const MAPS_COUNT: usize = 18;
 
 /// The node that executes the commands on a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +31,9 @@ pub(crate) enum Owner {
 pub(crate) struct View {
     /// The cluster as clients see it.
     pub(crate) cluster: Arc<ClusterView>,
-    /// The same for clients that use TLS.
+    /// The same with other ports.
     encrypted: OnceLock<ClusterView>,
+    with_resp_ports: OnceLock<ClusterView>,
     owners: Box<[Owner]>,
     /// By the members' index: the newest epoch that they are known to have applied; 0: none.
     informed: Box<[AtomicU64]>,
@@ -61,6 +62,7 @@ impl View {
         Self {
             cluster: Arc::new(cluster),
             encrypted: OnceLock::new(),
+            with_resp_ports: OnceLock::new(),
             owners,
             informed: informed(&topology, before),
             is_late: AtomicBool::new(false),
@@ -71,18 +73,20 @@ impl View {
     }
 
     /// The reply to CLUSTER SLOTS, SHARDS or NODES, which is rendered only once.
-    pub(crate) fn map(&self, map: ClusterMap, version: RespVersion, is_encrypted: bool) -> &[u8] {
-        let place = usize::from(version == RespVersion::Resp3) + 2 * usize::from(is_encrypted);
-        let rendered = &self.maps[map as usize * 4 + place];
-        rendered.get_or_init(|| self.cluster_for(is_encrypted).render(map, version).into())
+    pub(crate) fn map(&self, map: ClusterMap, version: RespVersion, ports: MapPorts) -> &[u8] {
+        let place = usize::from(version == RespVersion::Resp3) + 2 * ports as usize;
+        let rendered = &self.maps[map as usize * 6 + place];
+        rendered.get_or_init(|| self.cluster_for(ports).render(map, version).into())
     }
 
-    /// The cluster as seen by clients with or without TLS.
-    pub(crate) fn cluster_for(&self, is_encrypted: bool) -> &ClusterView {
-        match is_encrypted {
-            true => self.encrypted.get_or_init(|| self.cluster.encrypted()),
-            false => &self.cluster,
-        }
+    /// The cluster as seen by clients that are given these ports.
+    pub(crate) fn cluster_for(&self, ports: MapPorts) -> &ClusterView {
+        let other = match ports {
+            MapPorts::Usual => return &self.cluster,
+            MapPorts::Encrypted => &self.encrypted,
+            MapPorts::Resp => &self.with_resp_ports,
+        };
+        other.get_or_init(|| self.cluster.with_ports(ports))
     }
 
     pub(crate) fn own(&self) -> NodeId {
@@ -248,7 +252,7 @@ pub(super) mod tests {
     use fulmar_protocol::command::ClusterMap;
     use fulmar_protocol::resp::RespVersion;
 
-    use super::{CachedView, Owner, View, Views};
+    use super::{CachedView, MapPorts, Owner, View, Views};
 
     /// A view of `own` with this topology, in which all members are heard and act on it.
     pub(in crate::cluster) fn view_of(own: NodeId, topology: Topology) -> View {
@@ -351,9 +355,12 @@ pub(super) mod tests {
         let mut distinct = std::collections::BTreeSet::new();
         for map in [ClusterMap::Nodes, ClusterMap::Shards, ClusterMap::Slots] {
             for version in [RespVersion::Resp2, RespVersion::Resp3] {
-                let rendered = view.map(map, version, false);
+                let rendered = view.map(map, version, MapPorts::Usual);
                 assert_eq!(rendered, view.cluster.render(map, version));
-                assert!(std::ptr::eq(rendered, view.map(map, version, false)));
+                assert!(std::ptr::eq(
+                    rendered,
+                    view.map(map, version, MapPorts::Usual)
+                ));
                 distinct.insert(rendered.to_vec());
             }
         }

@@ -11,6 +11,7 @@ use fulmar_protocol::command::table::CommandId;
 use fulmar_protocol::command::{ClientFilter, ClientKind};
 use fulmar_protocol::resp::RespVersion;
 
+use super::cluster::FirstRelease;
 use super::{Endpoint, Tracking};
 use crate::Now;
 
@@ -88,6 +89,7 @@ pub struct ClientState {
     /// It asked for the cluster's map, or sent READONLY. So its commands on keys of other nodes are
     /// redirected, and its commands on all keys mean this node's keys only.
     pub is_cluster_client: bool,
+    pub(crate) first_release: FirstRelease,
     /// READONLY: replicas may answer its reads.
     pub is_readonly: bool,
     /// The number of replicas that have acknowledged all its writes: the reply to WAIT.
@@ -131,6 +133,7 @@ impl ClientState {
             endpoint: Endpoint::Primary,
             database: Database::FIRST,
             is_cluster_client: false,
+            first_release: FirstRelease::No,
             is_readonly: false,
             replicas_acknowledged: 0,
             is_closing: false,

@@ -15,6 +15,7 @@
 //! depend on nothing else, so [`ClusterView::render`] needs to run only once per view and version of RESP.
 
 mod endpoint;
+mod map_ports;
 mod maps;
 mod operate;
 mod report;
@@ -33,6 +34,8 @@ use crate::digests::parse_ranges;
 use crate::{Now, Shard};
 
 pub use endpoint::{Endpoint, EndpointId, MemberPorts, MemberView};
+pub(crate) use map_ports::FirstRelease;
+pub use map_ports::MapPorts;
 pub use operate::Operation;
 pub use status::{NodeLag, Progress};
 pub use view::{ClusterStatus, ClusterView};
@@ -88,8 +91,8 @@ pub(super) fn answer(
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
     let mut view = require(node)?;
-    if client.is_encrypted {
-        view = Arc::new(view.encrypted());
+    if client.map_ports() != MapPorts::Usual {
+        view = Arc::new(view.with_ports(client.map_ports()));
     }
     match *command {
         ClusterCommand::Map(map) => {

@@ -30,6 +30,8 @@ use crate::{Now, Outcome};
 pub use acl::{authenticate_by_certificate, permit, refusal};
 pub use buffer_limit::BufferLimit;
 pub use client::{ClientAddress, ClientState, Subscriptions};
+use cluster::FirstRelease;
+pub use cluster::MapPorts;
 pub use cluster::{
     ClusterStatus, ClusterView, Endpoint, EndpointId, Failover, MemberPorts, MemberView, NodeLag,
     Operation, Progress, SLOT_KEYS_MAX, visit_slot,
@@ -201,12 +203,18 @@ fn answer(
         }
         ConnectionCommand::ReadOnly => {
             cluster::require(node)?;
+            if !client.is_cluster_client && client.lib_name.is_empty() {
+                client.first_release = FirstRelease::SaidReadOnly;
+            }
             client.is_cluster_client = true;
             client.is_readonly = true;
             reply.ok();
         }
         ConnectionCommand::ReadWrite => {
             cluster::require(node)?;
+            if client.first_release == FirstRelease::SaidReadOnly {
+                client.first_release = FirstRelease::Yes;
+            }
             client.is_readonly = false;
             reply.ok();
         }
@@ -251,6 +259,7 @@ fn answer_client(
             reply.ok();
         }
         ClientCommand::Info => {
+            client.first_release = FirstRelease::No;
             let mut line = String::new();
             client.describe(now, &mut line);
             reply.verbatim(&line);

@@ -56,8 +56,7 @@ impl RespSession {
                 {
                     self.client.is_cluster_client = true;
                     let out = context.output.writer();
-                    let is_encrypted = self.client.is_encrypted;
-                    out.extend_from_slice(view.map(*map, version, is_encrypted));
+                    out.extend_from_slice(view.map(*map, version, self.client.map_ports()));
                     return Executed::Done;
                 }
                 if *command == ConnectionCommand::Reset {

@@ -14,7 +14,7 @@ use crate::cluster::{
     Redirection, Reply, Serving, SubCommand, Target, View, route_in_cluster, route_keys_in_cluster,
 };
 use crate::dispatch::Outcome;
-use crate::executor::{Admission, Call, Context, admit, forward, scan_cluster};
+use crate::executor::{Admission, Call, Context, admit, forward, refusal, scan_cluster};
 use crate::message::ReplyForm;
 use crate::pending::Pending;
 
@@ -51,7 +51,8 @@ impl RespSession {
                 return None;
             }
             Command::Connection(ConnectionCommand::Watch { .. }) => {
-                return self.watch_remote(spec, argv, chains, context);
+                let refused = self.refuse_for_now(spec, argv.args, chains, context);
+                return refused.or_else(|| self.watch_remote(spec, argv, chains, context));
             }
             Command::Connection(ConnectionCommand::PubSub(_)) if spec.has_shard_channels() => {
                 let error = self.refuse_shard_channels(spec, argv.args, context)?;
@@ -110,7 +111,7 @@ impl RespSession {
             ClusterRoute::Split | ClusterRoute::Broadcast => {
                 let view = view.clone();
                 self.note_writes(spec, argv.args, context);
-                Some(self.begin_gather(spec, argv, &view, context))
+                Some(self.begin_gather(spec, argv, &view, chains, context))
             }
         }
     }
@@ -158,10 +159,10 @@ impl RespSession {
 
     /// How its client is redirected; `None` if its commands are forwarded.
     pub(crate) fn redirection(&self) -> Option<Redirection> {
-        let is_encrypted = self.client.is_encrypted;
+        let ports = self.client.map_ports();
         self.client_mode()
             .is_cluster_aware
-            .then_some(Redirection { is_encrypted })
+            .then_some(Redirection { ports })
     }
 
     /// Whether other nodes still have to answer parts of a command.
@@ -171,7 +172,7 @@ impl RespSession {
 
     /// The redirection to the node that has a slot.
     pub(super) fn moved(&self, slot: u16, view: &View) -> CommandError {
-        view.cluster_for(self.client.is_encrypted).moved(slot)
+        view.cluster_for(self.client.map_ports()).moved(slot)
     }
 
     /// Handles WATCH if some keys are on other nodes; `None` if none are.
@@ -294,6 +295,7 @@ impl RespSession {
         spec: &'static CommandSpec,
         argv: &Argv<'_>,
         view: &View,
+        chains: &mut Vec<Option<StagedChain>>,
         context: &mut Context<'_, '_>,
     ) -> Outcome {
         if context.output.pending_count() > 0 {
@@ -311,8 +313,9 @@ impl RespSession {
         let own = parts.iter().find(|part| part.owner == Owner::Own);
         if let Some(own) = own {
             match execute_part(spec, &own.args, context) {
-                Some(reply) => gather.fill(own.part, Reply::Bytes(reply)),
-                None => return Outcome::Busy,
+                Ok(reply) => gather.fill(own.part, Reply::Bytes(reply)),
+                Err(None) => return Outcome::Busy,
+                Err(Some(error)) => return self.reject(Some(spec), &error, chains, context),
             };
         }
         send_parts(spec, &gather, &parts, context);
@@ -408,10 +411,10 @@ impl RespSession {
         gather.split_again(spec, &view, now, |gather, parts| {
             for own in parts.iter().filter(|part| part.owner == Owner::Own) {
                 match execute_part(spec, &own.args, context) {
-                    Some(reply) => {
+                    Ok(reply) => {
                         gather.fill(own.part, Reply::Bytes(reply));
                     }
-                    None => gather.put_unexecuted(own.part, pending(&own.args)),
+                    Err(_) => gather.put_unexecuted(own.part, pending(&own.args)),
                 }
             }
             send_parts(spec, gather, &parts, context);
@@ -466,13 +469,15 @@ pub(super) fn with_values<'a>(argv: &Argv<'a>, values: &'a [Vec<u8>]) -> Vec<&'a
     args
 }
 
-/// Executes this node's part of a command, and returns its reply in RESP2; `None` if it can't be executed
-/// now.
+/// Executes this node's part of a command, and returns its reply in RESP2.
+///
+/// # Errors
+/// It can't be executed now; with the error for the client if it should not wait any longer.
 fn execute_part(
     spec: &'static CommandSpec,
     args: &[&[u8]],
     context: &mut Context<'_, '_>,
-) -> Option<Vec<u8>> {
+) -> Result<Vec<u8>, Option<CommandError>> {
     let argv = Argv { args, staged: &[] };
     let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
         unreachable!("a part of a command that was parsed");
@@ -486,9 +491,10 @@ fn execute_part(
     };
     let (tokens, dispatcher) = (&mut *context.tokens, &mut *context.dispatcher);
     let shards = call.route(dispatcher).shards(tokens.shards_count());
-    call.take(&shards, tokens, dispatcher).ok()?;
+    call.take(&shards, tokens, dispatcher)
+        .map_err(|why| refusal(why, &shards, tokens, dispatcher))?;
     let mut reply = Vec::new();
     let mut sink = Encoder::new(&mut reply, RespVersion::Resp2);
     call.execute(tokens, dispatcher, &mut sink);
-    Some(reply)
+    Ok(reply)
 }

@@ -6,6 +6,7 @@ use fulmar_cluster::topology::REPLICAS_MAX;
 use fulmar_cluster::{Epoch, NodeId, Range, SLOTS_PER_RANGE, Topology};
 use fulmar_protocol::CommandError;
 
+use super::MapPorts;
 use super::status::Work;
 use super::{Endpoint, EndpointId, MemberView};
 
@@ -118,13 +119,18 @@ impl ClusterView {
         }
     }
 
-    /// The same cluster with the ports for TLS.
-    pub fn encrypted(&self) -> Self {
-        Self {
-            own_view: self.own_view.encrypted(),
-            members: self.members.iter().map(MemberView::encrypted).collect(),
-            ..self.clone()
+    /// The same cluster with other ports for clients.
+    #[must_use]
+    pub fn with_ports(&self, ports: MapPorts) -> Self {
+        let mut view = self.clone();
+        for member in view.members.iter_mut().chain([&mut view.own_view]) {
+            match ports {
+                MapPorts::Usual => {}
+                MapPorts::Encrypted => *member = member.encrypted(),
+                MapPorts::Resp => member.hide_client_port(),
+            }
         }
+        view
     }
 
     /// Reuses what an earlier view has computed for the same topology.
