@@ -100,6 +100,9 @@ pub(super) const RELAYED_HEARTBEATS_PER_SECOND: f64 = 40.0;
 pub(super) const GOSSIP_PER_SECOND: f64 = 15.0 + 4.0 + 2.0;
 pub(super) const GOSSIP_BYTES: f64 = 1_200.0 + 42.0;
 
+/// The highest planned use of a node's memory. The rest is for connections, and for what shards keep free while memory
+/// moves between them.
+pub(super) const MEMORY_SHARE_MAX: f64 = 0.95;
 /// The highest planned load of a core, so that queues stay short. This is a choice and not a measurement.
 pub(super) const CPU_SHARE_MAX: f64 = 0.5;
 /// The same for a node's network.

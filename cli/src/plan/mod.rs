@@ -128,10 +128,11 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     )?;
     writeln!(
         out,
-        "a node     {} for items, of {} in all; start it with --shards {}",
+        "a node     {} for items, of {} in all; start it with --shards {} --max-memory {}MiB",
         gib(plan.node_data_bytes),
         gib(load.node_bytes as f64),
-        load.node_cores
+        load.node_cores,
+        load.limit_bytes() >> 20
     )?;
     writeln!(
         out,
@@ -151,7 +152,7 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     row("primaries of a node", &|one| spread(one.primaries))?;
     row("copies of a node", &|one| spread(one.copies))?;
     row("items of a node", &|one| gib(one.data_bytes))?;
-    row("memory, fullest core", &|one| percent(one.memory_share))?;
+    row("memory, fullest node", &|one| percent(one.memory_share))?;
     row("CPU, busiest node's cores", &|one| percent(one.cpu_share))?;
     row("network: clients", &|one| megabits(one.client_bits))?;
     row("network: replication", &|one| {
@@ -163,8 +164,9 @@ fn write_report(load: &Load, plan: &Plan, out: &mut String) -> std::fmt::Result 
     row("network, in all", &|one| percent(one.network_share))?;
     writeln!(
         out,
-        "\nThe plan uses half of each core and half of the network bandwidth. It does not cover traffic that is\n\
-         concentrated on a few keys: a hot key is served by one core. docs/scale.md lists the assumptions."
+        "\nThe plan uses 95 % of the memory, and half of each core and of the network. It does not cover\n\
+         traffic that is concentrated on a few keys: a hot key is served by one core. docs/scale.md lists\n\
+         the assumptions."
     )
 }
 

@@ -1,9 +1,8 @@
 //! Computes how many nodes a load needs. Pure arithmetic; the data is in `measured.rs`.
 //!
-//! A number of nodes is enough if, without one of them (or without a whole zone), each node's cores have
-//! enough memory for all copies of their ranges, enough CPU for their operations, and enough network
-//! bandwidth. The number of ranges differs by at most one between nodes, and by more between the cores of a
-//! node.
+//! A number of nodes is enough if, without one of them (or without a whole zone), each node has enough memory
+//! for all copies of its ranges, enough CPU for their operations, and enough network bandwidth. The number of
+//! ranges differs by at most one between nodes. A node's cores share its memory by need.
 
 use super::measured as m;
 use super::measured::Cost;
@@ -78,7 +77,7 @@ pub(super) struct Usage {
     /// The minimum and maximum number of ranges per node: as primary, and in any role.
     pub(super) primaries: (u64, u64),
     pub(super) copies: (u64, u64),
-    /// The memory of items on the fullest node, and the usage of its fullest core.
+    /// The memory of items on the fullest node, and that as a share of what it can hold.
     pub(super) data_bytes: f64,
     pub(super) memory_share: f64,
     /// The load of the busiest core.
@@ -152,7 +151,7 @@ impl Load {
             return Some(Limit::Copies);
         }
         let usage = self.usage(nodes);
-        if usage.memory_share > 1.0 {
+        if usage.memory_share > m::MEMORY_SHARE_MAX {
             Some(Limit::Memory)
         } else if usage.cpu_share > m::CPU_SHARE_MAX {
             Some(Limit::Cpu)
@@ -168,8 +167,9 @@ impl Load {
         let dealt = |count: u64| (count / nodes, count.div_ceil(nodes));
         let (primaries, copies) = (dealt(m::RANGES), dealt(copies));
         let range_bytes = self.items() as f64 * self.item_bytes() / m::RANGES as f64;
-        let core_bytes = self.core_ranges(copies.1) * range_bytes;
-        let core_bytes_max = self.node_data_bytes() / self.node_cores as f64;
+        let data_bytes = copies.1 as f64 * range_bytes;
+        // No shard can outgrow its arena, however much memory the node has.
+        let core_share = self.core_ranges(copies.1) * range_bytes / m::SHARD_BYTES_MAX as f64;
         let (client_bits, replication_bits) = self.bits(nodes, primaries.1);
         let heartbeats = if nodes <= m::DIRECT_MEMBERS_MAX {
             (nodes - 1) as f64 * m::HEARTBEATS_PER_SECOND * m::HEARTBEAT_BYTES
@@ -186,8 +186,8 @@ impl Load {
         Usage {
             primaries,
             copies,
-            data_bytes: copies.1 as f64 * range_bytes,
-            memory_share: core_bytes / core_bytes_max,
+            data_bytes,
+            memory_share: core_share.max(data_bytes / self.node_data_bytes()),
             cpu_share: self.cpu_share(nodes, primaries.1, copies.1),
             client_bits,
             replication_bits,
@@ -224,13 +224,19 @@ impl Load {
         }
     }
 
-    /// A node's memory for items: the total minus the needs of the process and the log.
-    pub(super) fn node_data_bytes(&self) -> f64 {
+    /// A node's `--max-memory`: the total minus the needs of the process.
+    pub(super) fn limit_bytes(&self) -> u64 {
         let base = m::BASE_BYTES + self.node_cores * m::BASE_BYTES_PER_SHARD;
-        let shard = self.node_bytes.saturating_sub(base) as f64 / self.node_cores as f64;
+        let limit = self.node_bytes.saturating_sub(base);
+        limit.min(self.node_cores.saturating_mul(m::SHARD_BYTES_MAX))
+    }
+
+    /// A node's memory for items: its limit minus the log.
+    pub(super) fn node_data_bytes(&self) -> f64 {
+        let shard = self.limit_bytes() as f64 / self.node_cores as f64;
         let log = (shard * m::LOG_SHARE).min(m::LOG_BYTES_MAX);
         let log = if self.replicas > 0 { log } else { 0.0 };
-        (shard - log).min(m::SHARD_BYTES_MAX as f64) * self.node_cores as f64
+        (shard - log) * self.node_cores as f64
     }
 
     fn cost(&self) -> Cost {
@@ -322,12 +328,16 @@ mod tests {
         let plan = load.plan().expect("possible");
         assert_eq!(plan.decided_by, Limit::Memory);
         assert_eq!(plan.nodes_left, plan.nodes - 1);
-        assert!(plan.after_loss.memory_share <= 1.0);
-        assert!(load.usage(plan.nodes_left - 1).memory_share > 1.0);
+        assert!(plan.after_loss.memory_share <= 0.95);
+        assert!(load.usage(plan.nodes_left - 1).memory_share > 0.95);
         assert!(plan.whole.memory_share <= plan.after_loss.memory_share);
-        // Two copies of 947 million items of about 1.18 KB need 36 nodes of 60.7 GiB if perfectly balanced.
+        // Two copies of 947 million items of about 1.18 KB fill 35 nodes of 60.7 GiB to the brim.
         assert_eq!(plan.items, 946_969_697);
-        assert!((44..=56).contains(&plan.nodes), "{}", plan.nodes);
+        assert_eq!(plan.nodes, 38);
+        let with_cores = |node_cores| Load { node_cores, ..load }.plan().expect("possible").nodes;
+        assert_eq!([4, 16].map(with_cores), [38, 38]);
+        // Half of the node is all that one shard can hold.
+        assert!(with_cores(2) > 38);
         let one_core = Load {
             node_cores: 1,
             node_bytes: 8 * GIB,
