@@ -1,6 +1,6 @@
 //! Logging to stderr: one line of text or one JSON object per event.
 
-use std::io::{IsTerminal, stderr};
+use std::io::{self, IsTerminal, Write, stderr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{env, panic};
 
@@ -74,11 +74,39 @@ pub(crate) struct Log {
     level: Mutex<LogLevel>,
 }
 
+/// Writes each event to stderr as one line, so that no text of a client can pass for an event of its own.
+struct OneLine;
+
+impl Write for OneLine {
+    /// Is given a whole event.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let mut line = String::with_capacity(event.len());
+        let text = String::from_utf8_lossy(event);
+        for character in text.strip_suffix('\n').unwrap_or(&text).chars() {
+            match character {
+                '\n' => line.push_str("\\n"),
+                '\r' => line.push_str("\\r"),
+                // Some readers end a line at these too. The form is valid in JSON.
+                '\x0b' | '\x0c' | '\u{85}' | '\u{2028}' | '\u{2029}' => {
+                    line.push_str(&format!("\\u{:04x}", u32::from(character)));
+                }
+                _ => line.push(character),
+            }
+        }
+        line.push('\n');
+        stderr().write_all(line.as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Starts to log.
 pub(crate) fn start(format: Format, level: LogLevel) -> Arc<Log> {
     let (filter, handle) = reload::Layer::new(filter(level));
     let events = fmt::layer()
-        .with_writer(stderr)
+        .with_writer(|| OneLine)
         .with_ansi(stderr().is_terminal())
         // Otherwise a failed write is reported on stderr, which panics if stderr is a closed terminal.
         .log_internal_errors(false);

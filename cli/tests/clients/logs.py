@@ -1,6 +1,7 @@
 """The log: its formats, its levels, and how they change while the server runs."""
 
 import datetime
+import functools
 import json
 import os
 import signal
@@ -10,9 +11,10 @@ import time
 from typing import Any
 
 from checks import Context, check, running
-from harness import START_SECONDS_MAX, Server, free_port, require, wait_until
+from harness import START_SECONDS_MAX, Server, free_port, fulmar_command, require, wait_until
 from listening import config, reload, serving
 from resp import Connection
+from tls import listens
 
 
 def objects(server: Server) -> list[dict[str, Any]]:
@@ -36,6 +38,26 @@ def json_lines(context: Context) -> None:
     failed = Server.spawn([*command, "1KiB"])
     require(failed.wait(10) == 1, "a start that cannot be")
     require([line["level"] for line in objects(failed)] == ["ERROR"], failed.output("stderr"))
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def one_line_an_event(context: Context) -> None:
+    """A line break in the text of redis.log begins no line in the log."""
+    texts = [f"begun{end}ERROR forged" for end in ("\n", "\r", "\r\n", "\u2028")]
+    for form in ("text", "json"):
+        port = free_port()
+        command = fulmar_command(context.server, {"port": port, "max_memory": "64MiB", "log_format": form})
+        with running(Server.spawn(command)) as server:
+            wait_until(functools.partial(listens, port), START_SECONDS_MAX, "it listens")
+            with Connection(port) as link:
+                for text in (*texts, "the last"):
+                    link.ok("EVAL", "redis.log(redis.LOG_WARNING, ARGV[1])", 0, text.encode())
+            wait_until(lambda: "the last" in server.output("stderr"), 5, "it is logged")
+            lines = [line for line in server.output("stderr").splitlines() if "forged" in line]
+            require(len(lines) == len(texts) and all("begun" in line for line in lines), f"{form}: {lines}")
+            if form == "json":
+                messages = [json.loads(line)["message"] for line in lines]
+                require(all(map(str.endswith, messages, texts)), messages)
 
 
 @check(timeout=60, shards=(1,), only="fulmar")
