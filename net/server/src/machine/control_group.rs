@@ -48,10 +48,16 @@ impl Limits {
     /// The lowest limits in the files of these folders.
     fn read(folders: &[PathBuf], read: impl Fn(&Path) -> Option<String>) -> Self {
         let memory_bytes = |folder: &PathBuf| {
+            // In version 1 this has the limits of groups around it too, even if their folders are hidden.
+            let stat = read(&folder.join("memory.stat")).unwrap_or_default();
+            let inherited = stat
+                .lines()
+                .find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
             ["memory.max", "memory.high", "memory.limit_in_bytes"]
                 .into_iter()
                 // "max" is not a number, and means no limit.
                 .filter_map(|name| read(&folder.join(name))?.trim().parse().ok())
+                .chain(inherited.and_then(|bytes| bytes.parse().ok()))
                 .min()
         };
         let cpu_quota = |folder: &PathBuf| {
@@ -167,6 +173,21 @@ mod tests {
             let is_it = |(name, _): &&(&str, &str)| Path::new(name) == path;
             Some(files.iter().find(is_it)?.1.to_owned())
         })
+    }
+
+    #[test]
+    fn a_hidden_parent_of_version_1_counts() {
+        let files = [
+            (
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "9223372036854771712\n",
+            ),
+            (
+                "/sys/fs/cgroup/memory/memory.stat",
+                "rss 4096\nhierarchical_memory_limit 1073741824\nhierarchical_memsw_limit 1\n",
+            ),
+        ];
+        assert_eq!(limits("", "", &files).memory_bytes, Some(GIB));
     }
 
     fn allowed(memory_bytes: u64, cpu_quota: f64) -> Limits {
