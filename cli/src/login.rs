@@ -1,6 +1,5 @@
 //! The user, password and TLS settings of a tool, from flags, the environment or a URL.
 
-use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -36,13 +35,6 @@ pub(crate) struct Login {
         requires = "tls_cert_file"
     )]
     pub(crate) tls_key_file: Option<PathBuf>,
-}
-
-/// The certificates and the key for TLS, in PEM.
-#[derive(Clone, Debug)]
-pub(crate) struct Certificates {
-    pub(crate) authorities: Vec<u8>,
-    pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Login {
@@ -90,24 +82,6 @@ impl Login {
         let user = self.user.as_deref().unwrap_or("default");
         self.password.as_deref().map(|password| (user, password))
     }
-
-    /// The certificates, if TLS is used.
-    pub(crate) fn certificates(&self) -> Result<Option<Certificates>, String> {
-        if !self.tls {
-            return Ok(None);
-        }
-        let read = |path: &PathBuf| {
-            fs::read(path).map_err(|error| format!("{path}: {error}", path = path.display()))
-        };
-        let authorities = self.tls_ca_cert_file.as_ref();
-        let authorities = authorities.ok_or("TLS needs --tls-ca-cert-file")?;
-        let identity = self.tls_cert_file.as_ref().zip(self.tls_key_file.as_ref());
-        let identity = identity.map(|(own, key)| Ok::<_, String>((read(own)?, read(key)?)));
-        Ok(Some(Certificates {
-            authorities: read(authorities)?,
-            identity: identity.transpose()?,
-        }))
-    }
 }
 
 /// The URL without its password, for messages.
@@ -132,7 +106,7 @@ mod tests {
             .expect("a URL");
         assert_eq!(address, "[::1]:7");
         assert_eq!(login.credentials(), Some(("ann", "a@b")));
-        assert!(login.tls && login.certificates().is_err(), "no authority");
+        assert!(login.tls);
         login.take_from("redis://:pw@node").expect("a URL");
         assert_eq!(login.credentials(), Some(("default", "pw")));
         login.take_from("redis://node/3").expect_err("a database");

@@ -11,14 +11,16 @@ mod plan;
 mod settings;
 mod size;
 
+use std::env;
 use std::error::Error;
+use std::ffi::OsString;
 use std::io::{Write, stdout};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use fulmar_server::machine::Granted;
 use fulmar_server::{Server, Shutdown, Summary, Unsaved};
@@ -63,8 +65,36 @@ enum Command {
     },
 }
 
+impl Arguments {
+    /// Parses a command line and the environment, or exits.
+    fn read(words: impl IntoIterator<Item = OsString>) -> Self {
+        let serve = |serve: clap::Command| serve.mut_args(ignore_service_link);
+        let matches = Self::command()
+            .mut_subcommand("serve", serve)
+            .get_matches_from(words);
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
+}
+
+/// Kubernetes and Docker set `NAME_PORT=tcp://...` for each service that a container can reach. That is no setting.
+fn ignore_service_link(flag: Arg) -> Arg {
+    let name = flag.get_env().and_then(|name| name.to_str());
+    let value = name
+        .filter(|name| name.ends_with("_PORT"))
+        .and_then(|name| env::var(name).ok());
+    let is_link = |value: String| {
+        ["tcp://", "udp://", "sctp://"]
+            .iter()
+            .any(|scheme| value.starts_with(scheme))
+    };
+    match value.is_some_and(is_link) {
+        true => flag.env(None),
+        false => flag,
+    }
+}
+
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = Arguments::read(env::args_os());
     if let Err(error) = hidden::hide_arguments(&["--requirepass", "--password"]) {
         eprintln!(
             "fulmar: other users can see the password in the process list ({error}); give it in a file"
@@ -99,7 +129,7 @@ fn main() -> ExitCode {
 
 /// The settings of a server that is started without flags.
 fn environment() -> Settings {
-    match Arguments::parse_from(["fulmar", "serve"]).command {
+    match Arguments::read(["fulmar", "serve"].map(OsString::from)).command {
         Some(Command::Serve(settings)) => *settings,
         _ => Settings::default(),
     }
@@ -113,6 +143,7 @@ fn serve(
 ) -> Result<Option<Unsaved>, Box<dyn Error>> {
     let config = started.resolve();
     let mut config = config.map_err(|error| settings.locate(error))?;
+    started.warn_of_padded_password();
     config.file = settings.file()?;
     config.log = Some(log.clone());
     let mut reloader = Reloader::new(settings, started)?;

@@ -14,6 +14,9 @@ pub(crate) struct Arguments {
     /// RESP address of the server [default: that of a server started with the same environment variables]
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<String>,
+    /// Also fail while a cluster node is not ready for clients, like /-/readyz
+    #[arg(long)]
+    ready: bool,
     /// Without --node, the password and TLS files default to the server's own
     #[command(flatten)]
     login: Login,
@@ -23,8 +26,8 @@ pub(crate) struct Arguments {
 /// would use.
 pub(crate) fn run(arguments: &Arguments, environment: fn() -> Settings) -> ExitCode {
     match ping(arguments, environment) {
-        Ok(()) => {
-            println!("PONG");
+        Ok(line) => {
+            println!("{line}");
             ExitCode::SUCCESS
         }
         Err(error) => {
@@ -34,19 +37,42 @@ pub(crate) fn run(arguments: &Arguments, environment: fn() -> Settings) -> ExitC
     }
 }
 
-fn ping(arguments: &Arguments, environment: fn() -> Settings) -> Result<(), Box<dyn Error>> {
+fn ping(
+    arguments: &Arguments,
+    environment: fn() -> Settings,
+) -> Result<&'static str, Box<dyn Error>> {
     let mut login = arguments.login.clone();
-    let address = match &arguments.node {
+    let (address, own) = match &arguments.node {
         // The password of the local server must not be sent to another one.
-        Some(node) => node.clone(),
+        Some(node) => (node.clone(), None),
         None => {
             let settings = environment().with_file()?;
             if login.password.is_none() {
                 login.password = settings.password_text()?;
             }
-            settings.encrypt_local(&mut login);
-            settings.local_address()?.to_string()
+            let own = settings.encrypt_local(&mut login).cloned();
+            (settings.local_address()?.to_string(), own)
         }
     };
-    Ok(Node::connect(&address, &login)?.ping()?)
+    let pinged = Node::connect_to(&address, &login, own.as_ref()).and_then(|mut node| {
+        node.ping()?;
+        match arguments.ready {
+            true => node.why_not_ready(),
+            false => Ok(None),
+        }
+    });
+    match pinged {
+        Ok(None) => Ok("PONG"),
+        Ok(Some(why)) => Err(format!("{address} is not ready: {why}").into()),
+        // A certificate may be for servers only. Then the handshake is all that can be checked with it.
+        Err(error)
+            if error.is_certificate_refused()
+                && !arguments.ready
+                && own.is_some()
+                && own == login.tls_cert_file =>
+        {
+            Ok("the server answers, but takes its own certificate from no client")
+        }
+        Err(error) => Err(error.into()),
+    }
 }

@@ -5,6 +5,7 @@
 mod cluster;
 pub(crate) mod defaults;
 mod file;
+mod parameters;
 mod password;
 mod permissions;
 mod reload;
@@ -182,6 +183,48 @@ pub(crate) struct Settings {
     /// copies [default: 250]
     #[arg(long, value_name = "MS", env = "FULMAR_HOT_COPY_MS")]
     hot_copy_ms: Option<u16>,
+    /// Disconnect clients that have been idle this long; 0 means never [default: 0]
+    #[arg(long, value_name = "SECONDS", env = "FULMAR_TIMEOUT")]
+    timeout: Option<i64>,
+    /// Publish keyspace events of these classes, such as Ex, as in Redis [default: no events]
+    #[arg(long, value_name = "CLASSES", env = "FULMAR_NOTIFY_KEYSPACE_EVENTS")]
+    notify_keyspace_events: Option<String>,
+    /// Add commands that take this long to SLOWLOG; -1 disables it [default: 10000]
+    #[arg(
+        long,
+        value_name = "MICROSECONDS",
+        env = "FULMAR_SLOWLOG_LOG_SLOWER_THAN",
+        allow_negative_numbers = true
+    )]
+    slowlog_log_slower_than: Option<i64>,
+    /// Number of entries in SLOWLOG, at most 10000 [default: 128]
+    #[arg(long, value_name = "N", env = "FULMAR_SLOWLOG_MAX_LEN")]
+    slowlog_max_len: Option<i64>,
+    /// Record events that take this long for LATENCY; 0 disables it [default: 0]
+    #[arg(long, value_name = "MS", env = "FULMAR_LATENCY_MONITOR_THRESHOLD")]
+    latency_monitor_threshold: Option<i64>,
+    /// Answer BUSY once a script has held the needed shards this long; 0 means never [default: 5000]
+    #[arg(
+        long,
+        value_name = "MS",
+        env = "FULMAR_BUSY_REPLY_THRESHOLD",
+        alias = "lua-time-limit"
+    )]
+    #[serde(alias = "lua_time_limit")]
+    busy_reply_threshold: Option<i64>,
+    /// End scripts that run this long; 0 means never [default: 30000]
+    #[arg(long, value_name = "MS", env = "FULMAR_SCRIPT_TIME_LIMIT")]
+    script_time_limit: Option<i64>,
+    /// Number of keys tracked for client-side caching; 0 means no limit [default: 1000000]
+    #[arg(long, value_name = "N", env = "FULMAR_TRACKING_TABLE_MAX_KEYS")]
+    tracking_table_max_keys: Option<i64>,
+    /// Disconnect a subscriber that is HARD behind, or SOFT for SECONDS [default: "32mb 8mb 60"]
+    #[arg(
+        long,
+        value_name = "HARD SOFT SECONDS",
+        env = "FULMAR_PUBSUB_OUTPUT_BUFFER_LIMIT"
+    )]
+    pubsub_output_buffer_limit: Option<String>,
     /// Log format [default: text]
     #[arg(
         long,
@@ -366,6 +409,12 @@ pub(crate) enum SettingsError {
     DatabasesCount(u8),
     #[error("--hot-copy-ms {0}: must be at most {HOT_COPY_MS_MAX}")]
     HotCopyMs(u16),
+    #[error("--{flag} {value}: {reason}")]
+    Parameter {
+        flag: String,
+        value: String,
+        reason: &'static str,
+    },
     #[error("--maxclients must be at least 1")]
     NoClients,
     /// The password is missing or invalid.
@@ -406,6 +455,7 @@ impl Settings {
             password,
             eviction,
             memory_max: _,
+            parameters,
         } = settings.tunable()?;
         let value_size = settings
             .max_value_size
@@ -455,6 +505,7 @@ impl Settings {
             hot_key_rps,
             hot_copy_ms,
             eviction,
+            parameters: parameters.into_values().collect(),
             file: None,
             log: None,
         })
@@ -537,6 +588,7 @@ impl Settings {
             log_level: log::level(self.log_level),
             password: self.password()?,
             memory_max: self.max_memory,
+            parameters: self.parameters()?,
             eviction: self.eviction.map(Eviction::from).unwrap_or_default(),
         })
     }
@@ -596,6 +648,23 @@ impl Settings {
             eviction: self.eviction.or(file.eviction),
             hot_key_rps: self.hot_key_rps.or(file.hot_key_rps),
             hot_copy_ms: self.hot_copy_ms.or(file.hot_copy_ms),
+            timeout: self.timeout.or(file.timeout),
+            notify_keyspace_events: self.notify_keyspace_events.or(file.notify_keyspace_events),
+            slowlog_log_slower_than: self
+                .slowlog_log_slower_than
+                .or(file.slowlog_log_slower_than),
+            slowlog_max_len: self.slowlog_max_len.or(file.slowlog_max_len),
+            latency_monitor_threshold: self
+                .latency_monitor_threshold
+                .or(file.latency_monitor_threshold),
+            busy_reply_threshold: self.busy_reply_threshold.or(file.busy_reply_threshold),
+            script_time_limit: self.script_time_limit.or(file.script_time_limit),
+            tracking_table_max_keys: self
+                .tracking_table_max_keys
+                .or(file.tracking_table_max_keys),
+            pubsub_output_buffer_limit: self
+                .pubsub_output_buffer_limit
+                .or(file.pubsub_output_buffer_limit),
             log_format: self.log_format.or(file.log_format),
             log_level: self.log_level.or(file.log_level),
             cluster: self.cluster || file.cluster,

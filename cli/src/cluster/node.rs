@@ -1,12 +1,18 @@
 //! A RESP client for one node.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::io::{self, BufRead, Read, Write};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Client, ClientTlsConfig, Connection, FromRedisValue, RedisError, TlsCertificates};
+use fulmar_server::{ServerCheck, TlsClient};
+use redis::{FromRedisValue, Parser, RedisError};
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, ClientConnection, StreamOwned};
 
 use super::status::Status;
-use crate::login::{Certificates, Login};
+use crate::login::Login;
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The reply timeout. Digests of many items are slow to compute.
@@ -26,6 +32,14 @@ pub(crate) enum NodeError {
     /// The node is unreachable, or the connection was closed.
     #[error("{address}: {error}")]
     Connection { address: String, error: RedisError },
+    /// The node refuses this side's certificate, or wants one.
+    #[error(
+        "{address} refuses the client's certificate ({alert:?}); give one for clientAuth in --tls-cert-file and --tls-key-file"
+    )]
+    Certificate {
+        address: String,
+        alert: AlertDescription,
+    },
     /// The node replied with an error.
     #[error("{address} refuses: {text}")]
     Refused { address: String, text: String },
@@ -34,68 +48,82 @@ pub(crate) enum NodeError {
     Unknown(String),
     /// Signals can't be caught.
     #[error("cannot wait for signals: {0}")]
-    Signals(std::io::Error),
+    Signals(io::Error),
 }
+
+impl NodeError {
+    /// Whether the node has answered a TLS handshake, and refuses this side's certificate.
+    pub(crate) fn is_certificate_refused(&self) -> bool {
+        matches!(self, Self::Certificate { .. })
+    }
+
+    fn of(address: &str, error: io::Error) -> Self {
+        let address = address.to_owned();
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        match cause {
+            Some(&rustls::Error::AlertReceived(
+                alert @ (AlertDescription::BadCertificate
+                | AlertDescription::UnsupportedCertificate
+                | AlertDescription::CertificateUnknown
+                | AlertDescription::CertificateRequired
+                | AlertDescription::UnknownCA),
+            )) => Self::Certificate { address, alert },
+            _ => Self::Connection {
+                address,
+                error: error.into(),
+            },
+        }
+    }
+}
+
+trait Stream: Read + Write {}
+
+impl<T: Read + Write> Stream for T {}
 
 /// A connection to one node.
 pub(crate) struct Node {
     address: String,
     login: Login,
-    connection: Connection,
+    socket: TcpStream,
+    stream: io::BufReader<Box<dyn Stream>>,
+    parser: Parser,
 }
 
 impl Node {
     pub(crate) fn connect(address: &str, login: &Login) -> Result<Self, NodeError> {
+        Self::connect_to(address, login, None)
+    }
+
+    /// Like `connect`. With TLS, a server that has the certificate in `own` is accepted under any name.
+    pub(crate) fn connect_to(
+        address: &str,
+        login: &Login,
+        own: Option<&PathBuf>,
+    ) -> Result<Self, NodeError> {
         let mut login = login.clone();
         let address = &login.take_from(address).map_err(NodeError::Login)?;
-        let wrong = || NodeError::Address(address.clone());
-        let mut found = address.to_socket_addrs().map_err(|_| wrong())?;
-        let found: SocketAddr = found.next().ok_or_else(wrong)?;
-        let failed = |error| NodeError::Connection {
-            address: address.clone(),
-            error,
-        };
-        let client = match login.certificates().map_err(NodeError::Login)? {
-            None => Client::open((found.ip().to_string(), found.port())),
-            Some(Certificates {
-                authorities,
-                identity,
-            }) => {
-                let client_tls = identity.map(|(client_cert, client_key)| ClientTlsConfig {
-                    client_cert,
-                    client_key,
-                });
-                let certificates = TlsCertificates {
-                    client_tls,
-                    root_cert: Some(authorities),
-                };
-                Client::build_with_tls(format!("rediss://{address}"), certificates)
-            }
-        };
-        let client = client.map_err(failed)?;
-        let connection = client
-            .get_connection_with_timeout(CONNECT_MAX)
-            .map_err(failed)?;
-        connection
-            .set_read_timeout(Some(REPLY_MAX))
-            .map_err(failed)?;
-        connection
-            .set_write_timeout(Some(REPLY_MAX))
-            .map_err(failed)?;
+        let tls = login
+            .tls
+            .then(|| begin_tls(address, &login, own))
+            .transpose()?;
+        let found = address.to_socket_addrs();
+        let found = found.map_err(|_| NodeError::Address(address.clone()))?;
+        let failed = |error| NodeError::of(address, error);
+        let socket = connect_any(found).map_err(failed)?;
+        let clone = socket.try_clone().map_err(failed)?;
         let mut node = Self {
             address: address.clone(),
             login: login.clone(),
-            connection,
+            socket,
+            stream: io::BufReader::new(match tls {
+                Some(tls) => Box::new(StreamOwned::new(tls, clone)),
+                None => Box::new(clone),
+            }),
+            parser: Parser::new(),
         };
         if let Some((user, password)) = login.credentials() {
             // Nodes of 0.1.0 know HELLO, but not AUTH.
-            node.query::<()>(
-                redis::cmd("HELLO")
-                    .arg(2)
-                    .arg("AUTH")
-                    .arg(user)
-                    .arg(password),
-            )?;
+            node.query::<()>(&["HELLO", "2", "AUTH", user, password], PONG_MAX)?;
         }
         Ok(node)
     }
@@ -111,27 +139,47 @@ impl Node {
 
     /// Whether the node answers promptly.
     pub(crate) fn ping(&mut self) -> Result<(), NodeError> {
-        let limited = self.connection.set_read_timeout(Some(PONG_MAX));
-        limited.map_err(|error| NodeError::Connection {
-            address: self.address.clone(),
-            error,
-        })?;
-        self.query(&redis::cmd("PING"))
+        self.query(&["PING"], PONG_MAX)
+    }
+
+    /// Why the node is not ready for clients; `None` if it is.
+    pub(crate) fn why_not_ready(&mut self) -> Result<Option<String>, NodeError> {
+        let text: String = match self.query(&["CLUSTER", "STATUS"], PONG_MAX) {
+            Err(NodeError::Refused { text, .. }) if text.contains("cluster support disabled") => {
+                return Ok(None);
+            }
+            text => text?,
+        };
+        let status = self.read_status(&text)?;
+        let otherwise = if status.draining {
+            "draining"
+        } else {
+            "filling copies"
+        };
+        Ok((!status.ready).then(|| status.waiting_for.unwrap_or_else(|| otherwise.into())))
     }
 
     /// Sends CLUSTER with these arguments.
     pub(super) fn ask<T: FromRedisValue>(&mut self, words: &[&str]) -> Result<T, NodeError> {
-        let mut command = redis::cmd("CLUSTER");
-        words.iter().for_each(|word| {
-            command.arg(*word);
-        });
-        self.query(&command)
+        self.query(&[&["CLUSTER"], words].concat(), REPLY_MAX)
     }
 
-    fn query<T: FromRedisValue>(&mut self, command: &redis::Cmd) -> Result<T, NodeError> {
-        command.query(&mut self.connection).map_err(|error| {
-            let address = self.address.clone();
-            match (error.code(), error.detail()) {
+    fn query<T: FromRedisValue>(&mut self, words: &[&str], wait: Duration) -> Result<T, NodeError> {
+        let command = redis::Cmd::new().arg(words).get_packed_command();
+        let mut exchange = || {
+            self.socket.set_read_timeout(Some(wait))?;
+            self.socket.set_write_timeout(Some(wait))?;
+            self.stream.get_mut().write_all(&command)?;
+            self.stream.get_mut().flush()?;
+            // The parser would hide the cause of an error.
+            self.stream.fill_buf().map(drop)
+        };
+        exchange().map_err(|error| NodeError::of(&self.address, error))?;
+        let address = self.address.clone();
+        let reply = self.parser.parse_value(&mut self.stream);
+        match reply.and_then(redis::Value::extract_error) {
+            Ok(value) => T::from_redis_value(value).map_err(|_| NodeError::Unknown(address)),
+            Err(error) => Err(match (error.code(), error.detail()) {
                 (Some(code), detail) => NodeError::Refused {
                     address,
                     text: format!("{code} {}", detail.unwrap_or_default()),
@@ -140,8 +188,8 @@ impl Node {
                     NodeError::Connection { address, error }
                 }
                 _ => NodeError::Unknown(address),
-            }
-        })
+            }),
+        }
     }
 
     pub(super) fn status_text(&mut self) -> Result<String, NodeError> {
@@ -156,4 +204,38 @@ impl Node {
         let text = self.status_text()?;
         self.read_status(&text)
     }
+}
+
+/// Connects to the first of a name's addresses that answers.
+fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+    let mut result = Err(io::ErrorKind::NotFound.into());
+    for address in addresses {
+        result = result.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_MAX));
+    }
+    result
+}
+
+fn begin_tls(
+    address: &str,
+    login: &Login,
+    own: Option<&PathBuf>,
+) -> Result<ClientConnection, NodeError> {
+    let client = TlsClient {
+        authority: login.tls_ca_cert_file.as_deref(),
+        identity: login
+            .tls_cert_file
+            .as_deref()
+            .zip(login.tls_key_file.as_deref()),
+        server: own.map_or(ServerCheck::Name, |own| ServerCheck::Own(own)),
+    };
+    let config = client
+        .config()
+        .map_err(|error| NodeError::Login(error.to_string()))?;
+    let host = address
+        .rsplit_once(':')
+        .map(|(host, _)| host.trim_matches(['[', ']']));
+    let name = host.and_then(|host| ServerName::try_from(host.to_owned()).ok());
+    let name = name.ok_or_else(|| NodeError::Address(address.to_owned()))?;
+    ClientConnection::new(Arc::new(config), name)
+        .map_err(|error| NodeError::Login(error.to_string()))
 }

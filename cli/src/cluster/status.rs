@@ -23,6 +23,7 @@ pub(super) struct Status {
     pub(super) shortage: Shortage,
     pub(super) lost_ranges: u64,
     pub(super) lag: Vec<Lag>,
+    pub(super) ready: bool,
     /// Older nodes report none of the following.
     pub(super) waiting_for: Option<String>,
     pub(super) format_level: Option<u8>,
@@ -297,6 +298,7 @@ pub(super) mod tests {
                 zones: 0,
             },
             lost_ranges: 0,
+            ready: true,
             waiting_for: None,
             format_level: None,
             writes_behind: 0,

@@ -1,7 +1,8 @@
 //! The configuration of a run: the flags are combined and checked before anything is opened.
 
 use crate::args::{Args, Ratio};
-use crate::login::{Certificates, Login};
+use crate::certificates::Certificates;
+use crate::login::Login;
 use crate::units::{grouped, nanos};
 use crate::wire::{Operation, Protocol, Requests, Ttl};
 use crate::workload::{KEY_BYTES_MAX, KeyChooser, KeyFormat, Rate, Values};

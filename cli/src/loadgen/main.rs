@@ -13,6 +13,7 @@
 //! sockets, clocks and threads. The only workspace crate that loadgen uses is the client library.
 
 mod args;
+mod certificates;
 mod config;
 mod drive;
 #[path = "../hidden.rs"]

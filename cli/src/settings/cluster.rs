@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use fulmar_server::{ClusterConfig, Endpoint, FormatLevel, Minority, ZONE_BYTES_MAX, Zone};
+use fulmar_server::{
+    ClusterConfig, Endpoint, FormatLevel, Minority, ZONE_BYTES_MAX, Zone, access_advice,
+};
 
 use super::{MinorityMode, Settings};
 
@@ -46,7 +48,7 @@ pub(crate) enum ClusterSettingsError {
     Zone(String),
     #[error("--weight {0}: must be from 1 to 65535")]
     Weight(u16),
-    #[error("cannot read the secret {path}: {error}", path = path.display())]
+    #[error("cannot read the secret {path}: {error}{advice}", path = path.display(), advice = access_advice(path, error))]
     Secret { path: PathBuf, error: io::Error },
 }
 

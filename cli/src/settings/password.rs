@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use fulmar_server::Password;
+use fulmar_server::{Password, access_advice};
 use serde::{Deserialize, Serialize};
 
 use super::Settings;
@@ -38,7 +38,7 @@ impl fmt::Debug for Secret {
 pub(crate) enum PasswordError {
     #[error("--requirepass-file: conflicts with --requirepass; use only one of them")]
     Both,
-    #[error("--requirepass-file {path}: {error}", path = path.display())]
+    #[error("--requirepass-file {path}: {error}{advice}", path = path.display(), advice = access_advice(path, error))]
     File { path: PathBuf, error: io::Error },
     /// If the file were empty, the server would have no password.
     #[error("--requirepass-file {path}: it must have one line of at most {BYTES_MAX} bytes", path = path.display())]
@@ -67,6 +67,18 @@ impl Settings {
             return Err(PasswordError::NoPassword { path });
         }
         Ok(Some(line.to_owned()))
+    }
+
+    /// Warns of a password file whose line begins or ends with a space. Nobody sees it, but clients must send it.
+    pub(crate) fn warn_of_padded_password(&self) {
+        if let (Some(path), Ok(Some(text))) = (&self.requirepass_file, self.password_text())
+            && text.trim() != text
+        {
+            tracing::warn!(
+                "the password in {} begins or ends with a space, which clients must send too",
+                path.display()
+            );
+        }
     }
 
     pub(super) fn password(&self) -> Result<Option<Password>, PasswordError> {

@@ -1,10 +1,12 @@
 //! Reloads the configuration file while the server runs.
 
+use std::collections::BTreeMap;
 use std::mem;
 
-use fulmar_server::{Eviction, LogLevel, Password, Tuner};
+use fulmar_server::{ConfigChange, Eviction, LogLevel, Password, Tuner};
 use serde_json::{Map, Value};
 
+use super::parameters::PARAMETERS;
 use super::{Settings, SettingsError};
 use crate::size::Size;
 
@@ -20,6 +22,7 @@ pub(super) struct Tunable {
     /// `None`: the machine's limit, which is detected only at startup.
     pub(super) memory_max: Option<Size>,
     pub(super) eviction: Eviction,
+    pub(super) parameters: BTreeMap<&'static str, ConfigChange>,
 }
 
 /// The names of the tunable settings in the file.
@@ -95,6 +98,7 @@ impl Reloader {
     fn read(&self) -> Result<(Tunable, Vec<String>), SettingsError> {
         let settings = self.given.with_file()?;
         let tunable = settings.tunable()?;
+        settings.warn_of_padded_password();
         let fixed = differing(&self.started, &settings);
         // The next start must not fail either.
         settings.resolve()?;
@@ -146,6 +150,19 @@ fn apply(before: &Tunable, now: &Tunable, server: &Tuner) -> Vec<String> {
         let (before, now) = (before.eviction.name(), now.eviction.name());
         changes.push(format!("eviction {before} -> {now}"));
     }
+    for (&key, change) in &now.parameters {
+        if before.parameters.get(key) != Some(change) {
+            server.change(change);
+            changes.push(key.into());
+        }
+    }
+    for key in before
+        .parameters
+        .keys()
+        .filter(|&key| !now.parameters.contains_key(key))
+    {
+        changes.push(format!("{key} keeps its value until a restart"));
+    }
     changes
 }
 
@@ -153,8 +170,10 @@ fn apply(before: &Tunable, now: &Tunable, server: &Tuner) -> Vec<String> {
 fn differing(one: &Settings, other: &Settings) -> Vec<String> {
     let has_default_memory = other.max_memory.is_none();
     let (one, other) = (by_name(one), by_name(other));
-    let is_tunable =
-        |name: &str| TUNABLE.contains(&name) && (name != "max_memory" || !has_default_memory);
+    let is_tunable = |name: &str| {
+        PARAMETERS.contains(&name)
+            || TUNABLE.contains(&name) && (name != "max_memory" || !has_default_memory)
+    };
     let names = one
         .iter()
         .filter(|(name, value)| !is_tunable(name) && other.get(name.as_str()) != Some(value));

@@ -1,5 +1,7 @@
 //! The settings of TLS.
 
+use std::path::PathBuf;
+
 use clap::ValueEnum;
 use fulmar_server::{AuthClients, TlsConfig, TlsNodes, UserField};
 use serde::{Deserialize, Serialize};
@@ -52,10 +54,11 @@ pub(crate) enum TlsSettingsError {
 }
 
 impl Settings {
-    /// Makes a local client use TLS if there is no plain port. Its files default to the server's own.
-    pub(crate) fn encrypt_local(&self, login: &mut Login) {
+    /// Makes a local client use TLS if there is no plain port. Its files default to the server's own. Returns
+    /// the server's certificate then.
+    pub(crate) fn encrypt_local(&self, login: &mut Login) -> Option<&PathBuf> {
         if self.tls_port != Some(self.resp_port()) {
-            return;
+            return None;
         }
         login.tls = true;
         for (given, own) in [
@@ -65,6 +68,7 @@ impl Settings {
         ] {
             *given = given.take().or_else(|| own.clone());
         }
+        self.tls_cert_file.as_ref()
     }
 
     pub(super) fn tls(&self) -> Result<Option<TlsConfig>, TlsSettingsError> {

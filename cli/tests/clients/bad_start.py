@@ -57,7 +57,7 @@ def forbid_io_uring(error):
 
 
 def refuses(context, *words, preexec=None, command=None, **options):
-    """Fails unless the server exits at once with one line on stderr that contains one of `words`."""
+    """Fails unless the server exits at once with one line on stderr that contains one of `words`; returns it."""
     server = Server.spawn(command or fulmar_command(context.server, dict(options)),
                           preexec=preexec)
     try:
@@ -69,6 +69,7 @@ def refuses(context, *words, preexec=None, command=None, **options):
         require("panicked" not in text, text)
         require(any(word in text.lower() for word in words), f"says none of {words}: {text}")
         context.note(f"exit code {code}: {lines[0]}")
+        return lines[0]
     finally:
         server.kill()
 

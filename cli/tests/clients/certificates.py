@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import tempfile
 
+from cluster_network import run
 from harness import Skip, require
 
 Pair = collections.namedtuple("Pair", "certificate key")
@@ -37,6 +38,18 @@ basicConstraints = CA:FALSE
 subjectAltName = DNS:localhost, IP:127.0.0.1
 [client]
 basicConstraints = CA:FALSE
+[named]
+subjectAltName = DNS:cache.test
+[server_only]
+subjectAltName = DNS:localhost, IP:127.0.0.1
+extendedKeyUsage = serverAuth
+# As `openssl req -x509` makes it.
+[self_signed]
+basicConstraints = critical, CA:TRUE
+subjectKeyIdentifier = hash
+[constrained]
+basicConstraints = critical, CA:TRUE
+nameConstraints = critical, permitted;DNS:cache.test
 """
 
 
@@ -64,6 +77,7 @@ class Certificates:
         self.file("issued", "")
         self.file("issued.attr", "unique_subject = no\n")
         root, other = self._root("authority"), self._root("other-authority")
+        self.root = root
         self.authority, self.other_authority = root.certificate, other.certificate
         self.server = self.issue("server", root)
         self.client = self.issue("app", root, kind="client")
@@ -89,16 +103,21 @@ class Certificates:
         return pair
 
     def issue(self, name, issuer, kind="server", days=30, key="ec", file=None):
-        """A certificate with CN=`name`, valid from ten days ago until `days` days from now."""
+        """A certificate with CN=`name`, valid from ten days ago until `days` days from now.
+
+        `kind` is a section of CONFIGURATION, or None for version 1. Without an `issuer` it is self-signed.
+        """
         base = f"{self.directory}/{file or name}"
         pair = Pair(f"{base}.crt", f"{base}.key")
         self._openssl("req", "-new", "-nodes", *KEYS[key], "-subj", f"/CN={name}",
                       "-keyout", pair.key, "-out", f"{base}.csr")
         now = datetime.datetime.now(datetime.UTC)
         start, end = (f"{now + datetime.timedelta(distance):%Y%m%d%H%M%SZ}" for distance in (-10, days))
-        self._openssl("ca", "-batch", "-notext", "-cert", issuer.certificate, "-keyfile", issuer.key,
-                      "-extensions", kind, "-startdate", start, "-enddate", end,
-                      "-in", f"{base}.csr", "-out", pair.certificate)
+        signer = ["-keyfile", (issuer or pair).key, *(["-cert", issuer.certificate] if issuer else ["-selfsign"])]
+        self._openssl("ca", "-batch", "-notext", *signer, *(["-extensions", kind] if kind else []),
+                      "-startdate", start, "-enddate", end, "-in", f"{base}.csr", "-out", pair.certificate)
+        if not kind and "Version: 1 " not in run("openssl", "x509", "-text", "-in", pair.certificate):
+            raise Skip("this openssl makes no certificates of version 1")
         return pair
 
     def _openssl(self, command, *arguments):

@@ -15,6 +15,7 @@ from cluster import NO_ANSWER, Cluster, Node
 from cluster_data import is_error, pipeline, require_all, write_all
 from harness import require, wait_until
 from resp import Connection, ErrorReply, encode
+from tls import output_of
 
 # 3 s, and the way here.
 ANSWER_SECONDS_MAX = 3.2
@@ -123,13 +124,15 @@ class Questions:
 
 
 def require_says_it_waits(cluster, node):
-    """Fails unless the log, `status` and readyz say what the node waits for."""
+    """Fails unless the log, `status`, readyz and `ping --ready` say what the node waits for."""
     wait_until(lambda: node.log_lines(WAITING), cluster.context.patience(3), f"{node} logs what it waits for")
     text, reason = cluster.operator("status", node=node), node.status().get("waiting_for")
     require(WAITING in text and not re.search(r"\bready\b", text), f"status says:\n{text}")
     require(isinstance(reason, str) and reason, f"waiting_for is {reason!r}")
     status, body = node.http("/-/readyz")
     require(status == 503 and json.loads(body)["waiting_for"].startswith(WAITING), f"readyz says {status} {body}")
+    code, _, errors = output_of(cluster.binary, "ping", "--ready", "--node", f"{node.host}:{node.port}")
+    require(code == 3 and WAITING in errors, f"ping --ready: exit code {code}: {errors}")
 
 
 def require_forgets_clients(context, node, key):

@@ -12,6 +12,7 @@ from checks import check
 from cluster import Cluster, free_block
 from cluster_data import require_all, write_all
 from harness import require, wait_until
+from tls import output_of
 
 # How long to watch for an event that must not happen.
 PATIENCE_SECONDS = 2.0
@@ -66,6 +67,25 @@ def who_names_the_others_founds(context):
             require("has yet to join" in str(status), f"CLUSTER STATUS says {status}")
             cluster.nodes[2].start()
             cluster.wait_ready(15)
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def ping_ready(context):
+    """`fulmar ping --ready` succeeds on a single server and a ready node, and says why a new node is not ready."""
+    def require_ping(port, flags, want, words):
+        code, got, errors = output_of("env", f"FULMAR_PORT={port}", context.server, "ping", *flags)
+        require(code == want and words in got.decode() + errors, f"ping {flags}: exit code {code}: {got} {errors}")
+
+    with context.serve() as server:
+        require_ping(server.port, ["--ready"], 0, "PONG")
+    with Cluster(context, 2, start=False) as cluster:
+        first, second = cluster.nodes
+        first.start()
+        require_ping(first.port, ["--ready"], 3, "yet to join")
+        require_ping(first.port, [], 0, "PONG")
+        second.start()
+        cluster.wait_ready()
+        require_ping(first.port, ["--ready"], 0, "PONG")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

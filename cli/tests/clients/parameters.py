@@ -1,13 +1,18 @@
-"""CONFIG: each parameter reports the value in effect, and immutable ones reject changes."""
+"""CONFIG: each parameter reports the value in effect, immutable ones reject changes, and the others are settings."""
 
 import os
 import resource
 import sys
 import tempfile
+import time
+from pathlib import Path
 
+from bad_start import refuses
+from certificates import Certificates
 from checks import Context, check
 from harness import free_port, require
-from listening import config, serving
+from listening import config, reload, serving
+from redis_py import equal
 from resp import Connection, ErrorReply
 
 CHANGED = {
@@ -16,6 +21,14 @@ CHANGED = {
     "maxmemory": str(64 << 20), "maxmemory-policy": "volatile-lru", "notify-keyspace-events": "xE",
     "protected-mode": "yes", "requirepass": "", "script-time-limit": "8",
     "slowlog-log-slower-than": "-1", "slowlog-max-len": "5", "timeout": "100", "tracking-table-max-keys": "2000",
+}
+# As a setting, "verbose" is another word for "debug".
+SET = {**CHANGED, "loglevel": "debug"}
+# The parameters whose setting has another name: its key, and the value that means the same as in SET.
+RENAMED = {
+    "client-output-buffer-limit": ("pubsub_output_buffer_limit", "1mb 0 5"), "loglevel": ("log_level", "debug"),
+    "lua-time-limit": ("busy_reply_threshold", "9"), "maxmemory": ("max_memory", "64MiB"),
+    "maxmemory-policy": ("eviction", "volatile-lru"),
 }
 
 
@@ -54,6 +67,80 @@ def all_parameters(context: Context) -> None:
                 else:
                     require(isinstance(reply, ErrorReply) and "can't set immutable config" in reply, f"{name}: {reply}")
             require(parameters(link) == {**expected, **CHANGED}, f"{parameters(link)}")
+
+
+def settings_for(values: dict[str, str]) -> dict[str, str]:
+    """The settings, by key, that give parameters these values."""
+    return dict(RENAMED.get(name, (name.replace("-", "_"), value)) for name, value in values.items())
+
+
+def toml(settings: dict[str, str]) -> str:
+    """The text of a configuration file."""
+    return "".join(f"{key} = {value if value.lstrip('-').isdigit() else repr(value)}\n"
+                   for key, value in settings.items())
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def all_are_settings(context: Context) -> None:
+    """Whatever CONFIG SET can change has a flag, a variable and a key in the file."""
+    with Certificates() as made:
+        want = {**SET, "requirepass": "sesame", "tls-cert-file": made.server.certificate,
+                "tls-key-file": made.server.key, "tls-ca-cert-file": made.authority}
+        settings = settings_for(want)
+        variables = [f"FULMAR_{key.upper()}={value}" for key, value in settings.items()]
+        for way, options in (("flags", settings), ("variables", {"wrapper": ["env", *variables]}),
+                             ("file", {"config": made.file("fulmar.toml", toml(settings))})):
+            options = {"max_memory": None, "client_output_buffer_limit": "7MiB", "tls_port": free_port(), **options}
+            with context.serve(**options) as server, Connection(server.port) as link:
+                link.ok("AUTH", "sesame")
+                for name, value in parameters(link).items():
+                    if name not in want:
+                        reply = link.call("CONFIG", "SET", name, "7")
+                        require("immutable" in str(reply), f"{name} can be changed, and has no known setting: {reply}")
+                    elif name != "requirepass":
+                        equal(value, want[name], f"{name} by {way}")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def reloaded(context: Context) -> None:
+    """The file's key events are published from the first command on; SIGHUP applies changed parameters."""
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "fulmar.toml")
+        path.write_text('notify_keyspace_events = "E$"\n')
+        with (context.serve(config=path, max_memory=None, client_output_buffer_limit="7MiB") as server,
+              Connection(server.port) as link, Connection(server.port) as subscriber):
+            subscriber.ok("PSUBSCRIBE", "__keyevent@0__:*")
+
+            def require_events(kind: bytes) -> None:
+                for key in (b"key:%d" % i for i in range(20)):
+                    link.ok("SET", key, "v")
+                    link.ok("DEL", key)
+                    equal(subscriber.reply()[2:], [b"__keyevent@0__:" + kind, key], "the event")
+
+            require_events(b"set")
+            want = {**SET, "notify-keyspace-events": "gE"}
+            del want["requirepass"]
+            path.write_text(toml(settings_for(want)))
+            reload(server, "notify_keyspace_events")
+            # Each core applies the change within 0.1 s.
+            time.sleep(0.3)
+            require_events(b"del")
+            path.write_text('timeout = 7\nnotify_keyspace_events = "?"\n')
+            reload(server, "fulmar.toml, line 2,")
+            # The file with a mistake has changed nothing.
+            equal(want.items() - parameters(link).items(), set(), "values that SIGHUP has not applied")
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def bad_settings(context: Context) -> None:
+    """A value that CONFIG SET would refuse stops the start; the message names the flag, or the line."""
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "fulmar.toml")
+        for key, value in (("notify_keyspace_events", "E?"), ("timeout", str(1 << 40)),
+                           ("pubsub_output_buffer_limit", "1mb")):
+            refuses(context, f"--{key.replace('_', '-')} {value.lower()}: ", **{key: value})
+            path.write_text(toml({"maxclients": "50", key: value}))
+            require(value in refuses(context, "fulmar.toml, line 2,", config=path), f"the value of {key} is not named")
 
 
 @check(timeout=30, shards=(1,), only="fulmar")

@@ -3,14 +3,17 @@
 import base64
 import contextlib
 import os
+import shutil
 import socket
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
+from bad_start import refuses
 from checks import check
 from cluster import Cluster
-from harness import Skip, require, wait_until
+from harness import Skip, fulmar_command, require, wait_until
 from http_curl import curl
 from listening import reload, serving
 from redis_py import equal, raises
@@ -23,6 +26,7 @@ except ImportError:
     redis = None
 
 PASSWORD = "open: sesame"
+NOBODY = 65534
 # Each dialogue uses its own connection. Replies must match redis-server's byte for byte, except HELLO's.
 DIALOGUES = (
     [("GET", "k"), ("PING",), ("MULTI",), ("NOSUCH",), ("GET",), ("AUTH",), ("AUTH", "a", "b", "c"),
@@ -200,6 +204,44 @@ def changed_in_its_file(context):
                 reload(server, said)
                 require("WRONGPASS" in str(link.call("AUTH", "first")), "the old one")
                 equal(link.call("AUTH", valid), b"OK")
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def space_in_its_file(context):
+    """A trailing space is part of the password, and gets a warning at the start and at SIGHUP."""
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "password")
+        path.write_text("sesame \n")
+        with context.serve(requirepass_file=path) as server, Connection(server.port) as link:
+            require("WRONGPASS" in str(link.call("AUTH", "sesame")), "without the space")
+            equal(link.call("AUTH", "sesame "), b"OK", "with the space")
+            log = server.output("stderr")
+            warnings = [line for line in log.splitlines() if "WARN" in line and str(path) in line and "space" in line]
+            require(len(warnings) == 1 and "sesame" not in log, log)
+            path.write_text("second\r\n")
+            require("space" not in reload(server, "requirepass"), "a warning without a space")
+            path.write_text("third \n")
+            reload(server, "requirepass", "space")
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def unreadable_file(context):
+    """The message has the command that lets the server's user read the file."""
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "password")
+        path.write_text(PASSWORD)
+        path.chmod(0)
+        user = os.geteuid() or NOBODY
+        # Another user may reach neither the binary nor the runner's directory by their paths.
+        shutil.copy(context.server, f"{directory}/fulmar")
+        os.chmod(directory, 0o755)
+
+        def as_user():
+            os.chdir(directory)
+            os.setuid(user)
+
+        refuses(context, f"chown {user} password", preexec=as_user,
+                command=fulmar_command("./fulmar", {"requirepass_file": "password"}))
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

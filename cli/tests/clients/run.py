@@ -33,8 +33,8 @@ from harness import CheckFailed, Skip, is_redis, require  # noqa: E402
 
 MODULES = ["differential", "random_commands", "redis_py", "redis_tools", "order_check", "fairness", "spread",
            "transaction_check", "bad_input", "bad_start", "granted", "small_machine", "listening", "logs", "parameters",
-           "http_curl", "password", "acl", "tls", "tls_users", "client_control", "tracking", "scripts", "databases",
-           "pubsub", "integrations", "memory", "eviction", "ttl",
+           "http_curl", "password", "acl", "tls", "tls_certificates", "tls_users", "client_control", "tracking",
+           "scripts", "databases", "pubsub", "integrations", "memory", "eviction", "ttl",
            "idle_and_stop", "connections", "open_loop", "hot_keys", "cluster_clients", "cluster_change", "cluster_plain",
            "cluster_start", "cluster_failover", "cluster_wait", "cluster_partition", "cluster_history",
            "cluster_long_values", "cluster_return",

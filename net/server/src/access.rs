@@ -20,6 +20,7 @@ use fulmar_protocol::{CommandError, Password};
 use fulmar_shard::AclLog;
 
 use crate::cluster::UserRecords;
+use crate::file_advice::access_advice;
 use crate::locks::lock;
 use crate::start::error::StartError;
 
@@ -220,8 +221,8 @@ impl Access {
     fn read(&self, path: &Path) -> Result<Users, String> {
         let shown = path.display();
         let text = fs::read(path).map_err(|error| {
-            let reason = reason(&error);
-            format!("Error loading ACLs, opening file '{shown}': {reason}")
+            let (reason, advice) = (reason(&error), access_advice(path, &error));
+            format!("Error loading ACLs, opening file '{shown}': {reason}{advice}")
         })?;
         let mut users = Users::clone(&self.users());
         let loaded = users.load(&text);
@@ -242,7 +243,9 @@ impl Access {
     pub(crate) fn save(&self) -> Result<(), CommandError> {
         let path = self.file.as_ref().ok_or(CommandError::AclNoFile)?;
         write(path, &self.users().to_file()).map_err(|error| {
-            tracing::warn!("cannot save the ACL users to {}: {error}", path.display());
+            // The file is replaced, which needs its directory.
+            let advice = access_advice(path.parent().unwrap_or(path), &error);
+            tracing::warn!("cannot save the ACL users to {}: {error}{advice}", path.display());
             let text = "There was an error trying to save the ACLs. Please check the server logs for more information";
             CommandError::acl(text, b"", b"")
         })?;

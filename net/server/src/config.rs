@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use fulmar_engine::Eviction;
 use fulmar_protocol::Password;
+use fulmar_shard::session::ConfigChange;
 use fulmar_shard::session::LogLevel;
 use fulmar_shard::{Databases, RangeOf};
 
@@ -122,6 +123,8 @@ pub struct Config {
     pub io: Option<Io>,
     /// The cluster, if this is a node of one.
     pub cluster: Option<ClusterConfig>,
+    /// Further parameters of CONFIG, from [`ConfigChange::parse`].
+    pub parameters: Vec<ConfigChange>,
     /// The configuration file, for INFO.
     pub file: Option<PathBuf>,
     /// The log, if its level can be changed.

@@ -1,7 +1,6 @@
 //! What INFO, CONFIG, CLIENT LIST and similar commands need to know about the node.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use fulmar_cluster::replication::Lag;
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
@@ -205,7 +204,7 @@ impl Node for InfoView<'_, '_> {
 
     fn change_config(&mut self, changes: &[ConfigChange]) -> Result<(), NotChangeable> {
         let process = self.dispatcher.process();
-        let (latency_monitor, log) = (&process.latency_monitor, &process.config.log);
+        let log = &process.config.log;
         for (position, change) in changes.iter().enumerate() {
             match change {
                 &ConfigChange::ClientsMax(count) => {
@@ -228,47 +227,13 @@ impl Node for InfoView<'_, '_> {
         }
         change_tls(process, changes)?;
         for change in changes {
+            process.change(change);
+            // Shards that are in use by other cores follow at their next tick.
             match *change {
-                ConfigChange::ClientsMax(count) => process.clients.set_count_max(count),
-                ConfigChange::TimeoutSeconds(seconds) => {
-                    process.clients.set_timeout_seconds(seconds);
-                }
-                ConfigChange::SlowlogSlowerThan(us) => {
-                    latency_monitor.slower_than_us.store(us, Ordering::Relaxed);
-                }
-                ConfigChange::SlowlogLenMax(count) => {
-                    latency_monitor.commands_max.store(count, Ordering::Relaxed);
-                }
-                ConfigChange::LatencyThreshold(ms) => {
-                    latency_monitor.event_ms.store(ms, Ordering::Relaxed);
-                }
-                ConfigChange::BusyThreshold(ms) => {
-                    process
-                        .scripts
-                        .watchdog
-                        .busy_ms
-                        .store(ms, Ordering::Relaxed);
-                }
-                ConfigChange::ScriptTime(ms) => {
-                    process.scripts.watchdog.ms_max.store(ms, Ordering::Relaxed);
-                }
-                ConfigChange::KeyEvents(classes) => {
-                    process.key_events.set_classes(classes);
+                ConfigChange::KeyEvents(_) => {
                     self.change_shards(|shard| process.key_events.listen(shard));
                 }
-                ConfigChange::TrackedKeysMax(count) => process.tracking.set_keys_max(count),
-                ConfigChange::SubscriberLimit(limit) => process.pushes.set_limit(limit),
-                ConfigChange::ProtectedMode(is_on) => {
-                    process.tuning.is_protected.store(is_on, Ordering::Relaxed);
-                }
-                ConfigChange::Password(password) => process.access.set_password(password),
-                ConfigChange::LogLevel(level) => {
-                    log.iter().for_each(|log| log.set_level(level));
-                }
-                ConfigChange::MemoryMax(bytes) => process.set_memory_bytes_max(bytes),
                 ConfigChange::Eviction(eviction) => {
-                    process.tuning.set_eviction(eviction);
-                    // Shards that are in use by other cores follow at their next tick.
                     if let Some(tokens) = &mut self.tokens {
                         for shard in (0..process.config.shards).map(ShardIndex) {
                             if tokens.try_take(shard) {
@@ -277,7 +242,7 @@ impl Node for InfoView<'_, '_> {
                         }
                     }
                 }
-                ConfigChange::TlsFile(..) => {}
+                _ => {}
             }
         }
         Ok(())

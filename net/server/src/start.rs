@@ -181,6 +181,7 @@ impl Server {
             cluster: cluster.shared,
         };
         let process = Arc::new(Process::new(parts));
+        process.apply_parameters();
         let works = works(&process, listeners.by_core, cluster.control);
         let cores = threads.serve(works.into_iter());
         Ok(Self {

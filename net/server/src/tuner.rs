@@ -1,15 +1,18 @@
 //! Changes the settings of a running server.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use fulmar_cluster::ShardIndex;
 use fulmar_engine::Eviction;
 use fulmar_protocol::Password;
-use fulmar_shard::session::LogLevel;
+use fulmar_shard::session::{ConfigChange, LogLevel};
 
 use crate::config::Config;
 use crate::machine;
 use crate::process::Process;
 use crate::tls::TlsSettings;
+use crate::token::Tokens;
 
 /// Changes the settings of a running server, from any thread. They have the same meaning as in [`Config`].
 #[derive(Clone)]
@@ -71,10 +74,62 @@ impl Tuner {
         log.iter().for_each(|log| log.set_level(level));
     }
 
+    /// Makes a change from [`ConfigChange::parse`], within a tenth of a second.
+    pub fn change(&self, change: &ConfigChange) {
+        self.process.change(change);
+    }
+
     /// Sets the host names that HTTP requests may have, on new connections.
     pub fn set_http_hosts(&self, names: &[String]) {
         let process = &self.process;
         process.tuning.set_http_hosts(&process.config, names);
+    }
+}
+
+impl Process {
+    /// Makes a valid change, except for the files of TLS. Shards follow at their next tick.
+    pub(crate) fn change(&self, change: &ConfigChange) {
+        let (monitor, watchdog) = (&self.latency_monitor, &self.scripts.watchdog);
+        match *change {
+            ConfigChange::ClientsMax(count) => self.clients.set_count_max(count),
+            ConfigChange::TimeoutSeconds(seconds) => self.clients.set_timeout_seconds(seconds),
+            ConfigChange::SlowlogSlowerThan(us) => {
+                monitor.slower_than_us.store(us, Ordering::Relaxed);
+            }
+            ConfigChange::SlowlogLenMax(count) => {
+                monitor.commands_max.store(count, Ordering::Relaxed);
+            }
+            ConfigChange::LatencyThreshold(ms) => monitor.event_ms.store(ms, Ordering::Relaxed),
+            ConfigChange::BusyThreshold(ms) => watchdog.busy_ms.store(ms, Ordering::Relaxed),
+            ConfigChange::ScriptTime(ms) => watchdog.ms_max.store(ms, Ordering::Relaxed),
+            ConfigChange::KeyEvents(classes) => self.key_events.set_classes(classes),
+            ConfigChange::TrackedKeysMax(count) => self.tracking.set_keys_max(count),
+            ConfigChange::SubscriberLimit(limit) => self.pushes.set_limit(limit),
+            ConfigChange::ProtectedMode(is_on) => {
+                self.tuning.is_protected.store(is_on, Ordering::Relaxed);
+            }
+            ConfigChange::Password(password) => self.access.set_password(password),
+            ConfigChange::LogLevel(level) => {
+                self.config.log.iter().for_each(|log| log.set_level(level));
+            }
+            ConfigChange::MemoryMax(bytes) => self.set_memory_bytes_max(bytes),
+            ConfigChange::Eviction(eviction) => self.tuning.set_eviction(eviction),
+            ConfigChange::TlsFile(..) => {}
+        }
+    }
+
+    /// Applies the configured parameters before the cores start.
+    pub(crate) fn apply_parameters(&self) {
+        self.config
+            .parameters
+            .iter()
+            .for_each(|change| self.change(change));
+        let mut tokens = Tokens::new(&self.shards);
+        for shard in (0..self.config.shards).map(ShardIndex) {
+            if tokens.try_take(shard) {
+                self.key_events.listen(tokens.shard(shard));
+            }
+        }
     }
 }
 

@@ -12,8 +12,8 @@
 use super::clock::now_ns;
 use super::exchange::{InFlight, Verdict};
 use super::{Event, Failure, LoadEnd, Meter, Phase, Purpose, Shared, Source};
+use crate::certificates::Certificates;
 use crate::config::{Config, Library};
-use crate::login::Certificates;
 use crate::wire::{COUNTER_PREFIX, Operation};
 use fulmar_client::Tls;
 use fulmar_client::{BatchOptions, Batcher, Client, Counter, Error, Options, SetOptions};

@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::login::Certificates;
+use crate::certificates::Certificates;
 
 /// The timeout for the TLS handshake and for the reply to AUTH.
 const BEGIN_MAX: Duration = Duration::from_secs(5);

@@ -5,17 +5,22 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ServerConfig};
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+
+use super::trust::{Trust, public_key};
+use crate::file_advice::access_advice;
 
 /// The number of session tickets that a client gets per connection. One is enough, since the next connection gets
 /// another.
 const TICKETS: usize = 1;
+
+const UNKNOWN_KEY: &str = "the key must be RSA of at least 2048 bits, ECDSA or Ed25519; make one with `openssl genpkey -algorithm RSA`";
 
 /// Whether clients must have a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,7 +115,7 @@ pub struct TlsConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// It can't be read.
-    #[error("{flag} {path}: {error}", path = .path.display())]
+    #[error("{flag} {path}: {error}{advice}", path = .path.display(), advice = access_advice(.path, .error))]
     File {
         /// The flag that named the file.
         flag: &'static str,
@@ -156,33 +161,22 @@ impl Configs {
     /// Reads the files.
     pub(super) fn from_files(config: &TlsConfig) -> Result<Self, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let flag = "--tls-cert-file";
-        let chain = certificates(flag, &config.certificate)?;
-        let key = key(&config.key)?;
-        let authority = config.authority.as_deref();
-        let roots = authority.map(roots).transpose()?.map(Arc::new);
-        let verifier = |is_optional| {
-            let (path, roots) = authority.zip(roots.clone())?;
-            let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
-            let builder = match is_optional {
-                true => builder.allow_unauthenticated(),
-                false => builder,
-            };
-            let built = builder.build();
-            Some(built.map_err(|error| unfit("--tls-ca-cert-file", path, &error)))
-        };
-        let server = |clients: Option<Arc<dyn rustls::server::danger::ClientCertVerifier>>| {
+        let own = identity(&config.certificate, &config.key, &provider)?;
+        let trust = config
+            .authority
+            .as_deref()
+            .map(|path| trust(path, Vec::new(), &provider));
+        let trust = trust.transpose()?;
+        let server = |clients: Option<Trust>| {
             let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
             let builder = builder
                 .with_safe_default_protocol_versions()
                 .expect("it knows all of them");
             let builder = match clients {
-                Some(verifier) => builder.with_client_cert_verifier(verifier),
+                Some(trust) => builder.with_client_cert_verifier(Arc::new(trust)),
                 None => builder.with_no_client_auth(),
             };
-            let mut server_config = builder
-                .with_single_cert(chain.clone(), key.clone_key())
-                .map_err(|error| unfit("--tls-key-file", &config.key, &error))?;
+            let mut server_config = builder.with_cert_resolver(own.clone());
             server_config.send_tls13_tickets = TICKETS;
             server_config.ticketer = aws_lc_rs::Ticketer::new()
                 .map_err(|error| unfit("--tls-key-file", &config.key, &error))?;
@@ -191,28 +185,20 @@ impl Configs {
         let for_clients = match config.auth_clients {
             AuthClients::No => None,
             asked => {
-                let verifier = verifier(asked == AuthClients::Optional);
                 let why = "--tls-auth-clients yes and optional";
-                Some(verifier.ok_or(TlsError::NoAuthority(why))??)
+                let mut trust = trust.clone().ok_or(TlsError::NoAuthority(why))?;
+                trust.is_mandatory = asked == AuthClients::Yes;
+                Some(trust)
             }
         };
         let resp = server(for_clients)?;
         let mut http = resp.clone();
         http.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let nodes = match (verifier(false).transpose()?, &roots) {
-            (Some(verifier), Some(roots)) => {
-                let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
-                let client = builder
-                    .with_safe_default_protocol_versions()
-                    .expect("it knows all of them")
-                    .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(NodeVerifier {
-                        roots: Arc::clone(roots),
-                        provider: Arc::clone(&provider),
-                    }))
-                    .with_client_auth_cert(chain.clone(), key.clone_key())
-                    .map_err(|error| unfit("--tls-key-file", &config.key, &error))?;
-                Some((Arc::new(server(Some(verifier))?), Arc::new(client)))
+        let nodes = match trust {
+            // Nodes are accepted by their CA, whatever their address is.
+            Some(trust) => {
+                let client = client(trust.clone(), Some(Arc::clone(&own)), &provider);
+                Some((Arc::new(server(Some(trust))?), Arc::new(client)))
             }
             _ if config.nodes != TlsNodes::No => {
                 return Err(TlsError::NoAuthority("--tls-cluster"));
@@ -225,6 +211,95 @@ impl Configs {
             nodes,
         })
     }
+}
+
+/// The TLS settings of a tool that connects to a server.
+#[derive(Clone, Copy, Debug)]
+pub struct TlsClient<'a> {
+    /// The file with the CA certificates.
+    pub authority: Option<&'a Path>,
+    /// The files with the tool's certificate and key.
+    pub identity: Option<(&'a Path, &'a Path)>,
+    /// How the server is recognized.
+    pub server: ServerCheck<'a>,
+}
+
+/// How a tool recognizes its server.
+#[derive(Clone, Copy, Debug)]
+pub enum ServerCheck<'a> {
+    /// A CA has signed its certificate for the name by which it is reached.
+    Name,
+    /// It has the certificate in this file, or any that a CA has signed: it may not have reloaded the file yet.
+    Own(&'a Path),
+}
+
+impl TlsClient<'_> {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// One of them can't be used.
+    pub fn config(&self) -> Result<ClientConfig, TlsError> {
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let mut trust = match (self.server, self.authority) {
+            (ServerCheck::Name, None) => return Err(TlsError::NoAuthority("TLS")),
+            (ServerCheck::Name, Some(path)) | (ServerCheck::Own(path), None) => {
+                trust(path, Vec::new(), &provider)?
+            }
+            (ServerCheck::Own(own), Some(path)) => {
+                trust(path, certificates("--tls-cert-file", own)?, &provider)?
+            }
+        };
+        trust.checks_name = matches!(self.server, ServerCheck::Name);
+        let own = self
+            .identity
+            .map(|(certificate, key)| identity(certificate, key, &provider));
+        Ok(client(trust, own.transpose()?, &provider))
+    }
+}
+
+fn client(
+    trust: Trust,
+    own: Option<Arc<SingleCertAndKey>>,
+    provider: &Arc<CryptoProvider>,
+) -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
+        .with_safe_default_protocol_versions()
+        .expect("it knows all of them")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust));
+    match own {
+        Some(own) => builder.with_client_cert_resolver(own),
+        None => builder.with_no_client_auth(),
+    }
+}
+
+/// A certificate with its key. They are compared here, since rustls can't read a certificate of version 1.
+fn identity(
+    certificate: &Path,
+    key_path: &Path,
+    provider: &CryptoProvider,
+) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    let chain = certificates("--tls-cert-file", certificate)?;
+    let key = provider.key_provider.load_private_key(key(key_path)?);
+    let key = key.map_err(|_| unfit("--tls-key-file", key_path, &UNKNOWN_KEY))?;
+    let public = key.public_key().map(|public| public.to_vec());
+    let own = CertifiedKey::new(chain, key);
+    if own.keys_match().is_err() {
+        let shown = certificate.display();
+        let first = Certificate::from_der(&own.cert[0]).map_err(|error| {
+            let text = format!(
+                "it is no valid certificate ({error}); see `openssl x509 -text -in {shown}`"
+            );
+            unfit("--tls-cert-file", certificate, &text)
+        })?;
+        if public_key(&first) != public {
+            let text = format!(
+                "it is not the key of the first certificate in {shown}; compare `openssl pkey -pubout` and `openssl x509 -pubkey`"
+            );
+            return Err(unfit("--tls-key-file", key_path, &text));
+        }
+    }
+    Ok(Arc::new(own.into()))
 }
 
 fn unfit(flag: &'static str, path: &Path, error: &dyn std::fmt::Display) -> TlsError {
@@ -272,7 +347,12 @@ fn certificates(flag: &'static str, path: &Path) -> Result<Vec<CertificateDer<'s
 fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let flag = "--tls-key-file";
     let text = read(flag, path)?;
+    let is_encrypted = text.windows(9).any(|word| word == b"ENCRYPTED");
     PrivateKeyDer::from_pem_slice(&text).map_err(|error| match error {
+        _ if is_encrypted => {
+            let shown = path.display();
+            unfit(flag, path, &format!("a private key without a passphrase is needed; make one with `openssl pkey -in {shown} -out plain.key`"))
+        }
         pem::Error::NoItemsFound => TlsError::Nothing {
             flag,
             path: path.to_owned(),
@@ -282,66 +362,13 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     })
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
+/// Trusts the certificates in the CA file, and `more`.
+fn trust(
+    path: &Path,
+    mut more: Vec<CertificateDer<'static>>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Trust, TlsError> {
     let flag = "--tls-ca-cert-file";
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(flag, path)? {
-        let added = roots.add(certificate);
-        added.map_err(|error| unfit(flag, path, &error))?;
-    }
-    Ok(roots)
-}
-
-/// Accepts nodes whose certificates were signed by a CA, whatever their address is.
-#[derive(Debug)]
-struct NodeVerifier {
-    roots: Arc<RootCertStore>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for NodeVerifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let certificate = ParsedCertificate::try_from(certificate)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(
-            &certificate,
-            &self.roots,
-            intermediates,
-            now,
-            algorithms,
-        )?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        algorithms.supported_schemes()
-    }
+    more.extend(certificates(flag, path)?);
+    Trust::new(more, provider).map_err(|error| unfit(flag, path, &error))
 }

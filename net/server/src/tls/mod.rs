@@ -11,7 +11,8 @@ mod files;
 mod names;
 mod settings;
 mod stream;
+mod trust;
 
-pub use files::{AuthClients, TlsConfig, TlsError, TlsNodes, UserField};
+pub use files::{AuthClients, ServerCheck, TlsClient, TlsConfig, TlsError, TlsNodes, UserField};
 pub(crate) use settings::{Purpose, TlsSettings};
 pub(crate) use stream::TlsStream;

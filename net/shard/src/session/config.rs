@@ -367,13 +367,25 @@ pub(super) fn set(pairs: &[&[u8]], node: &mut dyn Node) -> Result<(), CommandErr
     })
 }
 
-/// The change that sets `parameter` to `value`, `None` if it has that value already, or the reason why it
-/// can't be set.
-fn change(
-    parameter: Parameter,
-    value: &[u8],
-    config: &NodeConfig,
-) -> Result<Option<ConfigChange>, &'static str> {
+impl ConfigChange {
+    /// The change of a parameter whose values don't depend on other settings, by its name in CONFIG.
+    ///
+    /// # Errors
+    /// Why the value is invalid, or the parameter is not of this kind.
+    pub fn parse(name: &str, value: &str) -> Result<Self, &'static str> {
+        let parameter = Parameter::find(name.as_bytes()).ok_or(IMMUTABLE)?;
+        match parameter {
+            Parameter::ClientOutputBufferLimit => {
+                buffer_limit::parse(value.as_bytes(), 0, BufferLimit::SUBSCRIBERS)
+                    .map(Self::SubscriberLimit)
+            }
+            _ => simple_change(parameter, value.as_bytes()),
+        }
+    }
+}
+
+/// The change of a parameter whose values don't depend on other settings.
+fn simple_change(parameter: Parameter, value: &[u8]) -> Result<ConfigChange, &'static str> {
     let number = |range: std::ops::RangeInclusive<i64>| match number::parse_i64(value) {
         None => Err(NOT_AN_INTEGER),
         Some(number) if range.contains(&number) => Ok(number),
@@ -381,61 +393,62 @@ fn change(
     };
     let count = |range| number(range).map(|number| u32::try_from(number).unwrap_or(u32::MAX));
     match parameter {
-        Parameter::Maxclients => count(1..=u32::MAX.into())
-            .map(ConfigChange::ClientsMax)
-            .map(Some),
-        Parameter::Timeout => count(0..=i32::MAX.into())
-            .map(ConfigChange::TimeoutSeconds)
-            .map(Some),
-        Parameter::SlowlogLogSlowerThan => number(-1..=i64::MAX)
-            .map(ConfigChange::SlowlogSlowerThan)
-            .map(Some),
-        Parameter::SlowlogMaxLen => count(0..=SLOWLOG_LEN_MAX.into())
-            .map(ConfigChange::SlowlogLenMax)
-            .map(Some),
-        Parameter::LatencyMonitorThreshold => count(0..=i32::MAX.into())
-            .map(ConfigChange::LatencyThreshold)
-            .map(Some),
-        Parameter::BusyReplyThreshold => count(0..=i32::MAX.into())
-            .map(ConfigChange::BusyThreshold)
-            .map(Some),
-        Parameter::ScriptTimeLimit => count(0..=i32::MAX.into())
-            .map(ConfigChange::ScriptTime)
-            .map(Some),
+        Parameter::Maxclients => count(1..=u32::MAX.into()).map(ConfigChange::ClientsMax),
+        Parameter::Timeout => count(0..=i32::MAX.into()).map(ConfigChange::TimeoutSeconds),
+        Parameter::SlowlogLogSlowerThan => {
+            number(-1..=i64::MAX).map(ConfigChange::SlowlogSlowerThan)
+        }
+        Parameter::SlowlogMaxLen => {
+            count(0..=SLOWLOG_LEN_MAX.into()).map(ConfigChange::SlowlogLenMax)
+        }
+        Parameter::LatencyMonitorThreshold => {
+            count(0..=i32::MAX.into()).map(ConfigChange::LatencyThreshold)
+        }
+        Parameter::BusyReplyThreshold => {
+            count(0..=i32::MAX.into()).map(ConfigChange::BusyThreshold)
+        }
+        Parameter::ScriptTimeLimit => count(0..=i32::MAX.into()).map(ConfigChange::ScriptTime),
         Parameter::TrackingTableMaxKeys => number(0..=i64::MAX)
             .map(i64::cast_unsigned)
-            .map(ConfigChange::TrackedKeysMax)
-            .map(Some),
+            .map(ConfigChange::TrackedKeysMax),
+        Parameter::MaxmemoryPolicy => eviction_named(value)
+            .map(ConfigChange::Eviction)
+            .ok_or(NOT_A_POLICY),
+        Parameter::Loglevel => LogLevel::find(value)
+            .map(ConfigChange::LogLevel)
+            .ok_or(NOT_A_LOG_LEVEL),
+        Parameter::NotifyKeyspaceEvents => KeyEventClasses::parse(value)
+            .map(ConfigChange::KeyEvents)
+            .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+        Parameter::ProtectedMode => match value.to_ascii_lowercase().as_slice() {
+            b"yes" => Ok(ConfigChange::ProtectedMode(true)),
+            b"no" => Ok(ConfigChange::ProtectedMode(false)),
+            _ => Err("argument must be 'yes' or 'no'"),
+        },
+        Parameter::Requirepass => Ok(ConfigChange::Password(
+            (!value.is_empty()).then(|| Password::new(value)),
+        )),
+        _ => Err(IMMUTABLE),
+    }
+}
+
+/// The change that sets `parameter` to `value`, `None` if it has that value already, or the reason why it
+/// can't be set.
+fn change(
+    parameter: Parameter,
+    value: &[u8],
+    config: &NodeConfig,
+) -> Result<Option<ConfigChange>, &'static str> {
+    match parameter {
         Parameter::Maxmemory => match memory_bytes(value) {
             Some(bytes) if bytes == config.memory_bytes_max => Ok(None),
             Some(bytes) => Ok(Some(ConfigChange::MemoryMax(bytes))),
             None => Err(NOT_MEMORY),
         },
-        Parameter::MaxmemoryPolicy => match eviction_named(value) {
-            Some(eviction) => Ok(Some(ConfigChange::Eviction(eviction))),
-            None => Err(NOT_A_POLICY),
-        },
-        Parameter::Loglevel => match LogLevel::find(value) {
-            Some(level) => Ok(Some(ConfigChange::LogLevel(level))),
-            None => Err(NOT_A_LOG_LEVEL),
-        },
-        Parameter::NotifyKeyspaceEvents => match KeyEventClasses::parse(value) {
-            Some(classes) => Ok(Some(ConfigChange::KeyEvents(classes))),
-            None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
-        },
         Parameter::ClientOutputBufferLimit => {
             let normal = config.client_buffer_bytes_max;
             let limit = buffer_limit::parse(value, normal, config.subscriber_limit)?;
             Ok(Some(ConfigChange::SubscriberLimit(limit)))
-        }
-        Parameter::ProtectedMode => match value.to_ascii_lowercase().as_slice() {
-            b"yes" => Ok(Some(ConfigChange::ProtectedMode(true))),
-            b"no" => Ok(Some(ConfigChange::ProtectedMode(false))),
-            _ => Err("argument must be 'yes' or 'no'"),
-        },
-        Parameter::Requirepass => {
-            let password = (!value.is_empty()).then(|| Password::new(value));
-            Ok(Some(ConfigChange::Password(password)))
         }
         // Without TLS these can't be changed.
         Parameter::TlsCertFile | Parameter::TlsKeyFile | Parameter::TlsCaCertFile
@@ -449,14 +462,12 @@ fn change(
             let path = String::from_utf8_lossy(value).into_owned();
             Ok(Some(ConfigChange::TlsFile(file, path)))
         }
-        fixed => {
-            let current = fixed.value(config);
-            if value.eq_ignore_ascii_case(current.as_bytes()) {
+        _ => match simple_change(parameter, value) {
+            Err(IMMUTABLE) if value.eq_ignore_ascii_case(parameter.value(config).as_bytes()) => {
                 Ok(None)
-            } else {
-                Err(IMMUTABLE)
             }
-        }
+            change => change.map(Some),
+        },
     }
 }
 

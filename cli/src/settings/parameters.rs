@@ -1,0 +1,54 @@
+//! Settings that are parameters of CONFIG SET, and are checked as it checks them.
+
+use std::collections::BTreeMap;
+
+use fulmar_server::ConfigChange;
+use serde_json::Value;
+
+use super::reload::by_name;
+use super::{Settings, SettingsError};
+
+/// Their keys in the file.
+pub(super) const PARAMETERS: [&str; 10] = [
+    "protected_mode",
+    "timeout",
+    "notify_keyspace_events",
+    "slowlog_log_slower_than",
+    "slowlog_max_len",
+    "latency_monitor_threshold",
+    "busy_reply_threshold",
+    "script_time_limit",
+    "tracking_table_max_keys",
+    "pubsub_output_buffer_limit",
+];
+
+impl Settings {
+    /// The parameters that are set, by key.
+    pub(super) fn parameters(&self) -> Result<BTreeMap<&'static str, ConfigChange>, SettingsError> {
+        let all = by_name(self);
+        let mut changes = BTreeMap::new();
+        for key in PARAMETERS {
+            let value = match &all[key] {
+                Value::Null => continue,
+                Value::String(text) => text.clone(),
+                number => number.to_string(),
+            };
+            let flag = key.replace('_', "-");
+            let change = match key {
+                "pubsub_output_buffer_limit" => {
+                    ConfigChange::parse("client-output-buffer-limit", &format!("pubsub {value}"))
+                }
+                _ => ConfigChange::parse(&flag, &value),
+            };
+            changes.insert(
+                key,
+                change.map_err(|reason| SettingsError::Parameter {
+                    flag,
+                    value,
+                    reason,
+                })?,
+            );
+        }
+        Ok(changes)
+    }
+}
