@@ -1,0 +1,70 @@
+# Number of pods. The cluster is founded when all of them have met. Lower it by one at a time.
+nodes: 3
+# Replicas of each key, 0 to 3. Only the value at the first installation counts.
+replicas: 1
+
+image:
+  # cli/packaging/build-image builds it; push it to a registry that the cluster can reach.
+  repository: fulmar
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# A node runs one shard per whole CPU of its limit, and caches in half of its memory limit.
+resources:
+  requests: {cpu: "2", memory: 2Gi}
+  limits: {cpu: "2", memory: 2Gi}
+
+# Any other setting, by its key in fulmar.toml. Example: {max_memory: 1400MiB, eviction: s3-fifo}
+settings: {}
+
+# Seconds that a stopping pod has to hand over its keys. Kubernetes is asked for ten more.
+drainTimeout: 20
+
+auth:
+  # A Secret whose key `password` clients must give. Default: no password.
+  existingSecret: ""
+
+clusterSecret:
+  # A Secret whose key `secret` the nodes share. Default: a random one, which upgrades keep.
+  # Set this if the chart is rendered without access to the cluster, as by Argo CD.
+  existingSecret: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. Turns plain text off on all ports.
+  existingSecret: ""
+  # Whether clients need a certificate: "yes", "no" or "optional".
+  authClients: "no"
+
+zones:
+  # The node label that names a zone. Pods are spread over zones, and so are copies if pods carry this label too.
+  label: topology.kubernetes.io/zone
+  # ScheduleAnyway or DoNotSchedule.
+  whenUnsatisfiable: ScheduleAnyway
+
+# The volume holds a node's identity and votes, never cached data.
+storage:
+  size: 1Gi
+  className: ""
+
+disruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+# RuntimeDefault forbids io_uring, so the server uses epoll. See docs/kubernetes.md.
+seccompProfile:
+  type: RuntimeDefault
+
+clusterDomain: cluster.local
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
