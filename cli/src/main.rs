@@ -19,6 +19,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
@@ -163,6 +164,8 @@ fn serve(
     }
     notify::ready(&status);
     let (shutdown, tuner) = (server.shutdown(), server.tuner());
+    let is_hurried = Arc::new(AtomicBool::new(false));
+    let hurries = Arc::clone(&is_hurried);
     std::thread::Builder::new()
         .name("signals".into())
         .spawn(move || {
@@ -172,10 +175,15 @@ fn serve(
                 notify::ready(&status);
             };
             handle_signals(&mut signals, &shutdown, reload);
+            hurries.store(true, Ordering::SeqCst);
+            shutdown.hurry();
         })?;
     server.wait_for_drain();
     notify::stopping();
-    Ok(server.join()?)
+    // After a second signal the loss is what the operator asked for. It is only logged.
+    Ok(server
+        .join()?
+        .filter(|_| !is_hurried.load(Ordering::SeqCst)))
 }
 
 /// Returns after the second signal to stop.
@@ -187,7 +195,7 @@ fn handle_signals(signals: &mut Signals, shutdown: &Shutdown, mut reload: impl F
             SIGHUP => reload(),
             _ if is_draining => {
                 tracing::info!(signal, "stopping at once");
-                return shutdown.hurry();
+                return;
             }
             _ => {
                 tracing::info!(signal, "draining");

@@ -281,6 +281,23 @@ def a_drain_that_gives_up(context):
             other.kill()
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_second_signal(context):
+    """The operator has asked for the loss, so it is logged, and the exit code stays 0."""
+    with three_nodes(context) as cluster:
+        node, *others = cluster.nodes
+        key = cluster.key_of(node)
+        with node.connect() as link:
+            for other in others:
+                other.pause()
+            link.ok("SET", key, "only here")
+        node.signal(signal.SIGINT)
+        node.terminate()
+        require(node.log_lines(GAVE_UP), "no warning")
+        for other in others:
+            other.kill()
+
+
 @check(timeout=30, shards=(1,), only="fulmar")
 def the_only_member_stops(context):
     """It has nobody to hand over to, which is no failure."""
