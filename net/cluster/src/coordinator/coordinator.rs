@@ -12,7 +12,7 @@ use super::operator::OperatorRequests;
 use super::outbox::Outbox;
 use super::proposal::ProposalSchedule;
 use super::requests::Requests;
-use super::timing::{GATHERED_MS, PAUSE_MS, QUORUM_LOST_MS};
+use super::timing::{GATHERED_MS, PAUSE_MS, QUORUM_LOST_MS, SILENT_MS};
 use super::{Config, Counters, Event, Minority, Saved, SealedPosition, Serving, Start};
 use crate::decision::{Ballot, Proposer, Vote};
 use crate::message::{Envelope, Message};
@@ -459,11 +459,7 @@ impl Coordinator {
     /// Acts on a decided topology.
     pub(super) fn install(&mut self, topology: Arc<Topology>) {
         let (me, incarnation) = (self.me, self.incarnation());
-        let removed = self.others().filter(|&id| topology.member(id).is_none());
-        for id in removed.collect::<Vec<_>>() {
-            self.requests.note_removed(id);
-            self.hold_format_level_for(id);
-        }
+        self.note_removed_members(&topology);
         let before = self.decided.replace(Arc::clone(&topology));
         if self.branch.take().is_some() {
             self.counters.divergences += 1;
@@ -503,6 +499,23 @@ impl Coordinator {
         self.send_heartbeats(false);
         if let Some(before) = before.filter(|_| self.is_large(&topology)) {
             self.inform_former_primaries(&before, &topology);
+        }
+    }
+
+    /// `topology` is about to be installed.
+    fn note_removed_members(&mut self, topology: &Topology) {
+        let others: Vec<NodeId> = self.others().collect();
+        (self.requests).note_shrinking(others.len() + 1, topology.members().len());
+        for id in others
+            .into_iter()
+            .filter(|&id| topology.member(id).is_none())
+        {
+            let heard = self.liveness.get(id).and_then(|contact| contact.heard);
+            // Others may have noticed the silence a little earlier than this node.
+            if heard.is_some_and(|heard| self.now.ms_since(heard) > SILENT_MS * 3 / 4) {
+                self.requests.note_death(id, heard);
+            }
+            self.hold_format_level_for(id);
         }
     }
 

@@ -27,6 +27,8 @@ pub(super) struct Requests {
     leave_by: Option<Time>,
     /// A member that was to stay has failed while this node was leaving.
     has_lost_successor: bool,
+    are_all_leaving: bool,
+    leaving_since: Option<Time>,
     /// This node has left; it is telling the others so.
     is_let_go: bool,
     repeat_at: Time,
@@ -105,6 +107,7 @@ impl Requests {
     }
 
     pub(super) fn leave(&mut self, now: Time, wait_ms: u64) {
+        self.leaving_since.get_or_insert(now);
         self.leave_by.get_or_insert_with(|| now.plus_ms(wait_ms));
         self.repeat_at = now;
     }
@@ -143,9 +146,16 @@ impl Requests {
         reported.is_some() && reported.copied() == wanted
     }
 
-    /// A member is missing from the next topology.
-    pub(super) fn note_removed(&mut self, node: NodeId) {
-        self.has_lost_successor |= self.is_leaving() && !self.leaving.contains_key(&node);
+    /// A member that was last heard at `heard` is declared dead.
+    pub(super) fn note_death(&mut self, node: NodeId, heard: Option<Time>) {
+        let was_alive = self.leaving_since.is_some_and(|since| heard > Some(since));
+        self.has_lost_successor |= was_alive && !self.leaving.contains_key(&node);
+    }
+
+    /// The cluster shrinks from `before` to `count` members. Only when all are leaving does one decision leave a single
+    /// member of more than two. Not every member has heard their requests.
+    pub(super) fn note_shrinking(&mut self, before: usize, count: usize) {
+        self.are_all_leaving |= before > 2 && count == 1;
     }
 
     /// Forgets requests that this topology fulfils or makes pointless.
@@ -192,11 +202,10 @@ impl Requests {
 impl Coordinator {
     /// Whether this node and all other members are leaving, so that nobody is left to take anything over.
     pub fn is_cluster_stopping(&self) -> bool {
-        self.requests.is_leaving()
-            && !self.requests.has_lost_successor
-            && self
-                .others()
-                .all(|id| self.requests.leaving.contains_key(&id))
+        let requests = &self.requests;
+        let are_all_leaving =
+            requests.are_all_leaving || self.others().all(|id| requests.leaving.contains_key(&id));
+        requests.is_leaving() && are_all_leaving && !requests.has_lost_successor
     }
 
     /// The addresses to ask for a cluster have changed: there are `targets` now.

@@ -624,17 +624,30 @@ fn the_format_level_rises_when_all_agree_and_waits_for_an_older_member_to_return
 }
 
 #[test]
-fn a_cluster_is_not_stopping_if_the_member_that_was_to_stay_has_failed() {
-    for is_third_leaving in [false, true] {
+fn a_cluster_is_not_stopping_if_the_member_that_was_to_stay_fails_during_the_drain() {
+    for (last_heard_ms, is_stopping) in [(0, true), (20, false)] {
         let mut coordinator = follower(Minority::Serve);
-        coordinator.handle_leave(START);
-        coordinator.handle_message(START, envelope(1, Message::Leave));
-        if is_third_leaving {
-            coordinator.handle_message(START, envelope(3, Message::Leave));
+        hear(&mut coordinator, 3, START, START);
+        coordinator.handle_leave(START.plus_ms(10));
+        if last_heard_ms > 0 {
+            hear(&mut coordinator, 3, START.plus_ms(last_heard_ms), START);
         }
+        let now = START.plus_ms(SILENT_MS);
+        coordinator.handle_message(now, envelope(1, Message::Leave));
         remove_third(&mut coordinator);
-        assert_eq!(coordinator.is_cluster_stopping(), is_third_leaving);
+        assert_eq!(coordinator.is_cluster_stopping(), is_stopping);
     }
+}
+
+#[test]
+fn a_junior_member_sees_from_the_decision_that_the_cluster_is_stopping() {
+    let all = topology_of(5, &[1, 3, 4, 5, 2], copies(1, &[2], &[], 4));
+    let mut coordinator = member_of(all, Minority::Serve);
+    coordinator.handle_leave(START);
+    assert!(!coordinator.is_cluster_stopping());
+    let last = Arc::new(topology_of(6, &[1], copies(1, &[], &[], 4)));
+    coordinator.handle_message(START, envelope(1, Message::TopologyIs(last)));
+    assert!(coordinator.is_cluster_stopping());
 }
 
 #[test]
