@@ -197,6 +197,25 @@ def alone_and_refusing(context):
         require_whole(cluster, names)
 
 
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
+def a_pipeline_in_the_minority(context):
+    """Commands that need a silent node are refused at once, so their waits don't add up."""
+    with three_nodes(context, minority="refuse") as cluster:
+        node, *others = cluster.nodes
+        foreign = cluster.key_of(others[0])
+        for other in others:
+            other.pause()
+        for other in others:
+            other.kill()
+        wait_until(lambda: node.status()["refuses_writes"], 10, "it finds that it has no quorum", 0.1)
+        commands = [("GET", foreign), ("DBSIZE",)] * 3
+        with node.connect(context.patience(ANSWER_SECONDS_MAX)) as link:
+            link.send(b"".join(encode(*command) for command in commands))
+            replies = [link.reply() for _ in commands]
+        require(all(is_error(reply, "CLUSTERDOWN") for reply in replies), f"replies: {replies}")
+        node.kill()
+
+
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def alone_and_serving(context):
     """`--minority serve`: one node answers everything, then founds a branch, which can be adopted."""

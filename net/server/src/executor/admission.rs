@@ -25,7 +25,8 @@ pub(crate) fn admit(
         (Serving::Reads, _) if is_write => {
             return Admission::Refused(CommandError::ClusterDownReadsOnly);
         }
-        (Serving::Reads, _) => true,
+        // No failover will come, so waiting for a silent node would only hold up the commands behind this one.
+        (Serving::Reads, view) => view.is_none_or(|view| !needs_silent_node(route(view), view)),
         (Serving::Unconfirmed, _) if !shared.is_down() => return Admission::Later,
         (Serving::Unconfirmed, _) | (Serving::Outside, None) => false,
         (Serving::Outside, Some(view)) => {
@@ -45,4 +46,13 @@ fn leads_to_heard_node(route: ClusterRoute, view: &View) -> bool {
     };
     let rank = view.topology().rank(node);
     rank.is_some_and(|rank| view.cluster.members()[rank].is_heard())
+}
+
+#[cold]
+fn needs_silent_node(route: ClusterRoute, view: &View) -> bool {
+    match route {
+        ClusterRoute::Forward(_) => !leads_to_heard_node(route, view),
+        ClusterRoute::Broadcast => view.cluster.silent_members().next().is_some(),
+        _ => false,
+    }
 }
