@@ -138,7 +138,7 @@ pub enum EntryKind<'a> {
     /// A lane's value is complete.
     ValueEnd {
         lane: Lane,
-        /// The value as it is now. `None` in [`Lane::ONLY`], where it can't have changed.
+        /// The value as it is now. `None` in the lane of format level 1, where it can't have changed.
         head: Option<ItemHead>,
     },
     /// A lane's value was replaced: forget its parts.

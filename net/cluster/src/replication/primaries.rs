@@ -3,7 +3,7 @@
 use super::copy::RangeCopy;
 use super::source::{ApplyContext, Source};
 use super::{Address, ControlSink, Entry, Header, RemoteCore, Replication, Store, Verdict};
-use crate::{NodeId, RangeSet, Time};
+use crate::{FormatLevel, NodeId, RangeSet, Time};
 
 impl Replication {
     /// The cores of primaries that this core follows. They open the connections.
@@ -72,6 +72,7 @@ impl Replication {
             store,
             now,
             ignores_terms: self.ignores_terms,
+            may_ask: self.format_level >= FormatLevel::EFFECTS,
         };
         self.sources[position].apply(entry, &mut context);
         if cfg!(debug_assertions) && !self.ignores_terms {

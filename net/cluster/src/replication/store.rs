@@ -52,8 +52,8 @@ pub trait Store {
     /// Visits a pinned value, without its key; false if it has expired.
     fn read_pinned(&self, pinned: &Pinned, visit: &mut dyn FnMut(ItemView<'_>)) -> bool;
 
-    /// Stores a value. If it can't be stored, the key is deleted: a copy may lack items, but must not have
-    /// outdated ones.
+    /// Stores a value. If it can't be stored, the key is deleted and the result is false: a copy may lack items, but
+    /// must not have outdated ones.
     fn set(
         &mut self,
         range: Range,
@@ -61,7 +61,10 @@ pub trait Store {
         value: &[&[u8]],
         ttl_ms: Option<u64>,
         stamp: Option<Stamp>,
-    );
+    ) -> bool;
+
+    /// Whether an item with this time to live may be dropped for lack of memory.
+    fn may_evict(&self, ttl_ms: Option<u64>) -> bool;
 
     /// Applies an effect's changes to a live long value, and gives it a new stamp. If they change its deadline, it
     /// has `ttl_ms` left. If that fails, the key is deleted and the result is false.
@@ -106,8 +109,8 @@ pub trait Store {
     /// Applies an effect's changes to what was pushed so far. Fails like `stage_push`.
     fn stage_edit(&mut self, stage: StageId, changes: &[u8]) -> bool;
 
-    /// Stores a long value, or deletes the key if it cannot be stored. Frees the place.
-    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead);
+    /// Stores a long value, and frees the place. Fails like `set`.
+    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead) -> bool;
 
     /// Forgets a long value, and frees the place.
     fn stage_abort(&mut self, stage: StageId);

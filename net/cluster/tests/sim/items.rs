@@ -79,8 +79,20 @@ impl Store for Items {
         unreachable!("no value is long")
     }
 
-    fn set(&mut self, range: Range, key: &[u8], _: &[&[u8]], _: Option<u64>, _: Option<Stamp>) {
+    fn set(
+        &mut self,
+        range: Range,
+        key: &[u8],
+        _: &[&[u8]],
+        _: Option<u64>,
+        _: Option<Stamp>,
+    ) -> bool {
         self.add(range, write_of(key));
+        true
+    }
+
+    fn may_evict(&self, _: Option<u64>) -> bool {
+        false
     }
 
     fn delete(&mut self, range: Range, key: &[u8]) {
@@ -123,7 +135,7 @@ impl Store for Items {
         unreachable!("no value is long")
     }
 
-    fn stage_end(&mut self, _: StageId, _: Range, _: &[u8], _: ItemHead) {
+    fn stage_end(&mut self, _: StageId, _: Range, _: &[u8], _: ItemHead) -> bool {
         unreachable!("no value is long")
     }
 

@@ -118,10 +118,15 @@ impl Store for ShardStore<'_> {
         value: &[&[u8]],
         ttl_ms: Option<u64>,
         stamp: Option<Stamp>,
-    ) {
+    ) -> bool {
         let key = self.key(range, key);
         let is_stored = self.set_parts(&key, value, self.expiry(ttl_ms));
         self.end_write(&key, is_stored, stamp);
+        is_stored
+    }
+
+    fn may_evict(&self, ttl_ms: Option<u64>) -> bool {
+        self.cache.eviction().may_lose(ttl_ms.is_some())
     }
 
     fn edit(
@@ -211,11 +216,13 @@ impl Store for ShardStore<'_> {
         })
     }
 
-    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead) {
+    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead) -> bool {
         let (key, expiry) = (self.key(range, key), self.expiry(head.ttl_ms));
         let chain = self.stage(stage).take();
         let stored = chain.map(|chain| self.cache.set_chain(&key, chain, expiry, self.time));
-        self.end_write(&key, stored == Some(Ok(())), head.stamp);
+        let is_stored = stored == Some(Ok(()));
+        self.end_write(&key, is_stored, head.stamp);
+        is_stored
     }
 
     fn stage_abort(&mut self, stage: StageId) {

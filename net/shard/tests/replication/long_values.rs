@@ -2,6 +2,7 @@
 
 use fulmar_cluster::replication::{Limits, Unsaved};
 use fulmar_cluster::{FormatLevel, NodeId};
+use fulmar_engine::Eviction;
 
 use crate::cases::{core, last_write, pair, pass_one, range_a};
 use crate::world::{ROOMY, Sizes, World};
@@ -284,4 +285,47 @@ fn an_effect_has_the_deadline_of_its_own_time() {
     world.run(0, &[b"SET", LONG, &vec![1; 3 << 20]]);
     assert!(pass_one(&mut world));
     assert_eq!(world.run(1, &[b"PTTL", LONG]), b":5000\r\n");
+}
+
+/// Fills the follower with keys of its own that it may not evict, and returns them.
+fn fill_follower(world: &mut World) -> Vec<Vec<u8>> {
+    let shard = world.nodes[1].shard_mut(range_a());
+    shard.cache.set_eviction(Eviction::Never);
+    let mut keys = Vec::new();
+    for value_bytes in [1 << 20, 30_000, 3_000] {
+        loop {
+            let key = format!("{{own}}{}", keys.len()).into_bytes();
+            if world.run(1, &[b"SET", &key, &vec![b'f'; value_bytes]]) != b"+OK\r\n" {
+                break;
+            }
+            keys.push(key);
+        }
+    }
+    keys
+}
+
+#[test]
+fn a_write_that_a_full_follower_may_not_evict_is_acknowledged_only_when_it_is_stored() {
+    for (count, value_bytes) in [(1, 3 << 20), (1, 3_000), (1_500, 3_000)] {
+        let mut world = pair(ROOMY);
+        let own = fill_follower(&mut world);
+        for number in 0..count {
+            let key = format!("{{a}}{number}").into_bytes();
+            world.run(0, &[b"SET", &key, &vec![b'v'; value_bytes]]);
+        }
+        for _ in 0..3 {
+            world.settle();
+            assert!(!is_acknowledged(&world));
+            world.advance_ms(2_000);
+        }
+        for key in &own {
+            world.run(1, &[b"DEL", key]);
+        }
+        for _ in 0..10 {
+            world.advance_ms(1_000);
+            world.settle();
+        }
+        assert!(is_acknowledged(&world), "{count} of {value_bytes} B");
+        world.assert_copies_equal(0);
+    }
 }

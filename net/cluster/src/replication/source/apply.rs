@@ -19,6 +19,8 @@ pub(in crate::replication) struct ApplyContext<'a> {
     pub(in crate::replication) store: &'a mut dyn Store,
     pub(in crate::replication) now: Time,
     pub(in crate::replication) ignores_terms: bool,
+    /// Whether primaries understand requests for missing values.
+    pub(in crate::replication) may_ask: bool,
 }
 
 impl ApplyContext<'_> {
@@ -134,12 +136,13 @@ impl Source {
                 ttl_ms,
                 stamp,
             } => {
-                context.store.set(range, key, value, ttl_ms, stamp);
-                self.note_replaced(entry, key, context);
+                let is_stored = context.store.set(range, key, value, ttl_ms, stamp);
+                let is_lost = !is_stored && !context.store.may_evict(ttl_ms);
+                self.note_replaced(entry, key, is_lost, context);
             }
             EntryKind::Delete { key } => {
                 context.store.delete(range, key);
-                self.note_replaced(entry, key, context);
+                self.note_replaced(entry, key, false, context);
             }
             EntryKind::Edit {
                 key,
@@ -161,17 +164,29 @@ impl Source {
                 self.stages.edit(lane, &changes, context.store)?;
             }
             EntryKind::ValueEnd { lane, head } => {
-                let key = self.stages.end(lane, range, head, context.store, now)?;
-                self.note_replaced(entry, &key, context);
+                let (key, is_lost) = self.stages.end(lane, range, head, context.store, now)?;
+                self.note_replaced(entry, &key, is_lost, context);
             }
             _ => {}
         }
         Ok(())
     }
 
+    /// `is_lost`: there was no room for the value, and the eviction policy does not allow to drop it.
     #[inline]
-    fn note_replaced(&mut self, entry: &Entry<'_>, key: &[u8], context: &mut ApplyContext<'_>) {
-        self.missing.note_arrived(key, context.now);
+    fn note_replaced(
+        &mut self,
+        entry: &Entry<'_>,
+        key: &[u8],
+        is_lost: bool,
+        context: &mut ApplyContext<'_>,
+    ) {
+        if is_lost && context.may_ask {
+            self.missing
+                .note_lost(entry.range, entry.term, key, context.now);
+        } else {
+            self.missing.note_arrived(key, context.now);
+        }
         context.note_change(entry.range, entry.seq, LogKind::Changed(key));
     }
 
@@ -219,6 +234,9 @@ impl Source {
                 false => LogKind::Changed(key),
             };
             return context.note_change(range, seq, kind);
+        }
+        if fits && !context.store.may_evict(ttl_ms) {
+            return self.note_replaced(entry, key, true, context);
         }
         // While the position waits, what the key has is not outdated. The end of a full sync does not wait.
         let is_awaited = self.missing.want(range, entry.term, key, context.now);

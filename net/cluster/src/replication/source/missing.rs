@@ -3,6 +3,9 @@
 //! That happens after the follower has evicted a value, or let it expire. While it asks for the value, the range's
 //! position waits, so WAIT confirms no write that the follower lacks. A follower that loses a value again and again has
 //! no room for it. It asks less and less often, and meanwhile the key counts as evicted.
+//!
+//! A value that had no room and may not be evicted is missing too, whatever its size. The position waits until it is
+//! stored, however long that takes.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +14,15 @@ use crate::replication::limits::{
     STALL_MS,
 };
 use crate::replication::{Control, ControlSink};
-use crate::{Range, Term, Time};
+use crate::{Range, RangeSet, Term, Time};
 
 /// The keys of one primary's core that are missing, or were lately.
 #[derive(Default)]
 pub(super) struct MissingKeys {
     awaited: BTreeMap<Box<[u8]>, Missing>,
     arrived: BTreeMap<Box<[u8]>, Missing>,
+    /// Ranges that have lost more values than `awaited` had room for. Only a new session brings these back.
+    overflowed: RangeSet,
     checked: Time,
 }
 
@@ -27,6 +32,8 @@ struct Missing {
     term: Term,
     /// A request has to be sent: at once if the value is awaited, else after `wait_ms`.
     is_wanted: bool,
+    /// It came, but there was no room. It is asked for again after `wait_ms`.
+    is_lost: bool,
     /// When it was last wanted, or arrived.
     since: Time,
     /// The least time from an arrival to the next request.
@@ -64,12 +71,29 @@ impl MissingKeys {
             range,
             term,
             is_wanted: true,
+            is_lost: false,
             since: now,
             wait_ms,
         };
         self.arrived.remove(key);
         self.awaited.insert(key.into(), missing);
         true
+    }
+
+    /// There was no room for a value that may not be evicted.
+    #[cold]
+    pub(super) fn note_lost(&mut self, range: Range, term: Term, key: &[u8], now: Time) {
+        self.arrived.remove(key);
+        self.want(range, term, key, now);
+        match self.awaited.get_mut(key) {
+            Some(missing) => (missing.is_lost, missing.since) = (true, now),
+            None => _ = self.overflowed.insert(range),
+        }
+    }
+
+    /// Whether there is room again for values that were lost without a record.
+    pub(super) fn needs_session(&self) -> bool {
+        self.awaited.is_empty() && !self.overflowed.is_empty()
     }
 
     /// The key's whole value has arrived, or the fact that it has none.
@@ -82,7 +106,7 @@ impl MissingKeys {
             self.arrived.insert(key, missing);
         }
         if let Some(missing) = self.arrived.get_mut(key) {
-            (missing.is_wanted, missing.since) = (false, now);
+            (missing.is_wanted, missing.is_lost, missing.since) = (false, false, now);
         }
     }
 
@@ -90,12 +114,14 @@ impl MissingKeys {
     #[inline]
     pub(super) fn holds(&self, range: Range, term: Term) -> bool {
         let mut all = self.awaited.values();
-        all.any(|missing| (missing.range, missing.term) == (range, term))
+        self.overflowed.contains(range)
+            || all.any(|missing| (missing.range, missing.term) == (range, term))
     }
 
     /// A new session sends the effects again that positions were waiting for.
     pub(super) fn begin_session(&mut self) {
         self.awaited.clear();
+        self.overflowed = RangeSet::EMPTY;
     }
 
     /// Makes requests due whose time has come. Forgets old keys, and those of ranges that are not followed any more.
@@ -105,7 +131,14 @@ impl MissingKeys {
         }
         self.checked = now;
         self.awaited.retain(|_, missing| {
-            if now.ms_since(missing.since) >= STALL_MS {
+            let is_due = match missing.is_lost {
+                true => missing.has_waited(now),
+                false => now.ms_since(missing.since) >= STALL_MS,
+            };
+            if is_due {
+                if missing.is_lost {
+                    missing.wait_ms = missing.next_wait_ms();
+                }
                 (missing.is_wanted, missing.since) = (true, now);
             }
             is_followed(missing.range, missing.term)

@@ -173,6 +173,9 @@ impl Source {
             copy.is_some_and(|copy| copy.source() == Some(self.from) && copy.term == term)
         };
         self.missing.advance(is_followed, now);
+        if self.missing.needs_session() && !self.is_broken {
+            self.break_session();
+        }
     }
 
     /// Forgets refusals, which a newer topology may have made wrong.

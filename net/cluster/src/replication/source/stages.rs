@@ -75,7 +75,8 @@ impl Stages {
         Ok(())
     }
 
-    /// Stores a lane's value, or deletes its key if that is not possible. Returns the key.
+    /// Stores a lane's value, or deletes its key if that is not possible. Returns the key, and whether it is lost
+    /// although it may not be evicted.
     pub(super) fn end(
         &mut self,
         lane: Lane,
@@ -83,7 +84,7 @@ impl Stages {
         head: Option<ItemHead>,
         store: &mut dyn Store,
         now: Time,
-    ) -> Result<Box<[u8]>, NotBegun> {
+    ) -> Result<(Box<[u8]>, bool), NotBegun> {
         let staged = self.0[lane.index()].take_if(|staged| staged.range == range);
         let staged = staged.ok_or(NotBegun)?;
         let passed_ms = now.ms_since(staged.begun);
@@ -91,16 +92,21 @@ impl Stages {
             ttl_ms: staged.head.ttl_ms.map(|ms| ms.saturating_sub(passed_ms)),
             ..staged.head
         });
-        match staged.place {
-            Some(place) if staged.pushed_bytes == head.value_bytes && head.ttl_ms != Some(0) => {
-                store.stage_end(place, range, &staged.key, head);
+        let is_expired = head.ttl_ms == Some(0);
+        let is_stored = match staged.place {
+            Some(place) if staged.pushed_bytes == head.value_bytes && !is_expired => {
+                store.stage_end(place, range, &staged.key, head)
             }
             place => {
                 place.into_iter().for_each(|place| store.stage_abort(place));
                 store.delete(range, &staged.key);
+                false
             }
-        }
-        Ok(staged.key)
+        };
+        Ok((
+            staged.key,
+            !is_stored && !is_expired && !store.may_evict(head.ttl_ms),
+        ))
     }
 
     pub(super) fn abort(&mut self, lane: Lane, store: &mut dyn Store) {
