@@ -87,7 +87,7 @@ impl MissingKeys {
         self.want(range, term, key, now);
         match self.awaited.get_mut(key) {
             Some(missing) => (missing.is_lost, missing.since) = (true, now),
-            None => _ = self.overflowed.insert(range),
+            None => self.overflowed.insert(range),
         }
     }
 
