@@ -174,7 +174,10 @@ impl Coordinator {
         if self.outbox.is_durable()
             && let Some(topology) = self.founded.take_if(|_| self.decided.is_none())
         {
-            self.install(topology);
+            // They might found a cluster of their own before they ask again.
+            let met: Vec<NodeId> = self.requests.met(now).collect();
+            self.install(Arc::clone(&topology));
+            self.send_all(met, &Message::HelloReply(Some(topology)));
         }
         self.settle();
     }

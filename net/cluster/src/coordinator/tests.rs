@@ -651,7 +651,7 @@ fn a_junior_member_sees_from_the_decision_that_the_cluster_is_stopping() {
 }
 
 #[test]
-fn a_node_that_has_a_cluster_is_no_partner_for_founding_one() {
+fn a_founder_counts_and_tells_only_nodes_without_a_cluster() {
     let config = Config::new(member(2), Saved::default(), Start::Join { targets: 0 });
     let mut coordinator = Coordinator::new(config, START);
     for (from, cluster, epoch) in [(1, Some(ClusterId(7)), 5), (3, None, 0)] {
@@ -667,6 +667,17 @@ fn a_node_that_has_a_cluster_is_no_partner_for_founding_one() {
         coordinator.handle_message(START, envelope);
     }
     assert_eq!(coordinator.met(START).collect::<Vec<_>>(), [NodeId(3)]);
+    coordinator.handle_found(START, ClusterId(8));
+    for event in events(&mut coordinator) {
+        if let Event::Persist { serial, .. } = event {
+            coordinator.handle_persisted(START, serial);
+        }
+    }
+    let told = sent(&events(&mut coordinator));
+    assert!(
+        matches!(told[..], [(3, Message::HelloReply(Some(_)))]),
+        "{told:?}"
+    );
 }
 
 #[test]

@@ -11,6 +11,8 @@ use super::seeds::Seed;
 
 /// The k-th founder waits k times as long. Meanwhile nodes ask twice a second whether there is a cluster.
 const STAGGER_MS: u64 = 1_500;
+/// The same for nodes behind one name. Each may resolve it at another time, as caches of DNS expire.
+const SHARED_STAGGER_MS: u64 = 60_000;
 
 /// The state of a node without a cluster.
 #[derive(Debug)]
@@ -57,8 +59,14 @@ impl Founding {
         // A name may not have all its addresses yet, and one of the others may be in a cluster.
         let is_one_name =
             seeds.iter().any(|seed| seed.node == Some(self.own)) && self.named <= met.len();
-        let turn = before + u64::from(is_one_name);
-        now >= since.plus_ms(wait_ms_max.min(turn * STAGGER_MS))
+        let is_other =
+            |seed: &Seed| seed.entry == 0 && seed.node.is_some_and(|node| node != self.own);
+        let turn_ms = match is_one_name && seeds.iter().any(is_other) {
+            true => SHARED_STAGGER_MS,
+            false => STAGGER_MS,
+        };
+        let wait_ms = before * turn_ms + u64::from(is_one_name) * STAGGER_MS;
+        now >= since.plus_ms(wait_ms_max.min(wait_ms))
     }
 
     fn is_founder(&self, seeds: &[Seed]) -> bool {
@@ -100,7 +108,7 @@ impl Founding {
 mod tests {
     use fulmar_cluster::{NodeId, Time};
 
-    use super::{Founding, STAGGER_MS, Seed};
+    use super::{Founding, SHARED_STAGGER_MS, STAGGER_MS, Seed};
 
     const NOW: Time = Time(1_000);
 
@@ -152,12 +160,9 @@ mod tests {
         assert!(!founds_by_names(&[&name], &[6, 7], NOW));
         assert!(founds_by_names(&[&name], &[6, 7], NOW.plus_ms(STAGGER_MS)));
         let (all, met) = ([1, 2, 3, 5].map(Some), [1, 2, 3]);
-        assert!(!founds_by_names(
-            &[&all],
-            &met,
-            NOW.plus_ms(4 * STAGGER_MS - 1)
-        ));
-        assert!(founds_by_names(&[&all], &met, NOW.plus_ms(4 * STAGGER_MS)));
+        let turn_ms = 3 * SHARED_STAGGER_MS + STAGGER_MS;
+        assert!(!founds_by_names(&[&all], &met, NOW.plus_ms(turn_ms - 1)));
+        assert!(founds_by_names(&[&all], &met, NOW.plus_ms(turn_ms)));
     }
 
     #[test]
