@@ -508,11 +508,10 @@ impl Coordinator {
     /// `topology` is about to be installed.
     fn note_removed_members(&mut self, topology: &Topology) {
         let others: Vec<NodeId> = self.others().collect();
-        (self.requests).note_shrinking(others.len() + 1, topology.members().len());
-        for id in others
-            .into_iter()
-            .filter(|&id| topology.member(id).is_none())
-        {
+        let is_kept = |id: &NodeId| topology.member(*id).is_some();
+        let kept = others.iter().chain([&self.me]).filter(|id| is_kept(id));
+        self.requests.note_shrinking(others.len() + 1, kept.count());
+        for id in others.into_iter().filter(|id| !is_kept(id)) {
             let heard = self.liveness.get(id).and_then(|contact| contact.heard);
             // Others may have noticed the silence a little earlier than this node.
             if heard.is_some_and(|heard| self.now.ms_since(heard) > SILENT_MS * 3 / 4) {

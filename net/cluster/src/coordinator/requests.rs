@@ -152,10 +152,10 @@ impl Requests {
         self.has_lost_successor |= was_alive && !self.leaving.contains_key(&node);
     }
 
-    /// The cluster shrinks from `before` to `count` members. Only when all are leaving does one decision leave a single
-    /// member of more than two. Not every member has heard their requests.
-    pub(super) fn note_shrinking(&mut self, before: usize, count: usize) {
-        self.are_all_leaving |= before > 2 && count == 1;
+    /// A decision keeps `kept` of `before` members. It keeps a single one of more than two only if all are leaving.
+    /// Not every member has heard their requests.
+    pub(super) fn note_shrinking(&mut self, before: usize, kept: usize) {
+        self.are_all_leaving |= before > 2 && kept == 1;
     }
 
     /// Forgets requests that this topology fulfils or makes pointless.

@@ -645,7 +645,8 @@ fn a_junior_member_sees_from_the_decision_that_the_cluster_is_stopping() {
     let mut coordinator = member_of(all, Minority::Serve);
     coordinator.handle_leave(START);
     assert!(!coordinator.is_cluster_stopping());
-    let last = Arc::new(topology_of(6, &[1], copies(1, &[], &[], 4)));
+    // Node 9 happens to join in the same decision.
+    let last = Arc::new(topology_of(6, &[1, 9], copies(1, &[], &[], 4)));
     coordinator.handle_message(START, envelope(1, Message::TopologyIs(last)));
     assert!(coordinator.is_cluster_stopping());
 }
