@@ -258,17 +258,23 @@ def replaced_again_and_again(context):
         require(int(value[:8]) >= confirmed, f"version {int(value[:8])} is left; WAIT confirmed {confirmed}")
 
 
+def write_what_no_copy_gets(cluster):
+    """Pauses all nodes but the first, and writes a key there. Returns that node and the others."""
+    node, *others = cluster.nodes
+    key = cluster.key_of(node)
+    with node.connect() as link:
+        for other in others:
+            other.pause()
+        link.ok("SET", key, "only here")
+    return node, others
+
+
 @check(timeout=60, shards=(1,), only="fulmar")
 def a_drain_that_gives_up(context):
     """With its followers paused, a node ends after --drain-timeout, and its log and exit code say what it lost."""
     seconds = 2
     with three_nodes(context, drain_timeout=seconds) as cluster:
-        node, *others = cluster.nodes
-        key = cluster.key_of(node)
-        with node.connect() as link:
-            for other in others:
-                other.pause()
-            link.ok("SET", key, "only here")
+        node, others = write_what_no_copy_gets(cluster)
         started = time.monotonic()
         node.signal(signal.SIGTERM)
         code = node.server.wait(context.patience(seconds + 2))
@@ -285,12 +291,7 @@ def a_drain_that_gives_up(context):
 def a_second_signal(context):
     """The operator has asked for the loss, so it is logged, and the exit code stays 0."""
     with three_nodes(context) as cluster:
-        node, *others = cluster.nodes
-        key = cluster.key_of(node)
-        with node.connect() as link:
-            for other in others:
-                other.pause()
-            link.ok("SET", key, "only here")
+        node, others = write_what_no_copy_gets(cluster)
         node.signal(signal.SIGINT)
         node.terminate()
         require(node.log_lines(GAVE_UP), "no warning")
