@@ -253,24 +253,45 @@ fn the_first_changes_after_the_format_level_rises_lose_no_value() {
 
 #[test]
 fn requests_for_many_missing_values_with_long_keys_fit_into_frames() {
-    let mut world = pair(ROOMY);
+    let limits = Limits {
+        window_bytes_max: 4 << 20,
+        ..ROOMY.limits
+    };
+    let mut world = pair(Sizes { limits, ..ROOMY });
     let keys = set_many(&mut world, 2_000);
     for key in &keys[..1_000] {
         world.evict(1, key);
         world.run(0, &[b"APPEND", key, b"more"]);
     }
+    // The follower gets all effects before it answers.
     while world.send_batch(core(1), core(2)) {}
+    let pipe = world
+        .pipes
+        .get_mut(&(core(1), core(2)))
+        .expect("they are connected");
+    for batch in std::mem::take(&mut pipe.batches) {
+        world.deliver_batch(&batch);
+    }
     world.settle();
     assert_eq!(world.misses, 1_000);
     world.assert_copies_equal(0);
 }
 
 #[test]
-fn a_short_value_behind_a_long_key_is_sent_whole() {
+fn a_short_value_that_is_kept_in_parts_is_sent_whole() {
     let mut world = pair(ROOMY);
     let key = [b"{a}".as_slice(), &[b'k'; 3_000]].concat();
     for _ in 0..60 {
         world.run(0, &[b"APPEND", &key, &[b'v'; 100]]);
+        world.settle();
+        world.assert_copies_equal(0);
+    }
+    // A deadline makes the primary keep these in parts. The follower never sees it.
+    for value_bytes in 4_040..4_096 {
+        world.run(0, &[b"SET", LONG, &vec![0; value_bytes], b"PX", b"9000"]);
+        world.run(0, &[b"PERSIST", LONG]);
+        world.settle();
+        world.run(0, &[b"SETBIT", LONG, b"1", b"1"]);
         world.settle();
         world.assert_copies_equal(0);
     }
