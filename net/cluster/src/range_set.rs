@@ -25,6 +25,12 @@ impl RangeSet {
         self.0[index / 64] |= 1 << (index % 64);
     }
 
+    /// Removes a range.
+    pub fn remove(&mut self, range: Range) {
+        let index = usize::from(range.index());
+        self.0[index / 64] &= !(1 << (index % 64));
+    }
+
     /// Whether it is among them.
     #[inline]
     pub fn contains(&self, range: Range) -> bool {

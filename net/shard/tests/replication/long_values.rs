@@ -350,3 +350,39 @@ fn a_write_that_a_full_follower_may_not_evict_is_acknowledged_only_when_it_is_st
         world.assert_copies_equal(0);
     }
 }
+
+#[test]
+fn a_new_copy_is_complete_only_when_all_items_had_room() {
+    for (count, is_cut) in [(1, false), (1, true), (1_500, false), (1_500, true)] {
+        let mut world = pair(ROOMY);
+        for number in 0..count {
+            let key = format!("{{a}}{number}").into_bytes();
+            world.run(0, &[b"SET", &key, &vec![b'v'; 3_000]]);
+        }
+        world.restart(1);
+        let own = fill_follower(&mut world);
+        world.decide_copies(&[1, 2]);
+        world.learn_all();
+        let is_complete = |world: &World| {
+            let position = world.nodes[1].position(range_a());
+            position.is_some_and(|position| position.is_complete)
+        };
+        for _ in 0..3 {
+            world.settle();
+            assert!(!is_complete(&world), "{count} items");
+            if is_cut {
+                world.cut(core(1), core(2), 0);
+            }
+            world.advance_ms(2_000);
+        }
+        for key in &own {
+            world.run(1, &[b"DEL", key]);
+        }
+        for _ in 0..10 {
+            world.advance_ms(1_000);
+            world.settle();
+        }
+        assert!(is_complete(&world), "{count} items");
+        world.assert_copies_equal(0);
+    }
+}

@@ -6,6 +6,9 @@ use super::{Completeness, Freshness, RangeCopy, State};
 use crate::Seq;
 use crate::replication::{Fork, History, LogOffset, StartFrom};
 
+/// Primaries number their full syncs from 1.
+const NO_SYNC: u64 = 0;
+
 /// What a copy has to say to its primary.
 pub(in crate::replication) enum Answer {
     Start(StartFrom),
@@ -190,6 +193,14 @@ impl RangeCopy {
         self.completeness = Completeness::Filling(sync);
         (self.seq, self.head, self.log_start) = (seq, seq, log_head);
         true
+    }
+
+    /// An item had no room. If a full sync is interrupted now it must begin again, since the next session does not
+    /// know which items are missing.
+    pub(in crate::replication) fn forbid_resuming_sync(&mut self) {
+        if let Completeness::Filling(sync) = &mut self.completeness {
+            *sync = NO_SYNC;
+        }
     }
 
     /// The full sync sent everything, and all writes up to `seq`.

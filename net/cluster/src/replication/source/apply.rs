@@ -93,7 +93,11 @@ impl Source {
                 false
             }
             EntryKind::SyncBegin { sync, history } => {
+                self.unended_syncs.remove(entry.range);
                 copy.begin_sync(sync, entry.seq, history, context.log.head())
+            }
+            EntryKind::SyncEnd if self.missing.holds(entry.range, entry.term) => {
+                return self.unended_syncs.insert(entry.range);
             }
             EntryKind::SyncEnd => {
                 copy.end_sync(entry.seq);
@@ -103,6 +107,10 @@ impl Source {
             EntryKind::Reached if self.missing.holds(entry.range, entry.term) => return,
             EntryKind::Reached => {
                 copy.handle_reached(entry.seq);
+                if self.unended_syncs.contains(entry.range) {
+                    self.unended_syncs.remove(entry.range);
+                    copy.end_sync(entry.seq);
+                }
                 true
             }
             EntryKind::Flush => return self.flush(entry, context),
@@ -184,6 +192,9 @@ impl Source {
         if is_lost && context.may_ask {
             self.missing
                 .note_lost(entry.range, entry.term, key, context.now);
+            if let Some(copy) = context.copies.get_mut(entry.range) {
+                copy.forbid_resuming_sync();
+            }
         } else {
             self.missing.note_arrived(key, context.now);
         }
@@ -238,7 +249,8 @@ impl Source {
         if fits && !context.store.may_evict(ttl_ms) {
             return self.note_replaced(entry, key, true, context);
         }
-        // While the position waits, what the key has is not outdated. The end of a full sync does not wait.
+        // While the position waits, what the key has is not outdated. A full sync may go on in another
+        // session, which has forgotten the key.
         let is_awaited = self.missing.want(range, entry.term, key, context.now);
         let is_filling = context.copies.get(range).is_some_and(RangeCopy::is_filling);
         if fits || !is_awaited || is_filling {

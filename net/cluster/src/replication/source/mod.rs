@@ -58,6 +58,8 @@ pub(super) struct Source {
     /// The first parts of a long effect.
     changes: Vec<u8>,
     missing: MissingKeys,
+    /// Ranges whose full sync has sent everything, but whose copies are not complete until missing values arrive.
+    unended_syncs: RangeSet,
     /// How many items this batch may still drop.
     droppable: usize,
     /// The pass over the log that asks for keys, if one runs.
@@ -87,6 +89,7 @@ impl Source {
             stages: Stages::default(),
             changes: Vec::new(),
             missing: MissingKeys::default(),
+            unended_syncs: RangeSet::EMPTY,
             droppable: 0,
             pass: None,
             is_fetch_answered: true,
@@ -143,6 +146,7 @@ impl Source {
         self.refusals.clear();
         self.changes = Vec::new();
         self.missing.begin_session();
+        self.unended_syncs = RangeSet::EMPTY;
         self.pass = None;
         self.needs_pass = false;
         self.is_fetch_answered = true;
