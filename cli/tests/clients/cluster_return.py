@@ -216,6 +216,28 @@ def a_pipeline_in_the_minority(context):
         node.kill()
 
 
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
+def a_pipeline_right_after_a_kill(context):
+    """Only the first of several commands on dead nodes waits its full time."""
+    with three_nodes(context, minority="refuse") as cluster:
+        node, *others = cluster.nodes
+        own, *foreign = (cluster.key_of(one) for one in cluster.nodes)
+        commands = [("MGET", own, key) for key in foreign] * 3
+        with node.connect(context.patience(ANSWER_SECONDS_MAX)) as link:
+            for other in others:
+                other.pause()
+            for other in others:
+                other.kill()
+            link.send(b"".join(encode(*command) for command in commands))
+            first = link.reply()
+            started = time.monotonic()
+            replies = [first] + [link.reply() for _ in commands[1:]]
+        took = time.monotonic() - started
+        require(all(is_error(reply, "TRYAGAIN") or is_error(reply, "CLUSTERDOWN") for reply in replies), f"replies: {replies}")
+        require(took < 1, f"the others took {took:.1f} s more")
+        node.kill()
+
+
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
 def alone_and_serving(context):
     """`--minority serve`: one node answers everything, then founds a branch, which can be adopted."""

@@ -220,6 +220,9 @@ impl Connection {
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> Progress {
+        if let Some(nodes) = dispatcher.nodes_mut().filter(|_| self.input.is_empty()) {
+            nodes.note_fresh_input(self.id);
+        }
         let waits = self.is_full() || self.output.is_between_epochs(dispatcher.epoch());
         if !self.input.is_empty() || waits || self.phase != Phase::Open {
             self.keep(received, pool);

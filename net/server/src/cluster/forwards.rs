@@ -13,6 +13,9 @@
 //! The waiting commands of one connection are tried again in their order, and its next commands wait behind
 //! them. Otherwise a later command on the same key could be executed first.
 //!
+//! When a command has waited its full time, those that its client had already sent behind it fail at once if they need
+//! the same node or a silent one. Otherwise the waits of a pipeline would add up.
+//!
 //! A command that may have been executed is repeated only if that makes no difference. If it does, the client
 //! is told that the outcome is unknown.
 
@@ -192,6 +195,8 @@ pub(crate) struct Forwards {
     delayed: Vec<Destination>,
     /// Commands on a detour that a direct link has replaced, and their clients.
     on_old_detours: Vec<(RequestId, ConnectionId)>,
+    /// Clients whose commands have just waited their full time, and for which node.
+    timed_out: BTreeSet<(ConnectionId, NodeId)>,
     /// Bytes of incomplete replies, and their limit.
     replies_bytes: usize,
     replies_bytes_max: usize,
@@ -253,6 +258,10 @@ impl Forward {
         self.hops
     }
 
+    fn route(&self) -> (ConnectionId, NodeId) {
+        (self.destination.connection, self.node)
+    }
+
     /// Whether its reply may be reused, if the owner allows it.
     pub(crate) fn is_keepable(&self) -> bool {
         self.id == CommandId::Get && !self.may_read_replica
@@ -290,6 +299,7 @@ impl Forwards {
             filled: Vec::new(),
             delayed: Vec::new(),
             on_old_detours: Vec::new(),
+            timed_out: BTreeSet::new(),
             replies_bytes: 0,
             replies_bytes_max,
             args_bytes: 0,
@@ -470,6 +480,7 @@ impl Forwards {
         match status.status {
             // The command has waited at the owner, and later ones may have been executed since.
             ForwardStatus::TryAgain if waited_ms + RETRY_MS_MAX >= DEFERRED_MS_MAX => {
+                self.timed_out.insert(forward.route());
                 return self.fail(&forward, Failure::NotExecuted);
             }
             // The owner has no quorum. If the write were sent again, it would come after the client's next commands.
@@ -647,16 +658,14 @@ impl Forwards {
 
     /// Gives up the commands whose deadline is over.
     pub(crate) fn expire(&mut self, now: Time) {
+        self.timed_out.clear();
         self.give_up(true, now, |forward| {
             forward.answer_by.is_some_and(|at| at <= now)
         });
         for index in 0..self.places.len() {
             let place = &self.places[index];
-            if place
-                .forward
-                .as_ref()
-                .is_some_and(|forward| forward.deadline <= now)
-            {
+            if let Some(forward) = place.forward.as_ref().filter(|one| one.deadline <= now) {
+                self.timed_out.insert(forward.route());
                 self.fail_at(place.id(index));
             }
         }
@@ -666,11 +675,36 @@ impl Forwards {
             };
             if forward.deadline > now {
                 self.waiting.push_back(forward);
-            } else if forward.refused == Some(ForwardStatus::Down) {
+                continue;
+            }
+            self.timed_out.insert(forward.route());
+            if forward.refused == Some(ForwardStatus::Down) {
                 self.fail(&forward, Failure::Down);
             } else {
                 self.fail(&forward, Failure::NotExecuted);
             }
+        }
+    }
+
+    /// Whether a new command would wait a second time: it was behind one that has just waited its full time, and needs
+    /// the same node or a silent one.
+    pub(crate) fn would_wait_again(
+        &self,
+        forward: &Forward,
+        is_heard: impl FnOnce() -> bool,
+    ) -> bool {
+        let client = forward.destination.connection;
+        let mut own = self
+            .timed_out
+            .range((client, NodeId(0))..=(client, NodeId(u64::MAX)));
+        own.next().is_some() && (self.timed_out.contains(&forward.route()) || !is_heard())
+    }
+
+    /// A client sends new commands, which get their full time.
+    #[inline]
+    pub(crate) fn forget_timeouts(&mut self, client: ConnectionId) {
+        if !self.timed_out.is_empty() {
+            self.timed_out.retain(|&(other, _)| other != client);
         }
     }
 

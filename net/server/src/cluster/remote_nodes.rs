@@ -310,10 +310,20 @@ impl<'n> RemoteNodes<'n> {
     /// Sends a command to another node, now or as soon as that can be reached.
     pub(crate) fn forward(&mut self, forward: Forward) {
         self.forwards.enter(&forward);
+        let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
+        if self.forwards.would_wait_again(&forward, is_heard) {
+            return self.forwards.fail(&forward, Failure::NotExecuted);
+        }
         self.note_written(&forward);
         if let Some(forward) = self.send(Box::new(forward)) {
             self.forwards.retry_later(forward, self.now);
         }
+    }
+
+    /// Input has arrived from a client that had none waiting.
+    #[inline]
+    pub(crate) fn note_fresh_input(&mut self, client: ConnectionId) {
+        self.forwards.forget_timeouts(client);
     }
 
     /// Keeps a command that can't be executed here yet. It fails if there is no room.

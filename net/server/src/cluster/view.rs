@@ -79,6 +79,12 @@ impl View {
         rendered.get_or_init(|| self.cluster_for(ports).render(map, version).into())
     }
 
+    /// Whether a node is a member whose heartbeats arrive.
+    pub(crate) fn is_heard(&self, node: NodeId) -> bool {
+        let rank = self.topology().rank(node);
+        rank.is_some_and(|rank| self.cluster.members()[rank].is_heard())
+    }
+
     /// The cluster as seen by clients that are given these ports.
     pub(crate) fn cluster_for(&self, ports: MapPorts) -> &ClusterView {
         let other = match ports {

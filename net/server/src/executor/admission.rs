@@ -44,8 +44,7 @@ fn leads_to_heard_node(route: ClusterRoute, view: &View) -> bool {
     let (ClusterRoute::Forward(node) | ClusterRoute::Moved(_, node)) = route else {
         return false;
     };
-    let rank = view.topology().rank(node);
-    rank.is_some_and(|rank| view.cluster.members()[rank].is_heard())
+    view.is_heard(node)
 }
 
 #[cold]
