@@ -161,20 +161,21 @@ def redirections(context):
 def ports_of_the_first_release(context):
     """The first fulmar-client, which begins with READONLY and READWRITE, is sent to RESP ports; no other client is."""
     first = [("READONLY",), ("READWRITE",)]
-    # A port that is configured would replace the RESP port. In a namespace, the default one is free.
-    with Cluster(context, 2, Network(), start=False, cluster_client_port=None) as cluster:
-        node, other = cluster.nodes
-        usual = node.client_port = other.client_port = node.port + 10_001
-        cluster.start()
-        key = cluster.key_of(other)
-        for greeting, port in (([], usual), (first, node.port), ([*first, ("CLIENT", "INFO")], usual),
-                               (first[:1], usual), ([("CLUSTER", "SLOTS"), *first], usual)):
-            with node.connect() as link:
-                for command in greeting:
-                    link.ok(*command)
-                link.ok("CLUSTER", "INFO")
-                equal({entry[2][1] for entry in link.ok("CLUSTER", "SLOTS")}, {port}, f"CLUSTER SLOTS after {greeting}")
-                equal(link.call("SET", key, "v"), f"MOVED {slot_of(key)} {other.host}:{port}", f"SET after {greeting}")
+    # In a namespace, both ports are free.
+    for configured in (None, 7_100):
+        with Cluster(context, 2, Network(), start=False, cluster_client_port=configured) as cluster:
+            node, other = cluster.nodes
+            usual = node.client_port = other.client_port = configured or node.port + 10_001
+            cluster.start()
+            key = cluster.key_of(other)
+            for greeting, port in (([], usual), (first, node.port), ([*first, ("CLIENT", "INFO")], usual),
+                                   (first[:1], usual), ([("CLUSTER", "SLOTS"), *first], usual)):
+                with node.connect() as link:
+                    for command in greeting:
+                        link.ok(*command)
+                    link.ok("CLUSTER", "INFO")
+                    equal({entry[2][1] for entry in link.ok("CLUSTER", "SLOTS")}, {port}, f"CLUSTER SLOTS after {greeting}")
+                    equal(link.call("SET", key, "v"), f"MOVED {slot_of(key)} {other.host}:{port}", f"SET after {greeting}")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))

@@ -21,8 +21,8 @@ pub struct Identity {
     pub node: NodeId,
     /// Distinguishes the node's starts.
     pub incarnation: Incarnation,
-    /// Holds what later releases have added: [`CLIENT_PORT`](Self::CLIENT_PORT), [`NODE_TLS`](Self::NODE_TLS), and in
-    /// the lower half the port for TLS. To the first release it is just a number. Between them it is counted up.
+    /// Holds what later releases have added: [`CLIENT_PORT`](Self::CLIENT_PORT), [`NODE_TLS`](Self::NODE_TLS),
+    /// [`RESP_REPLACED`](Self::RESP_REPLACED), and in the lower half the port for TLS. To the first release it is just a number. Between them it is counted up.
     pub revision: u32,
     /// Where it listens for nodes, TCP and UDP.
     pub cluster_address: SocketAddr,
@@ -50,6 +50,16 @@ impl Identity {
     /// This one tells that other nodes may speak TLS to it.
     pub const NODE_TLS: u32 = 1 << 30;
 
+    /// This one tells that `resp_port` is a configured port for cluster clients, and that the real RESP port is the
+    /// one below `replica_read_port`.
+    pub const RESP_REPLACED: u32 = 1 << 29;
+
+    /// The real RESP port, if `resp_port` is another.
+    pub fn replaced_resp_port(&self) -> Option<u16> {
+        let is_replaced = self.revision & Self::RESP_REPLACED != 0;
+        is_replaced.then(|| self.replica_read_port.checked_sub(1))?
+    }
+
     /// Whether other nodes may speak TLS to it.
     #[must_use]
     pub fn understands_tls(&self) -> bool {
@@ -59,7 +69,7 @@ impl Identity {
     /// The next revision, which tells the same.
     pub(super) fn next_revision(&self) -> Option<u32> {
         let next = self.revision.checked_add(1 << u16::BITS)?;
-        (next & Self::NODE_TLS == self.revision & Self::NODE_TLS).then_some(next)
+        ((next ^ self.revision) & Self::RESP_REPLACED == 0).then_some(next)
     }
 
     /// The port for cluster clients, if it has one.

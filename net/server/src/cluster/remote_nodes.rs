@@ -686,6 +686,7 @@ mod tests {
         };
         let ports = MemberPorts {
             resp: 1,
+            replaced_resp: None,
             cluster_clients: None,
             tls: None,
             replica: 2,

@@ -275,6 +275,7 @@ pub(super) mod tests {
     ) -> View {
         let ports = MemberPorts {
             resp: 1,
+            replaced_resp: None,
             cluster_clients: None,
             tls: None,
             replica: 2,

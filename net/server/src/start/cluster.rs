@@ -62,6 +62,7 @@ impl ClusterParts {
         let told_port = asked_port.unwrap_or(resp_port);
         let ports = MemberPorts {
             resp: offset(told_port),
+            replaced_resp: (told_port != resp_port && config.port != 0).then(|| offset(resp_port)),
             cluster_clients: client_port.filter(|&port| port != told_port).map(offset),
             // The port for cluster clients accepts TLS, too.
             tls: client_ports
@@ -83,7 +84,8 @@ impl ClusterParts {
             } | match &config.tls {
                 Some(tls) if tls.authority.is_some() => Identity::NODE_TLS,
                 _ => 0,
-            } | ports.tls.map_or(0, u32::from),
+            } | ports.replaced_resp.map_or(0, |_| Identity::RESP_REPLACED)
+                | ports.tls.map_or(0, u32::from),
             cluster_address: SocketAddr::new(ip, prepared.port),
             announce_host: Host::new(host).map_err(|_| ClusterStartError::Host)?,
             resp_port: ports.resp,

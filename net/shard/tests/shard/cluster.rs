@@ -126,6 +126,7 @@ fn topology() -> Topology {
 fn member(number: u16, is_heard: bool) -> MemberView {
     let ports = MemberPorts {
         resp: 7_000 + 10 * number,
+        replaced_resp: None,
         cluster_clients: None,
         tls: None,
         replica: 7_001 + 10 * number,
@@ -382,6 +383,7 @@ fn each_primary_has_a_replica() {
 fn the_name_tells_whether_clients_have_ports_of_their_own() {
     let with_port = |number, is_heard| {
         let ports = MemberPorts {
+            replaced_resp: None,
             cluster_clients: Some(9_000 + number),
             tls: None,
             ..member(number, is_heard).ports()

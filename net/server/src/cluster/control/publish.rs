@@ -142,6 +142,7 @@ impl Control<'_> {
     fn view(&self, topology: &Arc<Topology>, serving_state: ServingState) -> ClusterView {
         let unknown = MemberPorts {
             resp: 0,
+            replaced_resp: None,
             cluster_clients: None,
             tls: None,
             replica: 0,
@@ -187,6 +188,7 @@ fn is_synced(view: &ClusterView) -> bool {
 fn member_view(identity: &Identity, is_heard: bool) -> MemberView {
     let ports = MemberPorts {
         resp: identity.resp_port,
+        replaced_resp: identity.replaced_resp_port(),
         cluster_clients: identity.client_port(),
         tls: identity.tls_port(),
         replica: identity.replica_read_port,

@@ -72,6 +72,8 @@ pub struct MemberView {
 pub struct MemberPorts {
     /// RESP, for all clients.
     pub resp: u16,
+    /// The real RESP port, if `resp` is a port that was configured for cluster clients.
+    pub replaced_resp: Option<u16>,
     /// RESP for cluster clients. If present, the map has this port instead of `resp`.
     pub cluster_clients: Option<u16>,
     /// RESP over TLS, if there is such a port.
@@ -106,6 +108,16 @@ impl MemberView {
     pub(super) fn encrypted(&self) -> Self {
         let ports = MemberPorts {
             resp: self.ports.tls.unwrap_or(self.ports.resp),
+            ..self.ports
+        };
+        Self::new(Arc::clone(&self.host), ports, self.is_heard)
+    }
+
+    /// The same member with its real RESP port alone.
+    pub(super) fn with_resp_port(&self) -> Self {
+        let ports = MemberPorts {
+            resp: self.ports.replaced_resp.unwrap_or(self.ports.resp),
+            cluster_clients: None,
             ..self.ports
         };
         Self::new(Arc::clone(&self.host), ports, self.is_heard)

@@ -127,7 +127,7 @@ impl ClusterView {
             match ports {
                 MapPorts::Usual => {}
                 MapPorts::Encrypted => *member = member.encrypted(),
-                MapPorts::Resp => member.hide_client_port(),
+                MapPorts::Resp => *member = member.with_resp_port(),
             }
         }
         view
