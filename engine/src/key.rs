@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, Hasher};
 
-use ahash::RandomState;
+use ahash::{AHasher, RandomState};
 
 use crate::limits::{RANGE_BITS, RANGES_COUNT_MAX};
 
@@ -24,10 +24,20 @@ impl KeyHasher {
     /// entry.
     #[inline]
     pub fn hash(&self, bytes: &[u8]) -> u64 {
-        let [a, b, c, d] = self.seeds;
-        let mut state = RandomState::with_seeds(a, b, c, d).build_hasher();
+        let mut state = self.build_hasher();
         state.write(bytes);
         state.finish()
+    }
+}
+
+/// For hash maps whose keys clients choose, and whose order follows from the seeds alone.
+impl BuildHasher for KeyHasher {
+    type Hasher = AHasher;
+
+    #[inline]
+    fn build_hasher(&self) -> AHasher {
+        let [a, b, c, d] = self.seeds;
+        RandomState::with_seeds(a, b, c, d).build_hasher()
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fulmar_server::{ServerCheck, TlsClient};
+use fulmar_server::{ServerCheck, System, TlsClient};
 use redis::{FromRedisValue, Parser, RedisError};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConnection, StreamOwned};
@@ -229,7 +229,7 @@ fn begin_tls(
         server: own.map_or(ServerCheck::Name, |own| ServerCheck::Own(own)),
     };
     let config = client
-        .config()
+        .config(&System::default())
         .map_err(|error| NodeError::Login(error.to_string()))?;
     let host = address
         .rsplit_once(':')

@@ -5,14 +5,10 @@
 //! sent to all other nodes. The password of `requirepass` is each node's own.
 
 use std::convert::Infallible;
-use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use fulmar_cluster::NodeId;
 use fulmar_protocol::acl::{FileError, Users};
@@ -20,14 +16,14 @@ use fulmar_protocol::{CommandError, Password};
 use fulmar_shard::AclLog;
 
 use crate::cluster::UserRecords;
-use crate::file_advice::access_advice;
+use crate::host::Host;
 use crate::locks::lock;
-use crate::start::error::StartError;
 
 /// The file in the node directory with the latest change of each user.
 const RECORDS_NAME: &str = "users.records";
 
 pub(crate) struct Access {
+    host: Arc<dyn Host>,
     users: Mutex<Arc<Users>>,
     generation: AtomicU64,
     /// `requirepass`, for when a file says nothing of the default user.
@@ -43,7 +39,7 @@ struct ClusterUsers {
     records: Mutex<UserRecords>,
     /// The number of changes that this node has made.
     own_changes: AtomicU64,
-    /// There are unsaved changes, and a thread is about to save them.
+    /// There are unsaved changes, and a job is about to save them.
     is_to_write: AtomicBool,
     /// Their file. The lock is held while it is written.
     path: Mutex<PathBuf>,
@@ -52,12 +48,17 @@ struct ClusterUsers {
 impl Access {
     /// Loads the users of `file`, if there is one, and applies the cluster's later changes. `cluster` has this
     /// node's name and its directory.
+    ///
+    /// # Errors
+    /// What is wrong with a file.
     pub(crate) fn open(
+        host: Arc<dyn Host>,
         file: Option<&Path>,
         password: Option<Password>,
         cluster: Option<(NodeId, &Path)>,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, String> {
         let access = Self {
+            host,
             users: Mutex::default(),
             generation: AtomicU64::new(0),
             password: Mutex::new(password),
@@ -75,13 +76,13 @@ impl Access {
         };
         let password = *lock(&access.password);
         if let Some(path) = file {
-            let users = access.read(path).map_err(StartError::Users)?;
+            let users = access.read(path)?;
             access.update_always(|old| *old = users);
         }
         access.update_always(|users| demand(password, users));
         if let Some(cluster) = &access.cluster {
             let path = lock(&cluster.path).clone();
-            match fs::read(&path) {
+            match access.host.read(&path) {
                 Ok(text) => {
                     let of_file = access.users();
                     access.merge(&text);
@@ -90,7 +91,7 @@ impl Access {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
                     let path = path.display();
-                    return Err(StartError::Users(format!("{path}: {error}")));
+                    return Err(format!("{path}: {error}"));
                 }
             }
             access.note_file();
@@ -183,7 +184,7 @@ impl Access {
 
     /// Users that were edited in the file since it was last read override the cluster's changes.
     fn prefer_file(&self, of_file: &Users) {
-        let Some(text) = self.seen_path().and_then(|path| fs::read(path).ok()) else {
+        let Some(text) = self.seen_path().and_then(|path| self.host.read(&path).ok()) else {
             return;
         };
         let mut seen = Users::default();
@@ -212,7 +213,10 @@ impl Access {
     /// Saves a copy of the file, to detect later edits.
     fn note_file(&self) {
         if let (Some(seen), Some(file)) = (self.seen_path(), &self.file) {
-            let noted = fs::read(file).and_then(|text| write(&seen, &text));
+            let noted = self
+                .host
+                .read(file)
+                .and_then(|text| self.host.replace(&seen, &text));
             noted.unwrap_or_else(|error| tracing::error!("{}: {error}", seen.display()));
         }
     }
@@ -220,8 +224,8 @@ impl Access {
     /// The users of a file, or its errors in Redis's words.
     fn read(&self, path: &Path) -> Result<Users, String> {
         let shown = path.display();
-        let text = fs::read(path).map_err(|error| {
-            let (reason, advice) = (reason(&error), access_advice(path, &error));
+        let text = self.host.read(path).map_err(|error| {
+            let (reason, advice) = (reason(&error), self.host.access_advice(path, &error));
             format!("Error loading ACLs, opening file '{shown}': {reason}{advice}")
         })?;
         let mut users = Users::clone(&self.users());
@@ -242,9 +246,9 @@ impl Access {
     /// Replaces the file atomically with the present users.
     pub(crate) fn save(&self) -> Result<(), CommandError> {
         let path = self.file.as_ref().ok_or(CommandError::AclNoFile)?;
-        write(path, &self.users().to_file()).map_err(|error| {
+        self.host.replace(path, &self.users().to_file()).map_err(|error| {
             // The file is replaced, which needs its directory.
-            let advice = access_advice(path.parent().unwrap_or(path), &error);
+            let advice = self.host.access_advice(path.parent().unwrap_or(path), &error);
             tracing::warn!("cannot save the ACL users to {}: {error}{advice}", path.display());
             let text = "There was an error trying to save the ACLs. Please check the server logs for more information";
             CommandError::acl(text, b"", b"")
@@ -285,43 +289,41 @@ impl Access {
             }
         });
         if is_news {
-            cluster.keep();
+            cluster.keep(&self.host);
         }
     }
 
     fn note_changes(&self, before: &Users, after: &Users, configured: [Option<Password>; 2]) {
         if let Some(cluster) = &self.cluster {
-            let unix = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default();
+            let unix = self.host.unix_time();
             let unix_ms = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
             let mut records = lock(&cluster.records);
             let is_changed = records.note(before, after, cluster.own, configured, unix_ms);
             drop(records);
             if is_changed {
                 cluster.own_changes.fetch_add(1, Ordering::Relaxed);
-                cluster.keep();
+                cluster.keep(&self.host);
             }
         }
     }
 }
 
 impl ClusterUsers {
-    /// Writes the records to the disk on another thread, since that may take long.
-    fn keep(self: &Arc<Self>) {
+    /// Writes the records to the disk in the background, since that may take long.
+    fn keep(self: &Arc<Self>, host: &Arc<dyn Host>) {
         if self.is_to_write.swap(true, Ordering::Relaxed) {
             return;
         }
-        let own = Arc::clone(self);
-        let thread = thread::Builder::new().name("users".into());
-        let spawned = thread.spawn(move || {
+        let (own, files) = (Arc::clone(self), Arc::clone(host));
+        let save = Box::new(move || {
             let path = lock(&own.path);
             own.is_to_write.store(false, Ordering::Relaxed);
             let text = lock(&own.records).texts(usize::MAX).concat();
-            write(&path, &text)
+            files
+                .replace(&path, &text)
                 .unwrap_or_else(|error| tracing::error!("cannot save the ACL users: {error}"));
         });
-        if let Err(error) = spawned {
+        if let Err(error) = host.in_background("users", save) {
             tracing::error!("cannot save the ACL users: {error}");
         }
     }
@@ -341,19 +343,4 @@ fn reason(error: &io::Error) -> String {
         .next()
         .unwrap_or_default()
         .to_owned()
-}
-
-/// Replaces a file, which keeps its permissions; a new one is for its owner alone.
-fn write(path: &Path, text: &[u8]) -> io::Result<()> {
-    let mode = fs::metadata(path).map_or(0o600, |known| known.permissions().mode() & 0o777);
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    // One that a crash left may have other permissions.
-    let _ = fs::remove_file(&beside);
-    let mut options = fs::OpenOptions::new();
-    options.write(true).create_new(true).mode(mode);
-    let mut file = options.open(&beside)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&beside, path)
 }

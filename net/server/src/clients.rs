@@ -5,8 +5,6 @@
 //! disconnects, changes its settings, or lists the others, but never per command.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -16,7 +14,6 @@ use fulmar_protocol::command::table::{COMMANDS, CommandId};
 use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::Now;
 use fulmar_shard::session::{ClientAddress, ClientState};
-use rustix::net::{SocketAddrAny, SocketAddrUnix, getpeername, getsockname};
 
 use crate::config::Config;
 use crate::locks::lock;
@@ -159,12 +156,12 @@ impl Clients {
     /// Adds a client, and returns its state with a new id.
     pub(crate) fn register(
         &self,
-        socket: &OwnedFd,
+        address: ClientAddress,
         user: Arc<User>,
         now: Now,
     ) -> (ClientState, Registration) {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let state = ClientState::new(id, address_of(socket), user, now);
+        let state = ClientState::new(id, address, user, now);
         let registration = Arc::new(Entry::new(state.clone(), now));
         lock(&self.entries).insert(id, Arc::clone(&registration));
         (state, registration)
@@ -306,44 +303,25 @@ impl Entry {
     }
 }
 
-/// The two ends of a client's connection.
-pub(crate) fn address_of(socket: &OwnedFd) -> ClientAddress {
-    let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
-    let local = getsockname(socket).ok();
-    if let Some(Ok(unix)) = local.clone().map(SocketAddrUnix::try_from) {
-        let path = unix.path().unwrap_or_default();
-        return ClientAddress::Unix(path.to_string_lossy().into());
-    }
-    // If the client has already disconnected, its address is gone.
-    let remote = getpeername(socket).ok().flatten();
-    let known = |address: Option<SocketAddrAny>| address?.try_into().ok();
-    ClientAddress::Tcp {
-        remote: known(remote).unwrap_or(unknown),
-        local: known(local).unwrap_or(unknown),
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::os::unix::net::UnixStream;
     use std::sync::Arc;
 
     use fulmar_engine::Time;
     use fulmar_protocol::acl::Users;
     use fulmar_shard::Now;
-    use fulmar_shard::session::ClientState;
+    use fulmar_shard::session::{ClientAddress, ClientState};
 
-    use super::{Entry, Registration, address_of};
+    use super::{Entry, Registration};
 
     /// The entry of a client that is served nowhere.
     pub(crate) fn registration(id: u64) -> Registration {
-        let (socket, _) = UnixStream::pair().expect("a pair of sockets");
         let user = Arc::clone(Users::default().default_user());
         let now = Now {
             time: Time(0),
             unix_ms: 0,
         };
-        let state = ClientState::new(id, address_of(&socket.into()), user, now);
+        let state = ClientState::new(id, ClientAddress::Unix("".into()), user, now);
         Arc::new(Entry::new(state, now))
     }
 }

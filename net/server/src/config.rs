@@ -13,7 +13,6 @@ use fulmar_shard::{Databases, RangeOf};
 use crate::bind::Bind;
 use crate::cluster::ClusterConfig;
 use crate::tls::TlsConfig;
-use crate::unix_socket::UnixSocket;
 
 /// How a core executes commands on another core's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +50,15 @@ impl Io {
             Self::Epoll => "epoll",
         }
     }
+}
+
+/// A Unix socket to listen on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnixSocket {
+    /// Its file.
+    pub path: PathBuf,
+    /// The file's permissions, such as `0o770`; `None`: what the umask leaves.
+    pub mode: Option<u32>,
 }
 
 /// The process's log, whose level CONFIG shows and changes.

@@ -8,23 +8,18 @@
 mod encrypted;
 mod long_values;
 
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::time::Duration;
-
 use fulmar_engine::Time;
 use fulmar_protocol::node::{Encoder as NodeEncoder, Goodbye};
 use fulmar_protocol::resp::{Token, next_token};
 use fulmar_protocol::{ReplySink, http};
 use fulmar_shard::{Leased, Now};
 use long_values::LongValues;
-use rustix::net::sockopt::set_socket_linger;
-use rustix::net::{SendFlags, Shutdown, send, shutdown};
 
 pub(crate) use self::encrypted::Encryption;
 use crate::backend::ConnectionId;
-use crate::clients::address_of;
-use crate::cluster::{Failure, Redirection, Reply, acknowledged_bytes};
+use crate::cluster::{Failure, Redirection, Reply};
 use crate::dispatch::{Dispatcher, Origin, with_sink};
+use crate::host::socket::{Descriptor, Socket};
 use crate::message::ReplyForm;
 use crate::output::{OUTPUT_BYTES_MAX, Output, ReplyId};
 use crate::pool::Pool;
@@ -91,7 +86,8 @@ struct Sending {
 /// The state of a connection.
 pub(crate) struct Connection {
     id: ConnectionId,
-    fd: OwnedFd,
+    socket: Box<dyn Socket>,
+    fd: Descriptor,
     service: Service,
     encryption: Encryption,
     session: Session,
@@ -135,12 +131,12 @@ pub(crate) struct Connection {
 impl Connection {
     pub(crate) fn new(
         id: ConnectionId,
-        fd: OwnedFd,
+        socket: Box<dyn Socket>,
         service: Service,
         encryption: Encryption,
         dispatcher: &Dispatcher<'_>,
     ) -> Self {
-        let mut session = Session::new(service, &fd, dispatcher);
+        let mut session = Session::new(service, &*socket, dispatcher);
         if matches!(encryption, Encryption::Tls { .. }) {
             session.note_encrypted();
         }
@@ -150,7 +146,8 @@ impl Connection {
             service,
             encryption,
             session,
-            fd,
+            fd: socket.descriptor(),
+            socket,
             input: Vec::new(),
             input_start: 0,
             long_values: LongValues::default(),
@@ -176,15 +173,13 @@ impl Connection {
 
     /// Tells a client why it is refused, if the socket has room for it. A client that expects TLS is told
     /// nothing.
-    pub(crate) fn refuse(fd: &OwnedFd, service: Service, refusal: Refusal) {
-        let text = refusal.text(service);
-        // If the client has gone, this fails and does not matter.
-        let _ = send(fd, text, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
+    pub(crate) fn refuse(socket: &dyn Socket, service: Service, refusal: Refusal) {
+        socket.send_now(refusal.text(service));
     }
 
     /// The same for a client that was accepted first.
     pub(crate) fn turn_away(&mut self) {
-        Self::refuse(&self.fd, self.service, Refusal::TooMany);
+        Self::refuse(&*self.socket, self.service, Refusal::TooMany);
         self.abort();
     }
 
@@ -192,8 +187,8 @@ impl Connection {
         self.service
     }
 
-    pub(crate) fn fd(&self) -> RawFd {
-        self.fd.as_raw_fd()
+    pub(crate) fn fd(&self) -> Descriptor {
+        self.fd
     }
 
     // --- input ---
@@ -423,7 +418,7 @@ impl Connection {
             return;
         };
         tracing::warn!(
-            client = %address_of(&self.fd),
+            client = %self.socket.address(),
             "disconnected: the client has sent {commands} bytes of commands and has not read {replies} bytes of \
              replies, {reason}"
         );
@@ -472,7 +467,7 @@ impl Connection {
             return;
         };
         tracing::warn!(
-            client = %address_of(&self.fd),
+            client = %self.socket.address(),
             "disconnected: the client has not read {unread} bytes of messages, {reason} (client-output-buffer-limit \
              pubsub)"
         );
@@ -510,11 +505,8 @@ impl Connection {
     }
 
     /// Sends what a connection to another node begins with.
-    pub(crate) fn greet(&mut self, dispatcher: &Dispatcher<'_>) -> Progress {
-        if !self.session.greet(&mut self.output, dispatcher) {
-            self.abort();
-        }
-        Progress::Idle
+    pub(crate) fn greet(&mut self, dispatcher: &Dispatcher<'_>) {
+        self.session.greet(&mut self.output, dispatcher);
     }
 
     /// Closes the connection if its client's user was deleted.
@@ -536,7 +528,7 @@ impl Connection {
 
     /// How many bytes the other node's kernel has acknowledged; `None` if nothing is in flight.
     pub(crate) fn acknowledged_bytes(&self) -> Option<u64> {
-        acknowledged_bytes(&self.fd)
+        self.socket.acknowledged_bytes()
     }
 
     /// Sends a ping to the other node.
@@ -678,8 +670,7 @@ impl Connection {
 
     /// The same, and bytes that the kernel has not sent yet are dropped.
     pub(crate) fn abort_unsent(&mut self) {
-        // Otherwise the kernel would continue to send after the socket is closed.
-        let _ = set_socket_linger(&self.fd, Some(Duration::ZERO));
+        self.socket.drop_unsent_at_close();
         self.abort();
     }
 
@@ -711,8 +702,7 @@ impl Connection {
     pub(crate) fn shut_down(&mut self) {
         if !self.is_shut_down {
             self.is_shut_down = true;
-            // The other end may have reset the connection already.
-            let _ = shutdown(&self.fd, Shutdown::Both);
+            self.socket.shut_down();
         }
     }
 

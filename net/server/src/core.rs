@@ -18,7 +18,6 @@ mod waits;
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use fulmar_shard::{Balancer, PREFETCH_KEYS_MAX};
@@ -27,14 +26,14 @@ pub(crate) use self::arrivals::Arrivals;
 use self::connecting::Connecting;
 use self::spread::state::Spread;
 use self::waits::Waits;
-use crate::backend::{Backend, Completion, ConnectionId, Operation};
-use crate::clock;
+use crate::backend::{Backend, Completion, ConnectionId, Operation, failure};
 use crate::cluster::{Control, ControlParts};
 use crate::connection::{Connection, Progress};
 use crate::connections::Connections;
 use crate::dispatch::Dispatcher;
 use crate::executor::{Ended, resume_script};
 use crate::expiry_pacer::ExpiryPacer;
+use crate::host::socket::ListeningSocket;
 use crate::message::Batch;
 use crate::pool::Pool;
 use crate::process::{CoreHandle, Process};
@@ -48,7 +47,7 @@ const READY_PER_TURN: usize = 256;
 
 /// A listening socket of this core.
 pub(crate) struct Listener {
-    fd: OwnedFd,
+    socket: Box<dyn ListeningSocket>,
     service: Service,
     /// It is for TLS.
     is_encrypted: bool,
@@ -58,9 +57,10 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) fn new(fd: OwnedFd, service: Service) -> Self {
+    /// A listener for connections without TLS.
+    pub(crate) fn new(socket: Box<dyn ListeningSocket>, service: Service) -> Self {
         Self {
-            fd,
+            socket,
             service,
             is_encrypted: false,
             armed: false,
@@ -68,22 +68,33 @@ impl Listener {
         }
     }
 
-    pub(crate) fn encrypted(fd: OwnedFd, service: Service) -> Self {
+    /// A listener for connections with TLS.
+    pub(crate) fn encrypted(socket: Box<dyn ListeningSocket>, service: Service) -> Self {
         Self {
             is_encrypted: true,
-            ..Self::new(fd, service)
+            ..Self::new(socket, service)
         }
     }
 
-    pub(crate) fn for_all_cores(fd: OwnedFd, service: Service) -> Self {
+    /// The only listener of its kind, whose core distributes the connections.
+    pub(crate) fn for_all_cores(socket: Box<dyn ListeningSocket>, service: Service) -> Self {
         Self {
             is_for_all_cores: true,
-            ..Self::new(fd, service)
+            ..Self::new(socket, service)
         }
     }
 }
 
-/// The state of a core.
+/// What a core does between two turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pause {
+    /// It has work left, and only looks for completions.
+    Poll,
+    /// It sleeps until something completes.
+    Sleep,
+}
+
+/// One core of a node. A server calls [`run`](Self::run), which repeats the steps that a simulator calls itself.
 pub(crate) struct Core<'n, B> {
     process: &'n Process,
     index: usize,
@@ -94,7 +105,7 @@ pub(crate) struct Core<'n, B> {
     next_core: usize,
     connections: Connections,
     dispatcher: Dispatcher<'n>,
-    arrivals: Arc<Arrivals>,
+    arrivals: &'n Arrivals,
     pool: Pool,
     completions: Vec<Completion>,
     /// Connections that can continue without new input.
@@ -142,12 +153,12 @@ impl<'n, B: Backend> Core<'n, B> {
         index: usize,
         network: B,
         listeners: Vec<Listener>,
-        arrivals: Arc<Arrivals>,
+        arrivals: &'n Arrivals,
         control: Option<ControlParts>,
     ) -> Self {
         let control = process.cluster.as_ref().zip(control);
         let control = control.map(|(shared, parts)| Box::new(Control::new(process, shared, parts)));
-        Self {
+        let mut core = Self {
             process,
             index,
             handle: &process.cores[index],
@@ -175,7 +186,7 @@ impl<'n, B: Backend> Core<'n, B> {
             is_balancing: false,
             connecting: Connecting::default(),
             waits: Waits::default(),
-            spread: process.moves_clients().then(Spread::new),
+            spread: process.moves_clients().then(|| Spread::new(&*process.host)),
             inbound: Vec::new(),
             control,
             users_generation: process.access.generation(),
@@ -183,7 +194,18 @@ impl<'n, B: Backend> Core<'n, B> {
             operator: None,
             draining_ticks: None,
             is_drained: false,
-        }
+        };
+        core.open();
+        core
+    }
+
+    fn open(&mut self) {
+        self.handle.open(self.network.doorbell_fd());
+        self.arm_listeners();
+        self.spread_accepts();
+        let at_ms = self.dispatcher.now().time.0 + TICK_MS;
+        self.network.timer(Operation::Tick, at_ms);
+        self.open_control();
     }
 
     /// Serves until the node stops and the clients have their replies.
@@ -191,17 +213,20 @@ impl<'n, B: Backend> Core<'n, B> {
     /// # Errors
     /// A permanent failure of the back end.
     pub(crate) fn run(mut self) -> io::Result<()> {
-        self.handle.open(self.network.doorbell_fd());
-        self.arm_listeners();
-        self.spread_accepts();
-        self.network
-            .timer(Operation::Tick, clock::boot_ms() + TICK_MS);
-        self.open_control();
         let mut outcome = Ok(());
         while outcome.is_ok() && !self.is_over() {
-            outcome = self.enter();
+            outcome = match self.pause() {
+                Pause::Poll => self.network.poll(),
+                Pause::Sleep => self.network.wait(),
+            };
             self.turn();
         }
+        self.close();
+        outcome
+    }
+
+    /// Closes the network and all connections.
+    pub(crate) fn close(mut self) {
         self.handle.close();
         // This must come before the sockets are closed, because queued operations refer to them by number.
         self.network.close();
@@ -213,10 +238,10 @@ impl<'n, B: Backend> Core<'n, B> {
                 &mut self.pool,
             );
         }
-        outcome
     }
 
-    fn enter(&mut self) -> io::Result<()> {
+    /// Lends the core's shard to the others until its next turn, and says how long that can wait.
+    pub(crate) fn pause(&mut self) -> Pause {
         let busy = !self.ready.is_empty()
             || !self.backlog.is_empty()
             || self.expiry_pacer.budget(self.dispatcher.now().time.0) > 0
@@ -229,18 +254,13 @@ impl<'n, B: Backend> Core<'n, B> {
         self.handle.set_in_kernel(true);
         let goes_on = busy || !self.handle.fall_asleep();
         self.is_for_datagrams = !goes_on;
-        let outcome = if goes_on {
-            self.network.poll()
-        } else {
-            let outcome = self.network.wait();
-            self.handle.wake_up();
-            outcome
-        };
-        self.handle.set_in_kernel(false);
-        outcome
+        if goes_on { Pause::Poll } else { Pause::Sleep }
     }
 
-    fn turn(&mut self) {
+    /// Handles all that has happened since the last turn, without waiting for anything.
+    pub(crate) fn turn(&mut self) {
+        self.handle.wake_up();
+        self.handle.set_in_kernel(false);
         self.handle.counters.turns.add(1);
         self.dispatcher.start_turn();
         self.handle_completions();
@@ -345,12 +365,12 @@ impl<'n, B: Backend> Core<'n, B> {
         let Some(connection) = self.connections.get_mut(id) else {
             return;
         };
-        match -result {
-            libc::ENOBUFS => {
+        match result {
+            failure::NO_BUFFER => {
                 self.handle.counters.buffers_exhausted.add(1);
                 self.starved.push(id);
             }
-            libc::ECANCELED => self.settle(id),
+            failure::CANCELLED => self.settle(id),
             0 => {
                 connection.has_remote_closed = true;
                 let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
@@ -493,7 +513,10 @@ impl<'n, B: Backend> Core<'n, B> {
         };
         let sent = usize::try_from(result).unwrap_or(0);
         self.handle.counters.sent_bytes.add(sent as u64);
-        let is_transient = matches!(-result, libc::EINTR | libc::EAGAIN | libc::ENOBUFS);
+        let is_transient = matches!(
+            result,
+            failure::INTERRUPTED | failure::WOULD_BLOCK | failure::NO_BUFFER
+        );
         if result < 0 && !is_transient {
             connection.sent_all();
             connection.abort();

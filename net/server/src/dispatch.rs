@@ -20,6 +20,8 @@ mod stats;
 mod upkeep;
 mod wakeups;
 
+use std::rc::Rc;
+
 use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::DataCommand;
@@ -40,15 +42,17 @@ use self::stats::Stopwatch;
 use self::upkeep::{AppliedSettings, shard_bytes};
 pub(crate) use self::wakeups::Wakeups;
 use crate::backend::ConnectionId;
-use crate::clock::TurnClock;
 use crate::cluster::{ControlMessage, FORWARD_MS_MAX, Owner, RemoteNodes};
 use crate::config::Dispatch;
 use crate::held_shards::HeldShards;
+use crate::host::Host;
+use crate::host::clock::TurnClock;
 use crate::message::{Keep, ReplyForm};
 use crate::output::Output;
 use crate::process::{Counters, Process};
 use crate::pubsub::publisher::Publisher;
 use crate::replies::Replies;
+use crate::script::CoreScripts;
 use crate::token::Tokens;
 
 /// The most pending replies of one connection.
@@ -89,7 +93,8 @@ pub(crate) struct Routed<'a, 'k> {
 pub(crate) struct Dispatcher<'n> {
     process: &'n Process,
     own: ShardIndex,
-    clock: TurnClock,
+    clock: TurnClock<'n>,
+    pub(crate) scripts: Rc<CoreScripts<'n>>,
     outboxes: Outboxes,
     pub(crate) cleanups: Cleanups<'n>,
     pub(crate) memory: Memory<'n>,
@@ -114,7 +119,8 @@ impl<'n> Dispatcher<'n> {
         Self {
             process,
             own,
-            clock: TurnClock::new(),
+            clock: TurnClock::new(&*process.host),
+            scripts: Rc::new(CoreScripts::new(&process.scripts, &*process.host)),
             outboxes: Outboxes::new(process.cores.len()),
             cleanups: Cleanups::new(process),
             memory: Memory::new(process, own),
@@ -123,7 +129,7 @@ impl<'n> Dispatcher<'n> {
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
                 let mut nodes = RemoteNodes::new(shared, own, config.shards, value_bytes_max);
-                nodes.keep_copies(config.hot_copy_ms, shard_bytes(process));
+                nodes.keep_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
                 Box::new(nodes)
             }),
             applied: AppliedSettings::new(config),
@@ -152,6 +158,10 @@ impl<'n> Dispatcher<'n> {
 
     pub(crate) fn process(&self) -> &'n Process {
         self.process
+    }
+
+    pub(crate) fn host(&self) -> &'n dyn Host {
+        &*self.process.host
     }
 
     /// The index of this core.
@@ -424,6 +434,7 @@ impl<'n> Dispatcher<'n> {
     ) -> HeldShards<'t, 'n> {
         HeldShards {
             tokens,
+            scripts: Rc::clone(&self.scripts),
             placement: self.placement(),
             databases: self.process.config.selectable(),
             database: Database::FIRST,
@@ -443,7 +454,7 @@ impl<'n> Dispatcher<'n> {
             self.counters().borrows_failed.add(1);
             let are_several = shards.iter().nth(1).is_some();
             if are_several && shards.iter().any(|shard| tokens.is_held_long(shard)) {
-                self.process.scripts.watchdog.note_starving();
+                self.process.scripts.watchdog.note_starving(self.host());
             }
         }
         taken

@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 use crate::backend::{Backend, Completion, ConnectionId, Operation};
+use crate::io::accepted;
 use crate::listener::listen;
 use crate::ring::Ring;
 
@@ -41,7 +42,7 @@ pub fn run(ip: IpAddr, port: u16, cpu: usize, ready: impl FnOnce(u16)) -> io::Re
         for completion in completions.drain(..) {
             match completion.user_data.operation() {
                 Operation::Accept if completion.result >= 0 => {
-                    let fd = completion.accepted();
+                    let fd = accepted(&completion);
                     let index = u32::try_from(echoes.len()).expect("fewer connections than fds");
                     ring.receive(fd.as_raw_fd(), ConnectionId::new(index, 0));
                     echoes.push(Some(Echo {

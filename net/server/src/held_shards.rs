@@ -1,5 +1,7 @@
 //! The shards of a command that needs several, of a transaction, or of a script.
 
+use std::rc::Rc;
+
 use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
@@ -9,12 +11,13 @@ use fulmar_shard::{
 };
 
 use crate::pubsub::publisher::Publisher;
-use crate::script::{Started, Suspended};
+use crate::script::{CoreScripts, Started, Suspended};
 use crate::token::Tokens;
 
 /// All shards whose tokens are held.
 pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) tokens: &'t mut Tokens<'n>,
+    pub(crate) scripts: Rc<CoreScripts<'n>>,
     pub(crate) placement: Placement<'n>,
     pub(crate) databases: Databases,
     /// The selected database.
@@ -36,7 +39,7 @@ impl ShardSet for HeldShards<'_, '_> {
     fn run_script(&mut self, eval: &Eval<'_>, now: Now, reply: &mut dyn ValueSink) -> Outcome {
         // A database that the script selects is only valid for the script.
         let database = self.database;
-        let scripts = &self.publisher.process.scripts;
+        let scripts = Rc::clone(&self.scripts);
         let outcome = match scripts.start(eval, self, now, reply) {
             Started::Ended(outcome) => outcome,
             Started::Suspended(mut script) => {

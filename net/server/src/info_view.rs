@@ -106,7 +106,7 @@ impl Node for InfoView<'_, '_> {
     }
 
     fn random(&mut self) -> u64 {
-        getrandom::u64().expect("the kernel gave some at the start")
+        self.dispatcher.host().random()
     }
 
     fn visit_clients(&mut self, visit: &mut dyn FnMut(&ClientState)) {
@@ -114,7 +114,7 @@ impl Node for InfoView<'_, '_> {
     }
 
     fn answer_script(&mut self, command: &ScriptCommand<'_>, reply: &mut dyn ReplySink) {
-        self.dispatcher.process().scripts.answer(command, reply);
+        self.dispatcher.scripts.answer(command, reply);
     }
 
     fn answer_pubsub(
@@ -208,7 +208,7 @@ impl Node for InfoView<'_, '_> {
         for (position, change) in changes.iter().enumerate() {
             match change {
                 &ConfigChange::ClientsMax(count) => {
-                    let fitting = fitting_clients(&process.config, count as usize);
+                    let fitting = fitting_clients(&process.config, &*process.host, count as usize);
                     let most = u32::try_from(fitting).unwrap_or(u32::MAX);
                     if most < count {
                         return Err(NotChangeable::ClientsMax { position, most });
@@ -356,7 +356,7 @@ fn change_tls(process: &Process, changes: &[ConfigChange]) -> Result<(), NotChan
     let (Some(tls), Some(position)) = (&process.tls, changes.iter().position(is_file)) else {
         return Ok(());
     };
-    let changed = tls.change(|config| {
+    let changed = tls.change(&*process.host, |config| {
         for change in changes {
             match change {
                 ConfigChange::TlsFile(TlsFile::Certificate, path) => {

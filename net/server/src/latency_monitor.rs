@@ -9,7 +9,6 @@ use std::sync::{Mutex, MutexGuard};
 
 use fulmar_protocol::command::table::{CommandSpec, Flags};
 use fulmar_shard::SlowLog;
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::locks::lock;
 
@@ -65,10 +64,4 @@ impl LatencyMonitor {
 #[inline]
 pub(crate) fn is_sampled(spec: &CommandSpec) -> bool {
     spec.keys.is_only_the_first() || spec.flags.contains(Flags::FAST)
-}
-
-/// A monotonic clock in microseconds.
-pub(crate) fn clock_us() -> u64 {
-    let time = clock_gettime(ClockId::Monotonic);
-    time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000
 }

@@ -1,9 +1,11 @@
 //! The resources of the machine that this process may use, checked before the first thread starts.
 
 pub(crate) mod allocator;
+pub(crate) mod clocks;
 mod control_group;
 mod cpu_list;
 pub(crate) mod numa;
+pub(crate) mod usage;
 
 use std::fs;
 

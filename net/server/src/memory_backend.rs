@@ -12,19 +12,24 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use fulmar_cluster::ShardIndex;
 use fulmar_protocol::command::table::CommandId;
 
 use crate::backend::{
     Backend, BufferId, Completion, ConnectionId, Operation, TIMERS, UserData, timer_index,
 };
-use crate::clock;
-use crate::config::Config;
-use crate::core::{Arrivals, Core, Listener};
+use crate::boot::{Boot, BootError, Ports};
+use crate::config::{Config, Io};
+use crate::core::Listener;
+use crate::host::socket::Socket;
+use crate::io::accepted;
 use crate::machine;
-use crate::process::{CommandCounters, Process};
+use crate::machine::clocks::boot_ms;
+use crate::node::Node;
 use crate::replies::Replies;
 use crate::service::Service;
-use crate::start::{StartError, process_without_network};
+use crate::sockets::KernelSocket;
+use crate::system::System;
 
 /// Connections of each core, which all send requests in one turn. There are so many that the core has work
 /// while some wait for other cores.
@@ -52,32 +57,23 @@ pub fn run(
     feeds: Vec<Feed>,
     warm_up: Duration,
     duration: Duration,
-) -> Result<f64, StartError> {
+) -> Result<f64, BootError> {
     assert_eq!(feeds.len(), usize::from(config.shards));
-    let process = process_without_network(config)?;
-    let executed = || -> u64 {
-        let commands = process.cores.iter().map(|core| &core.commands);
-        let calls = |commands: &CommandCounters| {
-            [CommandId::Get, CommandId::Set].map(|id| commands.of(id).calls)
-        };
-        commands.flat_map(calls).sum()
-    };
-    let arrivals = Arc::new(Arrivals::new(process.cores.len()));
+    let cpus = config.cpus.clone();
+    let indices = (0..config.shards).map(ShardIndex);
+    let boot = Boot::new(config, Ports::default(), Arc::new(System::default()))?;
+    let shards = indices
+        .map(|index| boot.shard(index))
+        .collect::<Result<_, _>>()?;
+    let node = boot.finish(shards, Io::Uring, None)?;
+    let executed = || node.calls_count(CommandId::Get) + node.calls_count(CommandId::Set);
     thread::scope(|scope| {
         for (index, feed) in feeds.into_iter().enumerate() {
-            let (process, arrivals) = (&process, Arc::clone(&arrivals));
+            let (node, cpu) = (&node, cpus[index % cpus.len()]);
             scope.spawn(move || {
-                let cpus = &process.config.cpus;
-                machine::pin_to(&[cpus[index % cpus.len()]]);
-                let listener = Listener::new(socket(), Service::Resp);
-                let core = Core::new(
-                    process,
-                    index,
-                    MemoryBackend::new(process, feed),
-                    vec![listener],
-                    arrivals,
-                    None,
-                );
+                machine::pin_to(&[cpu]);
+                let listener = Listener::new(Box::new(KernelSocket(socket())), Service::Resp);
+                let core = node.core(index, MemoryBackend::new(node, feed), vec![listener]);
                 core.run().expect("memory does not fail");
             });
         }
@@ -85,7 +81,7 @@ pub fn run(
         let before = executed();
         thread::sleep(duration);
         let count = executed() - before;
-        process.stop();
+        node.stop();
         Ok(count as f64 / duration.as_secs_f64())
     })
 }
@@ -98,7 +94,7 @@ fn socket() -> OwnedFd {
 
 /// The network of a core, in memory.
 struct MemoryBackend<'n> {
-    process: &'n Process,
+    node: &'n Node,
     feed: Feed,
     next: usize,
     /// Connections that are waiting for their next request.
@@ -113,9 +109,9 @@ struct MemoryBackend<'n> {
 }
 
 impl<'n> MemoryBackend<'n> {
-    fn new(process: &'n Process, feed: Feed) -> Self {
+    fn new(node: &'n Node, feed: Feed) -> Self {
         Self {
-            process,
+            node,
             feed,
             next: 0,
             waiting: Vec::new(),
@@ -161,6 +157,10 @@ impl Backend for MemoryBackend<'_> {
             let fd = usize::try_from(socket().into_raw_fd()).expect("it is open");
             self.done.push(completion(Operation::Accept, id, fd));
         }
+    }
+
+    fn accepted(&mut self, completion: &Completion) -> Box<dyn Socket> {
+        Box::new(KernelSocket(accepted(completion)))
     }
 
     fn cancel_accept(&mut self, _listener: u32) {}
@@ -230,7 +230,7 @@ impl Backend for MemoryBackend<'_> {
 
     fn completions(&mut self, into: &mut Vec<Completion>) {
         into.append(&mut self.done);
-        let now_ms = clock::boot_ms();
+        let now_ms = boot_ms();
         for (operation, at_ms) in TIMERS.into_iter().zip(&mut self.timers_ms) {
             if *at_ms <= now_ms {
                 *at_ms = u64::MAX;
@@ -239,7 +239,7 @@ impl Backend for MemoryBackend<'_> {
         }
         self.lent.clear();
         for id in std::mem::take(&mut self.waiting) {
-            if self.process.is_stopping() {
+            if self.node.is_stopping() {
                 // This is how clients end.
                 let mut end = completion(Operation::Receive, id, 0);
                 end.more = false;

@@ -6,7 +6,7 @@ use fulmar_cluster::replication::Limits;
 use fulmar_engine::ARENA_BYTES_MAX;
 
 use crate::config::{Config, SHARD_BYTES_MIN};
-use crate::machine;
+use crate::host::Machine;
 
 /// The memory limit. The first core applies a change at its next tick.
 pub(crate) struct MemoryLimit {
@@ -17,7 +17,7 @@ pub(crate) struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, machine: &dyn Machine) -> Self {
         let (bytes, shards) = (config.memory_bytes_max, u64::from(config.shards));
         // The size of the replication logs does not change with the limit.
         let log_bytes = match &config.cluster {
@@ -27,7 +27,11 @@ impl MemoryLimit {
         Self {
             bytes: AtomicU64::new(bytes),
             least: bytes.min(shards * (SHARD_BYTES_MIN + log_bytes)),
-            most: bytes.max(machine::memory_bytes().min(shards * shard_bytes_max(config))),
+            most: bytes.max(
+                machine
+                    .memory_bytes()
+                    .min(shards * shard_bytes_max(config, machine)),
+            ),
             shards: config.shards,
         }
     }
@@ -63,10 +67,10 @@ impl MemoryLimit {
 }
 
 /// The most memory that a shard can ever have. Address space for it is reserved at the start.
-pub(crate) fn shard_bytes_max(config: &Config) -> u64 {
-    let bytes = match machine::is_address_space_scarce() {
+pub(crate) fn shard_bytes_max(config: &Config, machine: &dyn Machine) -> u64 {
+    let bytes = match machine.is_address_space_scarce() {
         true => config.memory_bytes_max / u64::from(config.shards),
-        false => config.memory_bytes_max.max(machine::memory_bytes()),
+        false => config.memory_bytes_max.max(machine.memory_bytes()),
     };
     bytes.min(ARENA_BYTES_MAX as u64)
 }

@@ -6,13 +6,13 @@
 use std::fmt::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use fulmar_engine::Database;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags};
 
 use crate::clients::Registration;
+use crate::host::Clocks;
 use crate::locks::lock;
 use crate::pushes::{Push, Pushes};
 use crate::secrets::hide_secrets;
@@ -53,6 +53,7 @@ impl Monitors {
     pub(crate) fn show(
         &self,
         pushes: &Pushes,
+        clocks: &dyn Clocks,
         (database, from): (Database, &dyn std::fmt::Display),
         spec: &CommandSpec,
         argv: &Argv<'_>,
@@ -61,8 +62,7 @@ impl Monitors {
         if spec.flags.contains(Flags::ADMIN) || spec.id == CommandId::Monitor {
             return;
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now = now.unwrap_or_default();
+        let now = clocks.unix_time();
         let (seconds, us) = (now.as_secs(), now.subsec_micros());
         let mut line = format!("+{seconds}.{us:06} [{} {from}]", database.0);
         let mut args = argv.args.to_vec();

@@ -1,10 +1,9 @@
 //! The state that the cores of one process share.
 
-use std::os::fd::RawFd;
 use std::sync::atomic::{
     AtomicBool, AtomicI32, AtomicU32, AtomicU64, AtomicUsize, Ordering, fence,
 };
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use fulmar_cluster::{HomeTable, ShardIndex};
@@ -16,6 +15,8 @@ use crate::access::Access;
 use crate::clients::Clients;
 use crate::cluster::{AdminRequest, Shared};
 use crate::config::{Config, Dispatch, Io};
+use crate::host::Host;
+use crate::host::socket::Descriptor;
 use crate::latency_monitor::{LatencyMonitor, SAMPLED, is_sampled};
 use crate::locks::lock;
 use crate::message::{BATCHES_IN_FLIGHT_MAX, Message};
@@ -30,6 +31,7 @@ use crate::tuning::Tuning;
 
 /// Shards, their tokens, and the handles of the cores.
 pub(crate) struct Process {
+    pub(crate) host: Arc<dyn Host>,
     pub(crate) config: Config,
     pub(crate) homes: HomeTable,
     pub(crate) hasher: KeyHasher,
@@ -62,8 +64,6 @@ pub(crate) struct Process {
     /// The number of cores that serve clients. These are the first ones.
     serving: AtomicUsize,
     stopping: AtomicBool,
-    /// Whether the server was asked to stop, for a thread that waits for this.
-    finish_requested: (Mutex<bool>, Condvar),
     /// The number of cores that have no clients any more.
     drained: AtomicUsize,
 }
@@ -153,6 +153,7 @@ impl Counter {
 
 /// The parts from which a process is made.
 pub(crate) struct Parts {
+    pub(crate) host: Arc<dyn Host>,
     pub(crate) config: Config,
     pub(crate) access: Access,
     pub(crate) tls: Option<TlsSettings>,
@@ -171,7 +172,7 @@ impl Process {
     pub(crate) fn new(parts: Parts) -> Self {
         let cores_count = parts.shards.len();
         let pushes = Arc::new(Pushes::new(cores_count));
-        let pubsub = Arc::new(PubSub::new(cores_count));
+        let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher));
         Self {
             homes: HomeTable::even(parts.config.shards),
             hasher: parts.hasher,
@@ -183,9 +184,10 @@ impl Process {
             clients: Clients::new(&parts.config),
             key_events: Arc::new(KeyEvents::new(&pubsub, &pushes, parts.cluster.as_ref())),
             tracking: Arc::new(Tracking::new(
+                &parts.config,
                 &pushes,
-                parts.config.range_of(),
-                parts.config.memory_bytes_max,
+                &parts.host,
+                parts.hasher,
             )),
             pushes,
             pubsub,
@@ -199,7 +201,7 @@ impl Process {
             tls_port: parts.tls_port,
             io: parts.io,
             started: parts.started,
-            tuning: Tuning::new(&parts.config),
+            tuning: Tuning::new(&parts.config, &*parts.host),
             latency_monitor: LatencyMonitor::default(),
             cluster: parts.cluster,
             serving: AtomicUsize::new(if moves_clients(&parts.config) {
@@ -208,9 +210,9 @@ impl Process {
                 cores_count
             }),
             stopping: AtomicBool::new(false),
-            finish_requested: Default::default(),
             drained: AtomicUsize::new(0),
             config: parts.config,
+            host: parts.host,
         }
     }
 
@@ -264,7 +266,7 @@ impl Process {
     /// Asks all cores to stop. They notice it at their next tick at the latest.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::Relaxed);
-        self.request_finish();
+        self.host.note_stopping();
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -276,23 +278,10 @@ impl Process {
         match &self.cluster {
             Some(shared) => {
                 shared.admin.submit(AdminRequest::Leave);
-                self.request_finish();
+                self.host.note_stopping();
             }
             None => self.stop(),
         }
-    }
-
-    fn request_finish(&self) {
-        let (is_asked, condition) = &self.finish_requested;
-        *lock(is_asked) = true;
-        condition.notify_all();
-    }
-
-    /// Sleeps until [`stop`](Self::stop) or [`leave`](Self::leave) is called.
-    pub(crate) fn wait_for_finish_request(&self) {
-        let (is_asked, condition) = &self.finish_requested;
-        let is_asked = lock(is_asked);
-        drop(condition.wait_while(is_asked, |is_asked| !*is_asked));
     }
 
     /// Whether this node is stopping, or is about to.
@@ -356,7 +345,7 @@ impl CoreHandle {
     }
 
     /// The core's network is ready, so it can be woken by this descriptor.
-    pub(crate) fn open(&self, doorbell: RawFd) {
+    pub(crate) fn open(&self, doorbell: Descriptor) {
         self.doorbell.store(doorbell, Ordering::Release);
     }
 
@@ -404,7 +393,7 @@ impl CoreHandle {
     }
 
     /// The descriptor by which the core is woken, unless it has ended.
-    pub(crate) fn doorbell(&self) -> Option<RawFd> {
+    pub(crate) fn doorbell(&self) -> Option<Descriptor> {
         let fd = self.doorbell.load(Ordering::Acquire);
         (fd >= 0).then_some(fd)
     }
@@ -425,8 +414,12 @@ impl CoreHandle {
         false
     }
 
+    #[inline]
     pub(crate) fn wake_up(&self) {
-        self.asleep.0.store(false, Ordering::Relaxed);
+        // Other cores read this cache line, so a busy core does not write it.
+        if self.asleep.0.load(Ordering::Relaxed) {
+            self.asleep.0.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Publishes the statistics of the core's shard.

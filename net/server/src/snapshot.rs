@@ -1,6 +1,5 @@
 //! The facts, settings and statistics of the whole node, for INFO, CONFIG GET and the metrics.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,8 +9,6 @@ use fulmar_shard::session::{
     ClusterCounts, ClusterView, NodeConfig, NodeFacts, NodeStats, Snapshot, TlsView,
 };
 use fulmar_shard::{Counters as CommandCounts, Now, ShardStats};
-use rustix::process::getpid;
-use rustix::system::uname;
 
 use crate::process::Process;
 use crate::tls::{AuthClients, TlsNodes, UserField};
@@ -32,25 +29,19 @@ pub(crate) fn cluster_view(process: &Process) -> Option<Arc<ClusterView>> {
 }
 
 pub(crate) fn node_facts(process: &Process, now: Now) -> NodeFacts {
-    let system = uname();
-    let (cpu_user_us, cpu_system_us) = cpu_us();
+    let facts = process.host.process_facts();
     NodeFacts {
         run_id: process.run_id.clone(),
-        process_id: getpid().as_raw_nonzero().get().unsigned_abs(),
-        operating_system: format!(
-            "{} {} {}",
-            system.sysname().to_string_lossy(),
-            system.release().to_string_lossy(),
-            system.machine().to_string_lossy()
-        ),
+        process_id: facts.process_id,
+        operating_system: facts.operating_system,
         config_file: path_text(process.config.file.as_deref()),
         multiplexing_api: process.io.name(),
         http_port: process.http_port,
         shards_count: process.shards.len(),
         uptime_seconds: (now.time.0 - process.started.time.0) / 1_000,
-        resident_bytes: resident_bytes(),
-        cpu_system_us,
-        cpu_user_us,
+        resident_bytes: facts.resident_bytes,
+        cpu_system_us: facts.cpu_system_us,
+        cpu_user_us: facts.cpu_user_us,
     }
 }
 
@@ -159,28 +150,4 @@ fn cluster_counts(process: &Process) -> ClusterCounts {
 /// A path as text; empty if there is none.
 fn path_text(path: Option<&Path>) -> String {
     path.map_or_else(String::new, |path| path.to_string_lossy().into_owned())
-}
-
-/// The resident memory of this process.
-fn resident_bytes() -> u64 {
-    let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages: u64 = statm
-        .split(' ')
-        .nth(1)
-        .and_then(|pages| pages.parse().ok())
-        .unwrap_or(0);
-    pages * rustix::param::page_size() as u64
-}
-
-/// The CPU time of this process in microseconds: user, system.
-fn cpu_us() -> (u64, u64) {
-    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The second field is a name in parentheses, which may contain blanks.
-    let fields = stat.rsplit(')').next().unwrap_or_default();
-    let ticks = |index: usize| -> u64 {
-        let field = fields.split_whitespace().nth(index);
-        field.and_then(|ticks| ticks.parse().ok()).unwrap_or(0)
-    };
-    let us_per_tick = 1_000_000 / rustix::param::clock_ticks_per_second();
-    (ticks(11) * us_per_tick, ticks(12) * us_per_tick)
 }

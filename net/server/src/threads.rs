@@ -12,12 +12,11 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use glommio::{LocalExecutorBuilder, Placement};
 
 use crate::backend::Backend;
-use crate::cluster::ControlParts;
 use crate::config::Io;
-use crate::core::{Arrivals, Core, Listener};
+use crate::core::Listener;
 use crate::epoll::{self, Epoll};
 use crate::machine;
-use crate::process::Process;
+use crate::node::Node;
 use crate::ring::Ring;
 use crate::start::error::StartError;
 
@@ -30,11 +29,9 @@ const EXECUTOR_PREEMPT: Duration = Duration::from_secs(24 * 3_600);
 
 /// The work of one core.
 pub(crate) struct Work {
-    pub(crate) process: Arc<Process>,
+    pub(crate) node: Arc<Node>,
     pub(crate) index: usize,
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) arrivals: Arc<Arrivals>,
-    pub(crate) control: Option<ControlParts>,
 }
 
 /// Threads that are ready, and wait for work.
@@ -205,20 +202,12 @@ fn run<B: Backend>(
         return Ok(());
     };
     // If a core ends, whatever the reason, the others must not wait for it.
-    let _stop = StopAtEnd(&work.process);
-    Core::new(
-        &work.process,
-        work.index,
-        backend,
-        work.listeners,
-        work.arrivals,
-        work.control,
-    )
-    .run()
+    let _stop = StopAtEnd(&work.node);
+    work.node.core(work.index, backend, work.listeners).run()
 }
 
 /// Stops the node when a core ends, even by a panic or an error.
-struct StopAtEnd<'n>(&'n Process);
+struct StopAtEnd<'n>(&'n Node);
 
 impl Drop for StopAtEnd<'_> {
     fn drop(&mut self) {

@@ -9,35 +9,40 @@ use fulmar_protocol::Password;
 use fulmar_shard::session::{ConfigChange, LogLevel};
 
 use crate::config::Config;
-use crate::machine;
+use crate::host::Machine;
+use crate::node::Node;
 use crate::process::Process;
-use crate::tls::TlsSettings;
 use crate::token::Tokens;
 
 /// Changes the settings of a running server, from any thread. They have the same meaning as in [`Config`].
 #[derive(Clone)]
 pub struct Tuner {
-    pub(crate) process: Arc<Process>,
+    node: Arc<Node>,
 }
 
 impl Tuner {
+    /// A tuner for this node.
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+
     /// Sets the most clients, and returns that number. It is lower than `wanted` if the limit of open files
     /// requires it. No client is disconnected.
     pub fn set_clients_max(&self, wanted: usize) -> usize {
-        let fitting = reserve_clients(&self.process.config, wanted);
+        let fitting = reserve_clients(&self.node.process.config, &*self.node.process.host, wanted);
         let count_max = u32::try_from(fitting).unwrap_or(u32::MAX);
-        self.process.clients.set_count_max(count_max);
+        self.node.process.clients.set_count_max(count_max);
         fitting
     }
 
     /// Sets the accesses per second that make a key hot.
     pub fn set_hot_key_rps(&self, per_second: u32) {
-        self.process.tuning.set_hot_key_rps(per_second);
+        self.node.process.tuning.set_hot_key_rps(per_second);
     }
 
     /// Sets how long other nodes may answer reads of hot keys. Existing copies keep their time.
     pub fn set_hot_copy_ms(&self, ms: u16) {
-        self.process.tuning.set_hot_copy_ms(ms);
+        self.node.process.tuning.set_hot_copy_ms(ms);
     }
 
     /// Sets the memory limit, which the shards follow within a tenth of a second, or longer if much has to be
@@ -46,42 +51,46 @@ impl Tuner {
     /// # Errors
     /// Why it can't be this limit.
     pub fn set_memory_bytes_max(&self, bytes: u64) -> Result<(), String> {
-        if let Some(reason) = self.process.tuning.memory_limit.refusal(bytes) {
+        if let Some(reason) = self.node.process.tuning.memory_limit.refusal(bytes) {
             return Err(reason);
         }
-        self.process.set_memory_bytes_max(bytes);
+        self.node.process.set_memory_bytes_max(bytes);
         Ok(())
     }
 
     /// Sets what is evicted when memory is full, within a tenth of a second.
     pub fn set_eviction(&self, eviction: Eviction) {
-        self.process.tuning.set_eviction(eviction);
+        self.node.process.tuning.set_eviction(eviction);
     }
 
     /// Sets the password of the default user. Connected clients stay.
     pub fn set_password(&self, password: Option<Password>) {
-        self.process.access.set_password(password);
+        self.node.process.access.set_password(password);
     }
 
     /// Reads the files for TLS again. New connections use them, unless they are invalid.
     pub fn reload_tls(&self) {
-        self.process.tls.iter().for_each(TlsSettings::reload);
+        let process = &self.node.process;
+        process
+            .tls
+            .iter()
+            .for_each(|tls| tls.reload(&*process.host));
     }
 
     /// Sets the level of the log, if it can be changed.
     pub fn set_log_level(&self, level: LogLevel) {
-        let log = &self.process.config.log;
+        let log = &self.node.process.config.log;
         log.iter().for_each(|log| log.set_level(level));
     }
 
     /// Makes a change from [`ConfigChange::parse`], within a tenth of a second.
     pub fn change(&self, change: &ConfigChange) {
-        self.process.change(change);
+        self.node.process.change(change);
     }
 
     /// Sets the host names that HTTP requests may have, on new connections.
     pub fn set_http_hosts(&self, names: &[String]) {
-        let process = &self.process;
+        let process = &self.node.process;
         process.tuning.set_http_hosts(&process.config, names);
     }
 }
@@ -134,18 +143,17 @@ impl Process {
 }
 
 /// Raises the limit of open files as far as allowed for this many clients; returns how many are possible.
-pub(crate) fn fitting_clients(config: &Config, wanted: usize) -> usize {
+pub(crate) fn fitting_clients(config: &Config, machine: &dyn Machine, wanted: usize) -> usize {
     // Listening sockets of further addresses need descriptors, too: at most four per core and address.
     let more = (config.bind.addresses().len() - 1) * usize::from(config.shards) * 4;
     let is_clustered = config.cluster.is_some();
-    let fitting =
-        machine::raise_descriptors(wanted.saturating_add(more), config.shards, is_clustered);
+    let fitting = machine.reserve_sockets(wanted.saturating_add(more), config.shards, is_clustered);
     fitting.saturating_sub(more).max(1)
 }
 
 /// The same, with a warning if fewer are possible.
-pub(crate) fn reserve_clients(config: &Config, wanted: usize) -> usize {
-    let clients_max = fitting_clients(config, wanted);
+pub(crate) fn reserve_clients(config: &Config, machine: &dyn Machine, wanted: usize) -> usize {
+    let clients_max = fitting_clients(config, machine, wanted);
     if clients_max < wanted {
         tracing::warn!(
             clients_max,

@@ -9,6 +9,7 @@ use fulmar_engine::Eviction;
 use fulmar_protocol::http;
 
 use crate::config::{Config, HOT_COPY_MS_MAX};
+use crate::host::Machine;
 use crate::locks::lock;
 use crate::memory_limit::MemoryLimit;
 
@@ -26,11 +27,11 @@ pub(crate) struct Tuning {
 }
 
 impl Tuning {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, machine: &dyn Machine) -> Self {
         Self {
             hot_key_rps: AtomicU32::new(config.hot_key_rps),
             hot_copy_ms: AtomicU16::new(config.hot_copy_ms.min(HOT_COPY_MS_MAX)),
-            memory_limit: MemoryLimit::new(config),
+            memory_limit: MemoryLimit::new(config, machine),
             is_protected: AtomicBool::new(config.is_protected),
             eviction: AtomicUsize::new(place_of(config.eviction)),
             http_config: Mutex::new(http_config(config, &config.http_hosts)),

@@ -1,5 +1,6 @@
 //! The Unix socket for clients on this machine, and its file.
 
+use crate::config::UnixSocket;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -19,15 +20,6 @@ const PATH_BYTES_MAX: usize = 107;
 /// How long the socket of a killed process may still answer, until the kernel has removed its io_uring.
 const TAKEN_WAIT: Duration = Duration::from_millis(500);
 const TAKEN_PAUSE: Duration = Duration::from_millis(10);
-
-/// A Unix socket to listen on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnixSocket {
-    /// Its file.
-    pub path: PathBuf,
-    /// The file's permissions, such as `0o770`; `None`: what the umask leaves.
-    pub mode: Option<u32>,
-}
 
 /// Why the server can't listen on a Unix socket. No file was changed.
 #[expect(missing_docs, reason = "the texts say what they mean")]

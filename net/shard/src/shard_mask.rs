@@ -70,6 +70,14 @@ impl ShardMask {
     }
 }
 
+impl FromIterator<ShardIndex> for ShardMask {
+    fn from_iter<I: IntoIterator<Item = ShardIndex>>(shards: I) -> Self {
+        let mut mask = Self::EMPTY;
+        shards.into_iter().for_each(|shard| mask.insert(shard));
+        mask
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{SHARDS_COUNT_MAX, ShardIndex, ShardMask};

@@ -1,30 +1,21 @@
-//! The interface between a core and the network, which both back ends implement.
-//!
-//! [`Ring`](crate::ring::Ring) uses io_uring, and [`Epoll`](crate::epoll::Epoll) is for systems where that is
-//! missing or forbidden. A core is compiled for each of them, so the choice, which is made once at start,
-//! costs a request nothing.
+//! The interface between a core and its network. A core is compiled for each back end, so the choice costs a request
+//! nothing.
 //!
 //! A core starts operations (`accept`, `receive`, `send`, ...), waits (`wait`, `poll`), and takes the results
 //! (`completions`). An operation on a connection is identified by the connection's id and not by its
 //! descriptor, since that number may belong to another socket by then.
 
 mod operation;
-mod send_message;
-#[cfg(test)]
-mod tests;
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
 
 pub(crate) use operation::{ConnectionId, Operation, UserData};
-pub(crate) use send_message::SendMessage;
 
+use crate::host::socket::{Descriptor, Socket};
 use crate::replies::Replies;
 
-/// Longest reply that counts as short: it nearly always fits into the socket's buffer.
-pub(crate) const SHORT_BYTES_MAX: usize = 16 * 1_024;
-
+/// The operations that are timers.
 pub(crate) const TIMERS: [Operation; 6] = [
     Operation::Tick,
     Operation::Expire,
@@ -43,20 +34,21 @@ pub(crate) fn timer_index(operation: Operation) -> usize {
     index.expect("a timer")
 }
 
-/// Wakes the thread that waits for an `eventfd`.
-pub(crate) fn notify(event_fd: impl AsFd) {
-    #[expect(
-        clippy::host_endian_bytes,
-        reason = "the kernel adds a number of the machine's own order"
-    )]
-    let one = 1u64.to_ne_bytes();
-    // If the counter is full, this fails, but the thread is woken already.
-    let _ = rustix::io::write(event_fd, &one);
-}
-
 /// The number of a buffer with received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BufferId(pub(crate) u16);
+
+/// The results of failed operations that a core tells apart: Linux's error numbers, negated.
+pub mod failure {
+    /// A signal came first.
+    pub const INTERRUPTED: i32 = -4;
+    /// The socket's buffer is full.
+    pub const WOULD_BLOCK: i32 = -11;
+    /// There was no free buffer.
+    pub const NO_BUFFER: i32 = -105;
+    /// The operation was cancelled.
+    pub const CANCELLED: i32 = -125;
+}
 
 /// The result of an operation.
 #[derive(Clone, Copy, Debug)]
@@ -71,55 +63,48 @@ pub(crate) struct Completion {
     pub(crate) buffer: Option<BufferId>,
 }
 
-impl Completion {
-    /// The socket of a successful [`Operation::Accept`].
-    ///
-    /// # Panics
-    /// If the accept failed.
-    pub(crate) fn accepted(&self) -> OwnedFd {
-        assert_eq!(self.user_data.operation(), Operation::Accept);
-        assert!(self.result >= 0);
-        // SAFETY: the kernel has just created this descriptor for us, and a completion is handled once.
-        unsafe { OwnedFd::from_raw_fd(self.result) }
-    }
-}
-
 /// The network of one core. It is created and used on that core's thread only.
 pub(crate) trait Backend {
     /// What other cores need to wake this one.
-    fn doorbell_fd(&self) -> RawFd;
+    fn doorbell_fd(&self) -> Descriptor;
 
     /// Accepts connections until a completion without `more`. The completion has `listener` as its index.
-    fn accept(&mut self, fd: RawFd, listener: u32);
+    fn accept(&mut self, fd: Descriptor, listener: u32);
+
+    /// The socket of a successful [`Operation::Accept`]. To be called once for each.
+    ///
+    /// # Panics
+    /// If the accept failed.
+    fn accepted(&mut self, completion: &Completion) -> Box<dyn Socket>;
 
     /// Ends an accept.
     fn cancel_accept(&mut self, listener: u32);
 
     /// Receives into buffers until a completion without `more`.
-    fn receive(&mut self, fd: RawFd, id: ConnectionId);
+    fn receive(&mut self, fd: Descriptor, id: ConnectionId);
 
     /// Receives once, at most `bytes_max` into a buffer. The rest stays in the socket.
-    fn receive_once(&mut self, fd: RawFd, id: ConnectionId, bytes_max: usize);
+    fn receive_once(&mut self, fd: Descriptor, id: ConnectionId, bytes_max: usize);
 
     /// Ends a receive early. Bytes that have arrived before are still delivered.
     fn cancel_receive(&mut self, id: ConnectionId);
 
     /// Forgets a connection that moves to another core. It must have no operation in flight.
-    fn release(&mut self, fd: RawFd, id: ConnectionId);
+    fn release(&mut self, fd: Descriptor, id: ConnectionId);
 
     /// Sends `replies`, which [`take_sent`](Self::take_sent) returns after the completion. For short replies
     /// this may report that the socket's buffer was full, and it does not end a [`wait`](Self::wait).
     ///
     /// # Panics
     /// If a send of this connection is in flight.
-    fn send(&mut self, fd: RawFd, id: ConnectionId, replies: Replies);
+    fn send(&mut self, fd: Descriptor, id: ConnectionId, replies: Replies);
 
     /// Sends `replies` from the `offset`-th byte on, and waits for room in the socket's buffer.
     /// [`take_sent`](Self::take_sent) returns them after the completion, which may be for a part of them.
     ///
     /// # Panics
     /// If a send of this connection is in flight.
-    fn send_rest(&mut self, fd: RawFd, id: ConnectionId, replies: Replies, offset: usize);
+    fn send_rest(&mut self, fd: Descriptor, id: ConnectionId, replies: Replies, offset: usize);
 
     /// The replies of a completed send.
     fn take_sent(&mut self, id: ConnectionId) -> Replies;
@@ -132,18 +117,18 @@ pub(crate) trait Backend {
     fn timer(&mut self, operation: Operation, at_ms: u64);
 
     /// Connects a socket; the result comes as an [`Operation::Connect`].
-    fn connect(&mut self, fd: RawFd, id: ConnectionId, address: SocketAddr);
+    fn connect(&mut self, fd: Descriptor, id: ConnectionId, address: SocketAddr);
 
     /// Receives datagrams into buffers until a completion without `more`.
-    fn receive_datagrams(&mut self, fd: RawFd);
+    fn receive_datagrams(&mut self, fd: Descriptor);
 
     /// Completes an [`Operation::Wake`] each time that `event_fd` is written to, until a completion without
     /// `more`.
-    fn watch(&mut self, event_fd: RawFd);
+    fn watch(&mut self, event_fd: Descriptor);
 
     /// Wakes the core with this doorbell. If that fails, an [`Operation::DoorbellRung`] with an error
     /// follows.
-    fn ring_doorbell(&mut self, doorbell_fd: RawFd, core: u32);
+    fn ring_doorbell(&mut self, doorbell_fd: Descriptor, core: u32);
 
     /// Sleeps until an operation other than a short send completes. A signal can end the sleep early.
     fn wait(&mut self) -> io::Result<()>;

@@ -4,7 +4,7 @@
 //! its clients that their outcome is unknown. A broken link may deliver such commands late, after newer ones,
 //! so they are not executed any more.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +15,7 @@ use crate::locks::lock;
 /// The number of connections that each core of other nodes has made, for cores that have one now.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionGenerations {
-    counts: Mutex<HashMap<(NodeId, u16), Arc<AtomicU64>>>,
+    counts: Mutex<BTreeMap<(NodeId, u16), Arc<AtomicU64>>>,
 }
 
 /// A connection from such a core.

@@ -9,8 +9,7 @@ mod publish;
 mod tasks;
 
 use std::collections::VecDeque;
-use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::{AsRawFd, RawFd};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use fulmar_cluster::coordinator::{Coordinator, Event as CoordinatorEvent};
@@ -23,7 +22,6 @@ use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
 
 use super::admin::{AdminRequest, AdminStatus};
 use super::discovery::Discovery;
-use super::disk::Disk;
 use super::forwards::LINGER_MS;
 use super::founding::Founding;
 use super::links::Remote;
@@ -33,6 +31,8 @@ use super::users_exchange::UsersExchange;
 use super::view::View;
 use super::waiting::WaitLog;
 use crate::dispatch::Dispatcher;
+use crate::host::disk::Disk;
+use crate::host::socket::{DatagramSocket, Descriptor};
 use crate::process::Process;
 use publish::INFORM_MS_MAX;
 use tasks::{Task, Work};
@@ -64,8 +64,8 @@ pub(crate) struct Control<'n> {
     shared: &'n Shared,
     coordinator: Coordinator,
     discovery: Discovery,
-    udp: UdpSocket,
-    disk: Disk,
+    udp: Box<dyn DatagramSocket>,
+    disk: Box<dyn Disk>,
     tasks: VecDeque<Task>,
     installed: Option<Arc<Topology>>,
     /// Set until there is a cluster.
@@ -108,8 +108,8 @@ pub(crate) struct Control<'n> {
 pub(crate) struct Parts {
     pub(crate) coordinator: Coordinator,
     pub(crate) discovery: Discovery,
-    pub(crate) udp: UdpSocket,
-    pub(crate) disk: Disk,
+    pub(crate) udp: Box<dyn DatagramSocket>,
+    pub(crate) disk: Box<dyn Disk>,
 }
 
 impl<'n> Control<'n> {
@@ -146,13 +146,13 @@ impl<'n> Control<'n> {
     }
 
     /// The socket for datagrams.
-    pub(crate) fn udp_fd(&self) -> RawFd {
-        self.udp.as_raw_fd()
+    pub(crate) fn udp_fd(&self) -> Descriptor {
+        self.udp.descriptor()
     }
 
     /// Readable when a state has been written to the disk.
-    pub(crate) fn disk_fd(&self) -> RawFd {
-        self.disk.event().as_raw_fd()
+    pub(crate) fn disk_fd(&self) -> Descriptor {
+        self.disk.event()
     }
 
     pub(crate) fn next_heartbeat(&self) -> Time {
@@ -284,9 +284,8 @@ impl<'n> Control<'n> {
             Founding::new(self.shared.own, config.join.len(), config.bootstrap_expect)
         });
         let met: Vec<NodeId> = self.coordinator.met(now).collect();
-        if founding.is_due(&self.shared.seeds.all(), &met, now)
-            && let Ok(random) = getrandom::u64()
-        {
+        if founding.is_due(&self.shared.seeds.all(), &met, now) {
+            let random = self.process.host.random();
             self.coordinator
                 .handle_found(now, ClusterId::founded(random));
         }
@@ -302,8 +301,7 @@ impl<'n> Control<'n> {
                 }
                 AdminRequest::Adopt => {
                     let cluster = self.installed.as_ref().map(|one| one.cluster());
-                    let name = cluster.zip(getrandom::u64().ok());
-                    let name = name.map(|(cluster, random)| cluster.renamed(random));
+                    let name = cluster.map(|cluster| cluster.renamed(self.process.host.random()));
                     let is_adopted =
                         name.is_some_and(|name| self.coordinator.handle_adopt(now, name));
                     if !is_adopted {
@@ -353,14 +351,9 @@ impl<'n> Control<'n> {
             self.coordinator.set_join_targets(targets);
         }
         while let Some((to, datagram)) = self.discovery.membership.poll_datagram() {
-            self.send_datagram(to, &datagram);
+            self.udp.send_to(&datagram, to);
         }
         self.is_view_old |= self.discovery.follow_gossip(self.shared);
-    }
-
-    fn send_datagram(&self, to: SocketAddr, datagram: &[u8]) {
-        // Datagrams may be lost anyway.
-        let _ = self.udp.send_to(datagram, to);
     }
 
     fn send_heartbeat(&self, to: SocketAddr, payload: &[u8]) {
@@ -368,7 +361,7 @@ impl<'n> Control<'n> {
         let cluster = self.shared.cluster();
         let kind = DatagramKind::Heartbeat;
         seal_datagram(&self.shared.secret, cluster, kind, payload, &mut datagram);
-        self.send_datagram(to, &datagram);
+        self.udp.send_to(&datagram, to);
     }
 
     fn follow_coordinator(&mut self, dispatcher: &mut Dispatcher<'n>) {

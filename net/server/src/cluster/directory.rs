@@ -17,9 +17,10 @@ use bytes::{Buf, BufMut};
 use fulmar_cluster::topology::TOPOLOGY_BYTES_MAX;
 use rustix::fs::{FlockOperation, flock};
 
-use super::remembered;
-
 const FILE_NAME: &str = "node.state";
+/// The members' addresses.
+const MEMBERS_NAME: &str = "members";
+const MEMBERS_BYTES_MAX: u64 = 1 << 17;
 /// Locked by the process that uses the directory.
 const LOCK_NAME: &str = "node.lock";
 /// Longest state: a topology, a vote for another one, and the node's identity.
@@ -135,12 +136,20 @@ impl Directory {
         Ok(())
     }
 
+    /// The text of the file with the members' addresses; empty if it can't be read.
+    pub(crate) fn remembered(&self) -> String {
+        let mut bytes = Vec::new();
+        let file = File::open(self.path.join(MEMBERS_NAME));
+        let _ = file.and_then(|file| file.take(MEMBERS_BYTES_MAX).read_to_end(&mut bytes));
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
     /// Replaces the file with the members' addresses. A torn one would lose only hints, so it is written in place,
     /// and votes don't wait for a rename.
     pub(crate) fn remember(&self, members: &str) -> io::Result<()> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false);
-        let file = options.open(self.path.join(remembered::FILE_NAME))?;
+        let file = options.open(self.path.join(MEMBERS_NAME))?;
         file.write_all_at(members.as_bytes(), 0)?;
         file.set_len(members.len() as u64)?;
         file.sync_data()

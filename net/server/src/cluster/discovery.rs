@@ -4,7 +4,7 @@
 //! all addresses of `--join` and wherever it last saw them. So two nodes meet if either one knows where the other is.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use fulmar_cluster::membership::{Event, Identity, Membership};
@@ -14,6 +14,7 @@ use super::names::{Endpoint, Names};
 use super::remembered::Remembered;
 use super::seeds::Seed;
 use super::shared::Shared;
+use crate::host::Host;
 
 /// How often other nodes are contacted while some are missing.
 const CALL_MS: u64 = 500;
@@ -29,6 +30,7 @@ pub(crate) struct Discovery {
     known: BTreeMap<NodeId, Arc<Identity>>,
     remembered: Remembered,
     names: Names,
+    host: Arc<dyn Host>,
     /// The address on which this node listens for others.
     bound: SocketAddr,
     /// The announced name, if it has to stand in for an unspecified `bound`.
@@ -39,7 +41,12 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    pub(crate) fn new(membership: Membership, bound: SocketAddr, remembered: Remembered) -> Self {
+    pub(crate) fn new(
+        membership: Membership,
+        bound: SocketAddr,
+        remembered: Remembered,
+        host: Arc<dyn Host>,
+    ) -> Self {
         let identity = membership.identity();
         let own_name = Endpoint {
             host: identity.announce_host.as_str().to_owned(),
@@ -52,7 +59,8 @@ impl Discovery {
             membership,
             known: BTreeMap::new(),
             remembered,
-            names: Names::default(),
+            names: Names::new(Arc::clone(&host)),
+            host,
             bound,
             own_name_at: Time(0),
             call_at: Time(0),
@@ -173,7 +181,7 @@ impl Discovery {
             return;
         }
         let ips = || found.iter().map(SocketAddr::ip);
-        let is_local = |ip: &IpAddr| UdpSocket::bind((*ip, 0)).is_ok();
+        let is_local = |ip: &IpAddr| self.host.is_own_address(*ip);
         let routable = || ips().filter(|ip| !ip.is_loopback());
         let named = routable().find(is_local).or_else(|| routable().next());
         // A machine's own name often leads to loopback on that machine alone.
@@ -207,9 +215,8 @@ impl Discovery {
         let seeds = shared.seeds.all().into_iter().map(|seed| seed.address);
         let mut targets = seeds.chain([SocketAddr::new(anywhere, self.bound.port())]);
         targets.find_map(|target| {
-            let socket = UdpSocket::bind((self.bound.ip(), 0)).ok()?;
-            socket.connect(target).ok()?;
-            Some(socket.local_addr().ok()?.ip().to_canonical()).filter(|ip| !ip.is_loopback())
+            let source = self.host.source_address(self.bound.ip(), target)?;
+            Some(source.to_canonical()).filter(|ip| !ip.is_loopback())
         })
     }
 

@@ -4,16 +4,17 @@
 //! newer state comes.
 
 use std::io;
-use std::os::fd::OwnedFd;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::directory::Directory;
-use crate::backend::notify;
-use crate::locks::lock;
+use crate::host::disk::{Disk, Written};
+use crate::host::socket::Descriptor;
+use crate::io::notify;
 
 /// The time between a failed write and the next attempt.
 const RETRY: Duration = Duration::from_millis(200);
@@ -22,15 +23,6 @@ const RETRY: Duration = Duration::from_millis(200);
 struct Request {
     ticket: u64,
     state: Vec<u8>,
-}
-
-/// The results since the last call.
-#[derive(Debug, Default)]
-pub(crate) struct Done {
-    /// The newest ticket whose state is on the disk. Earlier states are obsolete.
-    pub(crate) ticket: Option<u64>,
-    /// Why a state could not be written. It is reported once, until a write succeeds.
-    pub(crate) error: Option<io::Error>,
 }
 
 /// The state that the thread shares with its owner.
@@ -46,17 +38,17 @@ struct State {
     next: Option<Request>,
     /// The same for the members' addresses. They are only hints, so they are tried once.
     members: Option<String>,
-    done: Done,
+    done: Written,
     is_over: bool,
 }
 
 /// The node's directory, and the thread that writes to it.
-pub(crate) struct Disk {
+pub(crate) struct DiskWriter {
     writer: Arc<WriterState>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Disk {
+impl DiskWriter {
     /// Starts the thread.
     ///
     /// # Errors
@@ -76,38 +68,40 @@ impl Disk {
             thread: Some(thread),
         })
     }
+}
 
-    /// Readable when there are results.
-    pub(crate) fn event(&self) -> &OwnedFd {
-        &self.writer.event
+impl Disk for DiskWriter {
+    fn event(&self) -> Descriptor {
+        self.writer.event.as_raw_fd()
     }
 
-    /// Requests to write a state. It replaces one that is still waiting.
-    pub(crate) fn persist(&self, ticket: u64, state: Vec<u8>) {
-        lock(&self.writer.state).next = Some(Request { ticket, state });
+    fn persist(&self, ticket: u64, state: Vec<u8>) {
+        self.writer.lock().next = Some(Request { ticket, state });
         self.writer.changed.notify_one();
     }
 
-    /// Requests to write where the other members are.
-    pub(crate) fn remember(&self, members: String) {
-        lock(&self.writer.state).members = Some(members);
+    fn remember(&self, members: String) {
+        self.writer.lock().members = Some(members);
         self.writer.changed.notify_one();
     }
 
-    /// The results since the last call.
-    pub(crate) fn take_done(&self) -> Done {
+    fn take_done(&self) -> Written {
         let mut count = [0; 8];
         // Empty if an earlier call has read it already.
         let _ = rustix::io::read(&self.writer.event, &mut count);
-        std::mem::take(&mut lock(&self.writer.state).done)
+        std::mem::take(&mut self.writer.lock().done)
     }
 }
 
 impl WriterState {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Writes states until the owner is dropped and none is waiting.
     fn write_all(&self, directory: &mut Directory) {
         let mut is_failing = false;
-        let mut state = lock(&self.state);
+        let mut state = self.lock();
         loop {
             let Some(request) = state.next.take() else {
                 if let Some(members) = state.members.take() {
@@ -115,7 +109,7 @@ impl WriterState {
                     if let Err(error) = directory.remember(&members) {
                         tracing::warn!(%error, "cannot save the addresses of the other members");
                     }
-                    state = lock(&self.state);
+                    state = self.lock();
                     continue;
                 }
                 if state.is_over {
@@ -129,7 +123,7 @@ impl WriterState {
             };
             drop(state);
             let outcome = directory.store(&request.state);
-            state = lock(&self.state);
+            state = self.lock();
             match outcome {
                 Ok(()) => {
                     is_failing = false;
@@ -155,9 +149,9 @@ impl WriterState {
     }
 }
 
-impl Drop for Disk {
+impl Drop for DiskWriter {
     fn drop(&mut self) {
-        lock(&self.writer.state).is_over = true;
+        self.writer.lock().is_over = true;
         self.writer.changed.notify_one();
         if let Some(thread) = self.thread.take() {
             // A panic of the thread no longer matters.
@@ -168,13 +162,14 @@ impl Drop for Disk {
 
 #[cfg(test)]
 mod tests {
+    use crate::host::disk::Disk;
     use std::time::{Duration, Instant};
 
     use super::super::directory::{Directory, tests::obstruct};
-    use super::{Disk, Done};
+    use super::{DiskWriter, Written};
 
     /// Waits until the completed work satisfies the predicate.
-    fn until(disk: &Disk, mut is_it: impl FnMut(&Done) -> bool) {
+    fn until(disk: &DiskWriter, mut is_it: impl FnMut(&Written) -> bool) {
         let started = Instant::now();
         while !is_it(&disk.take_done()) {
             assert!(started.elapsed() < Duration::from_secs(20), "too late");
@@ -186,7 +181,7 @@ mod tests {
     fn the_last_state_is_there_after_a_restart() {
         let folder = tempfile::tempdir().expect("a folder");
         let directory = Directory::open(folder.path()).expect("free");
-        let disk = Disk::start(directory).expect("a thread");
+        let disk = DiskWriter::start(directory).expect("a thread");
         for ticket in 1..=30u64 {
             disk.persist(ticket, vec![u8::try_from(ticket).expect("small"); 100]);
         }
@@ -205,7 +200,7 @@ mod tests {
         let mut directory = Directory::open(folder.path()).expect("free");
         directory.store(b"old").expect("written");
         obstruct(folder.path(), true);
-        let disk = Disk::start(directory).expect("a thread");
+        let disk = DiskWriter::start(directory).expect("a thread");
         disk.persist(1, b"new".to_vec());
         until(&disk, |done| {
             assert_eq!(done.ticket, None);

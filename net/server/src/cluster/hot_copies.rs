@@ -17,6 +17,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 
 use fulmar_cluster::{NodeId, Range, Time};
+use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::table::{Scope, lookup};
 use fulmar_protocol::resp::{Token, next_token};
 
@@ -56,7 +57,7 @@ struct HotCopy {
 /// The copies of one core.
 #[derive(Debug)]
 pub(crate) struct HotCopies {
-    copies: HashMap<Box<[u8]>, HotCopy>,
+    copies: HashMap<Box<[u8]>, HotCopy, KeyHasher>,
     bytes: usize,
     bytes_max: usize,
     /// The longest accepted lease.
@@ -77,9 +78,14 @@ pub(crate) struct SentRead {
 impl HotCopies {
     /// For a core with this much memory, and leases of at most `lease_ms_max`. Writes before `now` are
     /// unknown, so replies to reads that were sent before are not kept.
-    pub(crate) fn new(lease_ms_max: u16, memory_bytes: usize, now: Time) -> Self {
+    pub(crate) fn new(
+        lease_ms_max: u16,
+        memory_bytes: usize,
+        hasher: KeyHasher,
+        now: Time,
+    ) -> Self {
         Self {
-            copies: HashMap::new(),
+            copies: HashMap::with_hasher(hasher),
             bytes: 0,
             bytes_max: BYTES_MAX.min(memory_bytes / MEMORY_SHARE),
             lease_ms_max,
@@ -279,6 +285,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use fulmar_cluster::{NodeId, Range, Time};
+    use fulmar_engine::KeyHasher;
 
     use super::{
         BYTES_MAX, COPIES_MAX, HotCopies, MEMORY_SHARE, OVERHEAD_BYTES, SPENT_MS, SentRead,
@@ -291,7 +298,7 @@ mod tests {
     const DELAY_MS_MAX: u64 = 40;
 
     fn copies() -> HotCopies {
-        HotCopies::new(LEASE_MS, 1 << 30, Time(0))
+        HotCopies::new(LEASE_MS, 1 << 30, KeyHasher::new([1, 2, 3, 4]), Time(0))
     }
 
     fn read_at(ms: u64) -> SentRead {
@@ -477,13 +484,13 @@ mod tests {
         }
         assert_eq!(copies.count(), COPIES_MAX);
         let small = 3 * (OVERHEAD_BYTES + 101) * MEMORY_SHARE;
-        let mut copies = HotCopies::new(LEASE_MS, small, Time(0));
+        let mut copies = HotCopies::new(LEASE_MS, small, KeyHasher::new([1, 2, 3, 4]), Time(0));
         for key in [b"a", b"b", b"c", b"d", b"a"] {
             keep(&mut copies, key, &"v".repeat(100), 1_000, 1_001);
         }
         assert_eq!(copies.count(), 3);
         assert!(copies.heap_bytes() <= small / MEMORY_SHARE);
-        let large = HotCopies::new(LEASE_MS, usize::MAX, Time(0));
+        let large = HotCopies::new(LEASE_MS, usize::MAX, KeyHasher::new([1, 2, 3, 4]), Time(0));
         assert_eq!(large.bytes_max, BYTES_MAX);
     }
 

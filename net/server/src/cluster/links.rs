@@ -15,13 +15,9 @@
 
 mod detours;
 
-use std::net::SocketAddr;
-use std::time::Duration;
-
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::Purpose;
 
-use super::resend::resend_early;
 use crate::backend::ConnectionId;
 
 /// A link with this many waiting bytes, including those being sent, accepts no more frames.
@@ -43,7 +39,7 @@ const QUIET_MS_MAX: u64 = 2_500;
 /// An open link on which nothing has arrived for this long is broken.
 const LOST_MS_MAX: u64 = 4_500;
 /// The same if something was sent on the link and not answered, or if its greeting is not complete.
-const SILENT_MS_MAX: u64 = 3_000;
+pub const SILENT_MS_MAX: u64 = 3_000;
 /// A link that was not used for this long is closed.
 const IDLE_MS_MAX: u64 = 60_000;
 /// An open link is also pinged if nothing has arrived for this long after something was sent.
@@ -562,23 +558,6 @@ impl Link {
         self.acknowledged_bytes = None;
         self.is_wanted = false;
     }
-}
-
-/// Creates a socket for a connection to a node's cluster port.
-///
-/// # Errors
-/// If there is no free descriptor.
-pub(crate) fn socket_for(address: SocketAddr) -> std::io::Result<socket2::Socket> {
-    let socket = socket2::Socket::new(
-        socket2::Domain::for_address(address),
-        socket2::Type::STREAM,
-        Some(socket2::Protocol::TCP),
-    )?;
-    socket.set_tcp_nodelay(true)?;
-    resend_early(&socket)?;
-    // This also limits how long connecting takes, so that a new attempt soon follows when a partition heals.
-    socket.set_tcp_user_timeout(Some(Duration::from_millis(SILENT_MS_MAX)))?;
-    Ok(socket)
 }
 
 #[cfg(test)]

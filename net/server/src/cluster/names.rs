@@ -1,16 +1,17 @@
 //! Host names, and their addresses. Names appear late and change their addresses, so they are resolved again and
-//! again, by threads of their own: a lookup can take many seconds.
+//! again, in the background: a lookup can take many seconds.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
-use std::thread;
 
 use fulmar_cluster::membership::HOST_BYTES_MAX;
 use fulmar_cluster::{MEMBERS_MAX, Time};
 
+use crate::host::Host;
 use crate::locks::lock;
 
 /// The time between two lookups of a name while its addresses are needed.
@@ -68,8 +69,10 @@ impl fmt::Display for Endpoint {
 }
 
 /// The names that were asked for.
-#[derive(Default)]
-pub(super) struct Names(Arc<Mutex<BTreeMap<String, Name>>>);
+pub(super) struct Names {
+    host: Arc<dyn Host>,
+    all: Arc<Mutex<BTreeMap<String, Name>>>,
+}
 
 #[derive(Default)]
 struct Name {
@@ -81,22 +84,29 @@ struct Name {
 }
 
 impl Names {
+    pub(super) fn new(host: Arc<dyn Host>) -> Self {
+        Self {
+            host,
+            all: Arc::default(),
+        }
+    }
+
     /// The addresses that are known for an endpoint. Never blocks; starts a lookup if the last one is old.
     pub(super) fn addresses(&self, endpoint: &Endpoint, now: Time) -> Vec<SocketAddr> {
         let Endpoint { host, port } = endpoint;
         if let Ok(ip) = host.parse::<IpAddr>() {
             return vec![SocketAddr::new(ip, *port)];
         }
-        let mut names = lock(&self.0);
+        let mut names = lock(&self.all);
         names.retain(|_, name| name.asked_at.is_none_or(|at| now.ms_since(at) < UNUSED_MS));
         let has_room = names.values().filter(|name| name.is_looked_up).count() < LOOKUPS_MAX;
         let name = names.entry(host.clone()).or_default();
         let is_old = name.asked_at.is_none_or(|at| now.ms_since(at) >= LOOKUP_MS);
         if is_old && has_room && !name.is_looked_up {
             name.asked_at = Some(now);
-            let (names, host) = (Arc::clone(&self.0), host.clone());
-            let builder = thread::Builder::new().name("lookup".into());
-            name.is_looked_up = builder.spawn(move || look_up(&host, &names)).is_ok();
+            let (names, text, host) = (Arc::clone(&self.all), host.clone(), Arc::clone(&self.host));
+            let job = Box::new(move || note_lookup(&text, host.resolve(&text), &names));
+            name.is_looked_up = self.host.in_background("lookup", job).is_ok();
         }
         let mut addresses = name.addresses.clone();
         addresses.iter_mut().for_each(|one| one.set_port(*port));
@@ -105,22 +115,25 @@ impl Names {
 
     /// Whether the last lookup of an endpoint's name failed.
     pub(super) fn has_failed(&self, endpoint: &Endpoint) -> bool {
-        let names = lock(&self.0);
+        let names = lock(&self.all);
         names
             .get(&endpoint.host)
             .is_some_and(|name| name.has_failed)
     }
 }
 
-fn look_up(host: &str, names: &Mutex<BTreeMap<String, Name>>) {
-    let found = (host, 0).to_socket_addrs();
+fn note_lookup(
+    host: &str,
+    found: io::Result<Vec<SocketAddr>>,
+    names: &Mutex<BTreeMap<String, Name>>,
+) {
     let mut names = lock(names);
     let name = names.entry(host.to_owned()).or_default();
     name.is_looked_up = false;
     let had_failed = std::mem::replace(&mut name.has_failed, found.is_err());
     match found {
         Ok(found) => {
-            name.addresses = found.take(2 * MEMBERS_MAX).collect();
+            name.addresses = found.into_iter().take(2 * MEMBERS_MAX).collect();
             name.addresses.sort_unstable();
             name.addresses.dedup();
         }

@@ -6,8 +6,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
-use fulmar_cluster::coordinator::Saved;
-use fulmar_cluster::{Incarnation, NodeId};
+use fulmar_cluster::NodeId;
 
 use super::config::ClusterConfig;
 use super::directory::Directory;
@@ -45,17 +44,13 @@ pub enum ClusterStartError {
         address: SocketAddr,
         error: io::Error,
     },
-    #[error("--announce: the host name must be at most 253 bytes")]
-    Host,
     #[error("cannot start the thread that writes the node's state: {0}")]
     Thread(io::Error),
 }
 
 /// A node that is ready to start.
 pub(crate) struct Prepared {
-    pub(crate) node: NodeId,
-    pub(crate) incarnation: Incarnation,
-    pub(crate) saved: Saved,
+    pub(crate) state: State,
     pub(crate) directory: Directory,
     /// One listener per core, for other nodes.
     pub(crate) listeners: Vec<OwnedFd>,
@@ -86,25 +81,14 @@ impl Prepared {
             },
         };
         let mut directory = Directory::open(path).map_err(refuse)?;
-        let mut state = match directory.load().map_err(refuse)? {
-            Some(bytes) => {
-                State::decode(&bytes).ok_or_else(|| ClusterStartError::NoState(path.clone()))?
-            }
-            None => State {
-                node: fresh,
-                incarnation: Incarnation(0),
-                saved: Saved::default(),
-            },
-        };
-        state.incarnation = state.incarnation.next();
+        let stored = directory.load().map_err(refuse)?;
+        let state = State::for_start(stored.as_deref(), fresh)
+            .ok_or_else(|| ClusterStartError::NoState(path.clone()))?;
         let (listeners, udp, port) = bind(ip, config.port, cores_count)
             .map_err(|(address, error)| ClusterStartError::Listen { address, error })?;
-        // Stored before the first packet is sent, so that an earlier start can be recognized as such.
         directory.store(&state.encode()).map_err(refuse)?;
         Ok(Self {
-            node: state.node,
-            incarnation: state.incarnation,
-            saved: state.saved,
+            state,
             directory,
             listeners,
             udp,

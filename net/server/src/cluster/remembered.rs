@@ -7,30 +7,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::fs::File;
-use std::io::Read;
-use std::path::Path;
 
 use fulmar_cluster::NodeId;
 use fulmar_cluster::membership::Identity;
 
 use super::names::Endpoint;
 
-pub(super) const FILE_NAME: &str = "members";
-const FILE_BYTES_MAX: u64 = 1 << 17;
-
 /// Each member's address, and its announced host if that is another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Remembered(pub(super) BTreeMap<NodeId, Vec<Endpoint>>);
 
 impl Remembered {
-    pub(crate) fn load(directory: &Path) -> Self {
-        let mut bytes = Vec::new();
-        let file = File::open(directory.join(FILE_NAME));
-        let _ = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-        Self::decode(&String::from_utf8_lossy(&bytes))
-    }
-
     pub(super) fn endpoints_of(identity: &Identity) -> Vec<Endpoint> {
         let address = identity.cluster_address;
         let named = format!("{}:{}", identity.announce_host.as_str(), address.port());
@@ -40,7 +27,7 @@ impl Remembered {
         endpoints
     }
 
-    fn decode(text: &str) -> Self {
+    pub(crate) fn decode(text: &str) -> Self {
         let member = |line: &str| {
             let mut words = line.split_ascii_whitespace();
             let node = NodeId(u64::from_str_radix(words.next()?, 16).ok()?);

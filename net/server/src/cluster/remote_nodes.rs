@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use fulmar_cluster::coordinator::timing::PAUSE_MS;
 use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Slot, Time};
+use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     ARGUMENTS_MAX, AS_USER, Fence, ForwardHead, ForwardOptions, HOPS_MAX, OutOfStep, Part, Purpose,
@@ -92,8 +93,8 @@ impl<'n> RemoteNodes<'n> {
 
     /// Keeps copies of other nodes' hot keys for at most `ms` from now on, or none for 0. `memory_bytes` is
     /// the core's memory.
-    pub(crate) fn keep_copies(&mut self, ms: u16, memory_bytes: usize) {
-        self.hot_copies = (ms > 0).then(|| HotCopies::new(ms, memory_bytes, self.now));
+    pub(crate) fn keep_copies(&mut self, ms: u16, memory_bytes: usize, hasher: KeyHasher) {
+        self.hot_copies = (ms > 0).then(|| HotCopies::new(ms, memory_bytes, hasher, self.now));
     }
 
     pub(crate) fn shared(&self) -> &'n Shared {
@@ -646,6 +647,7 @@ mod tests {
     use std::time::Duration;
 
     use fulmar_cluster::{Incarnation, NodeId, Range, ShardIndex, Time, Zone};
+    use fulmar_engine::KeyHasher;
     use fulmar_protocol::command::Argv;
     use fulmar_protocol::command::table::CommandId;
     use fulmar_protocol::node::Purpose;
@@ -722,7 +724,7 @@ mod tests {
     fn a_write_that_waits_to_be_sent_ends_the_copy() {
         let shared = shared();
         let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, 1 << 20);
-        nodes.keep_copies(250, 1 << 30);
+        nodes.keep_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
         let connection = ConnectionId::new(1, 0);
         let (key, now) = (b"bar", Time(1_000));
         nodes.start_turn(now);

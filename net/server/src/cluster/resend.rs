@@ -18,7 +18,7 @@ const TCP_RTO_MIN_US: libc::c_int = 45;
 ///
 /// # Errors
 /// It is not a TCP socket.
-pub(super) fn resend_early(socket: &impl AsFd) -> std::io::Result<()> {
+pub(crate) fn resend_early(socket: &impl AsFd) -> std::io::Result<()> {
     // With few packets in flight this keeps the wait from doubling.
     SockRef::from(socket).set_tcp_thin_linear_timeouts(true)?;
     for (option, value) in [
@@ -43,8 +43,8 @@ mod tests {
     use std::os::fd::AsRawFd;
 
     use super::{RESEND_US_MIN, TCP_RTO_MIN_US};
-    use crate::cluster::links::socket_for;
     use crate::cluster::prepare::bind;
+    use crate::sockets::socket_for;
 
     /// The socket's minimum retransmission timeout; `None` if the system does not report it.
     fn resend_us_min(socket: &impl AsRawFd) -> Option<libc::c_int> {

@@ -27,6 +27,23 @@ pub(crate) struct State {
 }
 
 impl State {
+    /// The state for a new start, after the one that was `stored`, or of a new node with the id `fresh`. It must be on
+    /// the disk before the first packet is sent, so that an earlier start can be recognized as such. `None` if the
+    /// stored bytes are no state.
+    pub(crate) fn for_start(stored: Option<&[u8]>, fresh: NodeId) -> Option<Self> {
+        let mut state = match stored {
+            Some(bytes) => Self::decode(bytes)?,
+            None => Self {
+                node: fresh,
+                incarnation: Incarnation(0),
+                saved: Saved::default(),
+            },
+        };
+        state.incarnation = state.incarnation.next();
+        Some(state)
+    }
+
+    /// The bytes to store.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put_slice(MAGIC);

@@ -46,7 +46,7 @@ impl UsersExchange {
             .collect();
         if is_due && !heard.is_empty() {
             self.repeat_at = now.plus_ms(REPEAT_MS);
-            let chance = getrandom::u64().unwrap_or(now.0) % heard.len() as u64;
+            let chance = dispatcher.host().random() % heard.len() as u64;
             to.push(heard[usize::try_from(chance).expect("below a length")].id);
         }
         if to.is_empty() {

@@ -7,7 +7,6 @@ use fulmar_engine::Time;
 use rustls::{Error, InvalidMessage};
 
 use super::{Connection, Phase, Progress};
-use crate::clients::address_of;
 use crate::dispatch::Dispatcher;
 use crate::pool::Pool;
 use crate::replies::Replies;
@@ -173,7 +172,7 @@ impl Connection {
         let Some(name) = tls.user_name(stream) else {
             return;
         };
-        let client = address_of(&self.fd);
+        let client = self.socket.address();
         if self.session.take_certified(name.clone(), dispatcher) {
             tracing::debug!(%client, "authenticated as user {name:?} by its certificate");
         } else if tls.may_log_refusal(dispatcher.now().time) {
@@ -205,7 +204,7 @@ impl Connection {
         if let Some(tls) = &process.tls
             && tls.may_log_refusal(dispatcher.now().time)
         {
-            tracing::warn!(client = %address_of(&self.fd), "no TLS connection: {reason}");
+            tracing::warn!(client = %self.socket.address(), "no TLS connection: {reason}");
         }
     }
 

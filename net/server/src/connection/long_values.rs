@@ -5,10 +5,8 @@
 //! bytes stay in order.
 
 use std::io::IoSliceMut;
-use std::os::fd::OwnedFd;
 
 use fulmar_engine::Rooms;
-use rustix::net::{RecvAncillaryBuffer, RecvFlags, recvmsg};
 
 use super::{Connection, Phase, Progress};
 use crate::dispatch::Dispatcher;
@@ -68,7 +66,7 @@ impl Connection {
         while has_more && total < BYTES_AT_A_TIME {
             has_more = false;
             let bytes_left = self.session.value_bytes_left();
-            let (fd, output) = (&self.fd, &mut self.output);
+            let (socket, output) = (&self.socket, &mut self.output);
             let fill = |rooms: Rooms<'_>| {
                 let room: usize = rooms.iter().map(|room| room.len()).sum();
                 let mut pieces: Vec<_> = rooms.into_iter().map(IoSliceMut::new).collect();
@@ -76,7 +74,7 @@ impl Connection {
                 if room == bytes_left {
                     pieces.push(IoSliceMut::new(&mut tail));
                 }
-                let count = receive(fd, &mut pieces);
+                let count = socket.receive_now(&mut pieces);
                 has_more = room < bytes_left && count == room;
                 tail_len = count.saturating_sub(room);
                 total += count;
@@ -90,11 +88,4 @@ impl Connection {
         };
         (total, progress)
     }
-}
-
-/// Reads what is available. An end or an error is left to the next receive.
-fn receive(fd: &OwnedFd, pieces: &mut [IoSliceMut<'_>]) -> usize {
-    let mut no_control = RecvAncillaryBuffer::default();
-    let received = recvmsg(fd, pieces, &mut no_control, RecvFlags::DONTWAIT);
-    received.map_or(0, |message| message.bytes)
 }

@@ -1,14 +1,12 @@
 //! Accepts connections, and removes closed ones.
 
-use std::os::fd::{AsRawFd, OwnedFd};
-
 use fulmar_shard::session::ClientAddress;
 
 use super::arrivals::Arrival;
 use super::{Core, close};
 use crate::backend::{Backend, Completion, ConnectionId};
-use crate::clients::address_of;
 use crate::connection::{Connection, Encryption, Refusal};
+use crate::host::socket::Socket;
 use crate::service::Service;
 use crate::tls::Purpose;
 
@@ -22,7 +20,7 @@ impl<B: Backend> Core<'_, B> {
             if !listener.armed {
                 listener.armed = true;
                 let index = u32::try_from(index).expect("a few listeners");
-                self.network.accept(listener.fd.as_raw_fd(), index);
+                self.network.accept(listener.socket.descriptor(), index);
             }
         }
     }
@@ -31,7 +29,7 @@ impl<B: Backend> Core<'_, B> {
         let Some(listener) = self.listeners.get_mut(listener) else {
             // It was accepted before the cancellation, and is refused.
             if completion.result >= 0 {
-                drop(completion.accepted());
+                drop(self.network.accepted(&completion));
             }
             return;
         };
@@ -46,24 +44,24 @@ impl<B: Backend> Core<'_, B> {
         if !completion.more {
             self.arm_listeners();
         }
-        let fd = completion.accepted();
+        let socket = self.network.accepted(&completion);
         if is_for_all_cores {
-            self.give_to_next_core(fd, service);
+            self.give_to_next_core(socket, service);
         } else {
-            self.admit(fd, service, is_encrypted);
+            self.admit(socket, service, is_encrypted);
         }
     }
 
     /// Distributes connections to all cores in turn. If all of them accepted from one socket, the kernel
     /// would nearly always wake the same core.
-    fn give_to_next_core(&mut self, fd: OwnedFd, service: Service) {
+    fn give_to_next_core(&mut self, socket: Box<dyn Socket>, service: Service) {
         let core = self.next_core;
         self.next_core = core + 1;
         let core = core % self.process.serving();
         if core == self.index {
-            return self.admit(fd, service, false);
+            return self.admit(socket, service, false);
         }
-        self.send_to(core, Arrival::New(fd, service));
+        self.send_to(core, Arrival::New(socket, service));
     }
 
     /// Hands a connection to another core, or serves it here if too many are waiting there.
@@ -87,25 +85,30 @@ impl<B: Backend> Core<'_, B> {
         match arrival {
             // A core that is shutting down refuses new clients.
             Arrival::New(..) if self.draining_ticks.is_some() => {}
-            Arrival::New(fd, service) => self.admit(fd, service, false),
+            Arrival::New(socket, service) => self.admit(socket, service, false),
             Arrival::Moved(connection) => self.take_over(connection),
         }
     }
 
-    pub(super) fn admit(&mut self, fd: OwnedFd, mut service: Service, is_encrypted: bool) {
+    pub(super) fn admit(
+        &mut self,
+        socket: Box<dyn Socket>,
+        mut service: Service,
+        is_encrypted: bool,
+    ) {
         if service.is_for_clients() {
-            if self.process.is_closed_to_others() && !is_local(&fd) {
-                return self.refuse(&fd, service, is_encrypted, Refusal::Protected);
+            if self.process.is_closed_to_others() && !is_local(&*socket) {
+                return self.refuse(&*socket, service, is_encrypted, Refusal::Protected);
             }
             let clients = &self.process.clients;
             if !clients.try_enter(service) {
                 let beyond = match service {
                     Service::Http => Some(Service::Pages),
-                    Service::Resp if is_local(&fd) => Some(Service::Operator),
+                    Service::Resp if is_local(&*socket) => Some(Service::Operator),
                     _ => None,
                 };
                 let Some(beyond) = beyond.filter(|&beyond| clients.try_enter(beyond)) else {
-                    return self.refuse(&fd, service, is_encrypted, Refusal::TooMany);
+                    return self.refuse(&*socket, service, is_encrypted, Refusal::TooMany);
                 };
                 service = beyond;
             }
@@ -130,7 +133,7 @@ impl<B: Backend> Core<'_, B> {
         };
         let id = self.connections.insert(|id| {
             let dispatcher = &self.dispatcher;
-            Box::new(Connection::new(id, fd, service, encryption, dispatcher))
+            Box::new(Connection::new(id, socket, service, encryption, dispatcher))
         });
         match service {
             Service::InboundNode => self.inbound.push(id),
@@ -140,10 +143,10 @@ impl<B: Backend> Core<'_, B> {
         self.settle(id);
     }
 
-    fn refuse(&self, fd: &OwnedFd, service: Service, is_encrypted: bool, refusal: Refusal) {
+    fn refuse(&self, socket: &dyn Socket, service: Service, is_encrypted: bool, refusal: Refusal) {
         self.handle.counters.connections_refused.add(1);
         if !is_encrypted {
-            Connection::refuse(fd, service, refusal);
+            Connection::refuse(socket, service, refusal);
         }
     }
 
@@ -175,8 +178,8 @@ impl<B: Backend> Core<'_, B> {
     }
 }
 
-fn is_local(socket: &OwnedFd) -> bool {
-    match address_of(socket) {
+fn is_local(socket: &dyn Socket) -> bool {
+    match socket.address() {
         ClientAddress::Tcp { remote, .. } => remote.ip().to_canonical().is_loopback(),
         ClientAddress::Unix(_) => true,
     }

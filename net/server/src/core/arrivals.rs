@@ -1,10 +1,9 @@
 //! Connections that move from one core to another.
 
-use std::os::fd::OwnedFd;
-
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::connection::Connection;
+use crate::host::socket::Socket;
 use crate::service::Service;
 
 /// The most connections that wait for one core.
@@ -13,7 +12,7 @@ const WAITING_MAX: usize = 256;
 /// A connection for another core.
 pub(super) enum Arrival {
     /// A new connection, which another core has accepted.
-    New(OwnedFd, Service),
+    New(Box<dyn Socket>, Service),
     /// A connection that another core has served so far.
     Moved(Box<Connection>),
 }

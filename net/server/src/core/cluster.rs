@@ -1,17 +1,15 @@
 //! The cluster's part in a turn: opens links, passes replies from other nodes to their connections, and sends
 //! the messages of the turn.
 
-use std::os::fd::{AsRawFd, OwnedFd};
-
 use fulmar_protocol::node::Goodbye;
-use rustix::net::getpeername;
 
 use super::Core;
 use super::connecting::Dialled;
 use crate::backend::{Backend, Completion, ConnectionId, Operation};
-use crate::cluster::{Failure, LinkAction, Remote, Reply, Target, socket_for};
+use crate::cluster::{Failure, LinkAction, Remote, Reply, Target};
 use crate::connection::{Connection, Encryption, Progress};
 use crate::executor::{Returned, execute_returned};
+use crate::host::socket::Socket;
 use crate::service::Service;
 use crate::tls::Purpose;
 
@@ -244,7 +242,8 @@ impl<B: Backend> Core<'_, B> {
         let relays = relays.map(|(number, node)| (Dialled::Relay(number), Remote::Node(node)));
         for (dialled, remote) in links.chain(relays) {
             let address = nodes.address_of(remote);
-            let socket = address.and_then(|address| Some((address, socket_for(address).ok()?)));
+            let socket =
+                address.and_then(|address| Some((address, self.process.host.socket_for(address)?)));
             let Some((address, socket)) = socket else {
                 match dialled {
                     Dialled::Link(name) => nodes.link_failed(name),
@@ -252,19 +251,20 @@ impl<B: Backend> Core<'_, B> {
                 }
                 continue;
             };
-            let fd = OwnedFd::from(socket);
-            let raw_fd = fd.as_raw_fd();
-            let id = self.connecting.begin(dialled, fd);
-            self.network.connect(raw_fd, id, address);
+            let descriptor = socket.descriptor();
+            let id = self.connecting.begin(dialled, socket);
+            self.network.connect(descriptor, id, address);
         }
     }
 
     /// A connect has completed.
     pub(super) fn handle_connected(&mut self, id: ConnectionId, result: i32) {
-        let (name, fd) = match self.connecting.take(id) {
+        let (name, socket) = match self.connecting.take(id) {
             None => return,
-            Some((Dialled::Link(name), fd)) => (name, fd),
-            Some((Dialled::Relay(number), fd)) => return self.handle_relayed(number, fd, result),
+            Some((Dialled::Link(name), socket)) => (name, socket),
+            Some((Dialled::Relay(number), socket)) => {
+                return self.handle_relayed(number, socket, result);
+            }
         };
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
@@ -278,21 +278,20 @@ impl<B: Backend> Core<'_, B> {
             }
             return;
         }
-        let id = self.insert_outbound(fd, Service::OutboundNode(name));
+        let id = self.insert_outbound(socket, Service::OutboundNode(name));
         if let Some(nodes) = self.dispatcher.nodes_mut() {
             nodes.link_connected(name, id);
         }
         if let Some(connection) = self.connections.get_mut(id) {
-            let progress = connection.greet(&self.dispatcher);
-            self.follow(id, progress);
+            connection.greet(&self.dispatcher);
+            self.follow(id, Progress::Idle);
         }
     }
 
     /// Adds a connection that this node has opened.
-    fn insert_outbound(&mut self, fd: OwnedFd, service: Service) -> ConnectionId {
+    fn insert_outbound(&mut self, socket: Box<dyn Socket>, service: Service) -> ConnectionId {
         let now = self.dispatcher.now().time;
-        let address = getpeername(&fd).ok().flatten();
-        let address = address.and_then(|address| address.try_into().ok());
+        let address = socket.remote_address();
         let known = self.process.cluster.as_ref().zip(address);
         let understands_tls = known.is_none_or(|(shared, address)| shared.understands_tls(address));
         let tls = self.process.tls.as_ref();
@@ -301,12 +300,12 @@ impl<B: Backend> Core<'_, B> {
         let encryption = stream.map_or(Encryption::None, |stream| Encryption::tls(stream, now));
         self.connections.insert(|id| {
             let dispatcher = &self.dispatcher;
-            Box::new(Connection::new(id, fd, service, encryption, dispatcher))
+            Box::new(Connection::new(id, socket, service, encryption, dispatcher))
         })
     }
 
     /// Handles the result of connecting to a node that another node wants to reach through this one.
-    fn handle_relayed(&mut self, number: u32, fd: OwnedFd, result: i32) {
+    fn handle_relayed(&mut self, number: u32, socket: Box<dyn Socket>, result: i32) {
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
@@ -314,7 +313,7 @@ impl<B: Backend> Core<'_, B> {
             nodes.relays.failed(number);
             return;
         }
-        let id = self.insert_outbound(fd, Service::Relay);
+        let id = self.insert_outbound(socket, Service::Relay);
         let nodes = self.dispatcher.nodes_mut();
         if !nodes.is_some_and(|nodes| nodes.relays.connected(number, id))
             && let Some(connection) = self.connections.get_mut(id)

@@ -1,9 +1,8 @@
 //! Sockets on their way to other nodes.
 
-use std::os::fd::OwnedFd;
-
 use crate::backend::ConnectionId;
 use crate::cluster::LinkName;
+use crate::host::socket::Socket;
 
 /// What a socket is connected for.
 #[derive(Clone, Copy)]
@@ -16,23 +15,23 @@ pub(super) enum Dialled {
 /// Sockets with a connect in progress, by the id of their completion.
 #[derive(Default)]
 pub(super) struct Connecting {
-    sockets: Vec<(ConnectionId, Dialled, OwnedFd)>,
+    sockets: Vec<(ConnectionId, Dialled, Box<dyn Socket>)>,
     next_number: u32,
 }
 
 impl Connecting {
     /// Adds a socket. Returns the id for its completion.
-    pub(super) fn begin(&mut self, dialled: Dialled, fd: OwnedFd) -> ConnectionId {
+    pub(super) fn begin(&mut self, dialled: Dialled, socket: Box<dyn Socket>) -> ConnectionId {
         self.next_number = self.next_number.wrapping_add(1);
         let id = ConnectionId::new(self.next_number, 0);
-        self.sockets.push((id, dialled, fd));
+        self.sockets.push((id, dialled, socket));
         id
     }
 
-    pub(super) fn take(&mut self, id: ConnectionId) -> Option<(Dialled, OwnedFd)> {
+    pub(super) fn take(&mut self, id: ConnectionId) -> Option<(Dialled, Box<dyn Socket>)> {
         let place = self.sockets.iter().position(|(one, ..)| *one == id)?;
-        let (_, dialled, fd) = self.sockets.swap_remove(place);
-        Some((dialled, fd))
+        let (_, dialled, socket) = self.sockets.swap_remove(place);
+        Some((dialled, socket))
     }
 
     /// Whether a socket for this link is still being connected.

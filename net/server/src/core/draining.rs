@@ -48,7 +48,8 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    /// Whether the node has stopped, and this core has nothing more to answer.
+    pub(crate) fn is_over(&self) -> bool {
         self.draining_ticks
             .is_some_and(|ticks| self.process.is_drained() || ticks > DRAIN_TICKS)
     }

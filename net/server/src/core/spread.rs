@@ -19,8 +19,6 @@ use super::arrivals::Arrival;
 use super::{Core, TICK_MS};
 use crate::backend::{Backend, ConnectionId};
 use crate::connection::Connection;
-use crate::listener;
-use crate::machine;
 use crate::process::CoreHandle;
 
 /// Connections don't move between cores whose loads differ by less than this, in thousandths of the time.
@@ -36,12 +34,12 @@ impl<B: Backend> Core<'_, B> {
         let Some(spread) = &mut self.spread else {
             return;
         };
-        self.handle.set_load(spread.take_load());
+        self.handle.set_load(spread.take_load(&*self.process.host));
         let cores = &self.process.cores;
         if self.index == 0 {
             let serving = self.process.serving();
             let loads: Vec<u32> = cores[..serving].iter().map(CoreHandle::load).collect();
-            let idle_ms = || machine::idle_ms(&self.process.config.cpus);
+            let idle_ms = || self.process.host.idle_ms(&self.process.config.cpus);
             let wanted = (spread.serving).decide(&loads, cores.len(), TICK_MS, idle_ms);
             if wanted != serving {
                 self.process.set_serving(wanted);
@@ -55,8 +53,7 @@ impl<B: Backend> Core<'_, B> {
     pub(super) fn spread_accepts(&self) {
         if self.spread.is_some() && self.index == 0 {
             for listener in self.listeners.iter().filter(|one| !one.is_for_all_cores) {
-                // If this fails, connections that other cores get are moved.
-                let _ = listener::give_to_first(&listener.fd, self.process.serving());
+                listener.socket.give_to_first(self.process.serving());
             }
         }
     }

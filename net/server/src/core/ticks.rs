@@ -27,7 +27,7 @@ impl<B: Backend> Core<'_, B> {
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);
             if let Some(tls) = &self.process.tls {
-                tls.check_files(self.dispatcher.now().time);
+                tls.check_files(&*self.process.host, self.dispatcher.now().time);
             }
         }
         self.tick_nodes();

@@ -11,7 +11,7 @@ use fulmar_shard::Transaction;
 use fulmar_shard::session::ClientState;
 
 use crate::backend::ConnectionId;
-use crate::latency_monitor::clock_us;
+use crate::host::Clocks;
 use crate::message::ReplyForm;
 use crate::output::ReplyId;
 use crate::pending::Pending;
@@ -79,9 +79,9 @@ impl<'n> LongScripts<'n> {
     }
 
     /// Adds a script whose time slice has just ended.
-    pub(crate) fn push(&mut self, script: LongScript<'n>) {
+    pub(crate) fn push(&mut self, script: LongScript<'n>, clocks: &dyn Clocks) {
         self.queue.push_back(script);
-        self.suspended_us = clock_us();
+        self.suspended_us = clocks.clock_us();
         self.are_resting = false;
     }
 
@@ -98,7 +98,7 @@ impl<'n> LongScripts<'n> {
         if self.queue.is_empty() {
             return None;
         }
-        let now_us = clock_us();
+        let now_us = process.host.clock_us();
         if has_replies {
             self.replied_us = now_us;
         }
@@ -106,7 +106,7 @@ impl<'n> LongScripts<'n> {
         let rests = |long: &LongScript<'_>| {
             let script = &long.script;
             now_us < long.rests_until_us
-                && script.elapsed_us() < RESTING_US_MAX
+                && script.elapsed_us(process) < RESTING_US_MAX
                 && script.ending(process).is_none()
         };
         let place = (self.queue.iter()).position(|long| !(may_rest && rests(long)));

@@ -4,7 +4,6 @@ use fulmar_protocol::command::table::{CommandId, CommandSpec};
 use fulmar_shard::Outcome as Executed;
 
 use super::Dispatcher;
-use crate::latency_monitor::clock_us;
 use crate::process::CommandCounters;
 
 #[derive(Default)]
@@ -43,7 +42,7 @@ impl Dispatcher<'_> {
         if self.commands().is_measured(spec) {
             self.stopwatch.measured = Some(Measured {
                 id: spec.id,
-                since_us: ended_us.unwrap_or_else(clock_us),
+                since_us: ended_us.unwrap_or_else(|| self.host().clock_us()),
             });
         }
     }

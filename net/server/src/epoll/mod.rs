@@ -31,10 +31,14 @@ use rustix::time::{
 use self::received::Received;
 use self::socket::{Outgoing, Socket, borrow, send_some};
 use crate::backend::{
-    Backend, BufferId, Completion, ConnectionId, Operation, SHORT_BYTES_MAX, TIMERS, UserData,
-    notify, timer_index,
+    Backend, BufferId, Completion, ConnectionId, Operation, TIMERS, UserData, timer_index,
 };
+use crate::host::socket::Socket as NodeSocket;
+use crate::io::SHORT_BYTES_MAX;
+use crate::io::accepted;
+use crate::io::notify;
 use crate::replies::Replies;
+use crate::sockets::KernelSocket;
 
 /// The most events taken in one turn; the kernel keeps the others.
 const EVENTS_MAX: usize = 512;
@@ -397,6 +401,10 @@ impl Backend for Epoll {
         }
         source.is_wanted = true;
         self.is_busy |= source.is_readable;
+    }
+
+    fn accepted(&mut self, completion: &Completion) -> Box<dyn NodeSocket> {
+        Box::new(KernelSocket(accepted(completion)))
     }
 
     fn cancel_accept(&mut self, listener: u32) {

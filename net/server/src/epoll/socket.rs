@@ -6,7 +6,8 @@ use std::os::fd::{BorrowedFd, RawFd};
 use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
 
-use crate::backend::{ConnectionId, SendMessage};
+use crate::backend::ConnectionId;
+use crate::io::send_message::SendMessage;
 use crate::replies::Replies;
 
 /// Replies that are being sent.

@@ -115,7 +115,7 @@ pub(crate) fn route_data<'a>(
 ) -> Route<'a> {
     let placement = dispatcher.placement();
     match command {
-        DataCommand::Eval(eval) => dispatcher.process().scripts.route(eval, &placement),
+        DataCommand::Eval(eval) => dispatcher.scripts.route(eval, &placement),
         _ => route(spec, argv, &placement),
     }
 }

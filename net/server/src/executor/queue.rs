@@ -106,7 +106,8 @@ pub(crate) fn detach_queue(
         .shards_needed(context.tokens.shards_count());
     let mut long = context.detach(script, &shards, client, (CommandId::Exec, &[b"EXEC"], form));
     (long.reply.bytes, long.rest) = (reply, Some(Box::new(rest)));
-    context.dispatcher.long_scripts.push(long);
+    let host = context.dispatcher.host();
+    context.dispatcher.long_scripts.push(long, host);
 }
 
 /// Executes the commands that are left of a queue. If a script is suspended, stops after it and returns it.
@@ -134,7 +135,13 @@ pub(crate) fn permit_queued(
     let process = dispatcher.process();
     if process.monitors.are_some() {
         let from = (client.database, &client.address as _);
-        (process.monitors).show(&process.pushes, from, spec, &Argv { args, staged: &[] });
+        process.monitors.show(
+            &process.pushes,
+            &*process.host,
+            from,
+            spec,
+            &Argv { args, staged: &[] },
+        );
     }
     if client.user.may_do_everything() {
         return Ok(());
@@ -168,7 +175,10 @@ impl Replay for Sessionless<'_, '_> {
 
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
         if self.client.is_some() {
-            self.dispatcher.process().tracking.note_read(spec, args);
+            self.dispatcher
+                .process()
+                .tracking
+                .note_read(self.dispatcher.core(), spec, args);
         }
     }
 

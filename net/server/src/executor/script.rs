@@ -10,13 +10,10 @@ use fulmar_shard::{ShardMask, ValueSink};
 
 use super::call::{Call, Context};
 use super::queue::continue_queue;
-use crate::clock::thread_cpu_time;
 use crate::dispatch::{Dispatcher, LongScript, Origin, Outcome, with_sink};
-use crate::latency_monitor::clock_us;
 use crate::message::ReplyForm;
 use crate::replies::Replies;
 use crate::script::Started;
-use crate::tracking::Executing;
 
 /// A step that Lua can't interrupt, such as growing a large table, delays the core's clients. After one of this length a
 /// script rests, so that such steps delay far less than 1 % of their requests. One that holds shards must hurry instead.
@@ -33,7 +30,8 @@ impl Call<'_> {
         context: &mut Context<'_, '_>,
     ) -> Outcome {
         let dispatcher = &mut *context.dispatcher;
-        let must_yield = !shards.is_empty() && dispatcher.process().scripts.must_yield(eval);
+        let host = dispatcher.host();
+        let must_yield = !shards.is_empty() && dispatcher.scripts.must_yield(eval);
         if must_yield || !dispatcher.long_scripts.have_room() {
             return Outcome::Busy;
         }
@@ -41,8 +39,9 @@ impl Call<'_> {
         (held.database, held.allows_stale) = (database, self.allows_stale);
         let replied = context.output.writer().len();
         let started = with_sink(form, context.output.replies(), |sink| {
-            let scripts = &dispatcher.process().scripts;
-            scripts.start(eval, &mut held, dispatcher.now(), sink)
+            dispatcher
+                .scripts
+                .start(eval, &mut held, dispatcher.now(), sink)
         });
         match started {
             Started::Ended(executed) => dispatcher.count(self.spec.id, executed),
@@ -51,7 +50,7 @@ impl Call<'_> {
                 context.output.writer().truncate(replied);
                 let long =
                     context.detach(script, shards, self.client, (self.spec.id, self.args, form));
-                context.dispatcher.long_scripts.push(long);
+                context.dispatcher.long_scripts.push(long, host);
             }
         }
         Outcome::Done
@@ -79,9 +78,13 @@ fn run_slice<'n>(
     slice_us: u64,
     dispatcher: &mut Dispatcher<'n>,
 ) -> Option<Ended> {
-    let _executing = long.script.tracking.map(Executing::resume);
+    let (process, host) = (dispatcher.process(), dispatcher.host());
+    let _executing = long.script.tracking.map(|client| {
+        let shards = long.tokens.held().collect();
+        (process.tracking.executors).begin(client, dispatcher.core(), shards)
+    });
     let may_rest = long.tokens.held().next().is_none();
-    let due = may_rest.then(|| thread_cpu_time() + Duration::from_micros(slice_us));
+    let due = may_rest.then(|| host.cpu_time() + Duration::from_micros(slice_us));
     let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
     // Values are leased, but not for another node, whose frame needs all bytes.
     let sink: &mut dyn ValueSink = match long.origin.form {
@@ -89,24 +92,24 @@ fn run_slice<'n>(
         form => &mut Encoder::new(&mut long.reply.bytes, form.version()),
     };
     let Some(executed) = long.script.resume(slice_us, &mut shards, sink) else {
-        let step = due.map(|due| thread_cpu_time().saturating_sub(due));
+        let step = due.map(|due| host.cpu_time().saturating_sub(due));
         if let Some(step) = step.filter(|&step| step > LONG_STEP) {
             let rest_us = u64::try_from((step * REST_PER_STEP).as_micros());
-            long.rests_until_us = clock_us() + rest_us.unwrap_or_default();
+            long.rests_until_us = host.clock_us() + rest_us.unwrap_or_default();
         }
-        dispatcher.long_scripts.push(long);
+        dispatcher.long_scripts.push(long, host);
         return None;
     };
-    let (now, us) = (long.script.now, long.script.elapsed_us());
+    let (now, us) = (long.script.now, long.script.elapsed_us(process));
     shards.long_since_us = Some(long.script.since_us);
-    long.script.finish();
+    long.script.finish(&dispatcher.scripts);
     match &mut long.rest {
         None => dispatcher.count(long.origin.id, executed),
         Some(rest) => {
             dispatcher.count(rest.transaction.suspended_id(), executed);
             if let Some(script) = continue_queue(rest, &mut shards, now, dispatcher, sink) {
                 long.script = script;
-                dispatcher.long_scripts.push(long);
+                dispatcher.long_scripts.push(long, host);
                 return None;
             }
         }

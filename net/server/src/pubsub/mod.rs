@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use fulmar_cluster::Slot;
+use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::{ChannelKind, Publication, glob};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, node};
@@ -58,7 +59,6 @@ pub(crate) struct PubSub {
 }
 
 /// The channels of some slots.
-#[derive(Default)]
 struct Part {
     channels: ByName,
     shard_channels: ByName,
@@ -74,10 +74,14 @@ impl Part {
 }
 
 impl PubSub {
-    pub(crate) fn new(cores_count: usize) -> Self {
+    pub(crate) fn new(cores_count: usize, hasher: KeyHasher) -> Self {
+        let part = || Part {
+            channels: ByName::with_hasher(hasher),
+            shard_channels: ByName::with_hasher(hasher),
+        };
         Self {
-            parts: (0..PARTS_COUNT).map(|_| Mutex::default()).collect(),
-            patterns: Mutex::default(),
+            parts: (0..PARTS_COUNT).map(|_| Mutex::new(part())).collect(),
+            patterns: Mutex::new(Patterns::new(hasher)),
             channels_count: AtomicUsize::new(0),
             patterns_count: AtomicUsize::new(0),
             shard_channels_count: AtomicUsize::new(0),

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::glob;
 
 use super::subscribers::{self, ByName, Subscribers};
@@ -17,9 +18,8 @@ use crate::clients::Registration;
 const BEGINNING_BYTES_MAX: usize = 32;
 
 /// All patterns that have subscribers.
-#[derive(Default)]
 pub(super) struct Patterns {
-    by_beginning: HashMap<Box<[u8]>, ByName>,
+    by_beginning: HashMap<Box<[u8]>, ByName, KeyHasher>,
     /// The number of beginnings of each length.
     lengths: BTreeMap<usize, usize>,
 }
@@ -32,13 +32,21 @@ fn beginning(pattern: &[u8]) -> &[u8] {
 }
 
 impl Patterns {
+    pub(super) fn new(hasher: KeyHasher) -> Self {
+        Self {
+            by_beginning: HashMap::with_hasher(hasher),
+            lengths: BTreeMap::new(),
+        }
+    }
+
     /// As [`subscribers::add`].
     pub(super) fn add(&mut self, pattern: &[u8], client: &Registration) -> (Arc<[u8]>, bool) {
         let beginning = beginning(pattern);
         if !self.by_beginning.contains_key(beginning) {
             *self.lengths.entry(beginning.len()).or_default() += 1;
         }
-        let alike = self.by_beginning.entry(beginning.into()).or_default();
+        let empty = ByName::with_hasher(*self.by_beginning.hasher());
+        let alike = self.by_beginning.entry(beginning.into()).or_insert(empty);
         subscribers::add(alike, pattern, client)
     }
 
@@ -81,6 +89,7 @@ impl Patterns {
 
 #[cfg(test)]
 mod tests {
+    use fulmar_engine::KeyHasher;
     use fulmar_protocol::command::glob;
 
     use super::Patterns;
@@ -97,7 +106,7 @@ mod tests {
         .into();
         all.extend([format!("{LONG}*"), format!("{LONG}x*"), LONG.to_owned()]);
         let client = registration(1);
-        let mut patterns = Patterns::default();
+        let mut patterns = Patterns::new(KeyHasher::new([1, 2, 3, 4]));
         for pattern in &all {
             assert!(patterns.add(pattern.as_bytes(), &client).1, "{pattern}");
             assert!(!patterns.add(pattern.as_bytes(), &client).1, "{pattern}");

@@ -5,9 +5,11 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use fulmar_engine::KeyHasher;
+
 use crate::clients::Registration;
 
-pub(super) type ByName = HashMap<Arc<[u8]>, Subscribers>;
+pub(super) type ByName = HashMap<Arc<[u8]>, Subscribers, KeyHasher>;
 
 /// Sorted by the clients' ids, so that one is found quickly among thousands, and new clients are added at the
 /// end.
@@ -54,7 +56,7 @@ pub(super) fn remove(all: &mut ByName, name: &[u8], client: &Registration) -> bo
 }
 
 /// Frees memory if most of it is unused, since a client may have added very many names.
-pub(crate) fn shrink<K: Eq + Hash + Borrow<[u8]>, V>(all: &mut HashMap<K, V>) {
+pub(crate) fn shrink<K: Eq + Hash + Borrow<[u8]>, V>(all: &mut HashMap<K, V, KeyHasher>) {
     if all.capacity() > 64 && all.len() < all.capacity() / 8 {
         all.shrink_to(2 * all.len());
     }

@@ -37,10 +37,14 @@ use socket2::SockAddr;
 use buffers::{BUFFER_GROUP, BUFFERS_COUNT, BufferRing};
 
 use crate::backend::{
-    Backend, BufferId, Completion, ConnectionId, Operation, SHORT_BYTES_MAX, SendMessage, TIMERS,
-    UserData, timer_index,
+    Backend, BufferId, Completion, ConnectionId, Operation, TIMERS, UserData, timer_index,
 };
+use crate::host::socket::Socket;
+use crate::io::SHORT_BYTES_MAX;
+use crate::io::accepted;
+use crate::io::send_message::SendMessage;
 use crate::replies::Replies;
+use crate::sockets::KernelSocket;
 use crate::start::error::StartError;
 
 /// The size of the submission queue. If it is full, its entries are submitted early.
@@ -234,6 +238,10 @@ impl Backend for Ring {
                 .build()
                 .user_data(user_data.bits()),
         );
+    }
+
+    fn accepted(&mut self, completion: &Completion) -> Box<dyn Socket> {
+        Box::new(KernelSocket(accepted(completion)))
     }
 
     fn cancel_accept(&mut self, listener: u32) {

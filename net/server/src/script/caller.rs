@@ -1,7 +1,5 @@
 //! Executes the commands that a script calls.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Key;
 use fulmar_protocol::acl::Denied;
@@ -17,7 +15,7 @@ use fulmar_shard::{Access, Now, Refusal, RefusedIn, ShardSet, Single, ValueSink,
 
 use super::watchdog::{KILLED, KillSwitch};
 use crate::held_shards::HeldShards;
-use crate::latency_monitor::clock_us;
+use crate::host::Clocks;
 use crate::snapshot::snapshot;
 
 /// The shortest time slice: less than a sleeping core needs to wake up.
@@ -69,7 +67,7 @@ impl Host for Caller<'_, '_, '_> {
     }
 
     fn is_time_up(&mut self) -> bool {
-        let now_us = clock_us();
+        let now_us = self.shards.scripts.host.clock_us();
         now_us >= *self.slice.since_us.get_or_insert(now_us) + self.slice.us
     }
 
@@ -128,7 +126,9 @@ impl Caller<'_, '_, '_> {
         if process.monitors.are_some() {
             let argv = Argv { args, staged: &[] };
             let from = (self.shards.database, &"lua" as _);
-            process.monitors.show(&process.pushes, from, spec, &argv);
+            process
+                .monitors
+                .show(&process.pushes, &*process.host, from, spec, &argv);
         }
         if spec.keys_in(args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
             return Err(CommandError::KeyTooLong);
@@ -157,7 +157,7 @@ impl Caller<'_, '_, '_> {
                 // declares.
                 if spec.flags.contains(Flags::READONLY) {
                     let tracking = &self.shards.publisher.process.tracking;
-                    tracking.note_keys(self.keys.iter().copied());
+                    tracking.note_keys(self.shards.publisher.core, self.keys.iter().copied());
                 }
                 Ok(())
             }
@@ -178,7 +178,7 @@ impl Caller<'_, '_, '_> {
                 reply.verbatim(&render_info(sections, &snapshot(process, self.now)));
                 Ok(())
             }
-            Command::Connection(command) => answer(&command, reply),
+            Command::Connection(command) => answer(&command, &*process.host, reply),
         }
     }
 
@@ -232,7 +232,11 @@ impl Caller<'_, '_, '_> {
 }
 
 /// Answers commands that need no key and don't depend on the client.
-fn answer(command: &ConnectionCommand<'_>, reply: &mut dyn ReplySink) -> Result<(), CommandError> {
+fn answer(
+    command: &ConnectionCommand<'_>,
+    clocks: &dyn Clocks,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
     match *command {
         ConnectionCommand::Ping { message: None } => reply.status("PONG"),
         ConnectionCommand::Ping {
@@ -245,9 +249,7 @@ fn answer(command: &ConnectionCommand<'_>, reply: &mut dyn ReplySink) -> Result<
         }
         ConnectionCommand::Time => {
             // Unlike the time for deadlines, this continues while a script runs.
-            let now = SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .unwrap_or_default();
+            let now = clocks.unix_time();
             reply.array(2);
             reply.bulk(now.as_secs().to_string().as_bytes());
             reply.bulk(now.subsec_micros().to_string().as_bytes());

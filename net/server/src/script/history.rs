@@ -7,20 +7,20 @@ use fulmar_script::Digest;
 /// Beyond this the oldest is forgotten.
 const COUNT_MAX: usize = 16;
 
-thread_local! {
-    static LONG: RefCell<Vec<Digest>> = const { RefCell::new(Vec::new()) };
-}
+#[derive(Default)]
+pub(super) struct History(RefCell<Vec<Digest>>);
 
-pub(super) fn was_long(digest: Digest) -> bool {
-    LONG.with_borrow(|long| long.contains(&digest))
-}
+impl History {
+    pub(super) fn was_long(&self, digest: Digest) -> bool {
+        self.0.borrow().contains(&digest)
+    }
 
-pub(super) fn note_run(digest: Digest, is_long: bool) {
-    LONG.with_borrow_mut(|long| {
+    pub(super) fn note_run(&self, digest: Digest, is_long: bool) {
+        let mut long = self.0.borrow_mut();
         long.retain(|&other| other != digest);
         long.extend(is_long.then_some(digest));
         if long.len() > COUNT_MAX {
             long.remove(0);
         }
-    });
+    }
 }

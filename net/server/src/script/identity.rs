@@ -20,32 +20,32 @@ pub(super) struct Identity {
     pub(super) declares_all_keys: bool,
 }
 
-/// Scripts by the argument that names them.
-type Recent = FxHashMap<Box<[u8]>, Identity>;
+/// Scripts by the argument that names them: those of EVAL, and those of EVALSHA.
+#[derive(Default)]
+pub(super) struct Recent(RefCell<[ByArgument; 2]>);
 
-thread_local! {
-    /// Those of EVAL, and those of EVALSHA.
-    static RECENT: RefCell<[Recent; 2]> = RefCell::default();
-}
+type ByArgument = FxHashMap<Box<[u8]>, Identity>;
 
-impl Identity {
-    /// That of a recent script, or else the one that `find` returns.
+impl Recent {
+    /// The identity of a recent script, or else the one that `find` returns.
     #[inline]
-    pub(super) fn of(eval: &Eval<'_>, find: impl FnOnce() -> Option<Self>) -> Option<Self> {
+    pub(super) fn identity(
+        &self,
+        eval: &Eval<'_>,
+        find: impl FnOnce() -> Option<Identity>,
+    ) -> Option<Identity> {
         if eval.script.len() > TEXT_BYTES_MAX {
             return find();
         }
-        RECENT.with_borrow_mut(|recent| {
-            let recent = &mut recent[usize::from(eval.is_digest)];
-            if let Some(&identity) = recent.get(eval.script) {
-                return Some(identity);
-            }
-            let identity = find()?;
-            if recent.len() == COUNT_MAX {
-                recent.clear();
-            }
-            recent.insert(eval.script.into(), identity);
-            Some(identity)
-        })
+        let recent = &mut self.0.borrow_mut()[usize::from(eval.is_digest)];
+        if let Some(&identity) = recent.get(eval.script) {
+            return Some(identity);
+        }
+        let identity = find()?;
+        if recent.len() == COUNT_MAX {
+            recent.clear();
+        }
+        recent.insert(eval.script.into(), identity);
+        Some(identity)
     }
 }

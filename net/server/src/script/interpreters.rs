@@ -6,9 +6,11 @@ use std::ops::{Deref, DerefMut};
 use fulmar_protocol::CommandError;
 use fulmar_script::Interpreter;
 
-thread_local! {
-    static IDLE: RefCell<Vec<Pooled>> = const { RefCell::new(Vec::new()) };
-}
+use crate::host::Host;
+
+/// The interpreters that run no script.
+#[derive(Default)]
+pub(super) struct Interpreters(RefCell<Vec<Pooled>>);
 
 /// An interpreter of this core.
 pub(super) struct Pooled {
@@ -17,27 +19,30 @@ pub(super) struct Pooled {
     flushes: u64,
 }
 
-impl Pooled {
+impl Interpreters {
     /// An idle interpreter, or a new one if there is none or if it knows scripts that were flushed.
-    pub(super) fn take(flushes: u64, script_bytes_max: usize) -> Result<Self, CommandError> {
-        if let Some(idle) = IDLE
-            .with_borrow_mut(Vec::pop)
-            .filter(|idle| idle.flushes == flushes)
-        {
+    pub(super) fn take(
+        &self,
+        flushes: u64,
+        script_bytes_max: usize,
+        host: &dyn Host,
+    ) -> Result<Pooled, CommandError> {
+        let idle = self.0.borrow_mut().pop();
+        if let Some(idle) = idle.filter(|idle| idle.flushes == flushes) {
             return Ok(idle);
         }
         // Without a random seed the script's random numbers are the same after each start.
-        let seed = getrandom::u32().unwrap_or_default();
+        let seed = u32::from_le_bytes(host.random_bytes());
         let interpreter = Interpreter::new(script_bytes_max, seed);
-        Ok(Self {
+        Ok(Pooled {
             interpreter: Box::new(interpreter.map_err(|_| CommandError::OutOfMemory)?),
             flushes,
         })
     }
 
-    /// Keeps it for the next script. Its last one must have ended.
-    pub(super) fn give_back(self) {
-        IDLE.with_borrow_mut(|idle| idle.push(self));
+    /// Keeps one for the next script. Its last one must have ended.
+    pub(super) fn give_back(&self, interpreter: Pooled) {
+        self.0.borrow_mut().push(interpreter);
     }
 }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod cache;
 mod caller;
+mod core_scripts;
 mod history;
 mod identity;
 mod interpreters;
@@ -12,5 +13,6 @@ mod suspended;
 mod watchdog;
 
 pub(crate) use caller::{SLICE_US_MAX, SLICE_US_MIN};
+pub(crate) use core_scripts::CoreScripts;
 pub(crate) use run::Started;
 pub(crate) use suspended::Suspended;

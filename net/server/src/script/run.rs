@@ -4,13 +4,12 @@ use fulmar_protocol::command::Eval;
 use fulmar_script::{Digest, Script};
 use fulmar_shard::{Now, Outcome, ValueSink};
 
-use super::cache::{Scripts, no_script};
+use super::cache::no_script;
 use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
-use super::history::{note_run, was_long};
+use super::core_scripts::CoreScripts;
 use super::suspended::Suspended;
 use super::watchdog::KillSwitch;
 use crate::held_shards::HeldShards;
-use crate::tracking::Executing;
 
 /// How the first time slice of a script ended.
 pub(crate) enum Started {
@@ -19,12 +18,14 @@ pub(crate) enum Started {
     Suspended(Box<Suspended>),
 }
 
-impl Scripts {
+impl CoreScripts<'_> {
     /// Whether a script must not start yet. Long ones that overlap could keep a command from ever getting all its shards.
     #[inline]
     pub(crate) fn must_yield(&self, eval: &Eval<'_>) -> bool {
-        self.watchdog.is_command_starving()
-            && self.identify(eval).is_some_and(|one| was_long(one.digest))
+        self.shared.watchdog.is_command_starving(self.host)
+            && self
+                .identify(eval)
+                .is_some_and(|one| self.history.was_long(one.digest))
     }
 
     /// Runs the first time slice of a script, on the shards that it needs.
@@ -36,7 +37,7 @@ impl Scripts {
         reply: &mut dyn ValueSink,
     ) -> Started {
         let text = || match eval.is_digest {
-            true => self.text(eval.script),
+            true => self.shared.text(eval.script),
             false => Some(eval.script.into()),
         };
         // The interpreter may still know a script whose text was dropped.
@@ -59,7 +60,7 @@ impl Scripts {
             may_write: eval.may_write,
         };
         // The first slice is for scripts that end within it. One that has just taken long would only delay others.
-        let was_long = was_long(digest);
+        let was_long = self.history.was_long(digest);
         let slice_us = if was_long { SLICE_US_MIN } else { SLICE_US_MAX };
         let switch = KillSwitch::default();
         let mut caller = Caller {
@@ -70,13 +71,15 @@ impl Scripts {
             slice: TimeSlice::new(slice_us),
         };
         if let Some(outcome) = interpreter.run(&script, &mut caller, reply) {
-            interpreter.give_back();
+            self.interpreters.give_back(interpreter);
             if was_long {
-                note_run(digest, false);
+                self.history.note_run(digest, false);
             }
             return Started::Ended(outcome);
         }
-        let tracking = Executing::client();
+        let since_us = caller.slice.since_us.unwrap_or_default();
+        let publisher = &shards.publisher;
+        let tracking = publisher.process.tracking.executors.client(publisher.core);
         let keys = eval.keys.iter().filter(|_| tracking.is_some());
         Started::Suspended(Box::new(Suspended {
             interpreter,
@@ -84,8 +87,8 @@ impl Scripts {
             run_us: slice_us,
             tracking,
             tracked_keys: keys.map(|&key| key.into()).collect(),
-            since_us: caller.slice.since_us.unwrap_or_default(),
-            switch: self.watchdog.register(switch),
+            since_us,
+            switch: self.shared.watchdog.register(switch),
             now,
             database: shards.database,
             allows_stale: shards.allows_stale,

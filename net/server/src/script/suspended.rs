@@ -8,11 +8,10 @@ use fulmar_script::Digest;
 use fulmar_shard::{Now, Outcome, ValueSink};
 
 use super::caller::{Caller, SLICE_US_MAX, TimeSlice};
-use super::history::note_run;
+use super::core_scripts::CoreScripts;
 use super::interpreters::Pooled;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::held_shards::HeldShards;
-use crate::latency_monitor::clock_us;
 use crate::process::Process;
 use crate::token::Hold;
 use crate::tracking::TrackingClient;
@@ -40,13 +39,13 @@ pub(crate) struct Suspended {
 }
 
 impl Suspended {
-    pub(crate) fn elapsed_us(&self) -> u64 {
-        clock_us().saturating_sub(self.since_us)
+    pub(crate) fn elapsed_us(&self, process: &Process) -> u64 {
+        process.host.clock_us().saturating_sub(self.since_us)
     }
 
     /// The error with which it must end now, if any.
     pub(crate) fn ending(&self, process: &Process) -> Option<&'static str> {
-        let (watchdog, elapsed_us) = (&process.scripts.watchdog, self.elapsed_us());
+        let (watchdog, elapsed_us) = (&process.scripts.watchdog, self.elapsed_us(process));
         if self.switch.is_killed() {
             Some(KILLED)
         } else if watchdog.is_late(elapsed_us) {
@@ -87,7 +86,7 @@ impl Suspended {
         self.run_us += slice_us;
         shards.tokens.set_hold(match outcome {
             Some(_) => Hold::Brief,
-            None if process.scripts.watchdog.is_busy(self.elapsed_us()) => Hold::Blocked,
+            None if process.scripts.watchdog.is_busy(self.elapsed_us(process)) => Hold::Blocked,
             None => Hold::Long,
         });
         outcome
@@ -100,22 +99,24 @@ impl Suspended {
         shards: &mut HeldShards<'_, '_>,
         reply: &mut dyn ValueSink,
     ) -> Outcome {
-        let watchdog = &shards.publisher.process.scripts.watchdog;
+        let process = shards.publisher.process;
         loop {
-            if watchdog.is_busy(self.elapsed_us()) {
+            if process.scripts.watchdog.is_busy(self.elapsed_us(process)) {
                 let error = "ERR Script ended, since it ran for longer than lua-time-limit allows.";
                 self.interpreter.abort(error);
             }
             if let Some(outcome) = self.resume(SLICE_US_MAX, shards, reply) {
-                self.finish();
+                self.finish(&shards.scripts);
                 return outcome;
             }
         }
     }
 
     /// To be called when it has ended.
-    pub(crate) fn finish(self) {
-        note_run(self.digest, self.run_us > SLICE_US_MAX);
-        self.interpreter.give_back();
+    pub(crate) fn finish(self, scripts: &CoreScripts<'_>) {
+        scripts
+            .history
+            .note_run(self.digest, self.run_us > SLICE_US_MAX);
+        scripts.interpreters.give_back(self.interpreter);
     }
 }

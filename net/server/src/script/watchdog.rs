@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use fulmar_protocol::CommandError;
 
-use crate::latency_monitor::clock_us;
+use crate::host::Clocks;
 use crate::locks::lock;
 
 const BUSY_MS: u32 = 5_000;
@@ -71,14 +71,14 @@ impl Watchdog {
     }
 
     /// A command on several shards has found one of them with a long script.
-    pub(crate) fn note_starving(&self) {
-        (self.starving_until_us).store(clock_us() + STARVING_US, Ordering::Relaxed);
+    pub(crate) fn note_starving(&self, clocks: &dyn Clocks) {
+        (self.starving_until_us).store(clocks.clock_us() + STARVING_US, Ordering::Relaxed);
     }
 
     #[inline]
-    pub(super) fn is_command_starving(&self) -> bool {
+    pub(super) fn is_command_starving(&self, clocks: &dyn Clocks) -> bool {
         let until_us = self.starving_until_us.load(Ordering::Relaxed);
-        if until_us > 0 && clock_us() >= until_us {
+        if until_us > 0 && clocks.clock_us() >= until_us {
             // Otherwise each script would read the clock from now on.
             self.starving_until_us.store(0, Ordering::Relaxed);
             return false;

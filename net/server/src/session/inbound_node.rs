@@ -304,11 +304,7 @@ impl InboundNodeSession {
 
     fn handle_hello(&mut self, hello: Hello, context: &mut Context<'_, '_>) -> Option<Stop> {
         let nodes = context.dispatcher.nodes()?;
-        let mut challenge = [0; 32];
-        if let Err(error) = getrandom::fill(&mut challenge) {
-            tracing::error!(%error, "cannot accept a node link: getrandom failed");
-            return Some(Stop::Close);
-        }
+        let challenge = context.dispatcher.host().random_bytes();
         match Welcome::new(hello, &nodes.own(), challenge, context.output.writer()) {
             Ok(welcome) => {
                 self.phase = Phase::Greeting(welcome);

@@ -9,8 +9,6 @@ mod relay;
 mod resp;
 mod stop;
 
-use std::os::fd::OwnedFd;
-
 use fulmar_engine::{Rooms, Time};
 use fulmar_protocol::node::Goodbye;
 use fulmar_shard::Now;
@@ -20,13 +18,13 @@ pub(crate) use lookahead::prefetch_single_commands;
 use outbound_node::OutboundNodeSession;
 use relay::RelaySession;
 use resp::RespSession;
-use rustix::net::getpeername;
 pub(crate) use stop::{Served, Stop};
 
 use crate::backend::ConnectionId;
 use crate::cluster::Reply;
 use crate::dispatch::Dispatcher;
 use crate::executor::Context;
+use crate::host::socket::Socket;
 use crate::output::Output;
 use crate::pushes::Mailbox;
 use crate::service::Service;
@@ -45,20 +43,19 @@ pub(crate) enum Session {
 }
 
 impl Session {
-    pub(crate) fn new(service: Service, socket: &OwnedFd, dispatcher: &Dispatcher<'_>) -> Self {
+    pub(crate) fn new(service: Service, socket: &dyn Socket, dispatcher: &Dispatcher<'_>) -> Self {
         match service {
             Service::Resp | Service::ClusterClient | Service::Operator | Service::Replica => {
                 Self::Resp(RespSession::new(socket, service, dispatcher))
             }
             Service::InboundNode => {
                 // It is only logged.
-                let address = getpeername(socket).ok().flatten();
-                let address = address.and_then(|address| address.try_into().ok());
+                let address = socket.remote_address();
                 let now = dispatcher.now().cluster_time();
                 Self::InboundNode(Box::new(InboundNodeSession::new(address, now)))
             }
             Service::OutboundNode(name) => {
-                Self::OutboundNode(Box::new(OutboundNodeSession::new(name)))
+                Self::OutboundNode(Box::new(OutboundNodeSession::new(name, dispatcher.host())))
             }
             Service::Relay => Self::Relay(RelaySession::new(dispatcher.now().time)),
             Service::Http => Self::Http(HttpSession::new(dispatcher, false)),
@@ -247,10 +244,9 @@ impl Session {
     }
 
     /// Writes what a connection to another node begins with; false if that is not possible.
-    pub(crate) fn greet(&mut self, output: &mut Output, dispatcher: &Dispatcher<'_>) -> bool {
-        match self {
-            Self::OutboundNode(session) => session.greet(dispatcher, output.writer()),
-            _ => true,
+    pub(crate) fn greet(&mut self, output: &mut Output, dispatcher: &Dispatcher<'_>) {
+        if let (Self::OutboundNode(session), Some(nodes)) = (self, dispatcher.nodes()) {
+            session.greet(nodes, output.writer());
         }
     }
 

@@ -10,6 +10,7 @@ use super::stop::{Served, Stop};
 use crate::backend::ConnectionId;
 use crate::cluster::{Greeter, LinkName, Refusal, Remote, RemoteNodes};
 use crate::dispatch::Dispatcher;
+use crate::host::Host;
 use crate::output::Output;
 
 /// The most frames handled in a turn.
@@ -18,6 +19,8 @@ const FRAMES_PER_TURN: usize = 1_024;
 /// The state of such a connection.
 pub(crate) struct OutboundNodeSession {
     name: LinkName,
+    /// For the node that it is connected to, and for the one behind that, if it is a relay.
+    challenges: [[u8; 32]; 2],
     decoder: Decoder,
     /// Set during the greeting.
     greeter: Option<Greeter>,
@@ -31,8 +34,9 @@ pub(crate) struct OutboundNodeSession {
 }
 
 impl OutboundNodeSession {
-    pub(crate) fn new(name: LinkName) -> Self {
+    pub(crate) fn new(name: LinkName, host: &dyn Host) -> Self {
         Self {
+            challenges: [host.random_bytes(), host.random_bytes()],
             name,
             decoder: Decoder::new(),
             greeter: None,
@@ -43,18 +47,9 @@ impl OutboundNodeSession {
         }
     }
 
-    /// Writes Hello. False if the link can't be opened.
-    pub(crate) fn greet(&mut self, dispatcher: &Dispatcher<'_>, out: &mut Vec<u8>) -> bool {
-        let nodes = dispatcher.nodes();
-        nodes.is_some_and(|nodes| self.say_hello(nodes, out))
-    }
-
-    fn say_hello(&mut self, nodes: &RemoteNodes<'_>, out: &mut Vec<u8>) -> bool {
-        let mut challenge = [0; 32];
-        if let Err(error) = getrandom::fill(&mut challenge) {
-            tracing::error!(%error, "cannot open a node link: getrandom failed");
-            return false;
-        }
+    /// Writes Hello.
+    pub(crate) fn greet(&mut self, nodes: &RemoteNodes<'_>, out: &mut Vec<u8>) {
+        let challenge = self.challenges[usize::from(self.is_relayed)];
         let purpose = match self.name.relay {
             Some(_) if !self.is_relayed => Purpose::Relay,
             _ => self.name.purpose,
@@ -66,7 +61,6 @@ impl OutboundNodeSession {
         };
         let greeter = Greeter::new(&nodes.own(), purpose, features, challenge, out);
         self.greeter = Some(greeter);
-        true
     }
 
     pub(crate) fn serve(
@@ -174,7 +168,8 @@ impl OutboundNodeSession {
                 };
                 Encoder::new(output.writer()).relay(node.0);
                 self.is_relayed = true;
-                (!self.say_hello(nodes, output.writer())).then_some(Stop::Close)
+                self.greet(nodes, output.writer());
+                None
             }
             Ok(proven) => {
                 self.note_seed(proven.node, nodes);

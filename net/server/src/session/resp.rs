@@ -15,7 +15,6 @@ mod tracked;
 mod transactions;
 mod wait;
 
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use fulmar_cluster::{Range, ShardIndex};
@@ -36,6 +35,7 @@ use crate::clients::Registration;
 use crate::cluster::{Gather, Owner, View, Writes};
 use crate::dispatch::{Cleanup, Dispatcher, Outcome};
 use crate::executor::{Call, Context, route_data};
+use crate::host::socket::Socket;
 use crate::message::ReplyForm;
 use crate::output::Output;
 use crate::pending::Pending;
@@ -90,11 +90,12 @@ pub(crate) struct RespSession {
 }
 
 impl RespSession {
-    pub(crate) fn new(socket: &OwnedFd, service: Service, dispatcher: &Dispatcher<'_>) -> Self {
+    pub(crate) fn new(socket: &dyn Socket, service: Service, dispatcher: &Dispatcher<'_>) -> Self {
         let process = dispatcher.process();
         let users_generation = process.access.generation();
         let user = Arc::clone(process.access.users().default_user());
-        let (mut client, registration) = (process.clients).register(socket, user, dispatcher.now());
+        let (mut client, registration) =
+            (process.clients).register(socket.address(), user, dispatcher.now());
         if service == Service::Replica {
             client.endpoint = Endpoint::Replica;
         }
@@ -440,7 +441,9 @@ impl RespSession {
             let process = context.dispatcher.process();
             let from = &self.client.address;
             let from = (self.client.database, from as _);
-            process.monitors.show(&process.pushes, from, spec, argv);
+            process
+                .monitors
+                .show(&process.pushes, &*process.host, from, spec, argv);
         }
     }
 

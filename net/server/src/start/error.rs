@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::bind::Bind;
+use crate::boot::BootError;
 use crate::cluster::ClusterStartError;
-use crate::tls::TlsError;
 use crate::unix_socket::UnixSocketError;
 
 /// Why a server can't start. Each message says what to do. Nothing keeps running.
@@ -27,11 +27,6 @@ pub enum StartError {
     /// It can't listen on the Unix socket.
     #[error(transparent)]
     UnixSocket(#[from] UnixSocketError),
-    #[error("--aclfile {0}")]
-    Users(String),
-    /// The certificates or keys can't be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
     #[error(
         "io_uring is not allowed here ({0}); allow it in the container's seccomp profile and set \
          sysctl kernel.io_uring_disabled=0"
@@ -54,8 +49,9 @@ pub enum StartError {
          LimitNOFILE=, or lower --shards"
     )]
     TooFewDescriptors { limit: u64, needed: u64, cores: u16 },
-    #[error("cannot reserve the shards' memory: {0}; lower --max-memory")]
-    Memory(#[from] fulmar_engine::ConfigError),
+    /// Its users, certificates or memory can't be used.
+    #[error(transparent)]
+    Boot(#[from] BootError),
     #[error("cannot start core {core}: {reason}")]
     Core { core: usize, reason: String },
     /// The node can't start in its cluster.

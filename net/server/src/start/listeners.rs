@@ -6,21 +6,13 @@ use std::os::fd::OwnedFd;
 use fulmar_cluster::membership::CLIENT_PORT_OFFSET;
 
 use super::error::StartError;
+use crate::boot::Ports;
 use crate::config::Config;
 use crate::core::Listener;
 use crate::listener::{Place, is_missing, listen_at_all, places};
 use crate::service::Service;
+use crate::sockets::KernelSocket;
 use crate::unix_socket::{self, SocketFile};
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ClientPorts {
-    pub(super) resp: u16,
-    pub(super) http: Option<u16>,
-    /// RESP over TLS; the same as `resp` if that accepts both.
-    pub(super) tls: Option<u16>,
-    /// The same for HTTP.
-    pub(super) tls_http: Option<u16>,
-}
 
 /// The listening sockets of all services.
 pub(super) struct Listeners {
@@ -66,7 +58,7 @@ impl Listeners {
     }
 
     /// Listens on the ports for clients. If the two ports of a protocol are equal, the port is for TLS only.
-    pub(super) fn add_for_clients(&mut self, config: &Config) -> Result<ClientPorts, StartError> {
+    pub(super) fn add_for_clients(&mut self, config: &Config) -> Result<Ports, StartError> {
         let tls = config.tls.as_ref();
         let is_twice = |port: u16, tls: Option<u16>| port != 0 && tls == Some(port);
         let (tls_port, tls_http_port) = tls.map_or((None, None), |tls| (tls.port, tls.http_port));
@@ -88,7 +80,7 @@ impl Listeners {
             (None, Some(port)) => (None, Some(self.listen(port, Service::Http, true)?)),
             (None, None) => (None, None),
         };
-        Ok(ClientPorts {
+        Ok(Ports {
             resp,
             http,
             tls,
@@ -128,13 +120,17 @@ impl Listeners {
             return Ok(None);
         };
         let (socket, file) = unix_socket::listen(unix)?;
-        self.by_core[0].push(Listener::for_all_cores(socket, Service::Resp));
+        self.by_core[0].push(Listener::for_all_cores(
+            Box::new(KernelSocket(socket)),
+            Service::Resp,
+        ));
         Ok(Some(file))
     }
 
     /// Gives each core one of these sockets.
     pub(super) fn give(&mut self, sockets: Vec<OwnedFd>, service: Service, is_encrypted: bool) {
         for (core, socket) in self.by_core.iter_mut().zip(sockets) {
+            let socket = Box::new(KernelSocket(socket));
             core.push(match is_encrypted {
                 true => Listener::encrypted(socket, service),
                 false => Listener::new(socket, service),

@@ -1,6 +1,5 @@
 //! The TLS settings of a server, and the certificates and keys that it reads from PEM files.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 use super::trust::{Trust, public_key};
-use crate::file_advice::access_advice;
+use crate::host::Files;
 
 /// The number of session tickets that a client gets per connection. One is enough, since the next connection gets
 /// another.
@@ -115,7 +114,7 @@ pub struct TlsConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// It can't be read.
-    #[error("{flag} {path}: {error}{advice}", path = .path.display(), advice = access_advice(.path, .error))]
+    #[error("{flag} {path}: {error}{advice}", path = .path.display())]
     File {
         /// The flag that named the file.
         flag: &'static str,
@@ -123,6 +122,8 @@ pub enum TlsError {
         path: PathBuf,
         /// Why.
         error: io::Error,
+        /// What an operator can do about it.
+        advice: String,
     },
     /// It does not contain what is expected.
     #[error("{flag} {path}: no {what} in it; PEM is needed: a block that begins with -----BEGIN", path = .path.display())]
@@ -159,13 +160,13 @@ pub(super) struct Configs {
 
 impl Configs {
     /// Reads the files.
-    pub(super) fn from_files(config: &TlsConfig) -> Result<Self, TlsError> {
+    pub(super) fn from_files(config: &TlsConfig, files: &dyn Files) -> Result<Self, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let own = identity(&config.certificate, &config.key, &provider)?;
+        let own = identity(files, &config.certificate, &config.key, &provider)?;
         let trust = config
             .authority
             .as_deref()
-            .map(|path| trust(path, Vec::new(), &provider));
+            .map(|path| trust(files, path, Vec::new(), &provider));
         let trust = trust.transpose()?;
         let server = |clients: Option<Trust>| {
             let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
@@ -238,21 +239,24 @@ impl TlsClient<'_> {
     ///
     /// # Errors
     /// One of them can't be used.
-    pub fn config(&self) -> Result<ClientConfig, TlsError> {
+    pub fn config(&self, files: &dyn Files) -> Result<ClientConfig, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut trust = match (self.server, self.authority) {
             (ServerCheck::Name, None) => return Err(TlsError::NoAuthority("TLS")),
             (ServerCheck::Name, Some(path)) | (ServerCheck::Own(path), None) => {
-                trust(path, Vec::new(), &provider)?
+                trust(files, path, Vec::new(), &provider)?
             }
-            (ServerCheck::Own(own), Some(path)) => {
-                trust(path, certificates("--tls-cert-file", own)?, &provider)?
-            }
+            (ServerCheck::Own(own), Some(path)) => trust(
+                files,
+                path,
+                certificates(files, "--tls-cert-file", own)?,
+                &provider,
+            )?,
         };
         trust.checks_name = matches!(self.server, ServerCheck::Name);
         let own = self
             .identity
-            .map(|(certificate, key)| identity(certificate, key, &provider));
+            .map(|(certificate, key)| identity(files, certificate, key, &provider));
         Ok(client(trust, own.transpose()?, &provider))
     }
 }
@@ -275,12 +279,15 @@ fn client(
 
 /// A certificate with its key. They are compared here, since rustls can't read a certificate of version 1.
 fn identity(
+    files: &dyn Files,
     certificate: &Path,
     key_path: &Path,
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
-    let chain = certificates("--tls-cert-file", certificate)?;
-    let key = provider.key_provider.load_private_key(key(key_path)?);
+    let chain = certificates(files, "--tls-cert-file", certificate)?;
+    let key = provider
+        .key_provider
+        .load_private_key(key(files, key_path)?);
     let key = key.map_err(|_| unfit("--tls-key-file", key_path, &UNKNOWN_KEY))?;
     let public = key.public_key().map(|public| public.to_vec());
     let own = CertifiedKey::new(chain, key);
@@ -310,8 +317,9 @@ fn unfit(flag: &'static str, path: &Path, error: &dyn std::fmt::Display) -> TlsE
     }
 }
 
-fn read(flag: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
-    let text = fs::read(path).map_err(|error| TlsError::File {
+fn read(files: &dyn Files, flag: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
+    let text = files.read(path).map_err(|error| TlsError::File {
+        advice: files.access_advice(path, &error),
         flag,
         path: path.to_owned(),
         error,
@@ -330,8 +338,12 @@ fn damaged(flag: &'static str, path: &Path, error: &pem::Error) -> TlsError {
     unfit(flag, path, &error)
 }
 
-fn certificates(flag: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = read(flag, path)?;
+fn certificates(
+    files: &dyn Files,
+    flag: &'static str,
+    path: &Path,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let text = read(files, flag, path)?;
     let found: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&text).collect();
     let found = found.map_err(|error| damaged(flag, path, &error))?;
     match found.is_empty() {
@@ -344,9 +356,9 @@ fn certificates(flag: &'static str, path: &Path) -> Result<Vec<CertificateDer<'s
     }
 }
 
-fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+fn key(files: &dyn Files, path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let flag = "--tls-key-file";
-    let text = read(flag, path)?;
+    let text = read(files, flag, path)?;
     let is_encrypted = text.windows(9).any(|word| word == b"ENCRYPTED");
     PrivateKeyDer::from_pem_slice(&text).map_err(|error| match error {
         _ if is_encrypted => {
@@ -364,11 +376,12 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 
 /// Trusts the certificates in the CA file, and `more`.
 fn trust(
+    files: &dyn Files,
     path: &Path,
     mut more: Vec<CertificateDer<'static>>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Trust, TlsError> {
     let flag = "--tls-ca-cert-file";
-    more.extend(certificates(flag, path)?);
+    more.extend(certificates(files, flag, path)?);
     Trust::new(more, provider).map_err(|error| unfit(flag, path, &error))
 }

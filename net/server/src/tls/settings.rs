@@ -1,9 +1,8 @@
 //! The TLS configuration for new connections.
 
-use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::Duration;
 
 use fulmar_engine::Time;
 use rustls::pki_types::{IpAddr, ServerName};
@@ -11,6 +10,7 @@ use rustls::pki_types::{IpAddr, ServerName};
 use super::files::{Configs, TlsConfig, TlsError, TlsNodes, UserField};
 use super::names::common_name;
 use super::stream::TlsStream;
+use crate::host::Files;
 
 /// The time between two checks of the files.
 const CHECK_MS: u64 = 1_000;
@@ -35,16 +35,16 @@ struct Current {
     config: TlsConfig,
     configs: Arc<Configs>,
     /// The modification time of each file at the last check.
-    changed: Vec<Option<SystemTime>>,
+    changed: Vec<Option<Duration>>,
     checked_at: Time,
     /// The second of the last refused connection, and the number of them in it.
     refusals: (u64, u32),
 }
 
 impl TlsSettings {
-    pub(crate) fn new(config: TlsConfig) -> Result<Self, TlsError> {
-        let changed = modification_times(&config);
-        let configs = Arc::new(Configs::from_files(&config)?);
+    pub(crate) fn new(config: TlsConfig, files: &dyn Files) -> Result<Self, TlsError> {
+        let changed = modification_times(&config, files);
+        let configs = Arc::new(Configs::from_files(&config, files)?);
         Ok(Self(Mutex::new(Current {
             config,
             configs,
@@ -114,17 +114,21 @@ impl TlsSettings {
     }
 
     /// Changes the settings and reads the files. If these can't be used, the current configuration stays.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut TlsConfig)) -> Result<(), TlsError> {
+    pub(crate) fn change(
+        &self,
+        files: &dyn Files,
+        change: impl FnOnce(&mut TlsConfig),
+    ) -> Result<(), TlsError> {
         let mut config = self.config();
         change(&mut config);
-        let new = Self::new(config)?;
+        let new = Self::new(config, files)?;
         *self.lock() = new.0.into_inner().unwrap_or_else(PoisonError::into_inner);
         Ok(())
     }
 
     /// Checks the files once per second, and reads them again if one has changed. If a new certificate and the key
     /// don't match yet, the next change triggers another attempt.
-    pub(crate) fn check_files(&self, now: Time) {
+    pub(crate) fn check_files(&self, files: &dyn Files, now: Time) {
         let (config, before) = {
             let mut current = self.lock();
             if now.0 < current.checked_at.0 + CHECK_MS {
@@ -133,18 +137,18 @@ impl TlsSettings {
             current.checked_at = now;
             (current.config.clone(), current.changed.clone())
         };
-        let changed = modification_times(&config);
+        let changed = modification_times(&config, files);
         if changed != before {
             self.lock().changed = changed;
-            self.reload();
+            self.reload(files);
         }
     }
 
     /// Reads the files again.
-    pub(crate) fn reload(&self) {
+    pub(crate) fn reload(&self, files: &dyn Files) {
         let path = self.config().certificate;
         let path = path.display();
-        match self.change(|_| {}) {
+        match self.change(files, |_| {}) {
             Ok(()) => tracing::info!("reloaded the certificate {path} for new connections"),
             Err(error) => tracing::warn!("cannot reload the certificate {path}: {error}"),
         }
@@ -155,12 +159,12 @@ impl TlsSettings {
     }
 }
 
-fn modification_times(config: &TlsConfig) -> Vec<Option<SystemTime>> {
-    let files = [
+fn modification_times(config: &TlsConfig, files: &dyn Files) -> Vec<Option<Duration>> {
+    let paths = [
         Some(&config.certificate),
         Some(&config.key),
         config.authority.as_ref(),
     ];
-    let time = |path: &PathBuf| fs::metadata(path).and_then(|known| known.modified()).ok();
-    files.into_iter().flatten().map(time).collect()
+    let time = |path: &PathBuf| files.modified(path);
+    paths.into_iter().flatten().map(time).collect()
 }

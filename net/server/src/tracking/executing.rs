@@ -1,58 +1,94 @@
-//! The client whose command this thread executes, if it uses tracking. Shards that report a change don't know
-//! which client made it.
+//! The clients with tracking whose commands are being executed. Shards that report a change don't know who made it.
+//!
+//! Each entry is written only by its core, or by the holder of its shard's token.
 
-use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use fulmar_cluster::ShardIndex;
+use fulmar_shard::ShardMask;
+
+/// A client that uses tracking.
 #[derive(Clone, Copy)]
 pub(crate) struct Client {
-    id: u64,
-    keeps_values: bool,
+    /// Never 0.
+    pub(super) id: u64,
+    /// It must be informed when a key changes that the command reads.
+    pub(super) keeps_values: bool,
 }
 
-thread_local! {
-    static CLIENT: Cell<Option<Client>> = const { Cell::new(None) };
+/// Who executes, by core and by shard.
+pub(crate) struct Executors(Box<[Entry]>);
+
+/// Both are 0 while no client with tracking executes.
+#[derive(Default)]
+#[repr(align(128))]
+struct Entry {
+    /// The id of the core's client, and `keeps_values` in the lowest bit.
+    on_core: AtomicU64,
+    /// The id of the client for which the shard is held.
+    on_shard: AtomicU64,
 }
 
 /// Exists while a command is executed.
-pub(crate) struct Executing(());
+pub(crate) struct Executing<'n> {
+    executors: &'n Executors,
+    core: usize,
+    shards: ShardMask,
+}
 
-impl Executing {
-    /// `keeps_values`: the client must be informed when a key changes that the command reads.
-    pub(crate) fn begin(id: u64, keeps_values: bool) -> Self {
-        CLIENT.set(Some(Client { id, keeps_values }));
-        Self(())
+impl Executors {
+    pub(super) fn new(cores: u16) -> Self {
+        Self((0..cores).map(|_| Entry::default()).collect())
     }
 
-    /// The client has changed its choice inside a transaction.
-    pub(crate) fn choose(keeps_values: bool) {
-        CLIENT.set(CLIENT.get().map(|client| Client {
-            keeps_values,
-            ..client
-        }));
+    /// Until the result is dropped, all that `core` executes counts as the client's. `shards` must be held so long.
+    pub(crate) fn begin(&self, client: Client, core: usize, shards: ShardMask) -> Executing<'_> {
+        self.set(core, client);
+        self.set_shards(&shards, client.id);
+        Executing {
+            executors: self,
+            core,
+            shards,
+        }
     }
 
-    /// The client, for a script that is suspended.
-    pub(crate) fn client() -> Option<Client> {
-        CLIENT.get()
+    /// The core's client has changed its choice inside a transaction.
+    pub(crate) fn choose(&self, core: usize, keeps_values: bool) {
+        if let Some(Client { id, .. }) = self.client(core) {
+            self.set(core, Client { id, keeps_values });
+        }
     }
 
-    pub(crate) fn resume(client: Client) -> Self {
-        Self::begin(client.id, client.keeps_values)
+    #[inline]
+    pub(crate) fn client(&self, core: usize) -> Option<Client> {
+        let bits = self.0[core].on_core.load(Ordering::Relaxed);
+        (bits != 0).then_some(Client {
+            id: bits >> 1,
+            keeps_values: bits & 1 == 1,
+        })
     }
 
-    pub(super) fn id() -> Option<u64> {
-        CLIENT.get().map(|client| client.id)
+    /// The client for which a shard is held.
+    pub(super) fn writer(&self, shard: ShardIndex) -> Option<u64> {
+        let id = self.0[shard.index()].on_shard.load(Ordering::Relaxed);
+        (id != 0).then_some(id)
     }
 
-    /// The client, if it must be informed.
-    pub(super) fn reader() -> Option<u64> {
-        let client = CLIENT.get().filter(|client| client.keeps_values);
-        client.map(|client| client.id)
+    fn set(&self, core: usize, client: Client) {
+        let bits = client.id << 1 | u64::from(client.keeps_values);
+        self.0[core].on_core.store(bits, Ordering::Relaxed);
+    }
+
+    fn set_shards(&self, shards: &ShardMask, id: u64) {
+        for shard in shards.iter() {
+            self.0[shard.index()].on_shard.store(id, Ordering::Relaxed);
+        }
     }
 }
 
-impl Drop for Executing {
+impl Drop for Executing<'_> {
     fn drop(&mut self) {
-        CLIENT.set(None);
+        (self.executors.0[self.core].on_core).store(0, Ordering::Relaxed);
+        self.executors.set_shards(&self.shards, 0);
     }
 }

@@ -15,20 +15,24 @@
 mod executing;
 mod table;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use fulmar_cluster::Range;
+use fulmar_cluster::{Range, ShardIndex};
+use fulmar_engine::KeyHasher;
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::command::table::{CommandSpec, Flags, Scope};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::session::{self, ClientState, TrackingCounts};
 use fulmar_shard::{Change, ChangeListener, RangeOf, Shard, ShardMask};
 
+use self::executing::Executors;
 pub(crate) use self::executing::{Client as TrackingClient, Executing};
 use self::table::Table;
 use crate::clients::Registration;
+use crate::config::Config;
+use crate::host::Host;
 use crate::pushes::{Push, Pushes};
 use crate::token::Tokens;
 
@@ -51,11 +55,13 @@ const REDIRECT_BROKEN: [&str; 2] = [
 /// The state of client-side caching.
 pub(crate) struct Tracking {
     pushes: Arc<Pushes>,
+    host: Arc<dyn Host>,
+    pub(crate) executors: Executors,
     range_of: RangeOf,
     table: Table,
     keys_max: AtomicU64,
     bytes_max: AtomicU64,
-    clients: RwLock<HashMap<u64, Arc<Tracker>>>,
+    clients: RwLock<BTreeMap<u64, Arc<Tracker>>>,
     clients_count: AtomicUsize,
     /// Clients that use BCAST, by prefix.
     by_prefix: RwLock<Prefixes>,
@@ -114,13 +120,20 @@ impl Tracker {
 }
 
 impl Tracking {
-    pub(crate) fn new(pushes: &Arc<Pushes>, range_of: RangeOf, memory_bytes_max: u64) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        pushes: &Arc<Pushes>,
+        host: &Arc<dyn Host>,
+        hasher: KeyHasher,
+    ) -> Self {
         Self {
             pushes: Arc::clone(pushes),
-            range_of,
-            table: Table::default(),
+            host: Arc::clone(host),
+            executors: Executors::new(config.shards),
+            range_of: config.range_of(),
+            table: Table::new(hasher),
             keys_max: AtomicU64::new(KEYS_MAX),
-            bytes_max: AtomicU64::new(memory_bytes_max / MEMORY_SHARE),
+            bytes_max: AtomicU64::new(config.memory_bytes_max / MEMORY_SHARE),
             clients: RwLock::default(),
             clients_count: AtomicUsize::new(0),
             by_prefix: RwLock::default(),
@@ -187,8 +200,8 @@ impl Tracking {
     pub(crate) fn listen(self: &Arc<Self>, shard: &mut Shard) -> bool {
         let is_new = !shard.has_change_listener();
         if is_new {
-            let own = Arc::clone(self);
-            let listener: ChangeListener = Arc::new(move |change| own.note(change));
+            let (own, index) = (Arc::clone(self), shard.index());
+            let listener: ChangeListener = Arc::new(move |change| own.note(change, index));
             shard.set_change_listener(Some(listener));
         }
         is_new
@@ -196,14 +209,15 @@ impl Tracking {
 
     // --- what is read ---
 
-    /// Until the result is dropped, all that this thread executes counts as the client's, if it uses
+    /// Until the result is dropped, all that `core` executes counts as the client's, if it uses
     /// tracking. The shards must be held.
-    pub(crate) fn begin(
-        self: &Arc<Self>,
+    pub(crate) fn begin<'n>(
+        self: &'n Arc<Self>,
         client: &ClientState,
+        core: usize,
         shards: &ShardMask,
         tokens: &mut Tokens<'_>,
-    ) -> Option<Executing> {
+    ) -> Option<Executing<'n>> {
         let tracking = &client.tracking;
         if !tracking.is_on {
             return None;
@@ -211,21 +225,29 @@ impl Tracking {
         for shard in shards.iter() {
             self.listen(tokens.shard(shard));
         }
-        Some(Executing::begin(client.id, tracking.is_next_noted()))
+        let client = TrackingClient {
+            id: client.id,
+            keeps_values: tracking.is_next_noted(),
+        };
+        Some(self.executors.begin(client, core, *shards))
     }
 
-    /// This thread has executed a command, and still holds its shards.
-    pub(crate) fn note_read(&self, spec: &CommandSpec, args: &[&[u8]]) {
+    /// `core` has executed a command, and still holds its shards.
+    pub(crate) fn note_read(&self, core: usize, spec: &CommandSpec, args: &[&[u8]]) {
         // Scripts report the keys that they read.
         if spec.flags.contains(Flags::READONLY) && spec.scope != Scope::Script {
-            self.note_keys(spec.keys_in(args));
+            self.note_keys(core, spec.keys_in(args));
         }
     }
 
-    /// The client whose command this thread executes must be informed when one of these keys changes, if it
+    /// The client whose command `core` executes must be informed when one of these keys changes, if it
     /// uses tracking.
-    pub(crate) fn note_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let Some(id) = Executing::reader() else {
+    pub(crate) fn note_keys<'k>(&self, core: usize, keys: impl Iterator<Item = &'k [u8]>) {
+        let Some(TrackingClient {
+            id,
+            keeps_values: true,
+        }) = self.executors.client(core)
+        else {
             return;
         };
         for key in keys {
@@ -242,8 +264,7 @@ impl Tracking {
         if has_room && self.table.bytes() <= self.bytes_max.load(Ordering::Relaxed) {
             return false;
         }
-        let random = getrandom::u64().unwrap_or_default();
-        match self.table.take_any(random) {
+        match self.table.take_any(self.host.random()) {
             Some((key, readers)) => self.notify(&readers, &key, None),
             None => return false,
         }
@@ -265,9 +286,9 @@ impl Tracking {
     // --- what changes ---
 
     /// Called by shards.
-    fn note(&self, change: Change<'_>) {
+    fn note(&self, change: Change<'_>, shard: ShardIndex) {
         match change {
-            Change::Key(key) => self.note_key(key, Executing::id()),
+            Change::Key(key) => self.note_key(key, self.executors.writer(shard)),
             Change::End(key) => self.note_key(key, None),
             Change::Range(range) => {
                 self.has_missed.store(true, Ordering::Relaxed);

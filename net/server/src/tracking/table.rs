@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use fulmar_cluster::{RANGES_COUNT, Range};
+use fulmar_engine::KeyHasher;
 
 use crate::locks::lock;
 use crate::pubsub::shrink;
@@ -18,11 +19,11 @@ const READER_BYTES: usize = size_of::<u64>();
 
 /// The ids of clients, in rising order.
 pub(super) type Readers = Vec<u64>;
-type Part = HashMap<Box<[u8]>, Readers>;
+type Part = HashMap<Box<[u8]>, Readers, KeyHasher>;
 
 /// The readers of each key.
-#[derive(Default)]
 pub(super) struct Table {
+    hasher: KeyHasher,
     /// Empty until a client uses tracking.
     parts: OnceLock<Box<[Mutex<Part>]>>,
     keys_count: AtomicUsize,
@@ -31,8 +32,26 @@ pub(super) struct Table {
 }
 
 impl Table {
+    pub(super) fn new(hasher: KeyHasher) -> Self {
+        Self {
+            hasher,
+            parts: OnceLock::new(),
+            keys_count: AtomicUsize::new(0),
+            items_count: AtomicUsize::new(0),
+            bytes: AtomicU64::new(0),
+        }
+    }
+
+    fn empty_part(&self) -> Part {
+        Part::with_hasher(self.hasher)
+    }
+
     pub(super) fn insert(&self, range: Range, key: &[u8], id: u64) {
-        let all = || (0..RANGES_COUNT).map(|_| Mutex::default()).collect();
+        let all = || {
+            (0..RANGES_COUNT)
+                .map(|_| Mutex::new(self.empty_part()))
+                .collect()
+        };
         let parts = self.parts.get_or_init(all);
         let mut part = lock(&parts[usize::from(range.index())]);
         let Some(readers) = part.get_mut(key) else {
@@ -66,8 +85,10 @@ impl Table {
 
     /// Removes all keys of a range.
     pub(super) fn take_range(&self, range: Range) -> Part {
-        let part = self.part(range).map(|mut part| std::mem::take(&mut *part));
-        let part = part.unwrap_or_default();
+        let mut part = self.empty_part();
+        if let Some(mut current) = self.part(range) {
+            std::mem::swap(&mut *current, &mut part);
+        }
         (part.iter()).for_each(|(key, readers)| self.note_gone(key, readers));
         part
     }
@@ -128,12 +149,13 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::Range;
+    use fulmar_engine::KeyHasher;
 
     use super::Table;
 
     #[test]
     fn memory_follows_the_keys() {
-        let (table, range) = (Table::default(), Range::of(b"tag"));
+        let (table, range) = (Table::new(KeyHasher::new([1, 2, 3, 4])), Range::of(b"tag"));
         let keys = || (0..10_000_u32).map(u32::to_le_bytes);
         keys().for_each(|key| table.insert(range, &key, 1));
         keys().for_each(|key| drop(table.take(range, &key)));
@@ -142,7 +164,7 @@ mod tests {
 
     #[test]
     fn counts_follow_whatever_way_keys_go() {
-        let table = Table::default();
+        let table = Table::new(KeyHasher::new([1, 2, 3, 4]));
         let range = |key: &[u8]| Range::of(key);
         let counts = |table: &Table| (table.keys_count(), table.items_count(), table.bytes() > 0);
         let fill = || {

@@ -113,7 +113,7 @@ fn add_ranges(args: &[&[u8]], dispatcher: &Dispatcher<'_>, ranges: &mut RangeSet
     };
     let has_any_key = match Command::parse(spec, Argv { args, staged: &[] }) {
         Ok(Command::Data(DataCommand::Eval(eval))) => {
-            let scripts = &dispatcher.process().scripts;
+            let scripts = &dispatcher.scripts;
             matches!(scripts.route(&eval, &dispatcher.placement()), Route::All)
         }
         // With other reads of all keys, their client has nothing else on its way.

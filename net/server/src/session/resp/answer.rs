@@ -12,9 +12,7 @@ use crate::clients::Registration;
 use crate::dispatch::{Dispatcher, RestOfQueue};
 use crate::executor::{Context, detach_queue, permit_queued};
 use crate::info_view::InfoView;
-use crate::latency_monitor::clock_us;
 use crate::message::ReplyForm;
-use crate::tracking::Executing;
 
 impl RespSession {
     /// Answers a command on the connection. The shards that it needs must be held.
@@ -139,8 +137,8 @@ impl RespSession {
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
     ) -> bool {
-        let since_us = *self.asleep_since_us.get_or_insert_with(clock_us);
-        let slept_us = clock_us() - since_us;
+        let now_us = context.dispatcher.host().clock_us();
+        let slept_us = now_us - *self.asleep_since_us.get_or_insert(now_us);
         if slept_us < us {
             return true;
         }
@@ -211,14 +209,18 @@ impl Replay for Answerer<'_, '_> {
         let executed = execute_connection(command, self.client, &mut view, now, reply);
         if changes_state(command) {
             self.registration.note_state(self.client);
-            Executing::choose(self.client.tracking.is_next_noted());
+            let executors = &self.dispatcher.process().tracking.executors;
+            executors.choose(self.dispatcher.core(), self.client.tracking.is_next_noted());
             self.has_changed = true;
         }
         executed
     }
 
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
-        self.dispatcher.process().tracking.note_read(spec, args);
+        self.dispatcher
+            .process()
+            .tracking
+            .note_read(self.dispatcher.core(), spec, args);
     }
 
     fn count(&mut self, id: CommandId, outcome: Executed) {

@@ -5,7 +5,6 @@ use fulmar_protocol::command::table::{CommandId, Flags};
 
 use super::{Context, Outcome, RespSession};
 use crate::dispatch::{Dispatcher, Measured};
-use crate::latency_monitor::clock_us;
 use crate::secrets::hide_secrets;
 
 impl RespSession {
@@ -24,7 +23,7 @@ impl RespSession {
             && context.output.pending_count() == 0
             && self.waiting.is_none()
             && self.gather.is_none();
-        let now_us = clock_us();
+        let now_us = context.dispatcher.host().clock_us();
         let us = now_us.saturating_sub(measured.since_us);
         context.dispatcher.note_end(Some(now_us));
         if self.sliced.is_some() {

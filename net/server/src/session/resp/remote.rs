@@ -347,8 +347,12 @@ impl RespSession {
         };
         let out = context.output.writer();
         let start = out.len();
-        // RANDOMKEY returns the key of a random node; without random numbers, that of the first.
-        let random = getrandom::u64().unwrap_or(0);
+        let is_random = gather.id() == CommandId::RandomKey;
+        let random = if is_random {
+            context.dispatcher.host().random()
+        } else {
+            0
+        };
         let whole = gather.reply(random, &mut Encoder::new(out, self.client.version()));
         let mut outcome = Executed::Failed;
         match whole {

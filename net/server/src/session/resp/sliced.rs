@@ -5,7 +5,6 @@ use fulmar_shard::{Outcome as Executed, ShardSet};
 
 use super::RespSession;
 use crate::executor::Context;
-use crate::latency_monitor::clock_us;
 use crate::session::stop::Stop;
 
 impl RespSession {
@@ -38,9 +37,9 @@ impl RespSession {
                 return None;
             }
         }
-        let since_us = clock_us();
+        let since_us = dispatcher.host().clock_us();
         let tracking = &dispatcher.process().tracking;
-        let executing = tracking.begin(&self.client, &mask, context.tokens);
+        let executing = tracking.begin(&self.client, dispatcher.core(), &mask, context.tokens);
         let tracked: Vec<Vec<u8>> = match executing {
             Some(_) => sliced.keys().map(<[u8]>::to_vec).collect(),
             None => Vec::new(),
@@ -50,10 +49,10 @@ impl RespSession {
         let mut reply = context.output.replies().sink(self.client.version());
         let is_over = sliced.step(&mut shards, dispatcher.now(), &mut reply);
         for key in &tracked {
-            tracking.note_read(spec, &[b"", key]);
+            tracking.note_read(dispatcher.core(), spec, &[b"", key]);
         }
         drop(executing);
-        self.slices_us += clock_us().saturating_sub(since_us);
+        self.slices_us += dispatcher.host().clock_us().saturating_sub(since_us);
         if !is_over {
             return Some(Stop::Again);
         }

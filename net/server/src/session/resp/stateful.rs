@@ -58,7 +58,12 @@ impl RespSession {
             }
         }
         let tracking = &context.dispatcher.process().tracking;
-        let executing = tracking.begin(&self.client, &mask, context.tokens);
+        let executing = tracking.begin(
+            &self.client,
+            context.dispatcher.core(),
+            &mask,
+            context.tokens,
+        );
         match *command {
             Command::Data(ref command) => {
                 let outcome = self.execute(&self.call(spec, command, args), &mask, chains, context);
@@ -143,7 +148,7 @@ impl RespSession {
                 dispatcher.now(),
                 &mut reply,
             );
-            (dispatcher.process().tracking).note_read(call.spec, call.args);
+            (dispatcher.process().tracking).note_read(dispatcher.core(), call.spec, call.args);
             chains.clear();
             dispatcher.count(call.spec.id, executed);
             Outcome::Done

@@ -19,7 +19,7 @@ use crate::cluster::{Acknowledgements, Destination, Forward, Owner, Reply, Targe
 use crate::dispatch::Outcome;
 use crate::message::ReplyForm;
 use crate::pending::Pending;
-use crate::script::cache::Scripts;
+use crate::script::CoreScripts;
 
 /// How long another node may take to answer one request.
 const REQUEST_MS_MAX: u64 = 2_000;
@@ -189,7 +189,7 @@ impl RespSession {
             return;
         };
         let is_cluster_aware = self.client.is_cluster_client;
-        let scripts = &context.dispatcher.process().scripts;
+        let scripts = &context.dispatcher.scripts;
         if spec.id == CommandId::Exec {
             let (writes, transaction) = (&mut self.writes, &self.transaction);
             transaction.visit_queue(|args| {
@@ -228,7 +228,7 @@ fn note(
     writes: &mut Option<Box<Writes>>,
     (spec, args): (&'static CommandSpec, &[&[u8]]),
     view: &View,
-    scripts: &Scripts,
+    scripts: &CoreScripts<'_>,
     is_cluster_aware: bool,
 ) {
     let writes = writes.get_or_insert_with(|| Box::new(Writes::new(view)));

@@ -12,9 +12,10 @@ use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::ValueSink;
 use rustix::event::{EventfdFlags, eventfd};
 
-use super::{Backend, Completion, ConnectionId, Operation, notify};
-use crate::clock::boot_ms;
+use super::notify;
+use crate::backend::{Backend, Completion, ConnectionId, Operation};
 use crate::epoll::{Epoll, doorbells};
+use crate::machine::clocks::boot_ms;
 use crate::replies::Replies;
 use crate::replies::tests::{Values, all_bytes};
 use crate::ring::Ring;
@@ -408,7 +409,7 @@ fn clients_are_accepted_until_that_is_cancelled<B: Backend>(make: impl Fn(usize)
         }
         for completion in next(&mut backend) {
             assert!(completion.more);
-            accepted.push(completion.accepted());
+            accepted.push(super::accepted(&completion));
         }
     }
     backend.cancel_accept(0);
@@ -463,7 +464,7 @@ fn a_connect_tells_how_it_went<B: Backend>(make: impl Fn(usize) -> B) {
     let mut backend = make(0);
     let mut id = ID;
     let mut connect = |address: SocketAddr, expected: i32| {
-        let socket = crate::cluster::socket_for(address).expect("a socket");
+        let socket = crate::sockets::socket_for(address).expect("a socket");
         backend.connect(socket.as_raw_fd(), ID, address);
         let completions = next(&mut backend);
         assert_eq!(completions[0].user_data.operation(), Operation::Connect);

@@ -1,0 +1,36 @@
+//! The two back ends of a core: io_uring, and epoll for systems where that is missing or forbidden.
+
+pub(crate) mod send_message;
+#[cfg(test)]
+mod tests;
+
+use std::os::fd::{AsFd, FromRawFd, OwnedFd};
+
+use crate::backend::{Completion, Operation, failure};
+
+const _: () =
+    assert!(failure::INTERRUPTED == -libc::EINTR && failure::WOULD_BLOCK == -libc::EAGAIN);
+const _: () =
+    assert!(failure::NO_BUFFER == -libc::ENOBUFS && failure::CANCELLED == -libc::ECANCELED);
+
+/// Longest reply that counts as short: it nearly always fits into the socket's buffer.
+pub(crate) const SHORT_BYTES_MAX: usize = 16 * 1_024;
+
+/// Wakes the thread that waits for an `eventfd`.
+pub(crate) fn notify(event_fd: impl AsFd) {
+    #[expect(
+        clippy::host_endian_bytes,
+        reason = "the kernel adds a number of the machine's own order"
+    )]
+    let one = 1u64.to_ne_bytes();
+    // If the counter is full, this fails, but the thread is woken already.
+    let _ = rustix::io::write(event_fd, &one);
+}
+
+/// The descriptor of a successful accept.
+pub(crate) fn accepted(completion: &Completion) -> OwnedFd {
+    assert_eq!(completion.user_data.operation(), Operation::Accept);
+    assert!(completion.result >= 0);
+    // SAFETY: the kernel has just created this descriptor for us, and a completion is handled once.
+    unsafe { OwnedFd::from_raw_fd(completion.result) }
+}

@@ -1,0 +1,74 @@
+//! The kernel's clocks.
+
+use std::time::{Duration, SystemTime};
+
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::host::Clocks;
+use crate::system::System;
+
+impl Clocks for System {
+    fn boot_ms(&self) -> u64 {
+        boot_ms()
+    }
+
+    fn clock_us(&self) -> u64 {
+        let time = clock_gettime(ClockId::Monotonic);
+        time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000
+    }
+
+    fn unix_time(&self) -> Duration {
+        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+    }
+
+    fn unix_offset_ms(&self) -> i64 {
+        let boot = nanoseconds(ClockId::Boottime);
+        let unix = nanoseconds(ClockId::Realtime);
+        let offset_ms = (unix - boot).div_euclid(1_000_000) + 1;
+        i64::try_from(offset_ms).unwrap_or(i64::MAX)
+    }
+
+    fn cpu_time(&self) -> Duration {
+        let time = clock_gettime(ClockId::ThreadCPUTime);
+        let nanoseconds = u32::try_from(time.tv_nsec).expect("below a second");
+        Duration::new(time.tv_sec.unsigned_abs(), nanoseconds)
+    }
+
+    fn busy_time(&self) -> Duration {
+        let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+        let times = text.split_whitespace().take(2);
+        let nanoseconds = times.filter_map(|time| time.parse::<u64>().ok()).sum();
+        // Kernels without these statistics return 0 or nothing.
+        Duration::from_nanos(nanoseconds).max(self.cpu_time())
+    }
+}
+
+/// Milliseconds since boot, suspended time included.
+#[inline]
+pub(crate) fn boot_ms() -> u64 {
+    let time = clock_gettime(ClockId::Boottime);
+    time.tv_sec.unsigned_abs() * 1_000 + time.tv_nsec.unsigned_abs() / 1_000_000
+}
+
+fn nanoseconds(clock: ClockId) -> i128 {
+    let time = clock_gettime(clock);
+    i128::from(time.tv_sec) * 1_000_000_000 + i128::from(time.tv_nsec)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClockId, Clocks, System, nanoseconds};
+
+    #[test]
+    fn unix_time_is_never_behind_and_at_most_a_millisecond_ahead() {
+        let system = System::default();
+        let offset_ms = system.unix_offset_ms();
+        for _ in 0..10_000 {
+            let before = nanoseconds(ClockId::Realtime) / 1_000_000;
+            let now = i128::from(offset_ms) + i128::from(system.boot_ms());
+            let after = nanoseconds(ClockId::Realtime) / 1_000_000;
+            assert!(now >= before, "{now} is behind {before}");
+            assert!(now <= after + 1, "{now} is ahead of {after}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! What one core knows of scripts, and the commands on them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use fulmar_protocol::command::table::CommandSpec;
+use fulmar_protocol::command::{Argv, Command, DataCommand, Eval, ScriptCommand};
+use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_script::{Digest, declares_all_keys};
+use fulmar_shard::{Placement, Route, ShardMask};
+
+use super::cache::{Scripts, no_script};
+use super::history::History;
+use super::identity::{Identity, Recent};
+use super::interpreters::{Interpreters, Pooled};
+use crate::host::Host;
+
+/// The most CPU time for compiling a script, while its core serves nobody. That is enough for megabytes, but Lua's
+/// parser takes quadratic time for some texts.
+const COMPILE_TIME_MAX: Duration = Duration::from_millis(200);
+
+/// A core's access to scripts.
+pub(crate) struct CoreScripts<'n> {
+    pub(super) shared: &'n Scripts,
+    pub(super) host: &'n dyn Host,
+    recent: Recent,
+    pub(super) history: History,
+    pub(super) interpreters: Interpreters,
+}
+
+impl<'n> CoreScripts<'n> {
+    pub(crate) fn new(shared: &'n Scripts, host: &'n dyn Host) -> Self {
+        Self {
+            shared,
+            host,
+            recent: Recent::default(),
+            history: History::default(),
+            interpreters: Interpreters::default(),
+        }
+    }
+
+    /// The identity of a command's script; `None` if its digest is unknown.
+    #[inline]
+    pub(super) fn identify(&self, eval: &Eval<'_>) -> Option<Identity> {
+        self.recent.identity(eval, || {
+            let digest = match eval.is_digest {
+                true => Digest::parse(eval.script)?,
+                false => Digest::of(eval.script),
+            };
+            let known = self.shared.declares_all_keys(digest);
+            let examine = || (!eval.is_digest).then(|| declares_all_keys(eval.script));
+            Some(Identity {
+                digest,
+                declares_all_keys: known.or_else(examine)?,
+            })
+        })
+    }
+
+    /// Whether the script of this command is known to use only the keys that it declares.
+    pub(crate) fn uses_only_declared_keys(
+        &self,
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+    ) -> bool {
+        let command = Command::parse(spec, Argv { args, staged: &[] });
+        let Ok(Command::Data(DataCommand::Eval(eval))) = command else {
+            return false;
+        };
+        self.identify(&eval)
+            .is_some_and(|one| one.declares_all_keys)
+    }
+
+    /// The shards that a script needs: those of its keys, if it is known to use only these.
+    pub(crate) fn route(&self, eval: &Eval<'_>, placement: &Placement<'_>) -> Route<'static> {
+        if placement.homes.shards_count() == 1 && !eval.keys.is_empty() {
+            return Route::All;
+        }
+        if !self.identify(eval).is_some_and(|one| one.declares_all_keys) {
+            return Route::All;
+        }
+        let mut mask = ShardMask::EMPTY;
+        eval.keys
+            .iter()
+            .for_each(|key| mask.insert(placement.shard_of(key)));
+        Route::Many(mask)
+    }
+
+    /// Answers SCRIPT and its subcommands.
+    pub(crate) fn answer(&self, command: &ScriptCommand<'_>, reply: &mut dyn ReplySink) {
+        match *command {
+            ScriptCommand::Exists { digests } => {
+                reply.array(digests.len());
+                for digest in digests {
+                    let digest = Digest::parse(digest);
+                    let is_known = digest
+                        .is_some_and(|digest| self.shared.declares_all_keys(digest).is_some());
+                    reply.integer(is_known.into());
+                }
+            }
+            ScriptCommand::Flush => {
+                self.shared.flush();
+                reply.ok();
+            }
+            ScriptCommand::Load { text } => {
+                let digest = Digest::of(text);
+                match self.compiled(digest, || Some(text)) {
+                    Ok(interpreter) => {
+                        self.interpreters.give_back(interpreter);
+                        self.shared.note(digest, text);
+                        reply.bulk(digest.to_string().as_bytes());
+                    }
+                    Err(error) => reply.error(&error),
+                }
+            }
+            ScriptCommand::Kill => match self.shared.watchdog.kill() {
+                Ok(()) => reply.ok(),
+                Err(error) => reply.error(&error),
+            },
+        }
+    }
+
+    /// An interpreter that has compiled a script.
+    pub(super) fn compiled<T: AsRef<[u8]>>(
+        &self,
+        digest: Digest,
+        text: impl FnOnce() -> Option<T>,
+    ) -> Result<Pooled, CommandError> {
+        let flushes = self.shared.flushes.load(Ordering::Relaxed);
+        let mut interpreter =
+            self.interpreters
+                .take(flushes, self.shared.script_bytes_max, self.host)?;
+        if interpreter.knows(digest) {
+            return Ok(interpreter);
+        }
+        self.shared.are_used.store(true, Ordering::Relaxed);
+        let result = text().ok_or_else(no_script).and_then(|text| {
+            let since = self.host.cpu_time();
+            let mut continues = || self.host.cpu_time() - since < COMPILE_TIME_MAX;
+            interpreter.compile(text.as_ref(), digest, &mut continues)?;
+            self.shared.note(digest, text.as_ref());
+            Ok(())
+        });
+        if let Err(error) = result {
+            self.interpreters.give_back(interpreter);
+            return Err(error);
+        }
+        Ok(interpreter)
+    }
+}

@@ -1,0 +1,63 @@
+//! The operating system as the host of a node.
+
+use std::io;
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::thread;
+
+use crate::host::{Host, Machine, ProcessFacts};
+use crate::machine;
+
+/// The operating system. Its clocks are in `machine`, its files in `disk`, and its addresses in `io`.
+#[derive(Debug, Default)]
+pub struct System {
+    is_stopping: Mutex<bool>,
+    stopping: Condvar,
+}
+
+impl System {
+    /// Sleeps until the node is asked to stop or to leave its cluster.
+    pub(crate) fn wait_for_stopping(&self) {
+        let is_stopping = (self.is_stopping.lock()).unwrap_or_else(PoisonError::into_inner);
+        drop((self.stopping).wait_while(is_stopping, |is_stopping| !*is_stopping));
+    }
+}
+
+impl Host for System {
+    fn random(&self) -> u64 {
+        getrandom::u64().expect("the kernel gave some at the start")
+    }
+
+    fn in_background(&self, name: &str, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        thread::Builder::new()
+            .name(name.into())
+            .spawn(job)
+            .map(drop)
+    }
+
+    fn note_stopping(&self) {
+        *(self.is_stopping.lock()).unwrap_or_else(PoisonError::into_inner) = true;
+        self.stopping.notify_all();
+    }
+}
+
+impl Machine for System {
+    fn memory_bytes(&self) -> u64 {
+        machine::memory_bytes()
+    }
+
+    fn is_address_space_scarce(&self) -> bool {
+        machine::is_address_space_scarce()
+    }
+
+    fn idle_ms(&self, cpus: &[usize]) -> Option<u64> {
+        machine::idle_ms(cpus)
+    }
+
+    fn reserve_sockets(&self, wanted: usize, cores: u16, is_clustered: bool) -> usize {
+        machine::raise_descriptors(wanted, cores, is_clustered)
+    }
+
+    fn process_facts(&self) -> ProcessFacts {
+        machine::usage::process_facts()
+    }
+}
