@@ -1,7 +1,7 @@
 //! Measures what a second core adds when clients need no CPU: the commands per second of one core and of two.
 //!
 //! `cargo bench -p fulmar-benches --bench cores`. The cores get their requests from memory
-//! (`fulmar_server::memory_backend`), and each has its own CPU. They execute GETs and SETs for keys of all
+//! (`fulmar_benches::memory_backend`), and each has its own CPU. They execute GETs and SETs for keys of all
 //! shards alike, so each of two cores uses the other's shard for half of them. Two separate nodes of one core
 //! each show what the machine allows, since CPUs may share a core, and all share the memory. All three are
 //! measured in turn, and the ratios are those of the medians.
@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use fulmar_benches::VALUE;
-use fulmar_server::memory_backend::{Feed, run};
+use fulmar_benches::memory_backend::{Feed, run};
 use fulmar_server::{Config, Dispatch, Eviction, Io, machine};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};

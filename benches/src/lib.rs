@@ -1,6 +1,9 @@
 //! The benches are in `benches/` (criterion) and `compare/` (comparisons with other servers). This file has
 //! what the engine's benches share: caches full of items with 16 B keys and 32 B values, in 2,048 ranges.
 
+pub mod echo;
+pub mod memory_backend;
+
 use fulmar_engine::{Cache, Config, Eviction, Expiry, Key, KeyHasher, Time};
 
 /// The hasher of all benches.

@@ -124,7 +124,7 @@ pub(crate) fn start(format: Format, level: LogLevel) -> Arc<Log> {
         .init();
     if let Err(error) = EnvFilter::try_new(modules()) {
         tracing::warn!(
-            "FULMAR_LOG is ignored: {error}; expected a filter such as fulmar_server::cluster=debug"
+            "FULMAR_LOG is ignored: {error}; expected a filter such as fulmar_node::control=debug"
         );
     }
     Arc::new(Log {
@@ -171,7 +171,58 @@ fn filter(level: LogLevel) -> EnvFilter {
     all.unwrap_or_else(|_| EnvFilter::new(level.to_string()))
 }
 
-/// Per-module levels, such as `fulmar_server::cluster=debug`.
+/// Per-module levels, such as `fulmar_node::control=debug`.
 fn modules() -> String {
-    env::var("FULMAR_LOG").unwrap_or_default()
+    with_moved_modules(&env::var("FULMAR_LOG").unwrap_or_default())
+}
+
+/// Where the modules that log were in earlier releases, and where they are now.
+const MOVED_MODULES: [(&str, &[&str]); 7] = [
+    ("fulmar_server", &["fulmar_node"]),
+    (
+        "fulmar_server::cluster",
+        &[
+            "fulmar_node::control",
+            "fulmar_node::forward",
+            "fulmar_node::link",
+            "fulmar_node::process::cluster",
+            "fulmar_server::disk",
+        ],
+    ),
+    ("fulmar_server::cluster::control", &["fulmar_node::control"]),
+    ("fulmar_server::connection", &["fulmar_node::connection"]),
+    ("fulmar_server::script", &["fulmar_node::script"]),
+    ("fulmar_server::session", &["fulmar_node::session"]),
+    ("fulmar_server::tls", &["fulmar_node::connection::tls"]),
+];
+
+/// Adds the present names of modules that a filter names as an earlier release did.
+fn with_moved_modules(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        let (module, rest) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+        let moved = MOVED_MODULES
+            .iter()
+            .filter(|(old, _)| *old == module.trim());
+        directives.extend(
+            moved
+                .flat_map(|(_, now)| *now)
+                .map(|now| format!("{now}{rest}")),
+        );
+        directives.push(directive.to_owned());
+    }
+    directives.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_moved_modules;
+
+    #[test]
+    fn filters_of_earlier_releases_find_their_modules() {
+        assert_eq!(
+            with_moved_modules("warn,fulmar_server=info,fulmar_server::script=off"),
+            "warn,fulmar_node=info,fulmar_server=info,fulmar_node::script=off,fulmar_server::script=off"
+        );
+    }
 }

@@ -9,6 +9,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let port = args.next().map_or(Ok(0), |port| port.parse())?;
     let cpu = args.next().map_or(Ok(0), |cpu| cpu.parse())?;
     let ready = |port| println!("echo listening on 127.0.0.1:{port}");
-    fulmar_server::echo::run(Ipv4Addr::LOCALHOST.into(), port, cpu, ready)?;
+    fulmar_benches::echo::run(Ipv4Addr::LOCALHOST.into(), port, cpu, ready)?;
     Ok(())
 }

@@ -18,3 +18,6 @@ pub mod resp;
 pub use acl::Password;
 pub use command::{Command, CommandError};
 pub use reply::ReplySink;
+
+/// The version of Redis with which clients find Fulmar compatible, in HELLO, INFO and scripts.
+pub const REDIS_VERSION: &str = "7.0.15";

@@ -4,7 +4,8 @@ use std::io;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 
-use crate::host::{Host, Machine, ProcessFacts};
+use fulmar_node::host::{Host, Machine, ProcessFacts};
+
 use crate::machine;
 
 /// The operating system. Its clocks are in `machine`, its files in `disk`, and its addresses in `io`.

@@ -149,7 +149,7 @@ impl Digests {
 ///
 /// # Errors
 /// [`CommandError::InvalidRange`].
-pub(crate) fn parse_ranges(words: &[&[u8]]) -> Result<Vec<Range>, CommandError> {
+pub fn parse_ranges(words: &[&[u8]]) -> Result<Vec<Range>, CommandError> {
     let mut ranges = Vec::new();
     for word in words {
         let mut ends = word.splitn(2, |&byte| byte == b'-');

@@ -9,7 +9,6 @@
 //! Command --------> Route --tokens--> ShardSet --------------> engine::Cache --> ValueSink
 //!    |                                    |
 //!    +-- Transaction: MULTI ... EXEC -----+   replays its queue over one ShardSet
-//!    +-- session: commands that the connection or the node answers
 //! ```
 //!
 //! Invariants:
@@ -21,7 +20,6 @@
 //! 3. A command replies exactly once.
 #![forbid(unsafe_code)]
 
-mod acl_log;
 mod balance;
 mod balancer;
 mod changes;
@@ -41,23 +39,21 @@ mod primary_keys;
 mod replica;
 mod replication_stats;
 mod route;
-pub mod session;
 mod shard;
 mod shard_mask;
 mod shard_set;
 mod sliced_command;
-mod slow_log;
 mod transaction;
 mod value_sink;
 mod watch;
 
-pub use acl_log::{AclLog, Reason, Refusal, RefusedIn};
 pub use balancer::{Balancer, Engines};
 pub use changes::{Change, ChangeListener};
 pub use counters::{CommandCounts, Counters, DURATIONS_COUNT, Durations, KeyCounts, ShardStats};
 pub use databases::Databases;
+pub use digests::parse_ranges;
 pub use execute::{Outcome, SCAN_COUNT_MAX, ScanPart, execute, execute_scan};
-pub use hot_keys::HotKey;
+pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};
 pub use loans::Loans;
 pub use now::Now;
@@ -69,7 +65,6 @@ pub use shard::{Access, Shard, StagedChain};
 pub use shard_mask::{SHARDS_COUNT_MAX, ShardMask};
 pub use shard_set::{Placement, RangeOf, ShardSet, Single};
 pub use sliced_command::{SLICE_KEYS, SlicedCommand};
-pub use slow_log::{Moment, Moments, SlowCommand, SlowLog};
 pub use transaction::{
     Leftovers, QUEUE_BYTES_MAX, QUEUE_COMMANDS_MAX, Replay, Transaction, WATCHES_MAX,
 };

@@ -2,8 +2,8 @@
 
 use std::ffi::c_int;
 
+use fulmar_protocol::REDIS_VERSION;
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::session::REDIS_VERSION;
 
 use super::{NONE, ONE, add, add_texts};
 use crate::answer::BYTES_MAX;

@@ -1,12 +1,23 @@
 //! The two back ends of a core: io_uring, and epoll for systems where that is missing or forbidden.
 
-pub(crate) mod send_message;
+mod delivery;
+pub(crate) mod epoll;
+pub(crate) mod listener;
+pub(crate) mod resend;
+pub(crate) mod ring;
+mod send_message;
+pub(crate) mod sockets;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unix_socket;
 
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
 
-use crate::backend::{Completion, Operation, failure};
+use fulmar_node::host::{Completion, Operation, failure};
+
+pub use self::listener::listen;
+pub use self::ring::Ring;
+pub use self::sockets::KernelSocket;
 
 const _: () =
     assert!(failure::INTERRUPTED == -libc::EINTR && failure::WOULD_BLOCK == -libc::EAGAIN);
@@ -28,7 +39,7 @@ pub(crate) fn notify(event_fd: impl AsFd) {
 }
 
 /// The descriptor of a successful accept.
-pub(crate) fn accepted(completion: &Completion) -> OwnedFd {
+pub fn accepted(completion: &Completion) -> OwnedFd {
     assert_eq!(completion.user_data.operation(), Operation::Accept);
     assert!(completion.result >= 0);
     // SAFETY: the kernel has just created this descriptor for us, and a completion is handled once.

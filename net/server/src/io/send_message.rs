@@ -1,6 +1,6 @@
 //! The arguments of a `sendmsg` with several pieces: replies, and values that are sent without a copy.
 
-use crate::replies::Replies;
+use fulmar_node::Replies;
 
 /// The most pieces of one send; the others follow in the next one.
 const PIECES_MAX: usize = 64;

@@ -7,18 +7,19 @@ use std::os::unix::net::UnixStream;
 use std::sync::mpsc;
 use std::thread;
 
+use fulmar_cluster::ShardIndex;
+use fulmar_engine::{Cache, Config, Expiry, Key, KeyHasher, Time};
+use fulmar_node::Replies;
+use fulmar_node::host::{Backend, Completion, ConnectionId, Operation};
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::resp::RespVersion;
-use fulmar_shard::ValueSink;
+use fulmar_shard::{Leased, ValueSink};
 use rustix::event::{EventfdFlags, eventfd};
 
+use super::epoll::{Epoll, doorbells};
 use super::notify;
-use crate::backend::{Backend, Completion, ConnectionId, Operation};
-use crate::epoll::{Epoll, doorbells};
+use super::ring::Ring;
 use crate::machine::clocks::boot_ms;
-use crate::replies::Replies;
-use crate::replies::tests::{Values, all_bytes};
-use crate::ring::Ring;
 
 const ID: ConnectionId = ConnectionId::new(3, 1);
 /// Longer than any back end sends without waiting for buffer space.
@@ -159,14 +160,29 @@ fn what_finds_no_room_is_told_and_sent_later<B: Backend>(make: impl Fn(usize) ->
 
 fn values_are_sent_from_where_they_lie_over_several_sends<B: Backend>(make: impl Fn(usize) -> B) {
     let (near, mut far) = UnixStream::pair().expect("a pair");
-    let mut values = Values::new();
+    let hasher = KeyHasher::new([1, 2, 3, 4]);
+    let mut cache = Cache::new(Config::new(8 << 20, hasher)).expect("address space");
     let mut replies = Replies::default();
-    for length in [17_000, 900_000, 20_000, 300_000] {
+    for (name, length) in [
+        (b"a", 17_000),
+        (b"b", 900_000),
+        (b"c", 20_000),
+        (b"d", 300_000),
+    ] {
+        let key = Key::new(name, 0, hasher.hash(name));
+        let value: Vec<u8> = (0..251).cycle().skip(length % 251).take(length).collect();
+        cache
+            .set(&key, &value, Expiry::Never, Time(0))
+            .expect("fits");
+        let lease = cache.lease(&key, Time(0)).expect("it is there");
         let mut sink = replies.sink(RespVersion::Resp2);
-        sink.bulk_leased(values.lease(length).0);
+        sink.bulk_leased(Leased {
+            shard: ShardIndex(0),
+            lease,
+        });
         sink.integer(5);
     }
-    let expected = all_bytes(&replies, 0);
+    let expected = replies.to_bytes();
     let mut received = vec![0; expected.len()];
     // The reader starts only when the socket's buffer is full.
     let (begin, begun) = mpsc::channel();
@@ -189,7 +205,9 @@ fn values_are_sent_from_where_they_lie_over_several_sends<B: Backend>(make: impl
     }
     assert!(sends > 1, "a socket's buffer does not hold it");
     assert!(reader.join().expect("it read") == expected);
-    values.release(replies.take_leases());
+    replies
+        .take_leases()
+        .for_each(|leased| cache.release(leased.lease));
     backend.close();
 }
 
@@ -464,7 +482,7 @@ fn a_connect_tells_how_it_went<B: Backend>(make: impl Fn(usize) -> B) {
     let mut backend = make(0);
     let mut id = ID;
     let mut connect = |address: SocketAddr, expected: i32| {
-        let socket = crate::sockets::socket_for(address).expect("a socket");
+        let socket = crate::io::sockets::socket_for(address).expect("a socket");
         backend.connect(socket.as_raw_fd(), ID, address);
         let completions = next(&mut backend);
         assert_eq!(completions[0].user_data.operation(), Operation::Connect);

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use fulmar_node::host::Clocks;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::host::Clocks;
 use crate::system::System;
 
 impl Clocks for System {

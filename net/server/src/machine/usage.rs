@@ -2,10 +2,9 @@
 
 use std::fs;
 
+use fulmar_node::host::ProcessFacts;
 use rustix::process::getpid;
 use rustix::system::uname;
-
-use crate::host::ProcessFacts;
 
 pub(crate) fn process_facts() -> ProcessFacts {
     let system = uname();

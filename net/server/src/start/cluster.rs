@@ -1,14 +1,13 @@
 //! The cluster's part in the start of a server: its ports and its directory.
 
 use fulmar_cluster::NodeId;
+use fulmar_node::{ClusterConfig, Config, MemberParts, Port};
 
 use super::error::StartError;
 use super::listeners::Listeners;
-use crate::boot::member::MemberParts;
-use crate::cluster::{ClusterConfig, ClusterStartError, DiskWriter, Prepared};
-use crate::config::Config;
-use crate::service::Service;
-use crate::sockets::KernelSocket;
+use super::prepare::{ClusterStartError, Prepared};
+use crate::disk::writer::DiskWriter;
+use crate::io::sockets::KernelSocket;
 
 /// `fresh` becomes the node's id if it has none yet.
 pub(super) fn prepare(
@@ -23,10 +22,10 @@ pub(super) fn prepare(
             .checked_add(1)
             .ok_or(ClusterStartError::NoReplicaPort)?,
     };
-    let replica_port = listeners.add(wanted, Service::Replica)?;
+    let replica_port = listeners.add(wanted, Port::Replica)?;
     let bind = config.bind.first().ip();
     let prepared = Prepared::new(cluster, bind, usize::from(config.shards), fresh)?;
-    listeners.give(prepared.listeners, Service::InboundNode, false);
+    listeners.give(prepared.listeners, Port::Node, false);
     // With mapped ports, this additional port may not be mapped.
     let is_mapped = cluster.announce_port.is_some();
     let wanted = cluster.client_port.or_else(|| is_mapped.then_some(0));

@@ -3,10 +3,10 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::bind::Bind;
-use crate::boot::BootError;
-use crate::cluster::ClusterStartError;
-use crate::unix_socket::UnixSocketError;
+use fulmar_node::{Bind, BootError};
+
+use super::prepare::ClusterStartError;
+use crate::io::unix_socket::UnixSocketError;
 
 /// Why a server can't start. Each message says what to do. Nothing keeps running.
 #[expect(missing_docs, reason = "the texts say what they mean")]

@@ -4,15 +4,13 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
 use fulmar_cluster::membership::CLIENT_PORT_OFFSET;
+use fulmar_node::{Config, Listener, Port, Ports};
 
 use super::error::StartError;
-use crate::boot::Ports;
-use crate::config::Config;
-use crate::core::Listener;
-use crate::listener::{Place, is_missing, listen_at_all, places};
-use crate::service::Service;
-use crate::sockets::KernelSocket;
-use crate::unix_socket::{self, SocketFile};
+use crate::io::listener::{Place, is_missing, listen_at_all, places};
+use crate::io::sockets::KernelSocket;
+use crate::io::unix_socket;
+use crate::io::unix_socket::SocketFile;
 
 /// The listening sockets of all services.
 pub(super) struct Listeners {
@@ -39,16 +37,11 @@ impl Listeners {
     }
 
     /// Listens on all addresses for a service. Returns the port; 0 asks for any.
-    pub(super) fn add(&mut self, port: u16, service: Service) -> Result<u16, StartError> {
+    pub(super) fn add(&mut self, port: u16, service: Port) -> Result<u16, StartError> {
         self.listen(port, service, false)
     }
 
-    fn listen(
-        &mut self,
-        port: u16,
-        service: Service,
-        is_encrypted: bool,
-    ) -> Result<u16, StartError> {
+    fn listen(&mut self, port: u16, service: Port, is_encrypted: bool) -> Result<u16, StartError> {
         let (sockets, port) = listen_at_all(&self.places, port, self.by_core.len())
             .map_err(|(address, error)| StartError::Listen { address, error })?;
         for sockets in sockets {
@@ -71,13 +64,13 @@ impl Listeners {
             };
             Ok::<_, StartError>((plain, tls))
         };
-        let (resp, tls) = add(config.port, Service::Resp, tls_port)?;
+        let (resp, tls) = add(config.port, Port::Resp, tls_port)?;
         let (http, tls_http) = match (config.http_port, tls_http_port) {
             (Some(port), tls) => {
-                let (http, tls) = add(port, Service::Http, tls)?;
+                let (http, tls) = add(port, Port::Http, tls)?;
                 (Some(http), tls)
             }
-            (None, Some(port)) => (None, Some(self.listen(port, Service::Http, true)?)),
+            (None, Some(port)) => (None, Some(self.listen(port, Port::Http, true)?)),
             (None, None) => (None, None),
         };
         Ok(Ports {
@@ -99,7 +92,7 @@ impl Listeners {
         let Some(port) = wanted.or_else(usual).filter(|&port| port != 0) else {
             return Ok(None);
         };
-        match self.add(port, Service::ClusterClient) {
+        match self.add(port, Port::ClusterClient) {
             Err(StartError::Listen { address, error }) if wanted.is_none() => {
                 tracing::warn!(
                     "cannot listen on {address}: {error}; cluster clients will share the RESP port unless you set \
@@ -122,13 +115,13 @@ impl Listeners {
         let (socket, file) = unix_socket::listen(unix)?;
         self.by_core[0].push(Listener::for_all_cores(
             Box::new(KernelSocket(socket)),
-            Service::Resp,
+            Port::Resp,
         ));
         Ok(Some(file))
     }
 
     /// Gives each core one of these sockets.
-    pub(super) fn give(&mut self, sockets: Vec<OwnedFd>, service: Service, is_encrypted: bool) {
+    pub(super) fn give(&mut self, sockets: Vec<OwnedFd>, service: Port, is_encrypted: bool) {
         for (core, socket) in self.by_core.iter_mut().zip(sockets) {
             let socket = Box::new(KernelSocket(socket));
             core.push(match is_encrypted {

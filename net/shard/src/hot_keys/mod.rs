@@ -96,7 +96,7 @@ struct Candidate {
 }
 
 /// The average number of accesses between two samples, for a threshold of `per_second`.
-pub(crate) fn gap(per_second: u32) -> u32 {
+pub fn gap(per_second: u32) -> u32 {
     (per_second / SAMPLES_PER_SECOND).clamp(1, GAP_MAX)
 }
 

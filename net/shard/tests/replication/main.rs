@@ -4,7 +4,6 @@ mod cases;
 mod check;
 mod commands;
 mod edits;
-#[path = "../shard/held.rs"]
 mod held;
 mod long_values;
 mod random;

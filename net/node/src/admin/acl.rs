@@ -1,0 +1,289 @@
+//! AUTH and ACL.
+
+use std::sync::Arc;
+
+use fulmar_protocol::acl::{CATEGORIES, Denied, User, commands_in};
+use fulmar_protocol::command::AclCommand;
+use fulmar_protocol::command::table::{CommandSpec, lookup};
+use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::Now;
+
+use super::{ClientState, Node};
+use crate::users::acl_log::{Reason, Refusal, RefusedIn};
+
+/// Authenticates a client by name and password.
+pub(super) fn authenticate(
+    (command, user, password): (&str, Option<&[u8]>, &[u8]),
+    client: &mut ClientState,
+    node: &mut dyn Node,
+    now: Now,
+) -> Result<(), CommandError> {
+    let users = node.users();
+    if user.is_none() && users.default_user().takes_any_password() {
+        return Err(CommandError::AuthNotConfigured);
+    }
+    let name = user.unwrap_or_else(|| users.default_user().name());
+    let Some(user) = users.authenticate(name, password) else {
+        let refusal = refusal_of((Reason::Auth, command.as_bytes(), name), client, now);
+        note(refusal, node, now);
+        return Err(CommandError::WrongPassword);
+    };
+    client.user = Arc::clone(user);
+    client.is_authenticated = true;
+    Ok(())
+}
+
+/// Authenticates a client as the user named in its certificate. If that user is missing or disabled, the client keeps
+/// its user and the refusal is logged.
+pub fn authenticate_by_certificate(
+    name: &str,
+    client: &mut ClientState,
+    node: &mut dyn Node,
+    now: Now,
+) -> bool {
+    let name = name.as_bytes();
+    match node.users().get(name).filter(|user| user.is_on()) {
+        Some(user) => {
+            client.user = Arc::clone(user);
+            client.is_authenticated = true;
+            true
+        }
+        None => {
+            let refusal = refusal_of((Reason::Certificate, b"", name), client, now);
+            note(refusal, node, now);
+            false
+        }
+    }
+}
+
+/// Makes a client the default user again, as a new connection is.
+pub(super) fn forget_user(client: &mut ClientState, node: &dyn Node) {
+    let user = Arc::clone(node.users().default_user());
+    client.is_authenticated = user.is_open();
+    client.user = user;
+}
+
+/// Checks whether a client's user may execute a command with these arguments. A refusal is logged.
+///
+/// # Errors
+/// The reply.
+pub fn permit(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    client: &ClientState,
+    node: &mut dyn Node,
+    now: Now,
+) -> Result<(), Denied> {
+    let checked = client.user.check(spec, args);
+    if let Err(denied) = checked {
+        note(refusal(denied, spec, args, client, now), node, now);
+    }
+    checked
+}
+
+/// The ACL log entry for a denied command.
+pub fn refusal(
+    denied: Denied,
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    client: &ClientState,
+    now: Now,
+) -> Refusal {
+    let (reason, object) = match denied {
+        Denied::Command => (Reason::Command, spec.name.as_bytes()),
+        Denied::Key(position) => (Reason::Key, args[position]),
+        Denied::Channel(position) => (Reason::Channel, args[position]),
+    };
+    refusal_of((reason, object, client.user.name()), client, now)
+}
+
+fn refusal_of(
+    (reason, object, user): (Reason, &[u8], &[u8]),
+    client: &ClientState,
+    now: Now,
+) -> Refusal {
+    let mut line = String::new();
+    client.describe(now, &mut line);
+    Refusal {
+        reason,
+        place: match client.queued_commands {
+            Some(_) => RefusedIn::Transaction,
+            None => RefusedIn::TopLevel,
+        },
+        object: object.into(),
+        user: user.into(),
+        client: line.trim_end().to_owned(),
+    }
+}
+
+fn note(refusal: Refusal, node: &mut dyn Node, now: Now) {
+    node.with_acl_log(&mut |log| log.add(refusal.clone(), now.time));
+}
+
+/// Answers ACL's subcommands.
+pub(super) fn answer(
+    command: &AclCommand<'_>,
+    client: &ClientState,
+    node: &mut dyn Node,
+    now: Now,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
+    match *command {
+        AclCommand::Cat { category: None } => {
+            reply.array(CATEGORIES.len());
+            CATEGORIES
+                .iter()
+                .for_each(|name| reply.bulk(name.as_bytes()));
+        }
+        AclCommand::Cat {
+            category: Some(name),
+        } => {
+            let commands = commands_in(name);
+            let commands =
+                commands.ok_or_else(|| CommandError::acl("Unknown category '", name, b"'"))?;
+            let names: Vec<&str> = commands.map(|spec| spec.name).collect();
+            reply.array(names.len());
+            names.iter().for_each(|name| reply.bulk(name.as_bytes()));
+        }
+        AclCommand::DelUser { names } => {
+            if names.contains(&node.users().default_user().name()) {
+                let error = "The 'default' user cannot be removed";
+                return Err(CommandError::acl(error, b"", b""));
+            }
+            let mut count = 0;
+            node.change_users(&mut |users| {
+                count = names.iter().filter(|name| users.delete(name)).count();
+                Ok(())
+            })?;
+            reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        AclCommand::DryRun { name, args } => return dry_run(name, args, node, reply),
+        AclCommand::GenPass { bits } => {
+            // Each hexadecimal digit stands for four bits.
+            let digits = std::iter::repeat_with(|| format!("{:016x}", node.random()));
+            let digits = digits.take(bits.div_ceil(64)).collect::<String>();
+            reply.bulk(&digits.as_bytes()[..bits.div_ceil(4)]);
+        }
+        AclCommand::GetUser { name } => match node.users().get(name) {
+            Some(user) => reply_user(user, reply),
+            None => reply.null(),
+        },
+        AclCommand::List => {
+            let users = node.users();
+            reply.array(users.iter().len());
+            users.iter().for_each(|user| reply.bulk(&user.line()));
+        }
+        AclCommand::Load => {
+            node.load_users()?;
+            reply.ok();
+        }
+        AclCommand::Log { count } => reply_log(count, node, now, reply),
+        AclCommand::LogReset => {
+            node.with_acl_log(&mut |log| log.clear());
+            reply.ok();
+        }
+        AclCommand::Save => {
+            node.save_users()?;
+            reply.ok();
+        }
+        AclCommand::SetUser { name, rules } => {
+            node.change_users(&mut |users| users.set(name, rules))?;
+            reply.ok();
+        }
+        AclCommand::Users => {
+            let users = node.users();
+            reply.array(users.iter().len());
+            users.iter().for_each(|user| reply.bulk(user.name()));
+        }
+        AclCommand::WhoAmI => reply.bulk(client.user.name()),
+    }
+    Ok(())
+}
+
+fn dry_run(
+    name: &[u8],
+    args: &[&[u8]],
+    node: &dyn Node,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
+    let users = node.users();
+    let user = users.get(name);
+    let user = user.ok_or_else(|| CommandError::acl("User '", name, b"' not found"))?;
+    let spec = lookup(args).map_err(|error| match error {
+        CommandError::WrongArity(_) => error,
+        _ => CommandError::acl(
+            "Command '",
+            args.first().copied().unwrap_or_default(),
+            b"' not found",
+        ),
+    })?;
+    let why = match user.check(spec, args) {
+        Ok(()) => {
+            reply.ok();
+            return Ok(());
+        }
+        Err(Denied::Command) => [b"run the '", spec.name.as_bytes(), b"' command"].concat(),
+        Err(Denied::Key(position)) => [b"access the '", args[position], b"' key"].concat(),
+        Err(Denied::Channel(position)) => [b"access the '", args[position], b"' channel"].concat(),
+    };
+    reply.bulk(&[b"This user has no permissions to ", &*why].concat());
+    Ok(())
+}
+
+fn reply_user(user: &User, reply: &mut dyn ReplySink) {
+    reply.map(6);
+    reply.bulk(b"flags");
+    let flags = user.flags();
+    reply.set(flags.len());
+    flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
+    reply.bulk(b"passwords");
+    reply.array(user.passwords().len());
+    let hashes = user.passwords().iter().map(|password| password.hash());
+    hashes.for_each(|hash| reply.bulk(hash.as_bytes()));
+    let mut selectors = user.selectors();
+    reply_selector(selectors.next().unwrap_or_default(), reply);
+    reply.bulk(b"selectors");
+    reply.array(selectors.len());
+    for selector in selectors {
+        reply.map(3);
+        reply_selector(selector, reply);
+    }
+}
+
+/// Appends the rules of a selector to a map, as pairs.
+fn reply_selector([commands, keys, channels]: [Vec<u8>; 3], reply: &mut dyn ReplySink) {
+    for (name, rules) in [
+        ("commands", commands),
+        ("keys", keys),
+        ("channels", channels),
+    ] {
+        reply.bulk(name.as_bytes());
+        reply.bulk(&rules);
+    }
+}
+
+fn reply_log(count: usize, node: &mut dyn Node, now: Now, reply: &mut dyn ReplySink) {
+    node.with_acl_log(&mut |log| {
+        reply.array(count.min(log.entries().len()));
+        for (refusal, count, since) in log.entries().take(count) {
+            reply.map(7);
+            reply.bulk(b"count");
+            reply.integer(count.cast_signed());
+            let texts: [(&str, &[u8]); 4] = [
+                ("reason", refusal.reason.name().as_bytes()),
+                ("context", refusal.place.name().as_bytes()),
+                ("object", &refusal.object),
+                ("username", &refusal.user),
+            ];
+            for (name, text) in texts {
+                reply.bulk(name.as_bytes());
+                reply.bulk(text);
+            }
+            let age_ms = now.time.0.saturating_sub(since.0);
+            reply.bulk(b"age-seconds");
+            reply.double(&format!("{}.{:03}", age_ms / 1_000, age_ms % 1_000));
+            reply.bulk(b"client-info");
+            reply.bulk(refusal.client.as_bytes());
+        }
+    });
+}

@@ -1,0 +1,507 @@
+//! CONFIG GET and CONFIG SET: the parameters of Redis that mean something here.
+
+use fulmar_engine::Eviction;
+use fulmar_protocol::command::{glob, number};
+use fulmar_protocol::{CommandError, Password, ReplySink};
+use fulmar_shard::KeyEventClasses;
+
+use super::buffer_limit::BufferLimit;
+use super::{LogLevel, Node, NodeConfig, buffer_limit};
+
+/// A valid change by CONFIG SET.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigChange {
+    /// `maxclients`, at least 1.
+    ClientsMax(u32),
+    /// `timeout`, in seconds; 0: never.
+    TimeoutSeconds(u32),
+    /// `slowlog-log-slower-than`, in microseconds; below 0: nothing is logged.
+    SlowlogSlowerThan(i64),
+    /// `slowlog-max-len`.
+    SlowlogLenMax(u32),
+    /// `latency-monitor-threshold`, in milliseconds; 0: there are no events.
+    LatencyThreshold(u32),
+    /// `busy-reply-threshold`, in milliseconds; 0: never.
+    BusyThreshold(u32),
+    /// `script-time-limit`, in milliseconds; 0: none.
+    ScriptTime(u32),
+    /// `maxmemory`, in bytes.
+    MemoryMax(u64),
+    /// `maxmemory-policy`.
+    Eviction(Eviction),
+    /// `loglevel`.
+    LogLevel(LogLevel),
+    /// `notify-keyspace-events`.
+    KeyEvents(KeyEventClasses),
+    /// `tracking-table-max-keys`; 0: no limit.
+    TrackedKeysMax(u64),
+    /// `client-output-buffer-limit` for subscribers.
+    SubscriberLimit(BufferLimit),
+    /// `protected-mode`.
+    ProtectedMode(bool),
+    /// `requirepass`; `None`: no password.
+    Password(Option<Password>),
+    /// The path of one of the files for TLS.
+    TlsFile(TlsFile, String),
+}
+
+/// The files for TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsFile {
+    /// `tls-cert-file`
+    Certificate,
+    /// `tls-key-file`
+    Key,
+    /// `tls-ca-cert-file`
+    Authority,
+}
+
+/// The settings of TLS that CONFIG shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsView {
+    /// `tls-port`; 0: there is none.
+    pub port: u16,
+    /// `tls-cert-file`
+    pub certificate: String,
+    /// `tls-key-file`
+    pub key: String,
+    /// `tls-ca-cert-file`
+    pub authority: String,
+    /// `tls-auth-clients`
+    pub auth_clients: &'static str,
+    /// `tls-auth-clients-user`
+    pub user_field: &'static str,
+    /// `tls-cluster`, and `tls-replication`, which is the same here.
+    pub nodes: &'static str,
+}
+
+/// Why a change can't be made while the server runs. It is identified by its position in the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NotChangeable {
+    /// It needs a restart.
+    Fixed(usize),
+    /// The limit of open files does not allow so many clients.
+    ClientsMax {
+        /// The position of the change.
+        position: usize,
+        /// The most clients that it allows.
+        most: u32,
+    },
+    /// The files for TLS are invalid, or the memory limit is too low or too high.
+    Refused {
+        /// The position of one of the changes.
+        position: usize,
+        /// The reason.
+        reason: String,
+    },
+}
+
+/// A parameter of CONFIG.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Parameter {
+    Aclfile,
+    Appendonly,
+    Bind,
+    BusyReplyThreshold,
+    ClientOutputBufferLimit,
+    ClusterEnabled,
+    Databases,
+    LatencyMonitorThreshold,
+    Loglevel,
+    Maxclients,
+    Maxmemory,
+    MaxmemoryPolicy,
+    NotifyKeyspaceEvents,
+    Port,
+    ProtectedMode,
+    ProtoMaxBulkLen,
+    Requirepass,
+    Save,
+    ScriptTimeLimit,
+    SlowlogLogSlowerThan,
+    SlowlogMaxLen,
+    Timeout,
+    TlsAuthClients,
+    TlsAuthClientsUser,
+    TlsCaCertFile,
+    TlsCertFile,
+    TlsCluster,
+    TlsKeyFile,
+    TlsPort,
+    TlsReplication,
+    TrackingTableMaxKeys,
+    Unixsocket,
+    Unixsocketperm,
+}
+
+/// All parameters, sorted by name.
+const PARAMETERS: [(&str, Parameter); 34] = [
+    ("aclfile", Parameter::Aclfile),
+    ("appendonly", Parameter::Appendonly),
+    ("bind", Parameter::Bind),
+    // Two names of the same parameter.
+    ("busy-reply-threshold", Parameter::BusyReplyThreshold),
+    (
+        "client-output-buffer-limit",
+        Parameter::ClientOutputBufferLimit,
+    ),
+    ("cluster-enabled", Parameter::ClusterEnabled),
+    ("databases", Parameter::Databases),
+    (
+        "latency-monitor-threshold",
+        Parameter::LatencyMonitorThreshold,
+    ),
+    ("loglevel", Parameter::Loglevel),
+    ("lua-time-limit", Parameter::BusyReplyThreshold),
+    ("maxclients", Parameter::Maxclients),
+    ("maxmemory", Parameter::Maxmemory),
+    ("maxmemory-policy", Parameter::MaxmemoryPolicy),
+    ("notify-keyspace-events", Parameter::NotifyKeyspaceEvents),
+    ("port", Parameter::Port),
+    ("protected-mode", Parameter::ProtectedMode),
+    ("proto-max-bulk-len", Parameter::ProtoMaxBulkLen),
+    ("requirepass", Parameter::Requirepass),
+    ("save", Parameter::Save),
+    ("script-time-limit", Parameter::ScriptTimeLimit),
+    ("slowlog-log-slower-than", Parameter::SlowlogLogSlowerThan),
+    ("slowlog-max-len", Parameter::SlowlogMaxLen),
+    ("timeout", Parameter::Timeout),
+    ("tls-auth-clients", Parameter::TlsAuthClients),
+    ("tls-auth-clients-user", Parameter::TlsAuthClientsUser),
+    ("tls-ca-cert-file", Parameter::TlsCaCertFile),
+    ("tls-cert-file", Parameter::TlsCertFile),
+    ("tls-cluster", Parameter::TlsCluster),
+    ("tls-key-file", Parameter::TlsKeyFile),
+    ("tls-port", Parameter::TlsPort),
+    ("tls-replication", Parameter::TlsReplication),
+    ("tracking-table-max-keys", Parameter::TrackingTableMaxKeys),
+    ("unixsocket", Parameter::Unixsocket),
+    ("unixsocketperm", Parameter::Unixsocketperm),
+];
+
+const IMMUTABLE: &str = "can't set immutable config";
+const NOT_A_LOG_LEVEL: &str =
+    "argument(s) must be one of the following: debug, verbose, notice, warning";
+const TOO_MANY_CLIENTS: &str =
+    "The operating system is not able to handle the specified number of clients";
+/// The eviction policies by Redis's names, in Redis's order. A policy that does not exist here means the one
+/// that is most like it.
+const POLICIES: [(&str, Eviction); 9] = [
+    ("volatile-lru", Eviction::VolatileLru),
+    ("volatile-lfu", Eviction::VolatileLru),
+    ("volatile-random", Eviction::VolatileLru),
+    ("volatile-ttl", Eviction::VolatileTtl),
+    ("allkeys-lru", Eviction::Lru),
+    ("allkeys-lfu", Eviction::S3Fifo),
+    ("allkeys-random", Eviction::Lru),
+    ("noeviction", Eviction::Never),
+    ("allkeys-s3-fifo", Eviction::S3Fifo),
+];
+const NOT_A_POLICY: &str = "argument(s) must be one of the following: volatile-lru, volatile-lfu, \
+     volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-s3-fifo";
+const NOT_MEMORY: &str = "argument must be a memory value";
+const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
+/// Each entry can take some kilobytes.
+const SLOWLOG_LEN_MAX: u32 = 10_000;
+
+/// The error for a number that is out of range.
+const fn range_error(parameter: Parameter) -> &'static str {
+    match parameter {
+        Parameter::Maxclients => "argument must be between 1 and 4294967295 inclusive",
+        Parameter::SlowlogLogSlowerThan => {
+            "argument must be between -1 and 9223372036854775807 inclusive"
+        }
+        Parameter::SlowlogMaxLen => "argument must be between 0 and 10000 inclusive",
+        Parameter::TrackingTableMaxKeys => {
+            "argument must be between 0 and 9223372036854775807 inclusive"
+        }
+        _ => "argument must be between 0 and 2147483647 inclusive",
+    }
+}
+
+impl Parameter {
+    fn find(name: &[u8]) -> Option<Self> {
+        let found = PARAMETERS
+            .iter()
+            .find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()));
+        found.map(|&(_, parameter)| parameter)
+    }
+
+    fn value(self, config: &NodeConfig) -> String {
+        match self {
+            Self::ClusterEnabled if config.is_clustered => "yes".into(),
+            Self::Appendonly | Self::ClusterEnabled => "no".into(),
+            Self::Aclfile => config.acl_file.clone(),
+            Self::Bind => config.bind.clone(),
+            // Ordinary clients have a hard limit only.
+            Self::ClientOutputBufferLimit => {
+                let normal = config.client_buffer_bytes_max;
+                format!("normal {normal} 0 0 pubsub {}", config.subscriber_limit)
+            }
+            Self::BusyReplyThreshold => config.busy_ms.to_string(),
+            Self::ScriptTimeLimit => config.script_ms_max.to_string(),
+            Self::Databases => config.databases.count.to_string(),
+            Self::LatencyMonitorThreshold => config.latency_ms.to_string(),
+            Self::Loglevel => config.log_level.name().into(),
+            Self::Maxclients => config.clients_max.to_string(),
+            Self::Maxmemory => config.memory_bytes_max.to_string(),
+            Self::MaxmemoryPolicy => maxmemory_policy(config.eviction).into(),
+            Self::NotifyKeyspaceEvents => config.key_events.to_string(),
+            Self::Port => config.port.to_string(),
+            Self::ProtectedMode if config.is_protected => "yes".into(),
+            Self::ProtectedMode => "no".into(),
+            Self::ProtoMaxBulkLen => config.value_bytes_max.to_string(),
+            // The server keeps only a hash of it.
+            Self::Requirepass if config.has_password => "(hidden)".into(),
+            Self::Requirepass | Self::Save => String::new(),
+            Self::SlowlogLogSlowerThan => config.slowlog_slower_than_us.to_string(),
+            Self::SlowlogMaxLen => config.slowlog_len_max.to_string(),
+            Self::Timeout => config.timeout_seconds.to_string(),
+            Self::TlsAuthClients => config.tls.auth_clients.into(),
+            Self::TlsAuthClientsUser => config.tls.user_field.into(),
+            Self::TlsCaCertFile => config.tls.authority.clone(),
+            Self::TlsCertFile => config.tls.certificate.clone(),
+            Self::TlsCluster | Self::TlsReplication => config.tls.nodes.into(),
+            Self::TlsKeyFile => config.tls.key.clone(),
+            Self::TlsPort => config.tls.port.to_string(),
+            Self::TrackingTableMaxKeys => config.tracked_keys_max.to_string(),
+            Self::Unixsocket => config.unix_socket.clone(),
+            Self::Unixsocketperm => format!("{:o}", config.unix_socket_mode),
+        }
+    }
+}
+
+/// The policy by Redis's name. Redis has no name for S3-FIFO, which also evicts any key.
+pub(super) const fn maxmemory_policy(eviction: Eviction) -> &'static str {
+    match eviction {
+        Eviction::Lru => "allkeys-lru",
+        Eviction::S3Fifo => "allkeys-s3-fifo",
+        Eviction::VolatileLru | Eviction::VolatileTtl | Eviction::Never => eviction.name(),
+    }
+}
+
+/// The policy for one of Redis's names.
+pub fn eviction_named(name: &[u8]) -> Option<Eviction> {
+    let named = |(own, _): &&(&str, _)| name.eq_ignore_ascii_case(own.as_bytes());
+    { POLICIES.iter().find(named) }.map(|&(_, eviction)| eviction)
+}
+
+/// Parses a number of bytes as Redis does: the units of `100mb` are powers of 1,024, those of `100m` powers
+/// of 1,000.
+pub(super) fn memory_bytes(text: &[u8]) -> Option<u64> {
+    let digits = { text.iter() }
+        .take_while(|byte| byte.is_ascii_digit())
+        .count();
+    let (number, unit) = text.split_at(digits);
+    let unit: u64 = match unit.to_ascii_lowercase().as_slice() {
+        b"" | b"b" => 1,
+        b"k" => 1_000,
+        b"kb" => 1 << 10,
+        b"m" => 1_000_000,
+        b"mb" => 1 << 20,
+        b"g" => 1_000_000_000,
+        b"gb" => 1 << 30,
+        _ => return None,
+    };
+    let number: u64 = std::str::from_utf8(number).ok()?.parse().ok()?;
+    number.checked_mul(unit)
+}
+
+/// Replies with the parameters that match any pattern, each once.
+pub(super) fn get(patterns: &[&[u8]], node: &dyn Node, reply: &mut dyn ReplySink) {
+    let config = node.config();
+    let mut wanted: Vec<(&[u8], Parameter)> = Vec::new();
+    for &pattern in patterns {
+        // If a full name is given, the reply has the client's spelling.
+        if !pattern.iter().any(|byte| b"[*?".contains(byte)) {
+            wanted.extend(Parameter::find(pattern).map(|parameter| (pattern, parameter)));
+            continue;
+        }
+        let pattern = pattern.to_ascii_lowercase();
+        let named = PARAMETERS
+            .iter()
+            .map(|&(name, parameter)| (name.as_bytes(), parameter));
+        wanted.extend(named.filter(|(name, _)| glob::is_match(&pattern, name)));
+    }
+    wanted.sort_unstable_by_key(|&(name, _)| name);
+    wanted.dedup_by_key(|&mut (name, _)| name);
+    reply.map(wanted.len());
+    for (name, parameter) in wanted {
+        reply.bulk(name);
+        reply.bulk(parameter.value(&config).as_bytes());
+    }
+}
+
+/// Makes all changes or none. Setting a parameter to its present value is always allowed, so that for example
+/// `save ""` succeeds.
+pub(super) fn set(pairs: &[&[u8]], node: &mut dyn Node) -> Result<(), CommandError> {
+    let config = node.config();
+    let mut seen = Vec::new();
+    let mut changes = Vec::new();
+    for pair in pairs.chunks_exact(2) {
+        let (name, value) = (pair[0], pair[1]);
+        let parameter = Parameter::find(name).ok_or_else(|| CommandError::config_unknown(name))?;
+        if seen.contains(&parameter) {
+            return Err(CommandError::config_set(name, "duplicate parameter"));
+        }
+        seen.push(parameter);
+        let change = change(parameter, value, &config);
+        if let Some(change) = change.map_err(|reason| CommandError::config_set(name, reason))? {
+            changes.push((name, change));
+        }
+    }
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let wanted: Vec<ConfigChange> = changes.iter().map(|(_, change)| change.clone()).collect();
+    node.change_config(&wanted).map_err(|refused| {
+        let (position, reason) = match refused {
+            NotChangeable::Fixed(position) => (position, IMMUTABLE.into()),
+            NotChangeable::ClientsMax { position, most } => {
+                (position, format!("{TOO_MANY_CLIENTS}, try with {most}"))
+            }
+            NotChangeable::Refused { position, reason } => (position, reason),
+        };
+        let name = changes.get(position).map_or(&b""[..], |(name, _)| name);
+        CommandError::config_set(name, &reason)
+    })
+}
+
+impl ConfigChange {
+    /// The change of a parameter whose values don't depend on other settings, by its name in CONFIG.
+    ///
+    /// # Errors
+    /// Why the value is invalid, or the parameter is not of this kind.
+    pub fn parse(name: &str, value: &str) -> Result<Self, &'static str> {
+        let parameter = Parameter::find(name.as_bytes()).ok_or(IMMUTABLE)?;
+        match parameter {
+            Parameter::ClientOutputBufferLimit => {
+                buffer_limit::parse(value.as_bytes(), 0, BufferLimit::SUBSCRIBERS)
+                    .map(Self::SubscriberLimit)
+            }
+            _ => simple_change(parameter, value.as_bytes()),
+        }
+    }
+}
+
+/// The change of a parameter whose values don't depend on other settings.
+fn simple_change(parameter: Parameter, value: &[u8]) -> Result<ConfigChange, &'static str> {
+    let number = |range: std::ops::RangeInclusive<i64>| match number::parse_i64(value) {
+        None => Err(NOT_AN_INTEGER),
+        Some(number) if range.contains(&number) => Ok(number),
+        Some(_) => Err(range_error(parameter)),
+    };
+    let count = |range| number(range).map(|number| u32::try_from(number).unwrap_or(u32::MAX));
+    match parameter {
+        Parameter::Maxclients => count(1..=u32::MAX.into()).map(ConfigChange::ClientsMax),
+        Parameter::Timeout => count(0..=i32::MAX.into()).map(ConfigChange::TimeoutSeconds),
+        Parameter::SlowlogLogSlowerThan => {
+            number(-1..=i64::MAX).map(ConfigChange::SlowlogSlowerThan)
+        }
+        Parameter::SlowlogMaxLen => {
+            count(0..=SLOWLOG_LEN_MAX.into()).map(ConfigChange::SlowlogLenMax)
+        }
+        Parameter::LatencyMonitorThreshold => {
+            count(0..=i32::MAX.into()).map(ConfigChange::LatencyThreshold)
+        }
+        Parameter::BusyReplyThreshold => {
+            count(0..=i32::MAX.into()).map(ConfigChange::BusyThreshold)
+        }
+        Parameter::ScriptTimeLimit => count(0..=i32::MAX.into()).map(ConfigChange::ScriptTime),
+        Parameter::TrackingTableMaxKeys => number(0..=i64::MAX)
+            .map(i64::cast_unsigned)
+            .map(ConfigChange::TrackedKeysMax),
+        Parameter::MaxmemoryPolicy => eviction_named(value)
+            .map(ConfigChange::Eviction)
+            .ok_or(NOT_A_POLICY),
+        Parameter::Loglevel => LogLevel::find(value)
+            .map(ConfigChange::LogLevel)
+            .ok_or(NOT_A_LOG_LEVEL),
+        Parameter::NotifyKeyspaceEvents => KeyEventClasses::parse(value)
+            .map(ConfigChange::KeyEvents)
+            .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+        Parameter::ProtectedMode => match value.to_ascii_lowercase().as_slice() {
+            b"yes" => Ok(ConfigChange::ProtectedMode(true)),
+            b"no" => Ok(ConfigChange::ProtectedMode(false)),
+            _ => Err("argument must be 'yes' or 'no'"),
+        },
+        Parameter::Requirepass => Ok(ConfigChange::Password(
+            (!value.is_empty()).then(|| Password::new(value)),
+        )),
+        _ => Err(IMMUTABLE),
+    }
+}
+
+/// The change that sets `parameter` to `value`, `None` if it has that value already, or the reason why it
+/// can't be set.
+fn change(
+    parameter: Parameter,
+    value: &[u8],
+    config: &NodeConfig,
+) -> Result<Option<ConfigChange>, &'static str> {
+    match parameter {
+        Parameter::Maxmemory => match memory_bytes(value) {
+            Some(bytes) if bytes == config.memory_bytes_max => Ok(None),
+            Some(bytes) => Ok(Some(ConfigChange::MemoryMax(bytes))),
+            None => Err(NOT_MEMORY),
+        },
+        Parameter::ClientOutputBufferLimit => {
+            let normal = config.client_buffer_bytes_max;
+            let limit = buffer_limit::parse(value, normal, config.subscriber_limit)?;
+            Ok(Some(ConfigChange::SubscriberLimit(limit)))
+        }
+        // Without TLS these can't be changed.
+        Parameter::TlsCertFile | Parameter::TlsKeyFile | Parameter::TlsCaCertFile
+            if !config.tls.certificate.is_empty() =>
+        {
+            let file = match parameter {
+                Parameter::TlsCertFile => TlsFile::Certificate,
+                Parameter::TlsKeyFile => TlsFile::Key,
+                _ => TlsFile::Authority,
+            };
+            let path = String::from_utf8_lossy(value).into_owned();
+            Ok(Some(ConfigChange::TlsFile(file, path)))
+        }
+        _ => match simple_change(parameter, value) {
+            Err(IMMUTABLE) if value.eq_ignore_ascii_case(parameter.value(config).as_bytes()) => {
+                Ok(None)
+            }
+            change => change.map(Some),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::memory_bytes;
+
+    /// The same syntax as in redis-server 7.0.15.
+    #[test]
+    fn memory_is_read_in_the_units_of_redis() {
+        for (text, bytes) in [
+            ("7", 7),
+            ("5B", 5),
+            ("1k", 1_000),
+            ("1kb", 1_024),
+            ("100mb", 100 << 20),
+            ("2M", 2_000_000),
+            ("3g", 3_000_000_000),
+            ("1Gb", 1 << 30),
+        ] {
+            assert_eq!(memory_bytes(text.as_bytes()), Some(bytes), "{text}");
+        }
+        for text in [
+            "",
+            "mb",
+            "-1",
+            "+5",
+            "1.5gb",
+            "1 gb",
+            "1tb",
+            "10%",
+            "17179869184gb",
+        ] {
+            assert_eq!(memory_bytes(text.as_bytes()), None, "{text}");
+        }
+    }
+}

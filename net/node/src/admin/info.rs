@@ -1,0 +1,300 @@
+//! INFO: those sections and fields of Redis that apply here, and some of Fulmar's own.
+//!
+//! Fields of Redis for things that Fulmar lacks or does not measure are left out.
+
+use std::fmt::{self, Write};
+use std::sync::Arc;
+
+use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Database, Stats};
+use fulmar_protocol::ReplySink;
+use fulmar_shard::Now;
+
+use super::config::maxmemory_policy;
+use super::{ClusterView, FULMAR_VERSION, Node, NodeConfig, NodeFacts, NodeStats, REDIS_VERSION};
+
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
+
+/// The data for all sections of INFO.
+#[expect(missing_docs, reason = "their types describe them")]
+pub struct Snapshot {
+    pub facts: NodeFacts,
+    pub config: NodeConfig,
+    pub stats: NodeStats,
+    pub cluster: Option<Arc<ClusterView>>,
+    pub now: Now,
+}
+
+/// A section: its title, whether INFO without arguments includes it, and the function that writes it.
+type Section = (
+    &'static str,
+    bool,
+    fn(&Snapshot, &mut String) -> fmt::Result,
+);
+
+const SECTIONS: [Section; 11] = [
+    ("Server", true, write_server),
+    ("Clients", true, write_clients),
+    ("Memory", true, write_memory),
+    ("Persistence", true, write_persistence),
+    ("Stats", true, write_stats),
+    ("Replication", true, write_replication),
+    ("CPU", true, write_cpu),
+    ("Commandstats", false, write_command_stats),
+    ("Hotkeys", false, write_hot_keys),
+    ("Cluster", true, write_cluster),
+    ("Keyspace", true, write_keyspace),
+];
+
+/// The text of INFO with the sections of these names; without names, with the default ones.
+pub fn render_info(names: &[&[u8]], snapshot: &Snapshot) -> String {
+    let asks = |word: &str| {
+        names
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    let (all, default) = (
+        asks("all") || asks("everything"),
+        names.is_empty() || asks("default"),
+    );
+    let mut out = String::new();
+    for (title, is_default, write) in SECTIONS {
+        if all || asks(title) || (default && is_default) {
+            if !out.is_empty() {
+                out.push_str("\r\n");
+            }
+            out.push_str("# ");
+            out.push_str(title);
+            out.push_str("\r\n");
+            write(snapshot, &mut out).expect("a String takes any text");
+        }
+    }
+    out
+}
+
+/// Redis's word for a node with or without a cluster.
+pub(super) const fn mode(is_cluster: bool) -> &'static str {
+    if is_cluster { "cluster" } else { "standalone" }
+}
+
+fn field(out: &mut String, name: &str, value: impl fmt::Display) -> fmt::Result {
+    write!(out, "{name}:{value}\r\n")
+}
+
+fn write_server(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    let facts = &snapshot.facts;
+    field(out, "redis_version", REDIS_VERSION)?;
+    field(out, "fulmar_version", FULMAR_VERSION)?;
+    field(out, "redis_mode", mode(snapshot.cluster.is_some()))?;
+    field(out, "os", &facts.operating_system)?;
+    field(out, "arch_bits", usize::BITS)?;
+    field(out, "multiplexing_api", facts.multiplexing_api)?;
+    field(out, "process_id", facts.process_id)?;
+    field(out, "run_id", &facts.run_id)?;
+    field(out, "tcp_port", snapshot.config.port)?;
+    if let Some(port) = facts.http_port {
+        field(out, "http_port", port)?;
+    }
+    field(out, "shards", facts.shards_count)?;
+    field(
+        out,
+        "server_time_usec",
+        i128::from(snapshot.now.unix_ms) * 1_000,
+    )?;
+    field(out, "uptime_in_seconds", facts.uptime_seconds)?;
+    field(
+        out,
+        "uptime_in_days",
+        facts.uptime_seconds / SECONDS_PER_DAY,
+    )?;
+    field(out, "config_file", &facts.config_file)
+}
+
+fn write_clients(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    field(out, "connected_clients", snapshot.stats.clients)?;
+    field(out, "maxclients", snapshot.config.clients_max)?;
+    field(out, "tracking_clients", snapshot.stats.tracking.clients)?;
+    field(out, "blocked_clients", 0)?;
+    field(out, "watched_keys", snapshot.stats.shards.watched_keys)
+}
+
+/// Replies to MEMORY STATS with those fields of Redis that apply here.
+pub(super) fn reply_memory_stats(node: &mut dyn Node, reply: &mut dyn ReplySink) {
+    let stats = node.stats().shards;
+    let engine = &stats.engine;
+    let (used, dataset) = (used_bytes(engine), engine.key_bytes + engine.value_bytes);
+    let percentage = 100.0 * dataset as f64 / used.max(1) as f64;
+    let numbers = [
+        ("total.allocated", used),
+        ("clients.normal", engine.reserved_bytes),
+        ("overhead.total", used.saturating_sub(dataset)),
+        ("keys.count", stats.keys_count()),
+        ("keys.bytes-per-key", used / engine.items.max(1)),
+        ("dataset.bytes", dataset),
+    ];
+    reply.map(numbers.len() + 1);
+    for (name, number) in numbers {
+        reply.bulk(name.as_bytes());
+        reply.integer(number.cast_signed());
+    }
+    reply.bulk(b"dataset.percentage");
+    reply.bulk(format!("{percentage:.2}").as_bytes());
+}
+
+fn write_memory(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    let engine = &snapshot.stats.shards.engine;
+    let used = used_bytes(engine);
+    let resident = snapshot.facts.resident_bytes;
+    let limit = snapshot.config.memory_bytes_max;
+    field(out, "used_memory", used)?;
+    field(out, "used_memory_human", Human(used))?;
+    field(out, "used_memory_rss", resident)?;
+    field(out, "used_memory_rss_human", Human(resident))?;
+    field(
+        out,
+        "used_memory_dataset",
+        engine.key_bytes + engine.value_bytes,
+    )?;
+    field(out, "used_memory_index", engine.index_bytes)?;
+    field(out, "used_memory_connections", engine.reserved_bytes)?;
+    field(out, "maxmemory", limit)?;
+    field(out, "maxmemory_human", Human(limit))?;
+    field(
+        out,
+        "maxmemory_policy",
+        maxmemory_policy(snapshot.config.eviction),
+    )
+}
+
+/// The part of the engines' limit that is in use: pages with items, the index, and memory reserved for
+/// others.
+fn used_bytes(engine: &Stats) -> u64 {
+    engine.pages_in_use * PAGE_BYTES as u64 + engine.index_bytes + engine.reserved_bytes
+}
+
+/// There is no persistence, but clients wait for `loading:0`.
+fn write_persistence(_: &Snapshot, out: &mut String) -> fmt::Result {
+    field(out, "loading", 0)?;
+    field(out, "rdb_bgsave_in_progress", 0)?;
+    field(out, "aof_enabled", 0)
+}
+
+fn write_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    let stats = &snapshot.stats;
+    let engine = &stats.shards.engine;
+    field(
+        out,
+        "total_connections_received",
+        stats.connections_accepted,
+    )?;
+    field(
+        out,
+        "total_commands_processed",
+        stats.shards.commands.calls(),
+    )?;
+    field(out, "total_net_input_bytes", stats.received_bytes)?;
+    field(out, "total_net_output_bytes", stats.sent_bytes)?;
+    field(out, "rejected_connections", stats.connections_refused)?;
+    field(out, "expired_keys", engine.expired)?;
+    field(out, "evicted_keys", engine.evicted)?;
+    field(out, "keyspace_hits", engine.hits)?;
+    field(out, "keyspace_misses", engine.misses)?;
+    field(out, "pubsub_channels", stats.channels.channels)?;
+    field(out, "pubsub_patterns", stats.channels.patterns)?;
+    field(out, "pubsubshard_channels", stats.channels.shard_channels)?;
+    field(out, "tracking_total_keys", stats.tracking.keys)?;
+    field(out, "tracking_total_items", stats.tracking.items)?;
+    field(out, "tracking_total_prefixes", stats.tracking.prefixes)?;
+    field(out, "total_error_replies", stats.shards.commands.errors())
+}
+
+fn write_replication(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    if let Some(cluster) = &snapshot.cluster {
+        return cluster.write_replication(&snapshot.stats.shards.replication, out);
+    }
+    field(out, "role", "master")?;
+    field(out, "connected_slaves", 0)
+}
+
+fn write_cpu(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    field(out, "used_cpu_sys", Seconds(snapshot.facts.cpu_system_us))?;
+    field(out, "used_cpu_user", Seconds(snapshot.facts.cpu_user_us))
+}
+
+/// In Redis's order, since some monitoring tools rely on it.
+fn write_command_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    for (id, counts) in snapshot.stats.shards.commands.iter() {
+        write!(out, "cmdstat_{}:calls={}", id.spec().name, counts.calls)?;
+        let us_per_call = counts.us as f64 / counts.calls.max(1) as f64;
+        write!(out, ",usec={},usec_per_call={us_per_call:.2}", counts.us)?;
+        write!(out, ",rejected_calls={}", counts.rejected)?;
+        write!(out, ",failed_calls={}\r\n", counts.failed)?;
+    }
+    Ok(())
+}
+
+/// The hottest first. A key may contain any byte, so it is written with escapes.
+fn write_hot_keys(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    field(out, "hot_key_rps", snapshot.config.hot_key_rps)?;
+    let mut hot: Vec<_> = snapshot.stats.shards.hot_keys.iter().collect();
+    hot.sort_by_key(|hot| std::cmp::Reverse(hot.reads_per_second + hot.writes_per_second));
+    for (number, hot) in hot.into_iter().enumerate() {
+        write!(out, "hot{number}:key={}", hot.key.escape_ascii())?;
+        write!(out, ",reads_per_second={}", hot.reads_per_second)?;
+        write!(out, ",writes_per_second={}", hot.writes_per_second)?;
+        match hot.database {
+            Database::FIRST => out.write_str("\r\n")?,
+            Database(number) => write!(out, ",db={number}\r\n")?,
+        }
+    }
+    Ok(())
+}
+
+fn write_cluster(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    field(out, "cluster_enabled", u8::from(snapshot.cluster.is_some()))?;
+    match &snapshot.cluster {
+        Some(cluster) => cluster.write_section(&snapshot.stats, out),
+        None => Ok(()),
+    }
+}
+
+fn write_keyspace(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    let databases = snapshot.stats.shards.databases.iter().enumerate();
+    for (number, counts) in databases.filter(|(_, counts)| counts.keys > 0) {
+        write!(out, "db{number}:keys={}", counts.keys)?;
+        write!(out, ",expires={}\r\n", counts.with_deadline)?;
+    }
+    Ok(())
+}
+
+/// Formats bytes as Redis does for people.
+struct Human(u64);
+
+impl fmt::Display for Human {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const UNITS: [(u64, char); 4] = [
+            (1 << 40, 'T'),
+            (1 << 30, 'G'),
+            (1 << 20, 'M'),
+            (1 << 10, 'K'),
+        ];
+        match UNITS.iter().find(|(unit, _)| self.0 >= *unit) {
+            Some(&(unit, letter)) => {
+                // Hundredths, rounded. The units are so large that the product cannot overflow.
+                let hundredths =
+                    (u128::from(self.0) * 100 + u128::from(unit) / 2) / u128::from(unit);
+                write!(f, "{}.{:02}{letter}", hundredths / 100, hundredths % 100)
+            }
+            None => write!(f, "{}B", self.0),
+        }
+    }
+}
+
+/// Formats microseconds as seconds.
+struct Seconds(u64);
+
+impl fmt::Display for Seconds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{:06}", self.0 / 1_000_000, self.0 % 1_000_000)
+    }
+}

@@ -1,0 +1,371 @@
+//! Commands that the connection and the node answer without a shard: PING, HELLO, CLIENT, CLUSTER, COMMAND,
+//! CONFIG, INFO, TIME and others.
+//!
+//! Pure like the rest: [`ClientState`] is the state of one connection, and [`Node`] provides what only the
+//! process knows. [`Transaction`](fulmar_shard::Transaction) answers MULTI, EXEC, DISCARD, WATCH and UNWATCH,
+//! because they hold shards.
+
+mod acl;
+mod buffer_limit;
+mod client;
+mod cluster;
+mod config;
+mod hot_keys;
+mod info;
+pub(crate) mod info_view;
+mod log_level;
+mod node;
+mod slow_log;
+pub(crate) mod snapshot;
+mod tracking;
+pub(crate) mod tuner;
+
+use fulmar_engine::Time;
+use fulmar_protocol::command::table::CommandId;
+use fulmar_protocol::command::{
+    ClientAttribute, ClientCommand, ClientFilter, ConnectionCommand, reply_command, reply_help,
+};
+use fulmar_protocol::resp::RespVersion;
+use fulmar_protocol::{CommandError, REDIS_VERSION, ReplySink};
+use fulmar_shard::{Now, Outcome};
+
+use cluster::FirstRelease;
+
+pub use acl::{authenticate_by_certificate, permit, refusal};
+pub use buffer_limit::BufferLimit;
+pub use client::{ClientAddress, ClientState, Subscriptions};
+pub use cluster::MapPorts;
+pub use cluster::{
+    ClusterStatus, ClusterView, Endpoint, EndpointId, Failover, MemberPorts, MemberView, NodeLag,
+    Operation, Progress, SLOT_KEYS_MAX, visit_slot,
+};
+pub use config::{ConfigChange, NotChangeable, TlsFile, TlsView, eviction_named};
+pub use info::{Snapshot, render_info};
+pub use log_level::LogLevel;
+pub use node::{
+    ChannelCounts, ClusterCounts, Node, NodeConfig, NodeFacts, NodeStats, TrackingCounts,
+};
+pub use tracking::Tracking;
+
+pub use crate::stats::slow_log::{Moment, Moments, SlowCommand, SlowLog};
+pub use crate::users::acl_log::{AclLog, Reason, Refusal, RefusedIn};
+
+/// Fulmar's own version.
+pub const FULMAR_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Whether a command is queued in an open transaction instead of being executed at once.
+#[inline]
+pub fn is_queued(id: CommandId) -> bool {
+    let ends_or_guards = [
+        CommandId::Multi,
+        CommandId::Exec,
+        CommandId::Discard,
+        CommandId::Watch,
+        CommandId::Quit,
+        CommandId::Reset,
+    ];
+    !ends_or_guards.contains(&id)
+}
+
+/// The version in which the reply to `command` is encoded. HELLO's reply is in the version that it requests.
+///
+/// The sink given to [`execute_connection`] must use this version.
+pub fn reply_version(command: &ConnectionCommand<'_>, client: &ClientState) -> RespVersion {
+    match command {
+        ConnectionCommand::Hello {
+            version: Some(3), ..
+        } => RespVersion::Resp3,
+        ConnectionCommand::Reset
+        | ConnectionCommand::Hello {
+            version: Some(_), ..
+        } => RespVersion::Resp2,
+        _ => client.version(),
+    }
+}
+
+/// Executes a command of the connection or the node, and updates `client`.
+///
+/// After QUIT, `client.is_closing` is set: the connection must close once the reply is sent.
+pub fn execute_connection(
+    command: &ConnectionCommand<'_>,
+    client: &mut ClientState,
+    node: &mut dyn Node,
+    now: Now,
+    reply: &mut dyn ReplySink,
+) -> Outcome {
+    match answer(command, client, node, now, reply) {
+        Ok(()) => Outcome::Done,
+        Err(error) => {
+            reply.error(&error);
+            Outcome::Failed
+        }
+    }
+}
+
+fn answer(
+    command: &ConnectionCommand<'_>,
+    client: &mut ClientState,
+    node: &mut dyn Node,
+    now: Now,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
+    match *command {
+        ConnectionCommand::Ping { message } if client.is_only_subscriber() => {
+            reply.array(2);
+            reply.bulk(b"pong");
+            reply.bulk(message.unwrap_or_default());
+        }
+        ConnectionCommand::Ping { message: None } => reply.status("PONG"),
+        ConnectionCommand::Ping {
+            message: Some(message),
+        }
+        | ConnectionCommand::Echo { message } => reply.bulk(message),
+        ConnectionCommand::Quit => {
+            client.is_closing = true;
+            reply.ok();
+        }
+        ConnectionCommand::Hello {
+            version,
+            auth,
+            name,
+        } => {
+            if let Some((user, password)) = auth {
+                acl::authenticate(("HELLO", Some(user), password), client, node, now)?;
+            }
+            if !client.is_authenticated {
+                return Err(CommandError::HelloNeedsAuth);
+            }
+            client.apply_hello(version, name);
+            reply_hello(client, node.cluster().is_some(), reply);
+        }
+        ConnectionCommand::Auth { user, password } => {
+            acl::authenticate(("AUTH", user, password), client, node, now)?;
+            reply.ok();
+        }
+        // The caller ends the client's transaction.
+        ConnectionCommand::Reset => {
+            node.end_subscriptions(client);
+            let tracked = client.tracking.is_on;
+            client.reset();
+            node.note_monitor(client);
+            if tracked {
+                node.track(client);
+            }
+            acl::forget_user(client, node);
+            reply.status("RESET");
+        }
+        ConnectionCommand::Select { index } => {
+            client.database = node.config().databases.find(index, CommandId::Select)?;
+            reply.ok();
+        }
+        ConnectionCommand::Client(ref command) => {
+            answer_client(command, client, node, now, reply)?;
+        }
+        ConnectionCommand::Command(ref command) => reply_command(command, reply),
+        ConnectionCommand::ConfigGet { patterns } => config::get(patterns, node, reply),
+        ConnectionCommand::ConfigSet { pairs } => {
+            config::set(pairs, node)?;
+            reply.ok();
+        }
+        ConnectionCommand::ConfigResetStat => {
+            node.reset_stats();
+            reply.ok();
+        }
+        ConnectionCommand::HotKeysGet => hot_keys::get(node, reply),
+        ConnectionCommand::MemoryStats => info::reply_memory_stats(node, reply),
+        ConnectionCommand::Latency(command) => slow_log::answer_latency(command, node, reply),
+        ConnectionCommand::Slowlog(command) => slow_log::answer_slowlog(command, node, reply),
+        ConnectionCommand::Help(id) => {
+            if id == CommandId::ClusterHelp {
+                cluster::require(node)?;
+            }
+            reply_help(id, reply);
+        }
+        ConnectionCommand::Monitor => {
+            client.is_monitor = true;
+            node.note_monitor(client);
+            reply.ok();
+        }
+        ConnectionCommand::PubSub(ref command) => node.answer_pubsub(command, client, reply)?,
+        ConnectionCommand::Script(ref command) => node.answer_script(command, reply),
+        ConnectionCommand::Acl(ref command) => acl::answer(command, client, node, now, reply)?,
+        ConnectionCommand::Info { sections } => {
+            let snapshot = Snapshot {
+                facts: node.facts(),
+                config: node.config(),
+                stats: node.stats(),
+                cluster: node.cluster(),
+                now,
+            };
+            reply.verbatim(&render_info(sections, &snapshot));
+        }
+        ConnectionCommand::Time => reply_time(now, reply),
+        // The connection has already slept if it could. Inside MULTI a pause would delay other clients.
+        ConnectionCommand::Sleep { .. } => reply.ok(),
+        ConnectionCommand::Cluster(ref command) => {
+            cluster::answer(command, client, node, now, reply)?;
+        }
+        ConnectionCommand::ReadOnly => {
+            cluster::require(node)?;
+            if !client.is_cluster_client && client.lib_name.is_empty() {
+                client.first_release = FirstRelease::SaidReadOnly;
+            }
+            client.is_cluster_client = true;
+            client.is_readonly = true;
+            reply.ok();
+        }
+        ConnectionCommand::ReadWrite => {
+            cluster::require(node)?;
+            if client.first_release == FirstRelease::SaidReadOnly {
+                client.first_release = FirstRelease::Yes;
+            }
+            client.is_readonly = false;
+            reply.ok();
+        }
+        ConnectionCommand::Asking => {
+            cluster::require(node)?;
+            reply.ok();
+        }
+        // Answered at once, as inside MULTI. If the reply has to wait for replicas, the connection has waited
+        // before.
+        ConnectionCommand::Wait { .. } => reply.integer(client.replicas_acknowledged.into()),
+        // Commands of the transaction itself. A queued UNWATCH has nothing to do, since EXEC forgets all
+        // keys. The others are never queued, and these errors would be right in a queue.
+        ConnectionCommand::Unwatch => reply.ok(),
+        ConnectionCommand::Multi => return Err(CommandError::NestedMulti),
+        ConnectionCommand::Exec => return Err(CommandError::ExecWithoutMulti),
+        ConnectionCommand::Discard => return Err(CommandError::DiscardWithoutMulti),
+        ConnectionCommand::Watch { .. } => return Err(CommandError::WatchInsideMulti),
+    }
+    Ok(())
+}
+
+fn answer_client(
+    command: &ClientCommand<'_>,
+    client: &mut ClientState,
+    node: &mut dyn Node,
+    now: Now,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
+    match *command {
+        ClientCommand::Id => reply.integer(client.id.cast_signed()),
+        ClientCommand::SetName { name } => {
+            client.name = name.into();
+            reply.ok();
+        }
+        ClientCommand::GetName if client.name.is_empty() => reply.null(),
+        ClientCommand::GetName => reply.bulk(&client.name),
+        ClientCommand::SetInfo { attribute, value } => {
+            match attribute {
+                ClientAttribute::LibName => client.lib_name = value.into(),
+                ClientAttribute::LibVer => client.lib_version = value.into(),
+            }
+            reply.ok();
+        }
+        ClientCommand::Info => {
+            client.first_release = FirstRelease::No;
+            let mut line = String::new();
+            client.describe(now, &mut line);
+            reply.verbatim(&line);
+        }
+        ClientCommand::List { ids, kind } => {
+            let mut lines = String::new();
+            node.visit_clients(&mut |listed| {
+                let is_meant = kind.is_none_or(|kind| listed.is_a(kind));
+                if is_meant && (ids.is_empty() || listed.is_among(ids)) {
+                    listed.describe(now, &mut lines);
+                }
+            });
+            reply.verbatim(&lines);
+        }
+        ClientCommand::NoEvict { on } => {
+            client.is_no_evict = on;
+            reply.ok();
+        }
+        ClientCommand::NoTouch { on } => {
+            client.is_no_touch = on;
+            reply.ok();
+        }
+        ClientCommand::Kill(ref filter) => return kill(filter, client, node, reply),
+        ClientCommand::Pause { ms, only_writes } => {
+            node.pause_clients(Some((Time(now.time.0.saturating_add(ms)), only_writes)));
+            reply.ok();
+        }
+        ClientCommand::Unpause => {
+            node.pause_clients(None);
+            reply.ok();
+        }
+        ClientCommand::Caching { mode } => {
+            tracking::choose(mode, client)?;
+            reply.ok();
+        }
+        ClientCommand::GetRedir => reply.integer(client.tracking.target()),
+        ClientCommand::Tracking { mode, options } => {
+            tracking::set(mode, options, client, node)?;
+            reply.ok();
+        }
+        ClientCommand::TrackingInfo => tracking::describe(&client.tracking, reply),
+    }
+    Ok(())
+}
+
+/// CLIENT KILL. A client that kills itself gets the reply first.
+fn kill(
+    filter: &ClientFilter<'_>,
+    client: &mut ClientState,
+    node: &mut dyn Node,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
+    if let Some(name) = filter.user.filter(|name| node.users().get(name).is_none()) {
+        return Err(CommandError::acl("No such user '", name, b"'"));
+    }
+    let own = client.id;
+    let is_meant = |one: &ClientState| {
+        let is_own = one.id == own;
+        one.matches(filter) && !(is_own && filter.skips_me)
+    };
+    let others = node.kill_clients(&|one| one.id != own && is_meant(one));
+    let count = others + usize::from(is_meant(client));
+    client.is_closing |= is_meant(client);
+    match filter.is_one {
+        true if count == 0 => return Err(CommandError::NoSuchClient),
+        true => reply.ok(),
+        false => reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
+    }
+    Ok(())
+}
+
+fn reply_hello(client: &ClientState, is_cluster: bool, reply: &mut dyn ReplySink) {
+    reply.map(7);
+    reply_text_pair("server", "redis", reply);
+    reply_text_pair("version", REDIS_VERSION, reply);
+    reply.bulk(b"proto");
+    reply.integer(match client.version() {
+        RespVersion::Resp2 => 2,
+        RespVersion::Resp3 => 3,
+    });
+    reply.bulk(b"id");
+    reply.integer(client.id.cast_signed());
+    reply_text_pair("mode", info::mode(is_cluster), reply);
+    let role = match client.endpoint {
+        Endpoint::Primary => "master",
+        Endpoint::Replica => "replica",
+    };
+    reply_text_pair("role", role, reply);
+    reply.bulk(b"modules");
+    reply.array(0);
+}
+
+fn reply_text_pair(name: &str, value: &str, reply: &mut dyn ReplySink) {
+    reply.bulk(name.as_bytes());
+    reply.bulk(value.as_bytes());
+}
+
+/// Seconds and microseconds; the latter are multiples of a thousand, since the clock counts milliseconds.
+fn reply_time(now: Now, reply: &mut dyn ReplySink) {
+    let seconds = now.unix_ms.div_euclid(1_000);
+    let microseconds = now.unix_ms.rem_euclid(1_000) * 1_000;
+    reply.array(2);
+    reply.bulk(itoa::Buffer::new().format(seconds).as_bytes());
+    reply.bulk(itoa::Buffer::new().format(microseconds).as_bytes());
+}

@@ -1,0 +1,54 @@
+//! The cluster's part of the configuration.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use fulmar_cluster::{FormatLevel, Zone};
+
+use crate::control::names::Endpoint;
+
+/// What a node does without a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Minority {
+    /// It serves the ranges that it has, and takes over those of missing nodes: for a cache any answer is
+    /// better than none.
+    Serve,
+    /// It serves reads of the ranges that it has, and refuses writes.
+    Refuse,
+}
+
+/// The configuration of a node in a cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterConfig {
+    /// Port of the protocol between nodes, for TCP and UDP; 0 lets the kernel choose.
+    pub port: u16,
+    /// The host name or address at which clients and other nodes reach this node.
+    pub announce_host: String,
+    /// The RESP port that clients are given; `None`: the one on which it listens.
+    pub announce_port: Option<u16>,
+    /// Port for cluster clients; `None`: [`CLIENT_PORT_OFFSET`](fulmar_cluster::membership::CLIENT_PORT_OFFSET) above
+    /// RESP if that is free and `announce_port` is not given, 0: none.
+    pub client_port: Option<u16>,
+    /// The cluster addresses of nodes to join; none: this node founds a cluster.
+    pub join: Vec<Endpoint>,
+    /// The number of nodes that must be present before the first of `join` founds the cluster.
+    pub bootstrap_expect: Option<u16>,
+    /// Replicas of each range, beside its primary. The founder's value applies to the cluster.
+    pub replicas: u8,
+    /// Nodes in one zone may fail together.
+    pub zone: Zone,
+    /// Its share of the ranges, relative to that of other nodes.
+    pub weight: u16,
+    /// The directory with its identity and votes.
+    pub directory: PathBuf,
+    /// What to do without a quorum.
+    pub minority: Minority,
+    /// How long to wait for a node to come back before its copies are replaced.
+    pub rebuild_delay: Duration,
+    /// How long a drain waits for other nodes to take this one's ranges.
+    pub drain_timeout: Duration,
+    /// The highest format level to which the cluster may rise.
+    pub format_level: FormatLevel,
+    /// The secret that all nodes of the cluster share.
+    pub secret: Vec<u8>,
+}

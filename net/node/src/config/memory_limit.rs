@@ -1,0 +1,82 @@
+//! The memory limit of all shards together, and how far it can change while the server runs.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use fulmar_cluster::replication::Limits;
+use fulmar_engine::ARENA_BYTES_MAX;
+
+use super::{Config, SHARD_BYTES_MIN};
+use crate::host::Machine;
+
+/// The memory limit. The first core applies a change at its next tick.
+pub(crate) struct MemoryLimit {
+    bytes: AtomicU64,
+    least: u64,
+    most: u64,
+    shards: u16,
+}
+
+impl MemoryLimit {
+    pub(crate) fn new(config: &Config, machine: &dyn Machine) -> Self {
+        let (bytes, shards) = (config.memory_bytes_max, u64::from(config.shards));
+        // The size of the replication logs does not change with the limit.
+        let log_bytes = match &config.cluster {
+            Some(_) => replication_limits(config).log_bytes_max as u64,
+            None => 0,
+        };
+        Self {
+            bytes: AtomicU64::new(bytes),
+            least: bytes.min(shards * (SHARD_BYTES_MIN + log_bytes)),
+            most: bytes.max(
+                machine
+                    .memory_bytes()
+                    .min(shards * shard_bytes_max(config, machine)),
+            ),
+            shards: config.shards,
+        }
+    }
+
+    /// The current limit, which the shards may not have applied yet.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set(&self, bytes: u64) {
+        self.bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Why the limit can't be `bytes`; `None` if it can.
+    pub(crate) fn refusal(&self, bytes: u64) -> Option<String> {
+        let Self {
+            least,
+            most,
+            shards,
+            ..
+        } = self;
+        if bytes < *least {
+            return Some(format!(
+                "argument must be at least {least}, for {shards} shards"
+            ));
+        }
+        (bytes > *most).then(|| {
+            format!(
+                "argument must be at most {most}, for which there was address space at the start"
+            )
+        })
+    }
+}
+
+/// The most memory that a shard can ever have. Address space for it is reserved at the start.
+pub(crate) fn shard_bytes_max(config: &Config, machine: &dyn Machine) -> u64 {
+    let bytes = match machine.is_address_space_scarce() {
+        true => config.memory_bytes_max / u64::from(config.shards),
+        false => config.memory_bytes_max.max(machine.memory_bytes()),
+    };
+    bytes.min(ARENA_BYTES_MAX as u64)
+}
+
+/// The limits of a shard's replication.
+pub(crate) fn replication_limits(config: &Config) -> Limits {
+    let bytes = config.memory_bytes_max / u64::from(config.shards);
+    Limits::for_memory(usize::try_from(bytes).unwrap_or(usize::MAX))
+}

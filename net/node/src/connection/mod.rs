@@ -1,0 +1,764 @@
+//! One connection: its socket, unparsed input, unsent output, and session.
+//!
+//! The core calls [`receive`](Connection::receive) with new bytes, and [`serve`](Connection::serve) when the
+//! connection may be able to continue for another reason. The result of both says what to do next. Once
+//! `is_over` is true, the core shuts the socket down, waits for the last completions, and calls
+//! [`close`](Connection::close).
+
+mod encrypted;
+mod long_values;
+pub(crate) mod output;
+pub(crate) mod pool;
+pub(crate) mod replies;
+pub(crate) mod service;
+pub(crate) mod tls;
+
+use fulmar_engine::Time;
+use fulmar_protocol::node::{Encoder as NodeEncoder, Goodbye};
+use fulmar_protocol::resp::{Token, next_token};
+use fulmar_protocol::{ReplySink, http};
+use fulmar_shard::{Leased, Now};
+
+pub(crate) use self::encrypted::Encryption;
+use self::output::{OUTPUT_BYTES_MAX, Output, ReplyId};
+use self::pool::Pool;
+use self::replies::Replies;
+use self::service::Service;
+use crate::forward::forwards::{Failure, Redirection, Reply};
+use crate::host::{ConnectionId, Descriptor, Socket};
+use crate::session::{Served, Session, Stop};
+use crate::shards::dispatch::{Dispatcher, Origin, with_sink};
+use crate::shards::message::ReplyForm;
+use long_values::LongValues;
+
+/// Receiving stops at this much unparsed input, unless a frame of another node is longer.
+const INPUT_BYTES_MAX: usize = 64 * 1_024;
+
+/// Why a new client is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    TooMany,
+    /// It is on another machine, in protected mode.
+    Protected,
+}
+
+impl Refusal {
+    const fn text(self, service: Service) -> &'static [u8] {
+        match (self, service) {
+            (Self::TooMany, Service::Http) => {
+                b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+            }
+            (Self::TooMany, _) => b"-ERR max number of clients reached\r\n",
+            (Self::Protected, Service::Http) => {
+                b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+            }
+            (Self::Protected, _) => {
+                b"-DENIED protected mode is on and there is no password, so only clients of the server's own machine \
+                  are accepted. Set one there with CONFIG SET requirepass, or allow all with CONFIG SET protected-mode no\r\n"
+            }
+        }
+    }
+}
+
+/// What the core has to do for a connection next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// Nothing: the connection waits for input, another core's reply, or room for replies.
+    Idle,
+    /// Serve it again in the next turn.
+    Again,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// It accepts no more commands, and closes when all replies are sent.
+    Finishing,
+    /// It closes at once.
+    Aborted,
+}
+
+/// Replies that are being sent.
+#[derive(Clone, Copy, Debug)]
+struct Sending {
+    length: usize,
+    sent: usize,
+    /// The memory of the replies outside of the shards.
+    buffer_bytes: usize,
+}
+
+/// The state of a connection.
+pub(crate) struct Connection {
+    id: ConnectionId,
+    socket: Box<dyn Socket>,
+    fd: Descriptor,
+    service: Service,
+    encryption: Encryption,
+    session: Session,
+    /// Received bytes. Those from `input_start` on are not parsed yet.
+    input: Vec<u8>,
+    input_start: usize,
+    long_values: LongValues,
+    /// Replies that are not sent yet.
+    pub(crate) output: Output,
+    sending: Option<Sending>,
+    phase: Phase,
+    is_shut_down: bool,
+    accounted_bytes: usize,
+    /// The client has read some replies since the last tick.
+    has_taken: bool,
+    /// Since when the client has left more messages unread than the soft limit allows.
+    too_much_since: Option<Time>,
+    /// The client sends commands and does not read the replies. It may do so once it has sent all, so its
+    /// input is still accepted.
+    writes_first: bool,
+    /// It is in the core's list of slow readers.
+    pub(crate) is_watched: bool,
+    /// It continues at the next tick.
+    waits_for_tick: bool,
+    /// A receive is in flight.
+    pub(crate) receiving: bool,
+    /// The receive ends after its first bytes.
+    pub(crate) receives_once: bool,
+    /// The receive is being cancelled.
+    pub(crate) cancelling: bool,
+    /// The index of the core to which it is moving.
+    pub(crate) moves_to: Option<usize>,
+    /// The other end has closed its sending side.
+    pub(crate) has_remote_closed: bool,
+    /// It is in the core's list of connections with work left.
+    pub(crate) is_queued: bool,
+    /// It is in the core's list of connections with replies to send.
+    pub(crate) is_sendable: bool,
+}
+
+impl Connection {
+    pub(crate) fn new(
+        id: ConnectionId,
+        socket: Box<dyn Socket>,
+        service: Service,
+        encryption: Encryption,
+        dispatcher: &Dispatcher<'_>,
+    ) -> Self {
+        let mut session = Session::new(service, &*socket, dispatcher);
+        if matches!(encryption, Encryption::Tls { .. }) {
+            session.note_encrypted();
+        }
+        session.note_place(id, dispatcher);
+        Self {
+            id,
+            service,
+            encryption,
+            session,
+            fd: socket.descriptor(),
+            socket,
+            input: Vec::new(),
+            input_start: 0,
+            long_values: LongValues::default(),
+            output: Output::default(),
+            sending: None,
+            phase: Phase::Open,
+            is_shut_down: false,
+            accounted_bytes: 0,
+            has_taken: false,
+            too_much_since: None,
+            writes_first: false,
+            is_watched: false,
+            waits_for_tick: false,
+            receiving: false,
+            receives_once: false,
+            cancelling: false,
+            moves_to: None,
+            has_remote_closed: false,
+            is_queued: false,
+            is_sendable: false,
+        }
+    }
+
+    /// Tells a client why it is refused, if the socket has room for it. A client that expects TLS is told
+    /// nothing.
+    pub(crate) fn refuse(socket: &dyn Socket, service: Service, refusal: Refusal) {
+        socket.send_now(refusal.text(service));
+    }
+
+    /// The same for a client that was accepted first.
+    pub(crate) fn turn_away(&mut self) {
+        Self::refuse(&*self.socket, self.service, Refusal::TooMany);
+        self.abort();
+    }
+
+    pub(crate) fn service(&self) -> Service {
+        self.service
+    }
+
+    pub(crate) fn fd(&self) -> Descriptor {
+        self.fd
+    }
+
+    // --- input ---
+
+    /// Handles new bytes from the socket.
+    #[inline]
+    pub(crate) fn receive(
+        &mut self,
+        received: &[u8],
+        dispatcher: &mut Dispatcher<'_>,
+        pool: &mut Pool,
+    ) -> Progress {
+        match self.encryption.is_none() {
+            true => self.receive_plain(received, dispatcher, pool),
+            false => self.receive_encrypted(received, dispatcher, pool),
+        }
+    }
+
+    /// Parses bytes in place, unless older ones are waiting.
+    #[inline]
+    fn receive_plain(
+        &mut self,
+        received: &[u8],
+        dispatcher: &mut Dispatcher<'_>,
+        pool: &mut Pool,
+    ) -> Progress {
+        if let Some(nodes) = dispatcher.nodes_mut().filter(|_| self.input.is_empty()) {
+            nodes.note_fresh_input(self.id);
+        }
+        let waits = self.is_full() || self.output.is_between_epochs(dispatcher.epoch());
+        if !self.input.is_empty() || waits || self.phase != Phase::Open {
+            self.keep(received, pool);
+            if self.writes_first {
+                self.limit_buffers(dispatcher);
+            }
+            return self.serve(dispatcher, pool);
+        }
+        let served = self.run_session(received, dispatcher, pool);
+        self.keep(&received[served.consumed..], pool);
+        if self.encryption.is_none() {
+            self.note_received(received.len());
+        }
+        self.account(dispatcher);
+        self.follow(served.stop)
+    }
+
+    /// Continues with the input that is there.
+    pub(crate) fn serve(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> Progress {
+        if self.phase != Phase::Open {
+            self.drop_input(pool);
+            return Progress::Idle;
+        }
+        if self.is_postponed() {
+            return self.receive_encrypted(&[], dispatcher, pool);
+        }
+        if matches!(self.encryption, Encryption::Undecided) {
+            self.follow(Stop::NeedInput);
+            return Progress::Idle;
+        }
+        if self.is_full() || self.output.is_between_epochs(dispatcher.epoch()) {
+            return Progress::Idle;
+        }
+        // The rest is an incomplete frame, but a command before it may be able to continue.
+        let is_half = self.unparsed_bytes() < self.session.needed_bytes();
+        if is_half
+            && !self.has_remote_closed
+            && self.wakes_at().is_none()
+            && !self.session.has_pending()
+        {
+            self.account(dispatcher);
+            return Progress::Idle;
+        }
+        self.output.set_more_bytes(self.more_bytes());
+        let mut input = std::mem::take(&mut self.input);
+        let served = self.run_session(&input[self.input_start..], dispatcher, pool);
+        self.output.set_more_bytes(0);
+        self.input_start += served.consumed;
+        // The rest is moved to the front only if it is the smaller part, so each byte is rarely moved.
+        if self.input_start * 2 >= input.len() {
+            input.drain(..self.input_start);
+            self.input_start = 0;
+        }
+        if input.is_empty() {
+            pool.give(input);
+        } else {
+            self.input = input;
+        }
+        self.account(dispatcher);
+        self.follow(served.stop)
+    }
+
+    fn run_session(
+        &mut self,
+        input: &[u8],
+        dispatcher: &mut Dispatcher<'_>,
+        pool: &mut Pool,
+    ) -> Served {
+        self.output.lend(pool);
+        let served = self
+            .session
+            .serve(self.id, input, &mut self.output, dispatcher);
+        self.output.give_back_unused(pool);
+        served
+    }
+
+    fn follow(&mut self, stop: Stop) -> Progress {
+        match stop {
+            Stop::Again => return Progress::Again,
+            Stop::Wait => {}
+            Stop::Later => self.waits_for_tick = true,
+            Stop::Close => self.phase = Phase::Finishing,
+            Stop::NeedInput if self.has_remote_closed => self.phase = Phase::Finishing,
+            Stop::NeedInput => {}
+        }
+        Progress::Idle
+    }
+
+    fn keep(&mut self, bytes: &[u8], pool: &mut Pool) {
+        if bytes.is_empty() || self.phase != Phase::Open {
+            return;
+        }
+        if self.input.capacity() == 0 {
+            self.input = pool.take();
+        }
+        self.input.extend_from_slice(bytes);
+    }
+
+    fn unparsed_bytes(&self) -> usize {
+        self.input.len() - self.input_start
+    }
+
+    fn drop_input(&mut self, pool: &mut Pool) {
+        self.input_start = 0;
+        pool.give(std::mem::take(&mut self.input));
+    }
+
+    /// Whether a receive should be in flight.
+    pub(crate) fn wants_input(&self) -> bool {
+        let bytes_max = self.session.needed_bytes().max(INPUT_BYTES_MAX);
+        let has_room = self.unparsed_bytes() < bytes_max || self.writes_first;
+        self.phase == Phase::Open && !self.has_remote_closed && has_room && self.moves_to.is_none()
+    }
+
+    // --- from core to core ---
+
+    /// Whether it can move to another core once it has no work in progress. Slow readers stay.
+    pub(crate) fn may_move(&self) -> bool {
+        self.phase == Phase::Open && !self.has_remote_closed && !self.is_watched
+    }
+
+    /// Whether it has no work in progress, so that another core can continue with it.
+    pub(crate) fn is_quiet(&self) -> bool {
+        let is_listed = self.is_queued || self.is_sendable || self.is_watched;
+        let is_sent = self.output.is_empty() && !self.is_sending();
+        let is_received = !self.receiving && !self.cancelling;
+        let is_quiet = self.encryption.is_quiet() && !self.session.has_pending();
+        self.may_move() && !is_listed && is_sent && is_received && is_quiet
+    }
+
+    /// Removes its memory from the account of the core that it leaves.
+    pub(crate) fn leave_core(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        dispatcher
+            .memory
+            .account(std::mem::take(&mut self.accounted_bytes), 0);
+        self.moves_to = None;
+    }
+
+    /// Continues on another core, with this id.
+    pub(crate) fn join_core(&mut self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
+        self.id = id;
+        self.session.note_place(id, dispatcher);
+        self.account(dispatcher);
+    }
+
+    // --- output ---
+
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        let sending = self
+            .sending
+            .map_or(0, |sending| sending.length - sending.sent);
+        self.output.bytes() + sending
+    }
+
+    fn is_full(&self) -> bool {
+        self.unsent_bytes() >= OUTPUT_BYTES_MAX + self.more_bytes() || self.output.is_delayed()
+    }
+
+    /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
+    /// would be, and executed otherwise. So the memory for it is at most twice the minimum.
+    fn more_bytes(&self) -> usize {
+        if self.writes_first {
+            self.unparsed_bytes()
+        } else {
+            0
+        }
+    }
+
+    /// Whether a client has so many unread replies that its commands have to wait.
+    pub(crate) fn is_slow_reader(&self) -> bool {
+        self.service.is_for_clients() && self.unsent_bytes() >= OUTPUT_BYTES_MAX
+    }
+
+    /// Whether it must be served at the next tick.
+    #[inline]
+    pub(crate) fn wants_tick(&self) -> bool {
+        self.waits_for_tick || self.too_much_since.is_some() || self.is_slow_reader()
+    }
+
+    /// Checks whether a slow reader has read something since the last tick. If not, it may be sending a long
+    /// pipeline before it reads anything. If the server waited for it, neither side would ever continue.
+    pub(crate) fn check_slow_reader(&mut self) {
+        self.waits_for_tick = false;
+        let has_taken = std::mem::take(&mut self.has_taken);
+        self.writes_first = !has_taken && self.is_slow_reader();
+    }
+
+    /// Disconnects a client that sends first if too much memory is used for it, or for all clients of this
+    /// core.
+    fn limit_buffers(&mut self, dispatcher: &Dispatcher<'_>) {
+        let (commands, replies) = (self.unparsed_bytes(), self.unsent_bytes());
+        let most = dispatcher.process().config.client_buffer_bytes_max;
+        let reason = if commands + replies > most {
+            format!("more than the client-output-buffer-limit of {most}")
+        } else if dispatcher.memory.are_connections_large() {
+            "while all clients of its core hold half of a shard's memory".to_owned()
+        } else {
+            return;
+        };
+        tracing::warn!(
+            client = %self.socket.address(),
+            "disconnected: the client has sent {commands} bytes of commands and has not read {replies} bytes of \
+             replies, {reason}"
+        );
+        self.abort();
+    }
+
+    /// Appends messages from other connections to the output. A client that reads too few of them is
+    /// disconnected.
+    pub(crate) fn take_pushes(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
+        if self.phase != Phase::Open {
+            return;
+        }
+        if self.unsent_bytes() == 0 {
+            self.output.forget_pushed();
+        }
+        // This comes first, or one long message would be copied for any number of subscribers.
+        self.limit_pushes(dispatcher);
+        if self.phase == Phase::Open {
+            self.output.lend(pool);
+            self.session.take_pushes(&mut self.output);
+            self.output.give_back_unused(pool);
+            self.account(dispatcher);
+        }
+    }
+
+    /// Disconnects a client that has too many unread messages. Less is allowed while all clients of this core
+    /// use much memory.
+    pub(crate) fn limit_pushes(&mut self, dispatcher: &Dispatcher<'_>) {
+        let Some(mailbox) = self.session.mailbox() else {
+            return;
+        };
+        let pushes = &dispatcher.process().pushes;
+        // Long replies have other limits.
+        let unread = self.unsent_bytes().min(self.output.pushed_bytes()) + mailbox.bytes();
+        let (hard, soft) = pushes.bytes_max();
+        let now = dispatcher.now().time;
+        self.too_much_since = (unread > soft).then(|| self.too_much_since.unwrap_or(now));
+        let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
+        let reason = if mailbox.is_overfull() || unread > hard {
+            format!("more than {hard}")
+        } else if self.too_much_since.is_some_and(is_late) {
+            format!("more than {soft} for too long")
+        } else if unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_connections_large() {
+            "while all clients of its core hold half of a shard's memory".to_owned()
+        } else {
+            return;
+        };
+        tracing::warn!(
+            client = %self.socket.address(),
+            "disconnected: the client has not read {unread} bytes of messages, {reason} (client-output-buffer-limit \
+             pubsub)"
+        );
+        self.abort();
+    }
+
+    pub(crate) fn is_sending(&self) -> bool {
+        self.sending.is_some()
+    }
+
+    pub(crate) fn start_sending(&mut self, replies: &Replies) {
+        debug_assert!(self.sending.is_none());
+        self.sending = Some(Sending {
+            length: replies.len(),
+            sent: 0,
+            buffer_bytes: replies.bytes.capacity(),
+        });
+    }
+
+    /// Notes that `count` more bytes were sent; returns where to continue if there are more.
+    pub(crate) fn sent_part(&mut self, count: usize) -> Option<usize> {
+        self.has_taken |= count > 0;
+        let sending = self.sending.as_mut()?;
+        sending.sent += count;
+        if sending.sent < sending.length {
+            return Some(sending.sent);
+        }
+        self.sending = None;
+        None
+    }
+
+    /// Notes that no send is in flight any more, whether it succeeded or not.
+    pub(crate) fn sent_all(&mut self) {
+        self.sending = None;
+    }
+
+    /// Sends what a connection to another node begins with.
+    pub(crate) fn greet(&mut self, dispatcher: &Dispatcher<'_>) {
+        self.session.greet(&mut self.output, dispatcher);
+    }
+
+    /// Closes the connection if its client's user was deleted.
+    pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) {
+        if !self.session.renew_user(dispatcher) {
+            self.abort();
+        }
+    }
+
+    /// Whether the node that has connected has been silent for too long.
+    pub(crate) fn is_overdue(&self, now: Now) -> bool {
+        self.session.is_overdue(now)
+    }
+
+    /// Whether the other end is authenticated, if it is a node that has connected.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.session.is_authenticated()
+    }
+
+    /// How many bytes the other node's kernel has acknowledged; `None` if nothing is in flight.
+    pub(crate) fn acknowledged_bytes(&self) -> Option<u64> {
+        self.socket.acknowledged_bytes()
+    }
+
+    /// Sends a ping to the other node.
+    pub(crate) fn ping(&mut self, now: Now) {
+        self.session.ping(&mut self.output, now);
+    }
+
+    /// Sends a goodbye to the other node, and closes when that is sent.
+    pub(crate) fn leave(&mut self, reason: Goodbye) {
+        self.session.say_goodbye(reason, &mut self.output);
+        self.phase = Phase::Finishing;
+    }
+
+    /// Takes frames to send, unless others are being sent. Returns how many bytes are being sent then.
+    pub(crate) fn take_frames(&mut self, frames: &mut Vec<u8>) -> usize {
+        if !self.is_sending() {
+            let out = self.output.writer();
+            if out.is_empty() {
+                std::mem::swap(out, frames);
+            } else {
+                out.append(frames);
+            }
+        }
+        self.unsent_bytes()
+    }
+
+    /// Fills in a reply from another node, or its error.
+    pub(crate) fn fill_from_node(
+        &mut self,
+        reply_id: ReplyId,
+        form: ReplyForm,
+        reply: Result<Vec<u8>, Failure>,
+    ) -> Progress {
+        let mut replies = Replies::default();
+        translate(reply, form, &mut replies);
+        // It contains no leases of this node.
+        let _ = self.output.fill(reply_id, &replies.bytes, Vec::new());
+        self.resume_after_reply()
+    }
+
+    /// Fills in a reply to a command that was executed here after all; returns leases that are not needed any
+    /// more.
+    pub(crate) fn fill_from_shards(
+        &mut self,
+        reply_id: ReplyId,
+        mut replies: Replies,
+    ) -> impl Iterator<Item = Leased> + use<> {
+        let values = replies.take_values(&(0..usize::MAX));
+        let filled = self.output.fill(reply_id, &replies.bytes, values);
+        let unwanted = filled.err().unwrap_or_default();
+        unwanted.into_iter().map(|segment| segment.leased)
+    }
+
+    /// How its client is redirected; `None` if its commands are forwarded.
+    pub(crate) fn redirection(&self) -> Option<Redirection> {
+        match &self.session {
+            Session::Resp(session) => session.redirection(),
+            _ => None,
+        }
+    }
+
+    /// Records the time that a long script took.
+    pub(crate) fn note_time(&self, origin: &Origin, us: u64, dispatcher: &Dispatcher<'_>) {
+        if let Session::Resp(session) = &self.session {
+            origin.args.with_argv(|argv| {
+                session.note_time(origin.id, || argv.args.to_vec(), us, dispatcher);
+            });
+        }
+    }
+
+    /// Handles the reply to one part of a command that several nodes execute.
+    pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) -> Progress {
+        self.session.fill_part(part, reply);
+        self.resume_after_reply()
+    }
+
+    /// Continues because there is room for replies again.
+    pub(crate) fn resume_after_send(&mut self) -> Progress {
+        let has_room = self.unsent_bytes() < OUTPUT_BYTES_MAX / 2 && !self.output.is_delayed();
+        self.resume(has_room)
+    }
+
+    /// Continues because another core's reply has come.
+    pub(crate) fn resume_after_reply(&mut self) -> Progress {
+        let has_room = !self.is_full();
+        self.resume(has_room)
+    }
+
+    fn resume(&mut self, has_room: bool) -> Progress {
+        let has_work =
+            !self.input.is_empty() || self.session.has_pending() || self.has_remote_closed;
+        let goes_on = has_work && has_room && self.phase == Phase::Open;
+        if goes_on {
+            Progress::Again
+        } else {
+            Progress::Idle
+        }
+    }
+
+    // --- the end ---
+
+    /// The last time that the client sent or read something, if the idle timeout applies to it.
+    pub(crate) fn last_active(&self) -> Option<Time> {
+        self.session.last_active()
+    }
+
+    /// Whether the client has not authenticated itself for this long.
+    pub(crate) fn is_unproven_for(&self, ms: u64, now: Time) -> bool {
+        self.session.is_unproven_for(ms, now)
+    }
+
+    /// Whether the client has not sent a command yet.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.session.is_silent()
+    }
+
+    /// Notes that the client has read something.
+    pub(crate) fn note_active(&self, now: Now) {
+        self.session.note_active(now);
+    }
+
+    /// The time at which it must be served without an event; `None` unless it waits for acknowledgements.
+    pub(crate) fn wakes_at(&self) -> Option<fulmar_cluster::Time> {
+        self.session.wakes_at()
+    }
+
+    /// Accepts no more input, and closes when all received commands are answered.
+    pub(crate) fn finish(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> Progress {
+        self.session
+            .say_goodbye(Goodbye::Stopping, &mut self.output);
+        self.has_remote_closed = true;
+        self.serve(dispatcher, pool)
+    }
+
+    /// Closes it without sending the rest.
+    pub(crate) fn abort(&mut self) {
+        self.phase = Phase::Aborted;
+    }
+
+    /// The same, and bytes that the kernel has not sent yet are dropped.
+    pub(crate) fn abort_unsent(&mut self) {
+        self.socket.drop_unsent_at_close();
+        self.abort();
+    }
+
+    /// Whether it closes as soon as all replies are sent.
+    pub(crate) fn is_finishing(&self) -> bool {
+        self.phase == Phase::Finishing
+    }
+
+    /// Whether it must be shut down and removed.
+    pub(crate) fn is_over(&self) -> bool {
+        match self.phase {
+            Phase::Open => false,
+            Phase::Finishing => {
+                self.output.is_empty() && self.sending.is_none() && !self.has_output()
+            }
+            Phase::Aborted => true,
+        }
+    }
+
+    /// Whether the kernel, another core or another node still works for it. A client stays in CLIENT LIST until
+    /// then, so that it can tell when its last commands can't be executed any more.
+    pub(crate) fn has_work_in_flight(&self) -> bool {
+        let has_commands = self.service.is_for_clients() && self.output.pending_count() > 0;
+        let has_parts = matches!(&self.session, Session::Resp(one) if one.has_parts_in_flight());
+        self.receiving || self.is_sending() || has_commands || has_parts
+    }
+
+    /// Makes its operations in flight complete.
+    pub(crate) fn shut_down(&mut self) {
+        if !self.is_shut_down {
+            self.is_shut_down = true;
+            self.socket.shut_down();
+        }
+    }
+
+    /// Releases all its resources and closes the socket.
+    pub(crate) fn close(mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
+        self.session.close(self.id, dispatcher);
+        dispatcher.memory.account(self.accounted_bytes, 0);
+        self.drop_input(pool);
+        dispatcher
+            .cleanups
+            .release(self.output.discard(pool).into_iter());
+    }
+
+    /// Reports its memory to the dispatcher, including bytes that are being sent.
+    pub(crate) fn account(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        let heap_bytes = self.input.capacity()
+            + self.output.capacity_bytes()
+            + self.sending.map_or(0, |sending| sending.buffer_bytes)
+            + self.encryption.buffered_bytes()
+            + self.session.buffered_bytes();
+        if heap_bytes != self.accounted_bytes {
+            self.session
+                .note_buffered(self.input.len(), self.output.capacity_bytes());
+            dispatcher.memory.account(self.accounted_bytes, heap_bytes);
+            self.accounted_bytes = heap_bytes;
+        }
+    }
+}
+
+/// Converts another node's reply to the form that the client expects.
+fn translate(reply: Result<Vec<u8>, Failure>, form: ReplyForm, replies: &mut Replies) {
+    match (reply, form) {
+        (Ok(bytes), ReplyForm::Resp(_)) => replies.bytes = bytes,
+        (Ok(bytes), ReplyForm::Node { request, .. }) => {
+            NodeEncoder::new(&mut replies.bytes).whole_reply(request, &bytes);
+        }
+        (Ok(bytes), ReplyForm::Http(form)) => {
+            let mut encoder = http::Encoder::new(form, &mut replies.bytes);
+            match next_token(&mut bytes.as_slice()) {
+                Some(Token::Status(_)) => encoder.ok(),
+                Some(Token::Integer(number)) => encoder.integer(number),
+                Some(Token::Bulk(value)) => encoder.bulk(value),
+                Some(Token::Null) => encoder.null(),
+                Some(Token::Error(text)) => {
+                    let text = String::from_utf8_lossy(text);
+                    encoder.refuse(http::Status::ServiceUnavailable, &text);
+                }
+                _ => encoder.error(&Failure::Unknown.into()),
+            }
+        }
+        (Err(failure), form) => {
+            with_sink(form, replies, |sink| sink.error(&failure.into()));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The kinds of connections.
+
+use crate::link::links::LinkName;
+
+/// What a listening socket is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// RESP for any client.
+    Resp,
+    /// RESP for clients that know the cluster's map.
+    ClusterClient,
+    /// RESP for reads of replicas.
+    Replica,
+    /// HTTP.
+    Http,
+    /// Other nodes.
+    Node,
+}
+
+impl From<Port> for Service {
+    fn from(port: Port) -> Self {
+        match port {
+            Port::Resp => Self::Resp,
+            Port::ClusterClient => Self::ClusterClient,
+            Port::Replica => Self::Replica,
+            Port::Http => Self::Http,
+            Port::Node => Self::InboundNode,
+        }
+    }
+}
+
+/// The protocol of a connection, and who uses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Service {
+    /// RESP for any client.
+    Resp,
+    /// RESP for clients that know the cluster's map.
+    ClusterClient,
+    /// RESP for an operator of a full server, with only commands about the server.
+    Operator,
+    /// RESP at the endpoint for reads of replicas.
+    Replica,
+    /// HTTP.
+    Http,
+    /// HTTP beyond the limit of clients, with only the node's own pages.
+    Pages,
+    /// Another node has connected to this one.
+    InboundNode,
+    /// This node has connected to another one.
+    OutboundNode(LinkName),
+    /// This node has connected to another one on behalf of a third.
+    Relay,
+}
+
+impl Service {
+    /// Whether such a port also accepts TLS, if there is a certificate.
+    pub(crate) fn understands_tls(self) -> bool {
+        matches!(
+            self,
+            Self::ClusterClient | Self::Replica | Self::InboundNode
+        )
+    }
+
+    /// Whether it is for clients, which are counted and may be refused.
+    pub(crate) fn is_for_clients(self) -> bool {
+        match self {
+            Self::Resp
+            | Self::ClusterClient
+            | Self::Operator
+            | Self::Replica
+            | Self::Http
+            | Self::Pages => true,
+            Self::InboundNode | Self::OutboundNode(_) | Self::Relay => false,
+        }
+    }
+}

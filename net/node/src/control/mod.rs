@@ -1,0 +1,441 @@
+//! The first core also runs the coordinator and the membership of its node, and does what these ask for.
+//!
+//! ```text
+//! datagrams, messages, disk, timer --> Coordinator, Membership --> events
+//!     events: datagrams, messages over links, states to persist, tasks on shards, a new view
+//! ```
+
+pub(crate) mod discovery;
+pub(crate) mod drain_report;
+mod founding;
+pub(crate) mod names;
+pub(crate) mod operator_requests;
+mod publish;
+mod readiness;
+pub(crate) mod remembered;
+pub(crate) mod seeds;
+pub(crate) mod state;
+mod tasks;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use fulmar_cluster::coordinator::{Coordinator, Event as CoordinatorEvent};
+use fulmar_cluster::datagram::{DatagramKind, open_datagram, seal_datagram};
+use fulmar_cluster::decision::Ballot;
+use fulmar_cluster::message::{Envelope, HandOver};
+use fulmar_cluster::replication::Unsaved;
+use fulmar_cluster::{ClusterId, Member, NodeId, Time, Topology};
+use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
+
+use self::discovery::Discovery;
+use self::founding::Founding;
+use self::operator_requests::{AdminRequest, AdminStatus};
+use self::readiness::WaitLog;
+use self::state::State;
+use crate::forward::forwards::LINGER_MS;
+use crate::host::{DatagramSocket, Descriptor, Disk};
+use crate::link::links::Remote;
+use crate::process::Process;
+use crate::process::cluster::{Serving, Shared};
+use crate::process::view::View;
+use crate::shards::dispatch::Dispatcher;
+use crate::users::exchange::UsersExchange;
+use publish::INFORM_MS_MAX;
+use tasks::{Task, Work};
+
+/// The most messages handled in a turn.
+const MESSAGES_PER_TURN: usize = 64;
+/// The longest time between two checks while something is happening, since the coordinator does not announce
+/// all its deadlines.
+const CHECK_MS: u64 = 25;
+/// The longest time while nothing is happening.
+const QUIET_CHECK_MS: u64 = 100;
+/// How long after its time limit a leaving node stops even if tasks are still waiting for tokens.
+const LEFT_LATE_MS: u64 = 1_000;
+
+const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTES_MAX);
+
+/// What a core must do after a turn of control.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Wanted {
+    /// Set a timer to this time.
+    pub(crate) timer: Option<Time>,
+    /// Wake all cores, since there are changes.
+    pub(crate) wake_all: bool,
+}
+
+/// The state of control on the first core.
+pub(crate) struct Control<'n> {
+    process: &'n Process,
+    shared: &'n Shared,
+    coordinator: Coordinator,
+    discovery: Discovery,
+    udp: Box<dyn DatagramSocket>,
+    disk: Box<dyn Disk>,
+    tasks: VecDeque<Task>,
+    installed: Option<Arc<Topology>>,
+    /// Set until there is a cluster.
+    founding: Option<Founding>,
+    /// The last published view, and when it was published.
+    published: Option<(Time, Arc<View>)>,
+    /// The members or the state of this node have changed since the last view.
+    is_view_old: bool,
+    /// There was input since the last turn.
+    has_input: bool,
+    /// When to check again without input, and when the earliest timer will fire, since timers can't be
+    /// cancelled.
+    check_at: Time,
+    timer_at: Option<Time>,
+    silent: Vec<NodeId>,
+    users_exchange: UsersExchange,
+    /// The last published status for operators.
+    admin_status: AdminStatus,
+    wait_log: WaitLog,
+    /// Since when this node has served nothing.
+    idle_since: Option<Time>,
+    /// The members know that this node has left.
+    has_left: bool,
+    wake_all: bool,
+    /// Ranges that are being handed over: their writes are paused, and their next primaries have not caught
+    /// up yet.
+    paused: Option<(Ballot, Vec<HandOver>)>,
+    /// When it began to leave the cluster.
+    leaving_since: Option<Time>,
+    /// When all its ranges had been handed over.
+    left_at: Option<Time>,
+    /// Some copies on this node are being filled.
+    has_learners: bool,
+    copies_checked_at: Time,
+    /// When a core noticed that the machine had slept; set until a quorum has answered since.
+    woken_at: Option<Time>,
+}
+
+/// The parts from which control is made.
+pub(crate) struct Parts {
+    pub(crate) coordinator: Coordinator,
+    pub(crate) discovery: Discovery,
+    pub(crate) udp: Box<dyn DatagramSocket>,
+    pub(crate) disk: Box<dyn Disk>,
+}
+
+impl<'n> Control<'n> {
+    pub(crate) fn new(process: &'n Process, shared: &'n Shared, parts: Parts) -> Self {
+        Self {
+            process,
+            shared,
+            coordinator: parts.coordinator,
+            discovery: parts.discovery,
+            udp: parts.udp,
+            disk: parts.disk,
+            tasks: VecDeque::new(),
+            installed: None,
+            founding: None,
+            published: None,
+            is_view_old: false,
+            has_input: true,
+            check_at: Time(0),
+            timer_at: None,
+            silent: Vec::new(),
+            users_exchange: UsersExchange::default(),
+            admin_status: AdminStatus::default(),
+            wait_log: WaitLog::default(),
+            idle_since: None,
+            has_left: false,
+            wake_all: false,
+            paused: None,
+            leaving_since: None,
+            left_at: None,
+            has_learners: false,
+            copies_checked_at: Time(0),
+            woken_at: None,
+        }
+    }
+
+    /// The socket for datagrams.
+    pub(crate) fn udp_fd(&self) -> Descriptor {
+        self.udp.descriptor()
+    }
+
+    /// Readable when a state has been written to the disk.
+    pub(crate) fn disk_fd(&self) -> Descriptor {
+        self.disk.event()
+    }
+
+    pub(crate) fn next_heartbeat(&self) -> Time {
+        self.coordinator.next_heartbeat()
+    }
+
+    // --- what happened ---
+
+    /// Handles a datagram, which may come from anyone.
+    pub(crate) fn handle_datagram(&mut self, bytes: &[u8], now: Time) {
+        match open_datagram(&self.shared.secret, bytes) {
+            Ok(datagram) if datagram.kind == DatagramKind::Heartbeat => {
+                // Most datagrams contain nothing new.
+                self.has_input |= self.coordinator.handle_datagram(now, datagram.payload);
+            }
+            // The membership counts damaged, forged and foreign datagrams.
+            _ if self.discovery.has_address() => {
+                self.discovery.membership.handle_datagram(bytes, now);
+                self.has_input = true;
+            }
+            _ => {}
+        }
+    }
+
+    /// The timer has fired.
+    pub(crate) fn timer_fired(&mut self, now: Time) {
+        // The time `now` was read before the timer fired.
+        self.timer_at.take_if(|at| *at <= now.plus_ms(1));
+    }
+
+    /// A state has been written to the disk.
+    pub(crate) fn handle_disk(&mut self, now: Time) {
+        self.has_input = true;
+        let done = self.disk.take_done();
+        if let Some(serial) = done.ticket {
+            self.coordinator.handle_persisted(now, serial);
+        }
+        if let Some(error) = done.error {
+            // Without the state on the disk, votes are not sent: for the others this node does not vote.
+            tracing::error!(%error, "cannot write the node's state; retrying");
+        }
+    }
+
+    // --- one turn ---
+
+    /// Does all work that is due. A busy core calls this in each turn.
+    pub(crate) fn turn(&mut self, now: Time, dispatcher: &mut Dispatcher<'n>) -> Wanted {
+        let is_idle = !self.has_input
+            && now < self.check_at
+            && self.tasks.is_empty()
+            && self.paused.is_none()
+            && !self.shared.has_messages();
+        if is_idle {
+            return Wanted::default();
+        }
+        self.has_input = false;
+        if self.shared.take_asleep() {
+            self.woken_at = Some(now);
+            self.coordinator.confirm(now);
+        }
+        for _ in 0..MESSAGES_PER_TURN {
+            let Some(message) = self.shared.take_message() else {
+                break;
+            };
+            if let Ok(envelope) = Envelope::decode(&message.bytes)
+                && envelope.from == message.from
+            {
+                self.coordinator.handle_message(now, envelope);
+            }
+        }
+        if now >= self.coordinator.next_deadline() {
+            self.coordinator.handle_timeout(now);
+        }
+        self.follow_membership(now);
+        self.follow_operators(now);
+        self.find_cluster(now);
+        self.follow_coordinator(dispatcher);
+        while self.do_tasks(now, dispatcher.now()) {
+            self.follow_coordinator(dispatcher);
+        }
+        self.check_copies(now);
+        self.follow_coordinator(dispatcher);
+        self.publish_state(now);
+        self.publish_status(now);
+        if let Some(topology) = &self.installed {
+            let who = (&**topology, self.shared.own, &*self.silent);
+            (self.users_exchange).turn(who, &self.process.access, now, dispatcher);
+        }
+        self.stop_if_left(now);
+        Wanted {
+            timer: self.next_timer(now),
+            wake_all: std::mem::take(&mut self.wake_all),
+        }
+    }
+
+    fn next_timer(&mut self, now: Time) -> Option<Time> {
+        let coordinator = self.coordinator.next_deadline();
+        let membership = self.discovery.membership.next_deadline();
+        let at = membership.map_or(coordinator, |at| at.min(coordinator));
+        let check_ms = if self.is_quiet(now) {
+            QUIET_CHECK_MS
+        } else {
+            CHECK_MS
+        };
+        self.check_at = at.clamp(now.plus_ms(1), now.plus_ms(check_ms));
+        let is_new = self.timer_at.is_none_or(|set| self.check_at < set);
+        is_new.then(|| *self.timer_at.insert(self.check_at))
+    }
+
+    fn is_quiet(&self, now: Time) -> bool {
+        let is_informed = |at: Time| now.ms_since(at) > INFORM_MS_MAX + CHECK_MS;
+        self.coordinator.is_quiet()
+            && !self.has_learners
+            && self.leaving_since.is_none()
+            && self.woken_at.is_none()
+            && self
+                .published
+                .as_ref()
+                .is_some_and(|&(at, _)| is_informed(at))
+    }
+
+    fn find_cluster(&mut self, now: Time) {
+        if self.coordinator.decided().is_some() {
+            self.founding = None;
+            return;
+        }
+        let config = &self.shared.config;
+        let founding = self.founding.get_or_insert_with(|| {
+            Founding::new(self.shared.own, config.join.len(), config.bootstrap_expect)
+        });
+        let met: Vec<NodeId> = self.coordinator.met(now).collect();
+        if founding.is_due(&self.shared.seeds.all(), &met, now) {
+            let random = self.process.host.random();
+            self.coordinator
+                .handle_found(now, ClusterId::founded(random));
+        }
+    }
+
+    fn follow_operators(&mut self, now: Time) {
+        while let Some(request) = self.shared.admin.take() {
+            tracing::info!(?request, "received an operator request");
+            match request {
+                AdminRequest::Leave => {
+                    self.leaving_since.get_or_insert(now);
+                    self.coordinator.handle_leave(now);
+                }
+                AdminRequest::Adopt => {
+                    let cluster = self.installed.as_ref().map(|one| one.cluster());
+                    let name = cluster.map(|cluster| cluster.renamed(self.process.host.random()));
+                    let is_adopted =
+                        name.is_some_and(|name| self.coordinator.handle_adopt(now, name));
+                    if !is_adopted {
+                        tracing::warn!("cannot adopt: this node no longer has a branch of its own");
+                    }
+                }
+                AdminRequest::Rebalance(moves) => self.coordinator.handle_rebalance(now, moves),
+                AdminRequest::FailOver => {
+                    self.coordinator.handle_fail_over(now);
+                }
+            }
+        }
+    }
+
+    /// Stops a node that is leaving, once all is handed over or it has waited long enough.
+    fn stop_if_left(&mut self, now: Time) {
+        let Some(since) = self.leaving_since.filter(|_| !self.process.is_stopping()) else {
+            return;
+        };
+        let has_left = self.has_left || self.shared.serving() == Serving::Outside;
+        let limit_ms = self.shared.config.drain_timeout.as_millis();
+        let is_late = u128::from(now.ms_since(since)) > limit_ms + u128::from(LEFT_LATE_MS);
+        if has_left && self.left_at.is_none() && !self.has_work() {
+            self.left_at = Some(now);
+        }
+        let is_other = |member: &Member| member.id != self.shared.own;
+        let installed = self.installed.as_ref();
+        let has_others = installed.is_some_and(|one| one.members().iter().any(is_other));
+        let waits_ms = if has_others || self.process.clients.count() > 0 {
+            LINGER_MS
+        } else {
+            0
+        };
+        if is_late || self.left_at.is_some_and(|at| now.ms_since(at) >= waits_ms) {
+            tracing::info!("stopping");
+            self.process.stop();
+        }
+    }
+
+    fn follow_membership(&mut self, now: Time) {
+        let membership = &mut self.discovery.membership;
+        if membership.next_deadline().is_some_and(|at| now >= at) {
+            membership.handle_timeout(now);
+        }
+        let decided = self.coordinator.decided().map(|topology| &**topology);
+        if let Some(targets) = self.discovery.call(self.shared, decided, &self.silent, now) {
+            self.coordinator.set_join_targets(targets);
+        }
+        while let Some((to, datagram)) = self.discovery.membership.poll_datagram() {
+            self.udp.send_to(&datagram, to);
+        }
+        self.is_view_old |= self.discovery.follow_gossip(self.shared);
+    }
+
+    fn send_heartbeat(&self, to: SocketAddr, payload: &[u8]) {
+        let mut datagram = Vec::new();
+        let cluster = self.shared.cluster();
+        let kind = DatagramKind::Heartbeat;
+        seal_datagram(&self.shared.secret, cluster, kind, payload, &mut datagram);
+        self.udp.send_to(&datagram, to);
+    }
+
+    fn follow_coordinator(&mut self, dispatcher: &mut Dispatcher<'n>) {
+        while let Some(event) = self.coordinator.poll_event() {
+            match event {
+                CoordinatorEvent::Send { to, envelope } => {
+                    send(dispatcher, Remote::Node(to), &envelope);
+                }
+                CoordinatorEvent::Hello { target, envelope } => {
+                    send(dispatcher, Remote::Seed(target), &envelope);
+                }
+                CoordinatorEvent::Datagram { to, bytes } => {
+                    if let Some(address) = self.shared.address_of(to) {
+                        self.send_heartbeat(address, &bytes);
+                    }
+                }
+                CoordinatorEvent::Persist { serial, saved } => {
+                    let state = State {
+                        node: self.shared.own,
+                        incarnation: self.shared.incarnation,
+                        saved,
+                    };
+                    self.disk.persist(serial, state.encode());
+                }
+                CoordinatorEvent::Install(topology) => {
+                    // The others learn of the epoch before all shards have applied it.
+                    if let Some((_, view)) = &self.published {
+                        view.note_superseded();
+                    }
+                    self.begin(Work::Install {
+                        topology,
+                        given_up: Unsaved::default(),
+                        writes_behind: 0,
+                    });
+                }
+                CoordinatorEvent::Seal {
+                    serial,
+                    nodes,
+                    ranges,
+                } => self.begin(Work::Seal {
+                    serial,
+                    nodes,
+                    ranges,
+                    positions: Vec::new(),
+                }),
+                CoordinatorEvent::PauseWrites { ballot, hand_overs } => {
+                    self.begin(Work::PauseWrites(ballot, hand_overs));
+                }
+                CoordinatorEvent::ResumeWrites => self.begin(Work::ResumeWrites),
+                CoordinatorEvent::Left => self.has_left = true,
+            }
+        }
+    }
+}
+
+/// Sends a message over a link. Without a link it is dropped, and the coordinator repeats it.
+fn send(dispatcher: &mut Dispatcher<'_>, remote: Remote, envelope: &Envelope) {
+    let nodes = dispatcher.nodes_mut();
+    if let Some(writer) = nodes.and_then(|nodes| nodes.control_writer(remote)) {
+        let mut encoder = Encoder::new(writer);
+        let mut frame = encoder.control();
+        envelope.encode(frame.payload());
+        if frame.body_mut().len() > CONTROL_BYTES_MAX {
+            tracing::error!("a coordinator message is too long to send");
+            return;
+        }
+        frame.finish();
+    }
+}

@@ -1,0 +1,198 @@
+//! What the other cores and operators see of the cluster.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fulmar_cluster::coordinator::Serving as ServingState;
+use fulmar_cluster::membership::Identity;
+use fulmar_cluster::{NodeId, Time, Topology};
+
+use super::operator_requests::AdminStatus;
+use super::tasks::Task;
+use super::{Control, readiness as waiting};
+use crate::admin::{ClusterStatus, ClusterView, MemberPorts, MemberView};
+use crate::forward::forwards::DEFERRED_MS_MAX;
+use crate::process::cluster::Serving;
+use crate::process::view::View;
+
+/// After this time clients are sent to a new owner even if it has not shown that it has the topology.
+pub(super) const INFORM_MS_MAX: u64 = 500;
+/// The same for a node that has left: it hears nobody any more, and a quorum has the topology.
+const LEFT_INFORM_MS: u64 = 50;
+
+impl Control<'_> {
+    /// Publishes the status for operators, if it has changed.
+    pub(super) fn publish_status(&mut self, now: Time) {
+        let status = AdminStatus {
+            moves: self.coordinator.moves(),
+            counters: self.coordinator.counters(),
+            is_failing_over: self.coordinator.is_failing_over(),
+            waiting_for: self.waiting_for(now),
+            is_cluster_stopping: self.coordinator.is_cluster_stopping(),
+            ..self.admin_status
+        };
+        self.wait_log.note(status.waiting_for.as_deref(), now);
+        if status != self.admin_status {
+            self.shared.admin.publish_status(status.clone());
+            self.admin_status = status;
+        }
+    }
+
+    fn waiting_for(&self, now: Time) -> Option<String> {
+        let mut text = match (self.coordinator.decided(), &self.founding) {
+            _ if self.has_left => return None,
+            (None, founding) => founding
+                .as_ref()?
+                .waits_for(self.coordinator.met(now).count()),
+            (Some(topology), _) if self.coordinator.serves(now) != ServingState::Decided => {
+                waiting::for_members(
+                    self.shared.own,
+                    topology,
+                    &self.coordinator,
+                    &self.discovery,
+                )
+            }
+            _ if self.shared.admin.is_synced() => return None,
+            _ if self.coordinator.moves().is_paused => {
+                "waiting for copies: rebalancing is paused".to_owned()
+            }
+            _ => "waiting for copies to be filled".to_owned(),
+        };
+        for name in self.discovery.unresolved(self.shared) {
+            text.push_str(&format!("; {name} does not resolve"));
+        }
+        Some(text)
+    }
+
+    /// Publishes the state of this node and a new view, if these have changed.
+    pub(super) fn publish_state(&mut self, now: Time) {
+        (self.shared.overload_ms).store(self.coordinator.overload_ms(), Ordering::Relaxed);
+        let mut serving_state = self.coordinator.serves(now);
+        if self
+            .woken_at
+            .is_some_and(|at| self.coordinator.contact() >= Some(at))
+        {
+            self.woken_at = None;
+        }
+        if self.woken_at.is_some() && serving_state == ServingState::Decided {
+            serving_state = ServingState::Unconfirmed;
+        }
+        let silent: Vec<NodeId> = self.coordinator.silent_members(now).collect();
+        if silent != self.silent {
+            self.silent = silent;
+            self.is_view_old = true;
+        }
+        let serving = match serving_state {
+            ServingState::Outside => Serving::Outside,
+            ServingState::Unconfirmed => Serving::Unconfirmed,
+            ServingState::Decided | ServingState::Provisional => Serving::Everything,
+            ServingState::Refused => Serving::Reads,
+        };
+        self.idle_since = (!serving.executes(false)).then(|| self.idle_since.unwrap_or(now));
+        let is_down = self
+            .idle_since
+            .is_some_and(|since| now.ms_since(since) >= DEFERRED_MS_MAX);
+        self.shared.set_down(is_down);
+        if self.shared.serving() != serving {
+            self.shared.set_serving(serving);
+            self.is_view_old = true;
+        }
+        if std::mem::take(&mut self.is_view_old)
+            && let Some(topology) = &self.installed
+        {
+            if let Some(members) = self.discovery.remember(topology) {
+                self.disk.remember(members);
+            }
+            let before = self.shared.views.current();
+            let mut view = self.view(topology, serving_state);
+            if let Some(before) = &before {
+                view = view.after(&before.cluster);
+            }
+            // A node that restarted into a branch has nothing, and must not let a rolling restart go on.
+            let is_decided = serving_state == ServingState::Decided;
+            if !self.shared.admin.is_synced() && is_decided && is_synced(&view) {
+                tracing::info!("all copies are complete");
+                self.shared.admin.note_synced();
+            }
+            let view = Arc::new(View::new(view, before.as_deref()));
+            view.note_informed(|member| self.coordinator.has_shown(member, view.topology()));
+            if self.tasks.iter().any(Task::is_install) {
+                view.note_superseded();
+            }
+            self.published = Some((now, Arc::clone(&view)));
+            self.shared.views.publish(view);
+            self.shared.bump_ack_generation();
+            self.wake_all = true;
+        }
+        if let Some((at, view)) = &self.published {
+            // A member that this node can't hear may still be reachable for clients.
+            let inform_ms = if self.has_left {
+                LEFT_INFORM_MS
+            } else {
+                INFORM_MS_MAX
+            };
+            if now.ms_since(*at) > inform_ms {
+                view.note_late();
+            }
+            view.note_informed(|member| self.coordinator.has_shown(member, view.topology()));
+        }
+    }
+
+    fn view(&self, topology: &Arc<Topology>, serving_state: ServingState) -> ClusterView {
+        let unknown = MemberPorts {
+            resp: 0,
+            replaced_resp: None,
+            cluster_clients: None,
+            tls: None,
+            replica: 0,
+            http: None,
+            cluster: 0,
+        };
+        let member_view = |id: NodeId| {
+            if id == self.shared.own {
+                return self.shared.member_view.clone();
+            }
+            match self.discovery.identity_of(id) {
+                Some(identity) => member_view(identity, !self.silent.contains(&id)),
+                None => MemberView::new("".into(), unknown, false),
+            }
+        };
+        let members = topology.members().iter();
+        let members = members.map(|member| member_view(member.id)).collect();
+        let is_serving = matches!(
+            serving_state,
+            ServingState::Decided | ServingState::Provisional
+        );
+        let status = ClusterStatus {
+            is_serving,
+            is_ready: is_serving && !self.has_learners,
+            // Other cores may still use an older view.
+            is_provisional: matches!(
+                serving_state,
+                ServingState::Provisional | ServingState::Refused
+            ) || topology.branch().is_some(),
+            refuses_writes: serving_state == ServingState::Refused,
+        };
+        let own = (self.shared.own, self.shared.member_view.clone());
+        ClusterView::new(Arc::clone(topology), own, members, status)
+    }
+}
+
+/// Whether a member has complete copies of all ranges that it should have.
+fn is_synced(view: &ClusterView) -> bool {
+    let (copies, learned) = view.own_copies();
+    copies > 0 && learned == 0 && view.own_copies_to_fill() == 0
+}
+
+fn member_view(identity: &Identity, is_heard: bool) -> MemberView {
+    let ports = MemberPorts {
+        resp: identity.resp_port,
+        replaced_resp: identity.replaced_resp_port(),
+        cluster_clients: identity.client_port(),
+        tls: identity.tls_port(),
+        replica: identity.replica_read_port,
+        http: identity.http_port,
+        cluster: identity.cluster_address.port(),
+    };
+    MemberView::new(identity.announce_host.as_str().into(), ports, is_heard)
+}

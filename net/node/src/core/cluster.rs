@@ -1,0 +1,358 @@
+//! The cluster's part in a turn: opens links, passes replies from other nodes to their connections, and sends
+//! the messages of the turn.
+
+use fulmar_protocol::node::Goodbye;
+
+use super::Core;
+use super::connecting::Dialled;
+use crate::connection::service::Service;
+use crate::connection::tls::Purpose;
+use crate::connection::{Connection, Encryption, Progress};
+use crate::forward::forwards::{Failure, Reply, Target};
+use crate::host::{Backend, Completion, ConnectionId, Operation, Socket};
+use crate::link::links::{LinkAction, Remote};
+use crate::request::{Returned, execute_returned};
+
+/// The most nodes that have connected to one core and are not authenticated; others are refused.
+const UNAUTHENTICATED_MAX: usize = 64;
+
+impl<B: Backend> Core<'_, B> {
+    /// Opens the sockets of the coordinator and the membership.
+    pub(super) fn open_control(&mut self) {
+        if let Some(control) = &self.control {
+            self.network.receive_datagrams(control.udp_fd());
+            self.network.watch(control.disk_fd());
+        }
+    }
+
+    pub(super) fn handle_datagram(&mut self, completion: Completion) {
+        let bytes_count = usize::try_from(completion.result).unwrap_or(0);
+        let now = self.dispatcher.now().cluster_time();
+        if let (Some(buffer), Some(control)) = (completion.buffer, &mut self.control) {
+            control.handle_datagram(self.network.received(buffer, bytes_count), now);
+        }
+        if let Some(buffer) = completion.buffer {
+            self.network.recycle(buffer);
+        }
+        if let Some(control) = &self.control
+            && !completion.more
+        {
+            self.network.receive_datagrams(control.udp_fd());
+        }
+    }
+
+    pub(super) fn handle_disk(&mut self, more: bool) {
+        let now = self.dispatcher.now().cluster_time();
+        if let Some(control) = &mut self.control {
+            control.handle_disk(now);
+            if !more {
+                self.network.watch(control.disk_fd());
+            }
+        }
+    }
+
+    pub(super) fn handle_control_timer(&mut self) {
+        let now = self.dispatcher.now().cluster_time();
+        if let Some(control) = &mut self.control {
+            control.timer_fired(now);
+        }
+    }
+
+    /// Runs control's turn on the first core; on other cores, wakes the first one if necessary.
+    fn drive_control(&mut self) {
+        let now = self.dispatcher.now().cluster_time();
+        if let Some(control) = &mut self.control {
+            let wanted = control.turn(now, &mut self.dispatcher);
+            if let Some(at) = wanted.timer {
+                self.network.timer(Operation::Control, at.0);
+            }
+            if wanted.wake_all {
+                for (index, core) in (0..).zip(&self.process.cores) {
+                    if core.notify() {
+                        self.doorbells.push(index);
+                    }
+                }
+            }
+        } else if std::mem::take(&mut self.dispatcher.wakeups.has_sent_to_control)
+            && self.process.cores[0].notify()
+        {
+            self.doorbells.push(0);
+        }
+    }
+
+    /// Does the cluster's work of a turn, after the connections were served.
+    pub(super) fn drive_cluster(&mut self) {
+        if self.dispatcher.nodes().is_none() {
+            return;
+        }
+        self.drive_control();
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
+            return;
+        };
+        nodes.turn();
+        let broken = nodes.take_broken();
+        let woken = nodes.take_woken();
+        let (delayed, filled) = (nodes.take_delayed(), nodes.take_filled());
+        for destination in delayed {
+            if let Target::Reply(reply_id) = destination.target
+                && let Some(connection) = self.connections.get_mut(destination.connection)
+            {
+                connection.output.note_delayed(reply_id);
+            }
+        }
+        // Returned commands of one connection are executed in their order.
+        let mut waiting: Vec<ConnectionId> = Vec::new();
+        for filled in filled {
+            let destination = filled.destination;
+            let Some(connection) = self.connections.get_mut(destination.connection) else {
+                continue;
+            };
+            let progress = match (destination.target, filled.reply) {
+                (Target::Part(part), reply) => connection.fill_part(part, reply),
+                (Target::Reply(reply_id), Reply::Bytes(bytes)) => {
+                    connection.fill_from_node(reply_id, destination.form, Ok(bytes))
+                }
+                (Target::Reply(reply_id), Reply::Failed(failure)) => {
+                    connection.fill_from_node(reply_id, destination.form, Err(failure))
+                }
+                (Target::Reply(reply_id), Reply::Returned(forward)) => {
+                    let outcome = if waiting.contains(&destination.connection) {
+                        Returned::NotNow
+                    } else {
+                        execute_returned(&forward, &mut self.dispatcher)
+                    };
+                    match outcome {
+                        Returned::Done(replies) => {
+                            let unwanted = connection.fill_from_shards(reply_id, replies);
+                            self.dispatcher.cleanups.release(unwanted);
+                            connection.resume_after_reply()
+                        }
+                        Returned::Split => {
+                            let failed = Err(Failure::NotExecuted);
+                            connection.fill_from_node(reply_id, destination.form, failed)
+                        }
+                        Returned::NotNow => {
+                            waiting.push(destination.connection);
+                            if let Some(nodes) = self.dispatcher.nodes_mut() {
+                                nodes.keep(forward);
+                            }
+                            continue;
+                        }
+                    }
+                }
+            };
+            self.follow(destination.connection, progress);
+        }
+        for id in woken {
+            self.follow(id, Progress::Again);
+        }
+        for id in broken {
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.abort_unsent();
+            }
+            self.follow(id, Progress::Idle);
+        }
+        self.drive_waits();
+        // In a cluster with many members, idle cores are mostly woken by datagrams.
+        if !self.is_for_datagrams {
+            self.dispatcher.replicate();
+        }
+        for shard in std::mem::take(&mut self.dispatcher.wakeups.written) {
+            if self.process.cores[shard.index()].notify() {
+                self.doorbells.push(u32::from(shard.0));
+            }
+        }
+        let published = self.process.pubsub.take_outgoing(self.index);
+        if !published.is_empty()
+            && let Some(nodes) = self.dispatcher.nodes_mut()
+        {
+            nodes.publish(&published);
+        }
+        self.connect_links();
+        self.flush_links();
+        self.end_relays();
+        self.dispatcher.account_nodes();
+        let nodes = self.dispatcher.nodes_mut();
+        if let Some(at) = nodes.and_then(|nodes| nodes.timer_wanted()) {
+            self.network.timer(Operation::Retry, at.0);
+        }
+    }
+
+    pub(super) fn handle_retry_timer(&mut self) {
+        if let Some(nodes) = self.dispatcher.nodes_mut() {
+            nodes.timer_fired();
+        }
+    }
+
+    // --- inbound connections ---
+
+    /// Whether another node may connect that is not authenticated yet.
+    pub(super) fn has_room_for_unauthenticated(&mut self) -> bool {
+        let mut count = 0;
+        for &id in &self.inbound {
+            let connection = self.connections.get_mut(id);
+            count += usize::from(connection.is_some_and(|one| !one.is_authenticated()));
+        }
+        count < UNAUTHENTICATED_MAX
+    }
+
+    /// To be called once a tick: checks the links, and closes connections that were silent for too long.
+    pub(super) fn tick_nodes(&mut self) {
+        let now = self.dispatcher.now();
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
+            return;
+        };
+        let connections = &mut self.connections;
+        nodes.note_delivery(|id| connections.get_mut(id)?.acknowledged_bytes());
+        for (id, action) in nodes.tick() {
+            if let Some(connection) = self.connections.get_mut(id) {
+                match action {
+                    LinkAction::Ping => connection.ping(now),
+                    LinkAction::Leave => connection.leave(Goodbye::Idle),
+                    LinkAction::Break => connection.abort_unsent(),
+                }
+            }
+            self.follow(id, Progress::Idle);
+        }
+        let mut inbound = std::mem::take(&mut self.inbound);
+        inbound.retain(|&id| match self.connections.get_mut(id) {
+            Some(connection) => {
+                if connection.is_overdue(now) {
+                    connection.abort();
+                    self.settle(id);
+                }
+                true
+            }
+            None => false,
+        });
+        self.inbound = inbound;
+    }
+
+    // --- links ---
+
+    fn connect_links(&mut self) {
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
+            return;
+        };
+        let links = nodes.take_wanted_links().into_iter().map(|name| {
+            let remote = name.relay.map_or(name.remote, Remote::Node);
+            (Dialled::Link(name), remote)
+        });
+        let relays = nodes.relays.take_wanted().into_iter();
+        let relays = relays.map(|(number, node)| (Dialled::Relay(number), Remote::Node(node)));
+        for (dialled, remote) in links.chain(relays) {
+            let address = nodes.address_of(remote);
+            let socket =
+                address.and_then(|address| Some((address, self.process.host.socket_for(address)?)));
+            let Some((address, socket)) = socket else {
+                match dialled {
+                    Dialled::Link(name) => nodes.link_failed(name),
+                    Dialled::Relay(number) => nodes.relays.failed(number),
+                }
+                continue;
+            };
+            let descriptor = socket.descriptor();
+            let id = self.connecting.begin(dialled, socket);
+            self.network.connect(descriptor, id, address);
+        }
+    }
+
+    /// A connect has completed.
+    pub(super) fn handle_connected(&mut self, id: ConnectionId, result: i32) {
+        let (name, socket) = match self.connecting.take(id) {
+            None => return,
+            Some((Dialled::Link(name), socket)) => (name, socket),
+            Some((Dialled::Relay(number), socket)) => {
+                return self.handle_relayed(number, socket, result);
+            }
+        };
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
+            return;
+        };
+        if !nodes.is_connecting(name) {
+            return;
+        }
+        if result < 0 {
+            if !self.connecting.has(name) {
+                nodes.link_failed(name);
+            }
+            return;
+        }
+        let id = self.insert_outbound(socket, Service::OutboundNode(name));
+        if let Some(nodes) = self.dispatcher.nodes_mut() {
+            nodes.link_connected(name, id);
+        }
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.greet(&self.dispatcher);
+            self.follow(id, Progress::Idle);
+        }
+    }
+
+    /// Adds a connection that this node has opened.
+    fn insert_outbound(&mut self, socket: Box<dyn Socket>, service: Service) -> ConnectionId {
+        let now = self.dispatcher.now().time;
+        let address = socket.remote_address();
+        let known = self.process.cluster.as_ref().zip(address);
+        let understands_tls = known.is_none_or(|(shared, address)| shared.understands_tls(address));
+        let tls = self.process.tls.as_ref();
+        let tls = tls.filter(|tls| tls.is_used_with_node(understands_tls));
+        let stream = tls.and_then(|tls| tls.stream(Purpose::OutboundNode));
+        let encryption = stream.map_or(Encryption::None, |stream| Encryption::tls(stream, now));
+        self.connections.insert(|id| {
+            let dispatcher = &self.dispatcher;
+            Box::new(Connection::new(id, socket, service, encryption, dispatcher))
+        })
+    }
+
+    /// Handles the result of connecting to a node that another node wants to reach through this one.
+    fn handle_relayed(&mut self, number: u32, socket: Box<dyn Socket>, result: i32) {
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
+            return;
+        };
+        if result < 0 {
+            nodes.relays.failed(number);
+            return;
+        }
+        let id = self.insert_outbound(socket, Service::Relay);
+        let nodes = self.dispatcher.nodes_mut();
+        if !nodes.is_some_and(|nodes| nodes.relays.connected(number, id))
+            && let Some(connection) = self.connections.get_mut(id)
+        {
+            connection.abort();
+        }
+        self.settle(id);
+    }
+
+    /// Closes relayed connections whose other end has closed.
+    fn end_relays(&mut self) {
+        let nodes = self.dispatcher.nodes_mut();
+        for id in nodes.map_or_else(Vec::new, |nodes| nodes.relays.take_closed()) {
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.leave(Goodbye::Stopping);
+            }
+            self.follow(id, Progress::Idle);
+        }
+    }
+
+    fn flush_links(&mut self) {
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
+            return;
+        };
+        let mut flushed = Vec::new();
+        nodes.flush_links(|id, frames| {
+            let Some(connection) = self.connections.get_mut(id) else {
+                return 0;
+            };
+            if !frames.is_empty() && !connection.is_sending() {
+                flushed.push(id);
+            }
+            connection.take_frames(frames)
+        });
+        for id in flushed {
+            self.follow(id, Progress::Idle);
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.account(&mut self.dispatcher);
+            }
+        }
+    }
+}

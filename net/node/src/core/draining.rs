@@ -1,0 +1,56 @@
+//! The shutdown of a core: clients get the replies to their commands, then it stops.
+
+use super::{Core, Service};
+use crate::host::Backend;
+
+/// The ticks for which a shutdown waits until clients have read their replies.
+const DRAIN_TICKS: u32 = 50;
+
+impl<B: Backend> Core<'_, B> {
+    pub(super) fn drain(&mut self) {
+        let ticks = self.draining_ticks.map_or(0, |ticks| ticks + 1);
+        self.draining_ticks = Some(ticks);
+        if ticks == 0 {
+            for (index, _) in (0..).zip(self.listeners.drain(..)) {
+                self.network.cancel_accept(index);
+            }
+            self.finish_those(Service::is_for_clients);
+        }
+        // Clients may be waiting for replies from other nodes.
+        let has_clients = self.connections.ids().into_iter().any(|id| {
+            let connection = self.connections.get_mut(id);
+            connection.is_some_and(|connection| connection.service().is_for_clients())
+        });
+        if ticks > DRAIN_TICKS / 2 || !has_clients {
+            self.finish_those(|service| !service.is_for_clients());
+        }
+    }
+
+    /// Closes connections once all their received commands are answered.
+    fn finish_those(&mut self, is_meant: fn(Service) -> bool) {
+        for id in self.connections.ids() {
+            if let Some(connection) = self.connections.get_mut(id)
+                && is_meant(connection.service())
+            {
+                let progress = connection.finish(&mut self.dispatcher, &mut self.pool);
+                self.follow(id, progress);
+            }
+        }
+    }
+
+    /// Reports that the last client is gone. Until all cores have done so, others may need this core's shard.
+    pub(super) fn note_drained(&mut self) {
+        let is_empty = self.connections.count() == 0 && self.draining_ticks.is_some();
+        if is_empty && !std::mem::replace(&mut self.is_drained, true) && self.process.note_drained()
+        {
+            let cores = 0..u32::try_from(self.process.cores.len()).expect("at most 1,024 cores");
+            self.doorbells.extend(cores);
+        }
+    }
+
+    /// Whether the node has stopped, and this core has nothing more to answer.
+    pub fn is_over(&self) -> bool {
+        self.draining_ticks
+            .is_some_and(|ticks| self.process.is_drained() || ticks > DRAIN_TICKS)
+    }
+}

@@ -1,0 +1,110 @@
+//! Work for other cores: batches of commands, and doorbells.
+
+use super::Core;
+use crate::host::Backend;
+use crate::request::try_again;
+use crate::shards::message::{Answer, Batch, Message};
+
+/// The most batches of other cores that are executed at a time.
+const BATCHES_AT_A_TIME: usize = 16;
+/// How often a connection that waits for such a batch continues within one turn.
+const BATCH_ROUNDS_PER_TURN: usize = 16;
+
+impl<B: Backend> Core<'_, B> {
+    /// Called in the middle of a turn, so that cores don't wait for each other's turns to end.
+    pub(super) fn serve_other_cores(&mut self) {
+        if self.handle.has_messages() {
+            self.handle_messages();
+        }
+        if self.dispatcher.has_many_batched() {
+            self.execute_batched();
+            self.dispatcher.flush(&mut self.doorbells);
+        }
+    }
+
+    /// Executes batches for other cores' shards whose tokens are free. Connections that waited for them
+    /// continue.
+    pub(super) fn execute_batched(&mut self) {
+        for _ in 0..BATCH_ROUNDS_PER_TURN {
+            let ready_count = self.ready.len();
+            while let Some(batch) = self.dispatcher.execute_batched() {
+                self.handle_replies(batch);
+            }
+            let resumed = self.ready.split_off(ready_count);
+            if resumed.is_empty() {
+                return;
+            }
+            for id in resumed {
+                self.serve_again(id);
+            }
+        }
+    }
+
+    pub(super) fn handle_messages(&mut self) {
+        while let Some(message) = self.handle.receive() {
+            match message {
+                Message::Requests(batch) => self.backlog.push_back(batch),
+                Message::Replies(batch) => self.handle_replies(batch),
+            }
+        }
+        self.dispatcher
+            .execute_batches(&mut self.backlog, BATCHES_AT_A_TIME, &mut self.doorbells);
+    }
+
+    fn handle_replies(&mut self, mut batch: Batch) {
+        let mut filled = Vec::with_capacity(batch.len());
+        batch.drain_replies(|request, answer| {
+            let id = request.connection;
+            let (reply, values) = match answer {
+                Answer::Reply(reply, values) => (reply, values),
+                Answer::NotExecuted(args, access) => {
+                    if let Some(connection) = self.connections.get_mut(id) {
+                        connection.output.note_delayed(request.reply_id);
+                        let redirection = connection.redirection();
+                        try_again(request, args, access, redirection, &mut self.dispatcher);
+                    }
+                    return;
+                }
+            };
+            let unwanted = match self.connections.get_mut(id) {
+                Some(connection) => {
+                    if filled.last() != Some(&id) {
+                        filled.push(id);
+                        connection.output.lend(&mut self.pool);
+                    }
+                    connection.output.fill(request.reply_id, reply, values)
+                }
+                None => Err(values),
+            };
+            if let Err(values) = unwanted {
+                let leases = values.into_iter().map(|segment| segment.leased);
+                self.dispatcher.cleanups.release(leases);
+            }
+        });
+        self.dispatcher.take_back(batch);
+        for id in filled {
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.output.give_back_unused(&mut self.pool);
+                let progress = connection.resume_after_reply();
+                self.follow(id, progress);
+            }
+        }
+    }
+
+    pub(super) fn ring_doorbells(&mut self) {
+        for core in self.doorbells.drain(..) {
+            if let Some(fd) = self.process.cores[core as usize].doorbell() {
+                self.handle.counters.doorbells.add(1);
+                self.network.ring_doorbell(fd, core);
+            }
+        }
+    }
+
+    /// The other core's completion queue was full, or it has stopped.
+    pub(super) fn ring_again(&mut self, core: usize) {
+        if self.process.cores[core].doorbell().is_some() {
+            self.doorbells
+                .push(u32::try_from(core).expect("at most 1,024 cores"));
+        }
+    }
+}

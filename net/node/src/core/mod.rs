@@ -1,0 +1,555 @@
+//! One core: the loop that serves its network, its connections and its shard.
+//!
+//! In each turn it handles completions, messages from other cores, connections with work left, expired items,
+//! batches for other cores, and sends. If nothing is left to do, it then sleeps until something completes.
+//! With io_uring a single `io_uring_enter` submits all operations and sleeps.
+
+mod accepting;
+mod arrivals;
+mod cluster;
+mod connecting;
+mod connections;
+mod draining;
+mod expiry_pacer;
+mod messages;
+mod pushes;
+mod spread;
+mod ticks;
+mod waiting;
+mod waits;
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use fulmar_shard::{Balancer, PREFETCH_KEYS_MAX};
+
+pub(crate) use self::arrivals::Arrivals;
+use self::connecting::Connecting;
+use self::connections::Connections;
+use self::expiry_pacer::ExpiryPacer;
+use self::spread::state::Spread;
+use self::waits::Waits;
+use crate::connection::pool::Pool;
+use crate::connection::service::{Port, Service};
+use crate::connection::{Connection, Progress};
+use crate::control::{Control, Parts as ControlParts};
+use crate::host::{Backend, Completion, ConnectionId, ListeningSocket, Operation, failure};
+use crate::process::{CoreHandle, Process};
+use crate::request::{Ended, resume_script};
+use crate::session::prefetch_single_commands;
+use crate::shards::dispatch::Dispatcher;
+use crate::shards::message::Batch;
+
+/// The longest sleep, and so the longest delay of a shutdown.
+const TICK_MS: u64 = 100;
+/// Connections with work left that are served per turn.
+const READY_PER_TURN: usize = 256;
+
+/// A listening socket of this core.
+pub struct Listener {
+    socket: Box<dyn ListeningSocket>,
+    service: Service,
+    /// It is for TLS.
+    is_encrypted: bool,
+    armed: bool,
+    /// It is the only one of its kind, so its connections are distributed to all cores.
+    is_for_all_cores: bool,
+}
+
+impl Listener {
+    /// A listener for connections without TLS.
+    pub fn new(socket: Box<dyn ListeningSocket>, port: Port) -> Self {
+        Self {
+            socket,
+            service: port.into(),
+            is_encrypted: false,
+            armed: false,
+            is_for_all_cores: false,
+        }
+    }
+
+    /// A listener for connections with TLS.
+    pub fn encrypted(socket: Box<dyn ListeningSocket>, port: Port) -> Self {
+        Self {
+            is_encrypted: true,
+            ..Self::new(socket, port)
+        }
+    }
+
+    /// The only listener of its kind, whose core distributes the connections.
+    pub fn for_all_cores(socket: Box<dyn ListeningSocket>, port: Port) -> Self {
+        Self {
+            is_for_all_cores: true,
+            ..Self::new(socket, port)
+        }
+    }
+}
+
+/// What a core does between two turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// It has work left, and only looks for completions.
+    Poll,
+    /// It sleeps until something completes.
+    Sleep,
+}
+
+/// One core of a node. A server calls [`run`](Self::run), which repeats the steps that a simulator calls itself.
+pub struct Core<'n, B> {
+    process: &'n Process,
+    index: usize,
+    handle: &'n CoreHandle,
+    network: B,
+    listeners: Vec<Listener>,
+    /// The core that gets the next distributed connection.
+    next_core: usize,
+    connections: Connections,
+    dispatcher: Dispatcher<'n>,
+    arrivals: &'n Arrivals,
+    pool: Pool,
+    completions: Vec<Completion>,
+    /// Connections that can continue without new input.
+    ready: VecDeque<ConnectionId>,
+    /// Connections with replies to send.
+    sendable: Vec<ConnectionId>,
+    /// Clients that send more than they read.
+    slow_readers: Vec<ConnectionId>,
+    /// Connections whose receive ended because there was no free buffer.
+    starved: Vec<ConnectionId>,
+    /// This turn only handles datagrams of other nodes: no connection was served, and no other core sent a
+    /// message.
+    is_for_datagrams: bool,
+    /// Cores to wake.
+    doorbells: Vec<u32>,
+    /// Batches of other cores that wait for this core's token.
+    backlog: VecDeque<Batch>,
+    expiry_pacer: ExpiryPacer,
+    /// Only on the first core: moves memory between the shards.
+    balancer: Option<Balancer>,
+    /// The timer for the balancer is set.
+    is_balancing: bool,
+    connecting: Connecting,
+    waits: Waits,
+    /// `None`: each core keeps its clients.
+    spread: Option<Spread>,
+    /// Connections that other nodes have opened.
+    inbound: Vec<ConnectionId>,
+    /// The coordinator and membership, on the first core of a node in a cluster.
+    control: Option<Box<Control<'n>>>,
+    /// The version of the users that all connections have applied.
+    users_generation: u64,
+    /// Where the next search for idle connections begins.
+    idle_check_at: usize,
+    /// A client that connected to a full server and has not sent a command yet.
+    operator: Option<(ConnectionId, u64)>,
+    draining_ticks: Option<u32>,
+    /// It has reported that it has no clients any more.
+    is_drained: bool,
+}
+
+impl<'n, B: Backend> Core<'n, B> {
+    pub(crate) fn new(
+        process: &'n Process,
+        index: usize,
+        network: B,
+        listeners: Vec<Listener>,
+        arrivals: &'n Arrivals,
+        control: Option<ControlParts>,
+    ) -> Self {
+        let control = process.cluster.as_ref().zip(control);
+        let control = control.map(|(shared, parts)| Box::new(Control::new(process, shared, parts)));
+        let mut core = Self {
+            process,
+            index,
+            handle: &process.cores[index],
+            network,
+            listeners,
+            next_core: index,
+            connections: Connections::default(),
+            dispatcher: Dispatcher::new(process, index),
+            arrivals,
+            pool: Pool::default(),
+            completions: Vec::with_capacity(1_024),
+            ready: VecDeque::new(),
+            sendable: Vec::new(),
+            slow_readers: Vec::new(),
+            starved: Vec::new(),
+            is_for_datagrams: false,
+            doorbells: Vec::new(),
+            backlog: VecDeque::new(),
+            expiry_pacer: ExpiryPacer::default(),
+            balancer: (index == 0).then(|| {
+                let config = &process.config;
+                let bytes = usize::try_from(config.memory_bytes_max).unwrap_or(usize::MAX);
+                Balancer::new(Arc::clone(&process.loans), bytes, config.value_bytes_max)
+            }),
+            is_balancing: false,
+            connecting: Connecting::default(),
+            waits: Waits::default(),
+            spread: process.moves_clients().then(|| Spread::new(&*process.host)),
+            inbound: Vec::new(),
+            control,
+            users_generation: process.access.generation(),
+            idle_check_at: 0,
+            operator: None,
+            draining_ticks: None,
+            is_drained: false,
+        };
+        core.open();
+        core
+    }
+
+    fn open(&mut self) {
+        self.handle.open(self.network.doorbell_fd());
+        self.arm_listeners();
+        self.spread_accepts();
+        let at_ms = self.dispatcher.now().time.0 + TICK_MS;
+        self.network.timer(Operation::Tick, at_ms);
+        self.open_control();
+    }
+
+    /// Serves until the node stops and the clients have their replies.
+    ///
+    /// # Errors
+    /// A permanent failure of the back end.
+    pub fn run(mut self) -> io::Result<()> {
+        let mut outcome = Ok(());
+        while outcome.is_ok() && !self.is_over() {
+            outcome = match self.pause() {
+                Pause::Poll => self.network.poll(),
+                Pause::Sleep => self.network.wait(),
+            };
+            self.turn();
+        }
+        self.close();
+        outcome
+    }
+
+    /// Closes the network and all connections.
+    pub fn close(mut self) {
+        self.handle.close();
+        // This must come before the sockets are closed, because queued operations refer to them by number.
+        self.network.close();
+        for connection in self.connections.drain() {
+            close(
+                connection,
+                self.process,
+                &mut self.dispatcher,
+                &mut self.pool,
+            );
+        }
+    }
+
+    /// Lends the core's shard to the others until its next turn, and says how long that can wait.
+    pub fn pause(&mut self) -> Pause {
+        let busy = !self.ready.is_empty()
+            || !self.backlog.is_empty()
+            || self.expiry_pacer.budget(self.dispatcher.now().time.0) > 0
+            || self
+                .control
+                .as_ref()
+                .is_some_and(|control| control.has_work())
+            || self.pool.is_shrinking()
+            || self.dispatcher.has_work();
+        self.handle.set_in_kernel(true);
+        let goes_on = busy || !self.handle.fall_asleep();
+        self.is_for_datagrams = !goes_on;
+        if goes_on { Pause::Poll } else { Pause::Sleep }
+    }
+
+    /// Handles all that has happened since the last turn, without waiting for anything.
+    pub fn turn(&mut self) {
+        self.handle.wake_up();
+        self.handle.set_in_kernel(false);
+        self.handle.counters.turns.add(1);
+        self.dispatcher.start_turn();
+        self.handle_completions();
+        self.receive_arrivals();
+        self.handle_messages();
+        self.serve_ready();
+        self.execute_batched();
+        if self.handle.has_messages() {
+            self.handle_messages();
+        }
+        self.resume_script();
+        self.rearm_starved();
+        self.reclaim_expired();
+        self.pool.shrink();
+        self.drive_cluster();
+        self.dispatcher.flush(&mut self.doorbells);
+        self.note_drained();
+        self.deliver_pushes();
+        self.ring_doorbells();
+        self.send_all();
+    }
+
+    fn handle_completions(&mut self) {
+        let mut completions = std::mem::take(&mut self.completions);
+        self.network.completions(&mut completions);
+        for some in completions.chunks(PREFETCH_KEYS_MAX) {
+            self.prefetch(some);
+            some.iter()
+                .for_each(|&completion| self.handle_completion(completion));
+        }
+        completions.clear();
+        self.completions = completions;
+    }
+
+    /// Lets the requests of several connections wait for memory at the same time.
+    fn prefetch(&self, completions: &[Completion]) {
+        let inputs = completions.iter().filter_map(|completion| {
+            let bytes_count = usize::try_from(completion.result).ok()?;
+            Some(self.network.received(completion.buffer?, bytes_count))
+        });
+        if inputs.clone().nth(1).is_some() {
+            prefetch_single_commands(inputs, &self.dispatcher);
+        }
+    }
+
+    fn handle_completion(&mut self, completion: Completion) {
+        let id = completion.user_data.id();
+        self.is_for_datagrams &= completion.user_data.operation() == Operation::Datagram;
+        match completion.user_data.operation() {
+            Operation::Receive => {
+                self.handle_received(id, completion);
+                self.serve_other_cores();
+            }
+            Operation::Send | Operation::SendNow => self.handle_sent(id, completion.result),
+            Operation::Accept => self.handle_accepted(id.index(), completion),
+            Operation::Tick => self.handle_tick(),
+            Operation::Expire => self.expiry_pacer.timer_fired(),
+            Operation::Balance => self.balance(false),
+            Operation::DoorbellRung if completion.result < 0 => self.ring_again(id.index()),
+            Operation::Cancel => self.handle_cancelled(id),
+            // The message itself is in the inbox.
+            Operation::Doorbell | Operation::DoorbellRung | Operation::CancelAccept => {}
+            Operation::Connect => self.handle_connected(id, completion.result),
+            Operation::Datagram => self.handle_datagram(completion),
+            Operation::Control => self.handle_control_timer(),
+            Operation::WaitTimeout => self.waits.timer_fired(),
+            Operation::Wake => self.handle_disk(completion.more),
+            Operation::Retry => self.handle_retry_timer(),
+        }
+    }
+
+    // --- receiving ---
+
+    fn handle_received(&mut self, id: ConnectionId, completion: Completion) {
+        let bytes_count = usize::try_from(completion.result).unwrap_or(0);
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.receiving = completion.more;
+            if let Some(buffer) = completion.buffer {
+                self.handle.counters.received_bytes.add(bytes_count as u64);
+                let received = self.network.received(buffer, bytes_count);
+                let mut progress =
+                    connection.receive(received, &mut self.dispatcher, &mut self.pool);
+                self.network.recycle(buffer);
+                if connection.may_receive_value() {
+                    let bytes_count;
+                    (bytes_count, progress) =
+                        connection.receive_value(&mut self.dispatcher, &mut self.pool);
+                    self.handle.counters.received_bytes.add(bytes_count as u64);
+                }
+                self.follow(id, progress);
+            } else {
+                self.handle_receive_end(id, completion.result);
+            }
+        } else if let Some(buffer) = completion.buffer {
+            self.network.recycle(buffer);
+        }
+    }
+
+    /// Handles a receive that brought no bytes: the end of the stream, a cancellation, a missing buffer, or
+    /// an error.
+    fn handle_receive_end(&mut self, id: ConnectionId, result: i32) {
+        let Some(connection) = self.connections.get_mut(id) else {
+            return;
+        };
+        match result {
+            failure::NO_BUFFER => {
+                self.handle.counters.buffers_exhausted.add(1);
+                self.starved.push(id);
+            }
+            failure::CANCELLED => self.settle(id),
+            0 => {
+                connection.has_remote_closed = true;
+                let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
+                self.follow(id, progress);
+            }
+            _ => {
+                connection.abort();
+                self.settle(id);
+            }
+        }
+    }
+
+    /// Does what a connection needs after it was served.
+    fn follow(&mut self, id: ConnectionId, progress: Progress) {
+        let Some(connection) = self.connections.get_mut(id) else {
+            return;
+        };
+        if progress == Progress::Again && !connection.is_queued {
+            connection.is_queued = true;
+            self.ready.push_back(id);
+        }
+        // Replies are sent at the end of the turn, never earlier. The completion of a short send is only seen
+        // in the next turn, and there may be no event that starts one.
+        if connection.has_output() && !connection.is_sending() && !connection.is_sendable {
+            connection.is_sendable = true;
+            self.sendable.push(id);
+        }
+        if connection.wants_tick() && !std::mem::replace(&mut connection.is_watched, true) {
+            self.slow_readers.push(id);
+        }
+        self.settle(id);
+    }
+
+    /// Starts or stops receiving as the connection needs it, and closes the connection if it is over.
+    fn settle(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get_mut(id) else {
+            return;
+        };
+        if connection.is_over() {
+            connection.shut_down();
+            if !connection.has_work_in_flight() {
+                self.forget(id);
+            }
+            return;
+        }
+        if let Some(core) = connection.moves_to.filter(|_| connection.is_quiet()) {
+            return self.move_away(id, core);
+        }
+        let wanted = connection.wants_input();
+        let once = connection.receive_bytes_max();
+        let may_go_on = wanted && (once.is_none() || connection.receives_once);
+        if wanted && !connection.receiving {
+            connection.receiving = true;
+            connection.receives_once = once.is_some();
+            connection.cancelling = false;
+            match once {
+                Some(bytes_max) => self.network.receive_once(connection.fd(), id, bytes_max),
+                None => self.network.receive(connection.fd(), id),
+            }
+        } else if !may_go_on && connection.receiving && !connection.cancelling {
+            connection.cancelling = true;
+            self.network.cancel_receive(id);
+        }
+    }
+
+    /// The receive itself reports whether it was cancelled. If not, the cancellation may be tried again.
+    fn handle_cancelled(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.cancelling = false;
+            self.settle(id);
+        }
+    }
+
+    fn serve_ready(&mut self) {
+        for _ in 0..self.ready.len().min(READY_PER_TURN) {
+            let Some(id) = self.ready.pop_front() else {
+                break;
+            };
+            self.serve_again(id);
+        }
+    }
+
+    fn serve_again(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.is_queued = false;
+            let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
+            self.follow(id, progress);
+        }
+    }
+
+    fn resume_script(&mut self) {
+        let load = (!self.sendable.is_empty(), !self.ready.is_empty());
+        let Some(Ended { origin, reply, us }) = resume_script(&mut self.dispatcher, load) else {
+            return;
+        };
+        if let Some(connection) = self.connections.get_mut(origin.connection) {
+            connection.note_time(&origin, us, &self.dispatcher);
+            let unwanted = connection.fill_from_shards(origin.reply_id, reply);
+            self.dispatcher.cleanups.release(unwanted);
+            let progress = connection.resume_after_reply();
+            self.follow(origin.connection, progress);
+        }
+    }
+
+    /// Receives again for connections that had no buffer, since all buffers were returned in this turn.
+    fn rearm_starved(&mut self) {
+        for id in std::mem::take(&mut self.starved) {
+            self.settle(id);
+        }
+    }
+
+    // --- sending ---
+
+    fn send_all(&mut self) {
+        let mut sendable = std::mem::take(&mut self.sendable);
+        for id in sendable.drain(..) {
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.is_sendable = false;
+                let replies = connection.take_output(&mut self.dispatcher, &mut self.pool);
+                if replies.is_empty() {
+                    self.settle(id);
+                    continue;
+                }
+                connection.start_sending(&replies);
+                if connection.is_finishing() {
+                    self.network.send_rest(connection.fd(), id, replies, 0);
+                } else {
+                    self.network.send(connection.fd(), id, replies);
+                }
+            }
+        }
+        self.sendable = sendable;
+    }
+
+    fn handle_sent(&mut self, id: ConnectionId, result: i32) {
+        let mut replies = self.network.take_sent(id);
+        let Some(connection) = self.connections.get_mut(id) else {
+            self.dispatcher.cleanups.release(replies.take_leases());
+            return;
+        };
+        let sent = usize::try_from(result).unwrap_or(0);
+        self.handle.counters.sent_bytes.add(sent as u64);
+        let is_transient = matches!(
+            result,
+            failure::INTERRUPTED | failure::WOULD_BLOCK | failure::NO_BUFFER
+        );
+        if result < 0 && !is_transient {
+            connection.sent_all();
+            connection.abort();
+            self.dispatcher.cleanups.release(replies.take_leases());
+            self.settle(id);
+            return;
+        }
+        if let Some(offset) = connection.sent_part(sent) {
+            connection.note_active(self.dispatcher.now());
+            self.network.send_rest(connection.fd(), id, replies, offset);
+            return;
+        }
+        if !replies.is_plain() {
+            self.dispatcher.cleanups.release(replies.take_leases());
+        }
+        self.pool.give(replies.bytes);
+        connection.account(&mut self.dispatcher);
+        let progress = connection.resume_after_send();
+        self.follow(id, progress);
+    }
+}
+
+/// Releases everything that a connection held.
+fn close(
+    connection: Box<Connection>,
+    process: &Process,
+    dispatcher: &mut Dispatcher<'_>,
+    pool: &mut Pool,
+) {
+    let service = connection.service();
+    connection.close(dispatcher, pool);
+    if service.is_for_clients() {
+        process.clients.leave(service);
+    }
+}

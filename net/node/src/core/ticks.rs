@@ -1,0 +1,142 @@
+//! Work that a core does ten times a second.
+
+use super::{Core, TICK_MS};
+use crate::host::{Backend, Operation};
+use crate::process::cluster::Serving;
+use crate::shards::balance::Guarded;
+
+/// A tick comes at most this much earlier than usual.
+const TICK_SHIFT_MS_MAX: u64 = 10;
+/// The time until a memory transfer is tried again whose shard was in use.
+const BALANCE_AGAIN_MS: u64 = 2;
+/// The most connections that one tick checks for being idle.
+const IDLE_CHECKS_PER_TICK: usize = 1_024;
+/// The time in which a client must authenticate itself.
+const UNPROVEN_MS_MAX: u64 = 10_000;
+
+impl<B: Backend> Core<'_, B> {
+    pub(super) fn handle_tick(&mut self) {
+        let now_ms = self.dispatcher.now().time.0;
+        self.network.timer(Operation::Tick, self.next_tick(now_ms));
+        self.expiry_pacer.check(now_ms);
+        self.dispatcher.tick();
+        self.balance(true);
+        self.waits.tick();
+        if self.index == 0 {
+            let cluster = self.process.cluster.as_ref();
+            let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
+            self.process.tracking.catch_up(is_informed);
+            if let Some(tls) = &self.process.tls {
+                tls.check_files(&*self.process.host, self.dispatcher.now().time);
+            }
+        }
+        self.tick_nodes();
+        self.serve_slow_readers();
+        if self.process.is_stopping() {
+            self.drain();
+        } else {
+            self.arm_listeners();
+            self.renew_users();
+            self.close_idle();
+            self.refuse_silent_operator();
+            self.spread();
+        }
+    }
+
+    /// Ticks move to the times of the heartbeats, so that an idle core wakes once for both.
+    fn next_tick(&self, now_ms: u64) -> u64 {
+        let heartbeat = self.control.as_ref().map(|one| one.next_heartbeat().0);
+        let offset_ms = heartbeat.map_or(0, |ms| ms.saturating_sub(now_ms) % TICK_MS);
+        now_ms + TICK_MS - ((TICK_MS - offset_ms) % TICK_MS).min(TICK_SHIFT_MS_MAX)
+    }
+
+    /// Moves memory between the shards. If one of them is in use, it soon tries again.
+    pub(super) fn balance(&mut self, is_tick: bool) {
+        self.is_balancing &= is_tick;
+        let mut engines = Guarded(&self.process.shards);
+        let bytes = self.process.tuning.memory_limit.bytes();
+        let goes_on = match &mut self.balancer {
+            Some(balancer) if is_tick => {
+                balancer.set_memory_bytes_max(usize::try_from(bytes).unwrap_or(usize::MAX));
+                balancer.tick(&mut engines)
+            }
+            Some(balancer) => balancer.resume(&mut engines),
+            None => false,
+        };
+        if goes_on && !self.is_balancing {
+            self.is_balancing = true;
+            let at_ms = self.dispatcher.now().time.0 + BALANCE_AGAIN_MS;
+            self.network.timer(Operation::Balance, at_ms);
+        }
+    }
+
+    /// Disconnects idle clients whose users were deleted. Active clients are checked when they are served.
+    fn renew_users(&mut self) {
+        let generation = self.process.access.generation();
+        if std::mem::replace(&mut self.users_generation, generation) == generation {
+            return;
+        }
+        for id in self.connections.ids() {
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.renew_user(&self.dispatcher);
+                self.settle(id);
+            }
+        }
+    }
+
+    /// Disconnects clients that exceed the idle timeout, or that don't authenticate themselves. Each tick
+    /// checks some of them.
+    fn close_idle(&mut self) {
+        let is_open = self.process.access.users().default_user().is_open();
+        let timeout_ms = match self.process.clients.timeout_seconds() {
+            0 if is_open && self.process.tls.is_none() => return,
+            0 => u64::MAX,
+            seconds => u64::from(seconds) * 1_000,
+        };
+        let now = self.dispatcher.now().time;
+        let (ids, next) = self
+            .connections
+            .some_ids(self.idle_check_at, IDLE_CHECKS_PER_TICK);
+        self.idle_check_at = next;
+        for id in ids {
+            let connection = self.connections.get_mut(id);
+            if let Some(connection) = connection
+                && (connection.is_handshake_late(&self.dispatcher)
+                    || connection.is_unproven_for(UNPROVEN_MS_MAX, now)
+                    || connection
+                        .last_active()
+                        .is_some_and(|time| now.0.saturating_sub(time.0) > timeout_ms))
+            {
+                connection.abort();
+                self.settle(id);
+            }
+        }
+    }
+
+    /// Continues with clients that send commands before they read replies.
+    fn serve_slow_readers(&mut self) {
+        for id in std::mem::take(&mut self.slow_readers) {
+            let Some(connection) = self.connections.get_mut(id) else {
+                continue;
+            };
+            connection.is_watched = false;
+            connection.check_slow_reader();
+            connection.limit_pushes(&self.dispatcher);
+            let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
+            self.follow(id, progress);
+        }
+    }
+
+    /// Reclaims expired items, up to the limit for this turn.
+    pub(super) fn reclaim_expired(&mut self) {
+        let now_ms = self.dispatcher.now().time.0;
+        let budget = self.expiry_pacer.budget(now_ms);
+        if budget > 0 {
+            let next = self.dispatcher.reclaim_expired(budget);
+            self.expiry_pacer.reclaimed(budget, next.map(|time| time.0));
+            if let Some(at_ms) = self.expiry_pacer.timer_wanted(now_ms) {
+                self.network.timer(Operation::Expire, at_ms);
+            }
+        }
+    }
+}

@@ -1,0 +1,1149 @@
+//! Commands that were forwarded to the nodes that own their keys, and the replies to them.
+//!
+//! ```text
+//! session --argv--> Forwards --frame--> link --> owner
+//!    ^                 |  ^                       |
+//!    +---- Filled <----+  +------- reply ---------+
+//! ```
+//! A command that was not executed is tried again until its deadline: when the topology or a link has
+//! changed, or else after a while. This applies if the link never opened, or if the node is not serving, has
+//! been restarted, or has not installed this node's topology yet. An owner that has the same topology but not
+//! the keys counts as a hop, and the number of hops is limited.
+//!
+//! The waiting commands of one connection are tried again in their order, and its next commands wait behind
+//! them. Otherwise a later command on the same key could be executed first.
+//!
+//! When a command has waited its full time, those that its client had already sent behind it fail at once if they need
+//! the same node or a silent one. Otherwise the waits of a pipeline would add up.
+//!
+//! A command that may have been executed is repeated only if that makes no difference. If it does, the client
+//! is told that the outcome is unknown.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use fulmar_cluster::{Epoch, NodeId, Range, Time};
+use fulmar_protocol::acl::User;
+use fulmar_protocol::command::table::CommandId;
+use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
+use fulmar_protocol::resp::{Encoder, RespVersion};
+use fulmar_protocol::{CommandError, ReplySink};
+
+use crate::admin::MapPorts;
+use crate::connection::output::ReplyId;
+use crate::host::ConnectionId;
+use crate::link::links::Ended;
+use crate::request::pending::Pending;
+use crate::shards::message::ReplyForm;
+
+/// The most forwarded commands of one core at the same time.
+pub(crate) const FORWARDS_MAX: usize = 1 << 16;
+/// How long a node that has left still answers clients and other nodes before it closes their connections, so
+/// that requests which are on their way are redirected and not lost.
+pub(crate) const LINGER_MS: u64 = 500;
+/// How long a client waits for another node, including a failover.
+pub(crate) const FORWARD_MS_MAX: u64 = 2_800;
+/// How long a command waits at that node: the refusal must be back before its sender gives up.
+pub(crate) const DEFERRED_MS_MAX: u64 = 2_500;
+/// A command that was not executed is tried again after a random time between these two, or earlier if
+/// something changes.
+const RETRY_MS_MIN: u64 = 20;
+const RETRY_MS_MAX: u64 = 50;
+
+/// Identifies a forwarded command. An id is reused only after its slot was used 2^16 times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RequestId(pub(crate) u32);
+
+/// Where a reply is to go.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Destination {
+    pub(crate) connection: ConnectionId,
+    pub(crate) target: Target,
+    pub(crate) form: ReplyForm,
+}
+
+/// Which reply of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
+    /// The reply to a command.
+    Reply(ReplyId),
+    /// One node's part of a reply.
+    Part(usize),
+}
+
+/// Why a command has no reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// It was not executed.
+    NotExecuted,
+    /// It was not executed, and the node that has the keys does not serve.
+    Down,
+    /// It was not executed: it is too long to be forwarded.
+    TooLong,
+    /// It may have been executed.
+    Unknown,
+}
+
+impl From<Failure> for CommandError {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::NotExecuted => Self::TryAgain,
+            Failure::Down => Self::ClusterDown,
+            Failure::TooLong => Self::ValueTooLong,
+            Failure::Unknown => Self::OutcomeUnknown,
+        }
+    }
+}
+
+/// How a client that knows the map is sent to another node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Redirection {
+    /// The ports that it is given.
+    pub(crate) ports: MapPorts,
+}
+
+/// A forwarded command.
+#[derive(Debug)]
+pub(crate) struct Forward {
+    pub(crate) destination: Destination,
+    pub(crate) id: CommandId,
+    pub(crate) args: Pending,
+    /// Whether executing it twice has the same result as once.
+    pub(crate) is_idempotent: bool,
+    /// The node to which it was sent last, and the node between, if there was one.
+    pub(crate) node: NodeId,
+    pub(crate) relay: Option<NodeId>,
+    /// The range of its keys, by which it is routed again; `None`: it is only for that node.
+    pub(crate) range: Option<Range>,
+    /// A replica may answer it.
+    pub(crate) may_read_replica: bool,
+    /// The user whose rights limit the commands of its scripts; `None`: they are not limited.
+    pub(crate) user: Option<Arc<User>>,
+    /// It is never sent: if another node gets its keys, its client is redirected.
+    pub(crate) redirection: Option<Redirection>,
+    hops: u8,
+    deadline: Time,
+    /// How long the node to which it was sent may still answer, if it has left since.
+    answer_by: Option<Time>,
+    /// When it is tried again if nothing changes.
+    retry_at: Time,
+    /// The epoch of the topology by which it was sent last.
+    epoch_sent: Epoch,
+    /// When it was sent last, if it is a read whose reply may be reused.
+    pub(crate) keepable_since: Option<Time>,
+    /// It waits for a topology of this epoch.
+    epoch_wanted: Epoch,
+    /// Why it was not executed the last time.
+    refused: Option<ForwardStatus>,
+    /// It was sent to a node that was lost since.
+    was_sent: bool,
+    /// The bytes so far of a reply in several frames, and the length of the first of them.
+    reply: Vec<u8>,
+    reply_begun: Option<usize>,
+}
+
+/// The result of a forwarded command.
+#[derive(Debug)]
+pub(crate) enum Reply {
+    /// The reply in RESP, as the node sent it.
+    Bytes(Vec<u8>),
+    /// There is no reply.
+    Failed(Failure),
+    /// This node must execute it now; or it is a part of a command that must be split again.
+    Returned(Box<Forward>),
+}
+
+/// A forwarded command that is finished or was returned.
+#[derive(Debug)]
+pub(crate) struct Filled {
+    pub(crate) destination: Destination,
+    pub(crate) reply: Reply,
+}
+
+#[derive(Debug, Default)]
+struct Place {
+    generation: u16,
+    forward: Option<Box<Forward>>,
+}
+
+impl Place {
+    fn id(&self, index: usize) -> RequestId {
+        RequestId(u32::from(self.generation) << 16 | u32::try_from(index).expect("16 bits"))
+    }
+}
+
+/// Numbers of forwarded commands of a core since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ForwardCounts {
+    pub(crate) sent: u64,
+    /// Commands that had to be sent again.
+    pub(crate) retried: u64,
+    /// Commands that had no reply.
+    pub(crate) failed: u64,
+}
+
+/// The forwarded commands of a core.
+#[derive(Debug)]
+pub(crate) struct Forwards {
+    counts: ForwardCounts,
+    places: Vec<Place>,
+    free: Vec<u16>,
+    /// Commands that are sent again when the topology or a link has changed.
+    waiting: VecDeque<Box<Forward>>,
+    filled: Vec<Filled>,
+    /// The clients whose commands have begun to wait since the last call.
+    delayed: Vec<Destination>,
+    /// Commands on a detour that a direct link has replaced, and their clients.
+    on_old_detours: Vec<(RequestId, ConnectionId)>,
+    /// Clients whose commands have just waited their full time, and for which node.
+    timed_out: BTreeSet<(ConnectionId, NodeId)>,
+    /// Bytes of incomplete replies, and their limit.
+    replies_bytes: usize,
+    replies_bytes_max: usize,
+    /// Bytes of the arguments of all commands, and the limit beyond which no further commands are accepted.
+    args_bytes: usize,
+    args_bytes_max: usize,
+}
+
+impl Forward {
+    pub(crate) fn new(
+        destination: Destination,
+        id: CommandId,
+        args: Pending,
+        is_idempotent: bool,
+        node: NodeId,
+        range: Option<Range>,
+        now: Time,
+    ) -> Self {
+        Self {
+            destination,
+            id,
+            args,
+            is_idempotent,
+            node,
+            relay: None,
+            range,
+            may_read_replica: false,
+            user: None,
+            redirection: None,
+            hops: 1,
+            deadline: now.plus_ms(FORWARD_MS_MAX),
+            answer_by: None,
+            retry_at: now,
+            epoch_sent: Epoch(0),
+            keepable_since: None,
+            epoch_wanted: Epoch(0),
+            refused: None,
+            was_sent: false,
+            reply: Vec::new(),
+            reply_begun: None,
+        }
+    }
+
+    /// The same command, whose scripts run as this user.
+    pub(crate) fn by_user(mut self, user: Option<Arc<User>>) -> Self {
+        self.user = user;
+        self
+    }
+
+    /// The same command with an earlier deadline.
+    pub(crate) fn due_by(mut self, deadline: Time) -> Self {
+        self.deadline = self.deadline.min(deadline);
+        self
+    }
+
+    /// The number of this attempt, in which only those count that reached an owner with the same topology but
+    /// without the keys.
+    pub(crate) fn hops(&self) -> u8 {
+        self.hops
+    }
+
+    fn route(&self) -> (ConnectionId, NodeId) {
+        (self.destination.connection, self.node)
+    }
+
+    /// Whether its reply may be reused, if the owner allows it.
+    pub(crate) fn is_keepable(&self) -> bool {
+        self.id == CommandId::Get && !self.may_read_replica
+    }
+
+    /// Whether it may write. A transaction's queue is checked as a whole.
+    pub(crate) fn may_write(&self) -> bool {
+        self.id == CommandId::Exec || self.id.spec().is_write()
+    }
+
+    /// Its node was lost, so no reply is expected any more.
+    pub(crate) fn note_lost(&mut self) {
+        self.was_sent = true;
+    }
+
+    /// Whether it may have been executed by a node that was lost, and must not be repeated.
+    pub(crate) fn may_be_executed(&self) -> bool {
+        self.was_sent && self.may_write()
+    }
+
+    /// Whether to send it again at `now`, with the topology of this epoch.
+    pub(crate) fn is_due(&self, now: Time, epoch: Epoch, has_changed: bool) -> bool {
+        epoch >= self.epoch_wanted && (has_changed || self.retry_at <= now)
+    }
+}
+
+impl Forwards {
+    /// Keeps at most `replies_bytes_max` bytes of incomplete replies, and accepts no further commands at
+    /// `args_bytes_max` bytes of arguments.
+    pub(crate) fn new(replies_bytes_max: usize, args_bytes_max: usize) -> Self {
+        Self {
+            places: Vec::new(),
+            free: Vec::new(),
+            waiting: VecDeque::new(),
+            filled: Vec::new(),
+            delayed: Vec::new(),
+            on_old_detours: Vec::new(),
+            timed_out: BTreeSet::new(),
+            replies_bytes: 0,
+            replies_bytes_max,
+            args_bytes: 0,
+            args_bytes_max,
+            counts: ForwardCounts::default(),
+        }
+    }
+
+    /// The memory of arguments and incomplete replies.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.args_bytes + self.replies_bytes
+    }
+
+    /// Whether there is room for `count` further commands.
+    pub(crate) fn has_room(&self, count: usize) -> bool {
+        self.count() + count <= FORWARDS_MAX && self.args_bytes < self.args_bytes_max
+    }
+
+    /// Counts a command that is about to be sent, or to wait, for the first time.
+    pub(crate) fn enter(&mut self, forward: &Forward) {
+        self.args_bytes += forward.args.heap_bytes();
+    }
+
+    /// Removes a finished command and reports its result.
+    fn leave(&mut self, forward: &Forward, reply: Reply) {
+        self.args_bytes -= forward.args.heap_bytes();
+        self.filled.push(Filled {
+            destination: forward.destination,
+            reply,
+        });
+    }
+
+    fn count(&self) -> usize {
+        self.places.len() - self.free.len() + self.waiting.len()
+    }
+
+    /// Whether any are waiting to be sent again.
+    pub(crate) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(crate) fn counts(&self) -> ForwardCounts {
+        self.counts
+    }
+
+    /// An id for a command that is about to be sent. It must then be passed to [`put`](Self::put).
+    pub(crate) fn reserve(&mut self) -> RequestId {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.places.push(Place::default());
+            u16::try_from(self.places.len() - 1).expect("has_room was asked")
+        });
+        let place = &mut self.places[usize::from(index)];
+        place.generation = place.generation.wrapping_add(1);
+        place.id(index.into())
+    }
+
+    /// Stores a command that was sent with this reserved id, by the topology of `epoch`.
+    pub(crate) fn put(&mut self, id: RequestId, mut forward: Box<Forward>, epoch: Epoch) {
+        self.counts.sent += 1;
+        forward.epoch_sent = epoch;
+        self.places[(id.0 & 0xFFFF) as usize].forward = Some(forward);
+    }
+
+    /// The command with this id, if its reply may be reused.
+    pub(crate) fn keepable(&mut self, id: RequestId) -> Option<(&Forward, Time)> {
+        let forward = self.get(id)?.forward.as_deref()?;
+        Some((forward, forward.keepable_since?))
+    }
+
+    fn get(&mut self, id: RequestId) -> Option<&mut Place> {
+        let place = self.places.get_mut((id.0 & 0xFFFF) as usize)?;
+        (u32::from(place.generation) == id.0 >> 16 && place.forward.is_some()).then_some(place)
+    }
+
+    fn take(&mut self, id: RequestId) -> Option<Box<Forward>> {
+        let mut forward = self.get(id)?.forward.take()?;
+        self.free
+            .push(u16::try_from(id.0 & 0xFFFF).expect("16 bits"));
+        self.replies_bytes -= forward.reply.len();
+        forward.reply_begun = None;
+        forward.answer_by = None;
+        Some(forward)
+    }
+
+    /// Handles the reply to a command, or its beginning. An unknown id belongs to a command that was given
+    /// up.
+    ///
+    /// # Errors
+    /// A reply to this command has already begun.
+    pub(crate) fn handle_reply(
+        &mut self,
+        id: RequestId,
+        bytes: &[u8],
+        is_last: bool,
+    ) -> Result<(), OutOfStep> {
+        let Some(Place {
+            forward: Some(forward),
+            ..
+        }) = self.get(id)
+        else {
+            return Ok(());
+        };
+        if forward.reply_begun.is_some() {
+            return Err(OutOfStep);
+        }
+        forward.reply_begun = Some(bytes.len());
+        self.extend(id, bytes, is_last);
+        Ok(())
+    }
+
+    /// Handles the next part of a reply. The last part completes it.
+    ///
+    /// # Errors
+    /// It is not the next one.
+    pub(crate) fn handle_part(&mut self, part: &Part<'_>) -> Result<(), OutOfStep> {
+        let id = RequestId(part.stream);
+        let Some(Place {
+            forward: Some(forward),
+            ..
+        }) = self.get(id)
+        else {
+            return Ok(());
+        };
+        let begun = forward.reply_begun.ok_or(OutOfStep)?;
+        if part.is_aborted {
+            self.fail_at(id);
+            return Ok(());
+        }
+        if part.offset != (forward.reply.len() - begun) as u64 {
+            return Err(OutOfStep);
+        }
+        self.extend(id, part.bytes, part.is_last);
+        Ok(())
+    }
+
+    /// Appends to a reply. If it exceeds the memory for replies, it is lost.
+    fn extend(&mut self, id: RequestId, bytes: &[u8], is_last: bool) {
+        if is_last {
+            if let Some(mut forward) = self.take(id) {
+                forward.reply.extend_from_slice(bytes);
+                let reply = std::mem::take(&mut forward.reply);
+                // An error says nothing about an earlier attempt.
+                if forward.may_be_executed() && reply.starts_with(b"-") {
+                    return self.fail(&forward, Failure::Unknown);
+                }
+                self.leave(&forward, Reply::Bytes(reply));
+            }
+            return;
+        }
+        if self.replies_bytes + bytes.len() > self.replies_bytes_max {
+            return self.fail_at(id);
+        }
+        if let Some(Place {
+            forward: Some(forward),
+            ..
+        }) = self.get(id)
+        {
+            forward.reply.extend_from_slice(bytes);
+            self.replies_bytes += bytes.len();
+        }
+    }
+
+    fn fail_at(&mut self, id: RequestId) {
+        if let Some(forward) = self.take(id) {
+            self.fail(&forward, Failure::Unknown);
+        }
+    }
+
+    /// Handles the status of a command that was not executed. `epoch` is that of this node's topology.
+    pub(crate) fn handle_status(&mut self, status: &Status, epoch: Epoch, now: Time) {
+        let Some(mut forward) = self.take(RequestId(status.request)) else {
+            return;
+        };
+        forward.reply.clear();
+        forward.refused = Some(status.status);
+        let knows = Epoch(status.epoch);
+        let waited_ms = FORWARD_MS_MAX.saturating_sub(forward.deadline.ms_since(now));
+        match status.status {
+            // The command has waited at the owner, and later ones may have been executed since.
+            ForwardStatus::TryAgain if waited_ms + RETRY_MS_MAX >= DEFERRED_MS_MAX => {
+                self.timed_out.insert(forward.route());
+                return self.fail(&forward, Failure::NotExecuted);
+            }
+            // The owner has no quorum. If the write were sent again, it would come after the client's next commands.
+            ForwardStatus::Down if knows == forward.epoch_sent && forward.may_write() => {
+                return self.fail(&forward, Failure::Down);
+            }
+            ForwardStatus::Refused => return self.fail(&forward, Failure::TooLong),
+            ForwardStatus::Moved if knows >= epoch => {
+                // It can't be sent to another node.
+                if forward.range.is_none() {
+                    return self.drop_lost(forward);
+                }
+                if knows == forward.epoch_sent {
+                    if forward.hops == HOPS_MAX {
+                        return self.fail(&forward, Failure::NotExecuted);
+                    }
+                    forward.hops += 1;
+                }
+                forward.epoch_wanted = knows;
+            }
+            // This node's topology does not have the new start of the other node yet.
+            ForwardStatus::OtherIncarnation
+            | ForwardStatus::Moved
+            | ForwardStatus::TryAgain
+            | ForwardStatus::Down => {}
+        }
+        self.retry_later(forward, now);
+    }
+
+    /// A link to a node broke, whether direct or through another node. Commands that were sent on it may have
+    /// been executed, unless it never opened.
+    pub(crate) fn handle_broken(&mut self, link: &Ended, node: NodeId, now: Time) {
+        self.give_up(link.was_open, now, |forward| {
+            forward.node == node && forward.relay == link.name.relay
+        });
+    }
+
+    /// The direct link to a node has opened. Commands on it could overtake those that are still on a detour.
+    pub(crate) fn handle_direct(&mut self, node: NodeId) {
+        for (index, place) in (0..).zip(&self.places) {
+            if let Some(forward) = &place.forward
+                && forward.node == node
+                && forward.relay.is_some()
+            {
+                (self.on_old_detours).push((place.id(index), forward.destination.connection));
+            }
+        }
+    }
+
+    /// Whether the next commands of a client have to wait for such a one.
+    pub(crate) fn is_behind_detour(&self, client: ConnectionId) -> bool {
+        self.on_old_detours
+            .iter()
+            .any(|&(_, other)| other == client)
+    }
+
+    /// Forgets those that were answered. To be called at the end of a turn, when clients whose commands wait are
+    /// stopped from sending more.
+    pub(crate) fn check_old_detours(&mut self) {
+        let mut all = std::mem::take(&mut self.on_old_detours);
+        all.retain(|&(id, _)| self.get(id).is_some());
+        self.on_old_detours = all;
+    }
+
+    /// Stops waiting for the replies to some commands: they are sent again, or their outcome is unknown.
+    fn give_up(&mut self, was_sent: bool, now: Time, is_lost: impl Fn(&Forward) -> bool) {
+        for index in 0..self.places.len() {
+            let place = &self.places[index];
+            if !place.forward.as_deref().is_some_and(&is_lost) {
+                continue;
+            }
+            let id = place.id(index);
+            if let Some(mut forward) = self.take(id) {
+                forward.reply.clear();
+                if was_sent {
+                    forward.note_lost();
+                }
+                if forward.is_idempotent || !was_sent {
+                    self.counts.retried += 1;
+                    self.retry_later(forward, now);
+                } else {
+                    self.fail(&forward, Failure::Unknown);
+                }
+            }
+        }
+    }
+
+    /// Handles a new topology. Only the node that got a command knows whether it was executed, so its answer is
+    /// awaited as long as it is a member. After that, commands are sent again at once if all those of their client
+    /// may be repeated. Otherwise they wait together, and so in their order, while a node that has left may answer.
+    pub(crate) fn handle_members(&mut self, now: Time, is_member: impl Fn(NodeId) -> bool) {
+        let is_orphaned = |forward: &Forward| !is_member(forward.node);
+        let sent = self
+            .places
+            .iter()
+            .filter_map(|place| place.forward.as_deref());
+        let awaited = sent.filter(|forward| !forward.is_idempotent && is_orphaned(forward));
+        let clients: BTreeSet<_> = awaited
+            .map(|forward| forward.destination.connection)
+            .collect();
+        self.give_up(true, now, |forward| {
+            is_orphaned(forward) && !clients.contains(&forward.destination.connection)
+        });
+        let sent = self.places.iter_mut();
+        for forward in sent.filter_map(|place| place.forward.as_mut()) {
+            if is_orphaned(forward) {
+                forward
+                    .answer_by
+                    .get_or_insert_with(|| now.plus_ms(LINGER_MS));
+            }
+        }
+    }
+
+    /// Keeps a command until the topology or a link changes, or for a while.
+    pub(crate) fn retry_later(&mut self, mut forward: Box<Forward>, now: Time) {
+        // Commands of one connection have the same delay, those of others don't, so that not all are sent at
+        // once.
+        let connection = forward.destination.connection.index() as u64;
+        let spread = connection % (RETRY_MS_MAX - RETRY_MS_MIN + 1);
+        forward.retry_at = now.plus_ms(RETRY_MS_MIN + spread);
+        self.delayed.push(forward.destination);
+        self.waiting.push_back(forward);
+    }
+
+    /// Keeps a command with its present times.
+    pub(crate) fn keep_waiting(&mut self, forward: Box<Forward>) {
+        self.waiting.push_back(forward);
+    }
+
+    /// When the first waiting command is due if nothing changes. `epoch` is that of the current topology.
+    pub(crate) fn next_retry(&self, epoch: Epoch) -> Option<Time> {
+        let able = self.waiting.iter().filter(|one| one.epoch_wanted <= epoch);
+        able.map(|forward| forward.retry_at).min()
+    }
+
+    /// The clients whose commands have begun to wait since the last call.
+    pub(crate) fn take_delayed(&mut self) -> Vec<Destination> {
+        std::mem::take(&mut self.delayed)
+    }
+
+    /// The waiting commands, with those of each connection in their order.
+    pub(crate) fn take_waiting(&mut self) -> VecDeque<Box<Forward>> {
+        let mut again = std::mem::take(&mut self.waiting);
+        again.make_contiguous().sort_by_key(|forward| {
+            let destination = &forward.destination;
+            (destination.connection, destination.target)
+        });
+        again
+    }
+
+    /// Answers a command with an error instead of sending it.
+    pub(crate) fn refuse(&mut self, forward: &Forward, error: &CommandError) {
+        let mut reply = Vec::new();
+        Encoder::new(&mut reply, RespVersion::Resp2).error(error);
+        self.leave(forward, Reply::Bytes(reply));
+    }
+
+    /// Returns a command whose keys this node owns by now, to be executed here.
+    pub(crate) fn hand_back(&mut self, forward: Box<Forward>) {
+        self.args_bytes -= forward.args.heap_bytes();
+        self.filled.push(Filled {
+            destination: forward.destination,
+            reply: Reply::Returned(forward),
+        });
+    }
+
+    /// Ends a command that its node did not execute and that no other node can execute. If it is a part of a
+    /// command, this is split again.
+    pub(crate) fn drop_lost(&mut self, forward: Box<Forward>) {
+        match forward.destination.target {
+            Target::Part(_) => self.hand_back(forward),
+            Target::Reply(_) => self.fail(&forward, Failure::NotExecuted),
+        }
+    }
+
+    /// Gives up the commands whose deadline is over.
+    pub(crate) fn expire(&mut self, now: Time) {
+        self.timed_out.clear();
+        self.give_up(true, now, |forward| {
+            forward.answer_by.is_some_and(|at| at <= now)
+        });
+        for index in 0..self.places.len() {
+            let place = &self.places[index];
+            if let Some(forward) = place.forward.as_ref().filter(|one| one.deadline <= now) {
+                self.timed_out.insert(forward.route());
+                self.fail_at(place.id(index));
+            }
+        }
+        for _ in 0..self.waiting.len() {
+            let Some(forward) = self.waiting.pop_front() else {
+                break;
+            };
+            if forward.deadline > now {
+                self.waiting.push_back(forward);
+                continue;
+            }
+            self.timed_out.insert(forward.route());
+            if forward.refused == Some(ForwardStatus::Down) {
+                self.fail(&forward, Failure::Down);
+            } else {
+                self.fail(&forward, Failure::NotExecuted);
+            }
+        }
+    }
+
+    /// Whether a new command would wait a second time: it was behind one that has just waited its full time, and needs
+    /// the same node or a silent one.
+    pub(crate) fn would_wait_again(
+        &self,
+        forward: &Forward,
+        is_heard: impl FnOnce() -> bool,
+    ) -> bool {
+        let client = forward.destination.connection;
+        let mut own = self
+            .timed_out
+            .range((client, NodeId(0))..=(client, NodeId(u64::MAX)));
+        own.next().is_some() && (self.timed_out.contains(&forward.route()) || !is_heard())
+    }
+
+    /// A client sends new commands, which get their full time.
+    #[inline]
+    pub(crate) fn forget_timeouts(&mut self, client: ConnectionId) {
+        if !self.timed_out.is_empty() {
+            self.timed_out.retain(|&(other, _)| other != client);
+        }
+    }
+
+    /// The results since the last call.
+    pub(crate) fn take_filled(&mut self) -> Vec<Filled> {
+        std::mem::take(&mut self.filled)
+    }
+
+    pub(crate) fn fail(&mut self, forward: &Forward, failure: Failure) {
+        let failure = match failure {
+            Failure::NotExecuted | Failure::Down if forward.may_be_executed() => Failure::Unknown,
+            failure => failure,
+        };
+        self.counts.failed += 1;
+        self.leave(forward, Reply::Failed(failure));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_cluster::{Epoch, NodeId, Range, Time};
+    use fulmar_protocol::command::Argv;
+    use fulmar_protocol::command::table::CommandId;
+    use fulmar_protocol::node::{ForwardStatus, Part, Purpose, Status};
+    use fulmar_protocol::resp::RespVersion;
+
+    use super::{
+        Destination, FORWARD_MS_MAX, Failure, Forward, Forwards, LINGER_MS, Reply, RequestId,
+        Target,
+    };
+    use crate::host::ConnectionId;
+    use crate::link::links::{Ended, LinkName, Remote};
+    use crate::request::pending::Pending;
+    use crate::shards::message::ReplyForm;
+
+    const NODE: NodeId = NodeId(1);
+
+    fn forward(part: usize, is_idempotent: bool) -> Box<Forward> {
+        let destination = Destination {
+            connection: ConnectionId::new(0, 0),
+            target: Target::Part(part),
+            form: ReplyForm::Resp(RespVersion::Resp2),
+        };
+        let args: &[&[u8]] = &[b"GET", b"key"];
+        let args = Pending::new(&Argv { args, staged: &[] }, Vec::new());
+        Box::new(Forward::new(
+            destination,
+            CommandId::Get,
+            args,
+            is_idempotent,
+            NODE,
+            Some(Range::of(b"key")),
+            Time(0),
+        ))
+    }
+
+    #[test]
+    fn only_a_read_by_the_owner_may_be_kept() {
+        let mut forward = forward(0, true);
+        for (id, is_keepable, may_write) in [
+            (CommandId::Get, true, false),
+            (CommandId::MGet, false, false),
+            (CommandId::Set, false, true),
+            (CommandId::FlushAll, false, true),
+            (CommandId::Exec, false, true),
+        ] {
+            forward.id = id;
+            forward.may_read_replica = false;
+            assert_eq!(forward.is_keepable(), is_keepable, "{id:?}");
+            assert_eq!(forward.may_write(), may_write, "{id:?}");
+            forward.may_read_replica = true;
+            assert!(!forward.is_keepable());
+        }
+    }
+
+    fn insert(forwards: &mut Forwards, forward: Box<Forward>) -> RequestId {
+        forwards.enter(&forward);
+        put(forwards, forward, 5)
+    }
+
+    fn put(forwards: &mut Forwards, forward: Box<Forward>, epoch: u64) -> RequestId {
+        let id = forwards.reserve();
+        forwards.put(id, forward, Epoch(epoch));
+        id
+    }
+
+    fn filled(forwards: &mut Forwards) -> Vec<(usize, Result<Vec<u8>, Failure>)> {
+        let part = |target| match target {
+            Target::Part(part) => part,
+            Target::Reply(_) => unreachable!("the tests use parts"),
+        };
+        let taken = forwards.take_filled().into_iter();
+        let reply = |reply| match reply {
+            Reply::Bytes(bytes) => Ok(bytes),
+            Reply::Failed(failure) => Err(failure),
+            Reply::Returned(_) => unreachable!("nothing was given back"),
+        };
+        taken
+            .map(|filled| (part(filled.destination.target), reply(filled.reply)))
+            .collect()
+    }
+
+    fn part(id: RequestId, offset: u64, bytes: &[u8], is_last: bool) -> Part<'_> {
+        Part {
+            stream: id.0,
+            offset,
+            bytes,
+            is_last,
+            is_aborted: false,
+        }
+    }
+
+    fn status(id: RequestId, status: ForwardStatus, epoch: u64) -> Status {
+        Status {
+            request: id.0,
+            status,
+            epoch,
+        }
+    }
+
+    /// Resends the commands that are due.
+    fn send_again(
+        forwards: &mut Forwards,
+        now: Time,
+        epoch: u64,
+        has_changed: bool,
+    ) -> Vec<RequestId> {
+        let mut ids = Vec::new();
+        for forward in forwards.take_waiting() {
+            if forward.is_due(now, Epoch(epoch), has_changed) {
+                ids.push(put(forwards, forward, epoch));
+            } else {
+                forwards.keep_waiting(forward);
+            }
+        }
+        ids
+    }
+
+    fn break_link(forwards: &mut Forwards, node: NodeId, was_open: bool) {
+        let name = Remote::Node(node).link_for(Purpose::Forward);
+        forwards.handle_broken(&Ended { name, was_open }, node, Time(0));
+    }
+
+    #[test]
+    fn what_went_by_way_of_another_outlives_the_direct_link() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut sent = forward(1, true);
+        sent.relay = Some(NodeId(7));
+        insert(&mut forwards, sent);
+        break_link(&mut forwards, NODE, true);
+        assert!(!forwards.has_waiting());
+        let ended = Ended {
+            name: LinkName {
+                relay: Some(NodeId(7)),
+                ..Remote::Node(NODE).link_for(Purpose::Forward)
+            },
+            was_open: true,
+        };
+        forwards.handle_broken(&ended, NODE, Time(0));
+        assert_eq!(forwards.take_waiting().len(), 1);
+    }
+
+    #[test]
+    fn replies_find_their_places_and_late_ones_none() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let first = insert(&mut forwards, forward(1, true));
+        let second = insert(&mut forwards, forward(2, true));
+        assert_eq!(forwards.handle_reply(second, b"$5\r\nhe", false), Ok(()));
+        assert_eq!(forwards.handle_reply(first, b"+OK\r\n", true), Ok(()));
+        // Frames out of sequence change nothing.
+        assert!(forwards.handle_reply(second, b"again", false).is_err());
+        assert!(forwards.handle_part(&part(second, 1, b"l", false)).is_err());
+        assert_eq!(forwards.handle_part(&part(second, 0, b"ll", false)), Ok(()));
+        assert_eq!(
+            forwards.handle_part(&part(second, 2, b"o\r\n", true)),
+            Ok(())
+        );
+        let expected = [
+            (1, Ok(b"+OK\r\n".to_vec())),
+            (2, Ok(b"$5\r\nhello\r\n".to_vec())),
+        ];
+        assert_eq!(filled(&mut forwards), expected);
+        let third = insert(&mut forwards, forward(3, true));
+        assert_ne!(third, second, "the place is the same, the id is not");
+        assert_eq!(forwards.handle_reply(second, b"late", true), Ok(()));
+        assert_eq!(
+            forwards.handle_reply(RequestId(u32::MAX), b"never", true),
+            Ok(())
+        );
+        assert!(
+            forwards
+                .handle_part(&part(third, 0, b"no beginning", true))
+                .is_err()
+        );
+        assert!(filled(&mut forwards).is_empty());
+    }
+
+    #[test]
+    fn a_write_that_was_sent_once_is_never_said_not_to_be_executed() {
+        for (id, was_open, expected) in [
+            (CommandId::Set, true, Failure::Unknown),
+            (CommandId::Set, false, Failure::NotExecuted),
+            (CommandId::Get, true, Failure::NotExecuted),
+        ] {
+            let mut forwards = Forwards::new(1_000, 1_000_000);
+            let mut sent = forward(1, true);
+            sent.id = id;
+            insert(&mut forwards, sent);
+            break_link(&mut forwards, NODE, was_open);
+            assert!(filled(&mut forwards).is_empty(), "it is tried again");
+            forwards.expire(Time(FORWARD_MS_MAX));
+            assert_eq!(filled(&mut forwards), [(1, Err(expected))], "{id:?}");
+        }
+    }
+
+    #[test]
+    fn arguments_take_so_much_memory_until_their_commands_are_over() {
+        let bytes = forward(1, true).args.heap_bytes();
+        let mut forwards = Forwards::new(1_000, 3 * bytes);
+        let first = insert(&mut forwards, forward(1, true));
+        insert(&mut forwards, forward(2, true));
+        assert!(forwards.has_room(1));
+        let third = insert(&mut forwards, forward(3, true));
+        assert!(!forwards.has_room(1));
+        // A command that is to be retried is still pending.
+        forwards.handle_status(
+            &status(third, ForwardStatus::TryAgain, 5),
+            Epoch(5),
+            Time(0),
+        );
+        assert!(!forwards.has_room(1));
+        assert_eq!(forwards.handle_reply(first, b"+OK\r\n", true), Ok(()));
+        assert!(forwards.has_room(1));
+        for again in forwards.take_waiting() {
+            forwards.hand_back(again);
+        }
+        forwards.expire(Time(FORWARD_MS_MAX));
+        assert_eq!((forwards.args_bytes, forwards.count()), (0, 0));
+    }
+
+    #[test]
+    fn replies_in_parts_take_so_much_memory_and_no_more() {
+        let mut forwards = Forwards::new(100, 1_000_000);
+        let first = insert(&mut forwards, forward(1, true));
+        let second = insert(&mut forwards, forward(2, true));
+        assert_eq!(forwards.handle_reply(first, &[b'1'; 60], false), Ok(()));
+        assert_eq!(forwards.handle_reply(second, &[b'2'; 41], false), Ok(()));
+        assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
+        // The rest of the failed reply is dropped, and the other reply continues.
+        assert_eq!(forwards.handle_part(&part(second, 0, b"x", true)), Ok(()));
+        assert_eq!(
+            forwards.handle_part(&part(first, 0, &[b'1'; 40], false)),
+            Ok(())
+        );
+        assert_eq!(
+            forwards.handle_part(&part(first, 40, &[b'1'; 5], true)),
+            Ok(())
+        );
+        assert_eq!(filled(&mut forwards), [(1, Ok(vec![b'1'; 105]))]);
+        let third = insert(&mut forwards, forward(3, true));
+        assert_eq!(forwards.handle_reply(third, &[b'3'; 100], false), Ok(()));
+        assert!(filled(&mut forwards).is_empty(), "all was given back");
+    }
+
+    #[test]
+    fn a_broken_link_leaves_idempotent_commands_to_be_sent_again() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        insert(&mut forwards, forward(1, true));
+        insert(&mut forwards, forward(2, false));
+        break_link(&mut forwards, NodeId(9), true);
+        break_link(&mut forwards, NODE, true);
+        assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
+        assert_eq!(forwards.take_waiting().len(), 1);
+        assert!(!forwards.has_waiting());
+    }
+
+    #[test]
+    fn what_a_link_that_never_opened_took_was_not_executed() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        insert(&mut forwards, forward(1, false));
+        break_link(&mut forwards, NODE, false);
+        assert!(filled(&mut forwards).is_empty());
+        assert_eq!(forwards.take_waiting().len(), 1);
+    }
+
+    #[test]
+    fn refusals_of_a_node_that_is_behind_or_not_serving_do_not_count() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut id = insert(&mut forwards, forward(1, false));
+        let mut now = Time(0);
+        for round in 0..40 {
+            let why = [
+                ForwardStatus::Moved,
+                ForwardStatus::TryAgain,
+                ForwardStatus::OtherIncarnation,
+                ForwardStatus::Down,
+            ];
+            forwards.handle_status(&status(id, why[round % 4], 4), Epoch(5), now);
+            assert!(send_again(&mut forwards, now.plus_ms(19), 5, false).is_empty());
+            now = now.plus_ms(50);
+            let ids = send_again(&mut forwards, now, 5, false);
+            assert_eq!(ids.len(), 1, "round {round}");
+            id = ids[0];
+        }
+        assert!(filled(&mut forwards).is_empty());
+        // After a change, the command is resent without delay.
+        forwards.handle_status(&status(id, ForwardStatus::Moved, 4), Epoch(5), now);
+        assert_eq!(send_again(&mut forwards, now, 6, true).len(), 1);
+        forwards.expire(Time(FORWARD_MS_MAX));
+        assert_eq!(filled(&mut forwards), [(1, Err(Failure::Unknown))]);
+    }
+
+    #[test]
+    fn the_topology_of_who_knows_more_is_waited_for() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let id = insert(&mut forwards, forward(1, false));
+        forwards.handle_status(&status(id, ForwardStatus::Moved, 9), Epoch(5), Time(0));
+        assert!(send_again(&mut forwards, Time(1_000), 8, true).is_empty());
+        assert_eq!(send_again(&mut forwards, Time(1_000), 9, true).len(), 1);
+        assert!(filled(&mut forwards).is_empty());
+    }
+
+    #[test]
+    fn an_owner_of_the_same_topology_that_is_none_is_asked_twice() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let id = insert(&mut forwards, forward(1, false));
+        forwards.handle_status(&status(id, ForwardStatus::Moved, 5), Epoch(5), Time(0));
+        let ids = send_again(&mut forwards, Time(50), 5, false);
+        assert!(filled(&mut forwards).is_empty());
+        forwards.handle_status(&status(ids[0], ForwardStatus::Moved, 5), Epoch(5), Time(50));
+        assert_eq!(filled(&mut forwards), [(1, Err(Failure::NotExecuted))]);
+    }
+
+    #[test]
+    fn those_of_a_connection_are_tried_again_in_their_order() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        // Places are freed in the order of the replies, and reused in reverse order.
+        let ids: Vec<RequestId> = (0..3)
+            .map(|part| insert(&mut forwards, forward(part, true)))
+            .collect();
+        for id in ids {
+            assert_eq!(forwards.handle_reply(id, b"+OK\r\n", true), Ok(()));
+        }
+        for part in 3..6 {
+            insert(&mut forwards, forward(part, true));
+        }
+        break_link(&mut forwards, NODE, true);
+        let again = forwards.take_waiting();
+        let order = again.iter().map(|one| one.destination.target);
+        assert!(order.eq([3, 4, 5].map(Target::Part)));
+    }
+
+    #[test]
+    fn a_refusal_that_came_with_a_new_topology_does_not_count() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut id = insert(&mut forwards, forward(1, false));
+        // Sent under one topology and refused under the next, which this node has by then, too.
+        for epoch in 6..16 {
+            forwards.handle_status(
+                &status(id, ForwardStatus::Moved, epoch),
+                Epoch(epoch),
+                Time(0),
+            );
+            let ids = send_again(&mut forwards, Time(50), epoch, false);
+            assert_eq!(ids.len(), 1, "epoch {epoch}");
+            id = ids[0];
+        }
+        assert!(filled(&mut forwards).is_empty());
+    }
+
+    #[test]
+    fn a_node_that_handed_its_keys_over_says_what_became_of_a_command() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        insert(&mut forwards, forward(1, true));
+        forwards.handle_members(Time(0), |node| node == NODE);
+        assert!(!forwards.has_waiting(), "a member answers");
+        forwards.handle_members(Time(0), |_| false);
+        assert_eq!(forwards.take_waiting().len(), 1, "the first is sent again");
+        // A node that has left lingers, and either reports that a command was not executed or stays silent.
+        let id = insert(&mut forwards, forward(2, false));
+        insert(&mut forwards, forward(3, false));
+        insert(&mut forwards, forward(4, true));
+        forwards.handle_members(Time(0), |_| false);
+        assert!(!forwards.has_waiting(), "the fourth must not overtake");
+        forwards.handle_status(&status(id, ForwardStatus::Moved, 6), Epoch(6), Time(0));
+        assert_eq!(forwards.take_waiting().len(), 1, "the second is sent again");
+        forwards.expire(Time(LINGER_MS - 1));
+        assert_eq!(filled(&mut forwards), []);
+        forwards.expire(Time(LINGER_MS));
+        assert_eq!(filled(&mut forwards), [(3, Err(Failure::Unknown))]);
+        assert_eq!(forwards.take_waiting().len(), 1, "the fourth is sent again");
+    }
+
+    #[test]
+    fn a_refused_write_is_unknown_if_an_earlier_attempt_was_lost() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let [first, second, third] = [1, 2, 3].map(|number| {
+            let mut write = forward(number, true);
+            (write.id, write.was_sent) = (CommandId::Set, number > 1);
+            insert(&mut forwards, write)
+        });
+        for id in [first, second] {
+            forwards.handle_status(&status(id, ForwardStatus::Down, 5), Epoch(5), Time(0));
+        }
+        forwards
+            .handle_reply(third, b"-BUSY\r\n", true)
+            .expect("in step");
+        let expected = [
+            (1, Failure::Down),
+            (2, Failure::Unknown),
+            (3, Failure::Unknown),
+        ];
+        assert_eq!(
+            filled(&mut forwards),
+            expected.map(|(number, why)| (number, Err(why)))
+        );
+    }
+
+    #[test]
+    fn at_the_deadline_clients_are_told_what_is_known() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        for (number, why) in [(1, ForwardStatus::Down), (2, ForwardStatus::TryAgain)] {
+            let id = insert(&mut forwards, forward(number, true));
+            forwards.handle_status(&status(id, why, 4), Epoch(5), Time(0));
+        }
+        let id = insert(&mut forwards, forward(3, true));
+        insert(&mut forwards, forward(4, true));
+        forwards.handle_status(&status(id, ForwardStatus::Refused, 5), Epoch(5), Time(0));
+        assert_eq!(filled(&mut forwards), [(3, Err(Failure::TooLong))]);
+        forwards.expire(Time(FORWARD_MS_MAX - 1));
+        assert!(filled(&mut forwards).is_empty());
+        forwards.expire(Time(FORWARD_MS_MAX));
+        let mut failed = filled(&mut forwards);
+        failed.sort_by_key(|(number, _)| *number);
+        let expected = [
+            (1, Err(Failure::Down)),
+            (2, Err(Failure::NotExecuted)),
+            (4, Err(Failure::Unknown)),
+        ];
+        assert_eq!(failed, expected);
+    }
+}

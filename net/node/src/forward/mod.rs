@@ -1,0 +1,18 @@
+//! Commands for other nodes.
+//!
+//! ```text
+//! remote_nodes.rs       a core's access to the other nodes
+//! forwards.rs           forwarded commands, their retries and replies; frames.rs: their encoding
+//! gather.rs             commands that several nodes execute in parts; scan.rs: SCAN over all members
+//! transaction_codec.rs  a transaction as one command
+//! hot_copies.rs         other nodes' hot keys, answered here for a moment
+//! ```
+
+pub(crate) mod forwards;
+pub(crate) mod frames;
+pub(crate) mod gather;
+mod hot_copies;
+pub(crate) mod lateness;
+pub(crate) mod remote_nodes;
+pub(crate) mod scan;
+pub(crate) mod transaction_codec;

@@ -1,0 +1,764 @@
+//! A core's view of the other nodes: its links to them, and the commands that it has forwarded.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fulmar_cluster::coordinator::timing::PAUSE_MS;
+use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Slot, Time};
+use fulmar_engine::KeyHasher;
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::node::{
+    ARGUMENTS_MAX, AS_USER, Fence, ForwardHead, ForwardOptions, HOPS_MAX, OutOfStep, Part, Purpose,
+    Reply, ReplyForm, Status,
+};
+use fulmar_protocol::resp::RespVersion;
+use fulmar_shard::{Now, Shard};
+
+use super::forwards::{Destination, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId};
+use super::frames as command;
+use super::frames::Budget;
+use super::hot_copies::{HotCopies, SentRead};
+use crate::host::ConnectionId;
+use crate::link::greeting::LocalNode;
+use crate::link::links::{Ended, LinkAction, LinkName, Links, Remote};
+use crate::link::relays::Relays;
+use crate::link::replicate::{Broken, replicate};
+use crate::process::cluster::Shared;
+use crate::process::view::{CachedView, Owner, View};
+use crate::shards::message;
+
+/// The other nodes, as one core sees them.
+pub(crate) struct RemoteNodes<'n> {
+    shared: &'n Shared,
+    view: CachedView,
+    links: Links,
+    /// Connections of links that must be closed since the last tick.
+    broken_connections: Vec<ConnectionId>,
+    /// Connections between other nodes that go through this one.
+    pub(crate) relays: Relays,
+    forwards: Forwards,
+    /// `None` if this node keeps no copies.
+    hot_copies: Option<HotCopies>,
+    now: Time,
+    /// The view or a link has changed, so waiting commands may be sent.
+    has_changed: bool,
+    broken: Broken,
+    /// The index of this core, and the number of cores.
+    core: ShardIndex,
+    cores: u16,
+    /// The memory for long commands of other nodes.
+    pub(crate) budget: Budget,
+    /// Connections whose commands wait for a topology or for the end of a pause of writes.
+    parked: Vec<ConnectionId>,
+    parked_until: Time,
+    /// When a full sync continues that is limited in its speed.
+    sync_at: Option<Time>,
+    is_timer_set: bool,
+}
+
+/// The interval at which parked connections are served again.
+const PARKED_MS: u64 = 5;
+/// The timer is never set further ahead than this, since a connection that is parked later must not wait for
+/// it.
+const TIMER_MS_MAX: u64 = 10;
+
+impl<'n> RemoteNodes<'n> {
+    pub(crate) fn new(
+        shared: &'n Shared,
+        core: ShardIndex,
+        cores: u16,
+        value_bytes_max: usize,
+    ) -> Self {
+        let bytes_max = command::core_bytes_max(value_bytes_max);
+        Self {
+            shared,
+            core,
+            cores,
+            budget: Budget::new(bytes_max),
+            parked: Vec::new(),
+            parked_until: Time(0),
+            sync_at: None,
+            is_timer_set: false,
+            view: CachedView::default(),
+            links: Links::default(),
+            broken_connections: Vec::new(),
+            relays: Relays::default(),
+            forwards: Forwards::new(bytes_max, bytes_max),
+            hot_copies: None,
+            now: Time(0),
+            has_changed: false,
+            broken: Broken::default(),
+        }
+    }
+
+    /// Keeps copies of other nodes' hot keys for at most `ms` from now on, or none for 0. `memory_bytes` is
+    /// the core's memory.
+    pub(crate) fn keep_copies(&mut self, ms: u16, memory_bytes: usize, hasher: KeyHasher) {
+        self.hot_copies = (ms > 0).then(|| HotCopies::new(ms, memory_bytes, hasher, self.now));
+    }
+
+    pub(crate) fn shared(&self) -> &'n Shared {
+        self.shared
+    }
+
+    /// The identity of this core for other nodes.
+    pub(crate) fn own(&self) -> LocalNode<'n> {
+        LocalNode {
+            secret: &self.shared.secret,
+            cluster: self.shared.cluster(),
+            format_level: self.format_level(),
+            node: self.shared.own,
+            incarnation: self.shared.incarnation,
+            cores: self.cores,
+            core: self.core.0,
+        }
+    }
+
+    /// The format level of the current topology.
+    pub(crate) fn format_level(&self) -> FormatLevel {
+        self.view()
+            .map_or(FormatLevel::FIRST, |view| view.topology().format_level())
+    }
+
+    /// The epoch of the current topology; 0 before there is one.
+    pub(crate) fn epoch(&self) -> Epoch {
+        let view = self.view.get();
+        view.map_or(Epoch(0), |view| view.topology().epoch())
+    }
+
+    /// The topology for this turn; `None` before there is one.
+    #[inline]
+    pub(crate) fn view(&self) -> Option<&Arc<View>> {
+        self.view.get()
+    }
+
+    /// The start of this turn.
+    pub(crate) fn now(&self) -> Time {
+        self.now
+    }
+
+    // --- one turn ---
+
+    /// Begins a turn, and applies a new view.
+    #[inline]
+    pub(crate) fn start_turn(&mut self, now: Time) {
+        // Normally a core sleeps for one tick at most.
+        if now.ms_since(self.now) > PAUSE_MS && self.now > Time(0) {
+            self.shared.note_asleep();
+        }
+        self.now = now;
+        if self.view.refresh(&self.shared.views) {
+            self.has_changed = true;
+            self.drop_other_side();
+            self.reroute();
+        }
+    }
+
+    /// Stops waiting for former members, and drops copies from former owners.
+    fn reroute(&mut self) {
+        if let Some(view) = self.view.get() {
+            let topology = view.topology();
+            let is_owner = |node, range| topology.copies(range).primary == node;
+            let is_member = |node| topology.member(node).is_some();
+            self.forwards.handle_members(self.now, is_member);
+            if let Some(copies) = &mut self.hot_copies {
+                copies.handle_owners(self.now, is_owner);
+            }
+        }
+    }
+
+    /// Called in a branch, where the owners on the other side are still primaries there. This side now
+    /// executes the commands that were sent to them, so these must not arrive when the partition ends.
+    fn drop_other_side(&mut self) {
+        let view = self.view.get();
+        let Some(view) = view.filter(|view| view.topology().branch().is_some()) else {
+            return;
+        };
+        let silent: Vec<NodeId> = view.cluster.silent_members().collect();
+        for node in silent {
+            for (connection, ended) in self.links.cut(node, self.now) {
+                self.broken_connections.extend(connection);
+                self.note_broken(ended);
+            }
+        }
+    }
+
+    /// Connections that must be closed because their links have ended.
+    pub(crate) fn take_broken(&mut self) -> Vec<ConnectionId> {
+        std::mem::take(&mut self.broken_connections)
+    }
+
+    /// Sends commands that were waiting for a change, or are due.
+    pub(crate) fn turn(&mut self) {
+        self.forwards.check_old_detours();
+        let is_time = self.has_changed || !self.is_timer_set;
+        if is_time && self.forwards.has_waiting() {
+            self.send_again();
+        }
+    }
+
+    /// The connections whose commands may be executable now.
+    pub(crate) fn take_woken(&mut self) -> Vec<ConnectionId> {
+        let mut woken = self.budget.take_woken();
+        if self.has_changed || self.now >= self.parked_until {
+            woken.append(&mut self.parked);
+        }
+        self.has_changed = false;
+        woken
+    }
+
+    /// Serves a connection again after a while, or when the topology has changed.
+    pub(crate) fn park(&mut self, connection: ConnectionId) {
+        if self.parked.is_empty() {
+            self.parked_until = self.now.plus_ms(PARKED_MS);
+        }
+        if !self.parked.contains(&connection) {
+            self.parked.push(connection);
+        }
+    }
+
+    /// The next time at which this core must wake, asked at the end of a turn. There is one timer at a time.
+    pub(crate) fn timer_wanted(&mut self) -> Option<Time> {
+        if self.is_timer_set {
+            return None;
+        }
+        let parked = (!self.parked.is_empty()).then_some(self.parked_until);
+        let retry = self.forwards.next_retry(self.epoch());
+        let at = [parked, retry, self.sync_at].into_iter().flatten().min()?;
+        self.is_timer_set = true;
+        Some(at.clamp(self.now.plus_ms(1), self.now.plus_ms(TIMER_MS_MAX)))
+    }
+
+    /// The timer has fired.
+    pub(crate) fn timer_fired(&mut self) {
+        self.is_timer_set = false;
+    }
+
+    /// Notes which links still deliver what was sent. To be called before [`tick`](Self::tick).
+    pub(crate) fn note_delivery(
+        &mut self,
+        acknowledged_bytes: impl FnMut(ConnectionId) -> Option<u64>,
+    ) {
+        self.links.note_delivery(self.now, acknowledged_bytes);
+    }
+
+    /// To be called once a tick: gives up expired commands. Returns the links that need something.
+    pub(crate) fn tick(&mut self) -> Vec<(ConnectionId, LinkAction)> {
+        self.forwards.expire(self.now);
+        if let Some(copies) = &mut self.hot_copies {
+            copies.expire(self.now);
+        }
+        self.links.overload_ms = self.shared.overload_ms.load(Ordering::Relaxed);
+        let mut actions = Vec::new();
+        for (id, action, ended) in self.links.check_timeouts(self.now) {
+            if action == LinkAction::Break {
+                self.note_broken(ended);
+            }
+            actions.push((id, action));
+        }
+        let view = self.view.get();
+        self.links.start_detours(self.now, || {
+            let members = view.map_or(&[][..], |view| view.topology().members());
+            let others = members.iter().map(|member| member.id);
+            others.filter(|&id| id != self.shared.own).collect()
+        });
+        self.shared.detours.set(self.core, self.links.detours());
+        if let Some(view) = self.view.get() {
+            self.links
+                .retain(self.now, |node| view.topology().member(node).is_some());
+        }
+        actions
+    }
+
+    /// The memory of commands on their way, and of all that waits for links.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let copies = self.hot_copies.as_ref().map_or(0, HotCopies::heap_bytes);
+        let waiting = self.links.heap_bytes() + self.relays.heap_bytes();
+        waiting + self.forwards.heap_bytes() + copies
+    }
+
+    /// The copies of other nodes' hot keys, if this node keeps any.
+    pub(crate) fn hot_copies(&self) -> Option<&HotCopies> {
+        self.hot_copies.as_ref()
+    }
+
+    /// The value of another node's key, if this core may return it to a client at `now`.
+    #[inline]
+    pub(crate) fn read_copy(
+        &mut self,
+        key: &[u8],
+        connection: ConnectionId,
+        now: Time,
+    ) -> Option<&[u8]> {
+        self.hot_copies.as_mut()?.read(key, connection, now)
+    }
+
+    pub(crate) fn forward_counts(&self) -> ForwardCounts {
+        self.forwards.counts()
+    }
+
+    // --- commands ---
+
+    /// Whether `count` more commands can be forwarded. If not, the connection is woken when there is room.
+    pub(crate) fn has_room(&mut self, count: usize, connection: ConnectionId) -> bool {
+        let has_room = self.forwards.has_room(count);
+        if !has_room {
+            self.park(connection);
+        }
+        has_room
+    }
+
+    /// Sends a command to another node, now or as soon as that can be reached.
+    pub(crate) fn forward(&mut self, forward: Forward) {
+        self.forwards.enter(&forward);
+        let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
+        if self.forwards.would_wait_again(&forward, is_heard) {
+            return self.forwards.fail(&forward, Failure::NotExecuted);
+        }
+        self.note_written(&forward);
+        if let Some(forward) = self.send(Box::new(forward)) {
+            self.forwards.retry_later(forward, self.now);
+        }
+    }
+
+    /// Input has arrived from a client that had none waiting.
+    #[inline]
+    pub(crate) fn note_fresh_input(&mut self, client: ConnectionId) {
+        self.forwards.forget_timeouts(client);
+    }
+
+    /// Keeps a command that can't be executed here yet. It fails if there is no room.
+    pub(crate) fn keep(&mut self, forward: Box<Forward>) {
+        let has_room = self.forwards.has_room(1);
+        self.forwards.enter(&forward);
+        if has_room {
+            self.forwards.retry_later(forward, self.now);
+        } else {
+            self.forwards.drop_lost(forward);
+        }
+    }
+
+    /// Called before a command is sent or kept: copies of the keys that it writes are spent.
+    fn note_written(&mut self, forward: &Forward) {
+        if let Some(copies) = &mut self.hot_copies
+            && forward.may_write()
+        {
+            let now = self.now;
+            forward
+                .args
+                .with_argv(|argv| copies.handle_command(argv.args, now));
+        }
+    }
+
+    fn send(&mut self, mut forward: Box<Forward>) -> Option<Box<Forward>> {
+        let Some(view) = self.view.get() else {
+            return Some(forward);
+        };
+        if let Some(redirection) = forward.redirection {
+            let first_slot =
+                |argv: &Argv<'_>| forward.id.spec().keys_in(argv.args).map(Slot::of).next();
+            let slot = forward.args.with_argv(first_slot);
+            let Some(slot) = slot.filter(|slot| view.is_owner_informed(slot.range())) else {
+                return Some(forward);
+            };
+            let cluster = view.cluster_for(redirection.ports);
+            self.forwards
+                .refuse(&forward, &cluster.moved(slot.number()));
+            return None;
+        }
+        let Some(target) = view.topology().member(forward.node) else {
+            if forward.range.is_some() {
+                return Some(forward);
+            }
+            self.forwards.drop_lost(forward);
+            return None;
+        };
+        if self
+            .forwards
+            .is_behind_detour(forward.destination.connection)
+        {
+            return Some(forward);
+        }
+        if forward.user.is_some() && forward.args.count() + 2 > ARGUMENTS_MAX {
+            self.forwards.fail(&forward, Failure::TooLong);
+            return None;
+        }
+        let epoch = view.topology().epoch();
+        let fence = Fence {
+            epoch: epoch.0,
+            sender_incarnation: self.shared.incarnation.0,
+            target_incarnation: target.incarnation.0,
+        };
+        let name = Remote::Node(forward.node).link_for(Purpose::Forward);
+        let Some((writer, relay)) = self.links.writer_and_relay(name, self.now) else {
+            return Some(forward);
+        };
+        forward.relay = relay;
+        let version = match forward.destination.form {
+            message::ReplyForm::Resp(version) | message::ReplyForm::Node { version, .. } => version,
+            message::ReplyForm::Http(_) => RespVersion::Resp2,
+        };
+        let options = ForwardOptions {
+            form: match version {
+                RespVersion::Resp2 => ReplyForm::Resp2,
+                RespVersion::Resp3 => ReplyForm::Resp3,
+            },
+            hops: forward.hops().min(HOPS_MAX),
+            may_read_replica: forward.may_read_replica,
+            is_local: forward.range.is_none(),
+        };
+        let id = self.forwards.reserve();
+        let copies = self.hot_copies.as_mut();
+        let copies = copies.filter(|_| forward.is_keepable());
+        let copy_reads = forward.args.with_argv(|argv| {
+            let copy_reads = copies.map(|copies| copies.take_reads(argv.args[1]));
+            let head = ForwardHead {
+                fence,
+                options,
+                copy_reads,
+            };
+            match &forward.user {
+                None => command::encode(writer, id.0, &head, argv.args),
+                Some(user) => {
+                    let args = [&[AS_USER, user.name()], argv.args].concat();
+                    command::encode(writer, id.0, &head, &args);
+                }
+            }
+            copy_reads
+        });
+        forward.keepable_since = copy_reads.map(|_| self.now);
+        self.forwards.put(id, forward, epoch);
+        None
+    }
+
+    fn send_again(&mut self) {
+        let epoch = self.epoch();
+        // Commands of one connection follow each other.
+        let mut waiting = None;
+        for mut forward in self.forwards.take_waiting() {
+            let connection = Some(forward.destination.connection);
+            let is_due = forward.is_due(self.now, epoch, self.has_changed);
+            if !is_due || waiting == connection {
+                waiting = connection;
+                self.forwards.keep_waiting(forward);
+                continue;
+            }
+            let view = self.view.get();
+            match view
+                .zip(forward.range)
+                .map(|(view, range)| view.owner(range))
+            {
+                Some(Owner::Own) => {
+                    self.forwards.hand_back(forward);
+                    continue;
+                }
+                Some(Owner::Node(node)) => forward.node = node,
+                None => {}
+            }
+            self.note_written(&forward);
+            if let Some(forward) = self.send(forward) {
+                waiting = connection;
+                self.forwards.retry_later(forward, self.now);
+            }
+        }
+    }
+
+    /// Sends this core's writes to their copies on other nodes; true if there are more.
+    pub(crate) fn replicate(&mut self, shard: &mut Shard, now: Now) -> bool {
+        let left = replicate(shard, &mut self.links, &mut self.broken, now);
+        self.sync_at = left.sync_at;
+        left.is_more
+    }
+
+    /// Sends a published message to all other members. It is lost for those that can't be reached now.
+    pub(crate) fn publish(&mut self, frames: &[u8]) {
+        let Some(view) = self.view.get() else {
+            return;
+        };
+        let members = view.topology().members().iter();
+        for member in members.filter(|member| member.id != self.shared.own) {
+            let name = Remote::Node(member.id).link_for(Purpose::Forward);
+            if let Some(out) = self.links.writer_for_channels(name, self.now) {
+                out.extend_from_slice(frames);
+            }
+        }
+    }
+
+    // --- what links bring ---
+
+    /// Handles the beginning of a reply.
+    ///
+    /// # Errors
+    /// This frame is not allowed after the earlier ones.
+    pub(crate) fn handle_reply(&mut self, reply: &Reply<'_>) -> Result<(), OutOfStep> {
+        let id = RequestId(reply.request);
+        self.keep_copy(id, reply);
+        self.forwards.handle_reply(id, reply.bytes, reply.is_last)
+    }
+
+    /// Keeps a reply as a copy, if it is complete. Longer ones are not kept.
+    fn keep_copy(&mut self, id: RequestId, reply: &Reply<'_>) {
+        let Some(copies) = &mut self.hot_copies else {
+            return;
+        };
+        if reply.keep_ms.is_none() && copies.is_empty() {
+            return;
+        }
+        if let Some((forward, at)) = self.forwards.keepable(id) {
+            let node = forward.node;
+            let keep_ms = reply.keep_ms.filter(|_| reply.is_last);
+            forward.args.with_argv(|argv| {
+                let read = SentRead { node, at };
+                copies.handle_reply(argv.args[1], reply.bytes, keep_ms, read, self.now);
+            });
+        }
+    }
+
+    /// Handles a further part of a reply.
+    ///
+    /// # Errors
+    /// This frame is not allowed after the earlier ones.
+    pub(crate) fn handle_part(&mut self, part: &Part<'_>) -> Result<(), OutOfStep> {
+        self.forwards.handle_part(part)
+    }
+
+    pub(crate) fn handle_status(&mut self, status: &Status) {
+        let epoch = self.epoch();
+        self.forwards.handle_status(status, epoch, self.now);
+    }
+
+    /// The clients whose commands have begun to wait.
+    pub(crate) fn take_delayed(&mut self) -> Vec<Destination> {
+        self.forwards.take_delayed()
+    }
+
+    pub(crate) fn take_filled(&mut self) -> Vec<Filled> {
+        self.forwards.take_filled()
+    }
+
+    // --- links ---
+
+    /// The buffer for the coordinator's messages to another node; `None` while this can't be reached, or if
+    /// too much is waiting.
+    pub(crate) fn control_writer(&mut self, remote: Remote) -> Option<&mut Vec<u8>> {
+        self.links
+            .writer(remote.link_for(Purpose::Control), self.now)
+    }
+
+    pub(crate) fn take_wanted_links(&mut self) -> Vec<LinkName> {
+        self.links.take_wanted(self.now)
+    }
+
+    /// The address at which another node listens for nodes.
+    pub(crate) fn address_of(&self, remote: Remote) -> Option<SocketAddr> {
+        match remote {
+            Remote::Node(node) => self.shared.address_of(node),
+            Remote::Seed(place) => self.shared.seeds.address(place),
+        }
+    }
+
+    /// Whether a link still needs a connected socket.
+    pub(crate) fn is_connecting(&self, name: LinkName) -> bool {
+        self.links.is_connecting(name)
+    }
+
+    pub(crate) fn link_connected(&mut self, name: LinkName, id: ConnectionId) {
+        self.links.connected(name, id, self.now);
+    }
+
+    /// The other side of a link is authenticated.
+    pub(crate) fn link_opened(&mut self, name: LinkName, id: ConnectionId) {
+        if let (Remote::Node(node), Purpose::Forward, None) =
+            (name.remote, name.purpose, name.relay)
+        {
+            self.forwards.handle_direct(node);
+        }
+        if let Some((connection, ended)) = self.links.opened(id, self.now) {
+            self.broken_connections.extend(connection);
+            self.note_broken(ended);
+        }
+        self.has_changed = true;
+    }
+
+    /// Whether a link that is being greeted is still needed.
+    pub(crate) fn is_of_use(&mut self, name: LinkName) -> bool {
+        self.links.is_of_use(name, self.now)
+    }
+
+    /// Whether a new link leaves commands on earlier connections valid.
+    pub(crate) fn keeps_earlier(&self, name: LinkName) -> bool {
+        self.links.keeps_earlier(name)
+    }
+
+    /// Bytes have arrived on a link.
+    #[inline]
+    pub(crate) fn link_heard(&mut self, id: ConnectionId) {
+        self.links.heard(id, self.now);
+    }
+
+    pub(crate) fn link_failed(&mut self, name: LinkName) {
+        self.links.failed(name, self.now);
+        self.note_broken(Ended {
+            name,
+            was_open: false,
+        });
+    }
+
+    pub(crate) fn link_ended(&mut self, id: ConnectionId, is_refused: bool) {
+        if let Some(ended) = self.links.ended(id, is_refused, self.now) {
+            self.note_broken(ended);
+        }
+    }
+
+    fn note_broken(&mut self, ended: Ended) {
+        let Remote::Node(node) = ended.name.remote else {
+            return;
+        };
+        match ended.name.purpose {
+            Purpose::Forward => {
+                self.forwards.handle_broken(&ended, node, self.now);
+            }
+            // A detour that never opened carried nothing.
+            Purpose::Replicate if ended.was_open || ended.name.relay.is_none() => {
+                self.broken.note(node);
+            }
+            Purpose::Replicate => {}
+            // The coordinator repeats its messages.
+            Purpose::Control | Purpose::Relay => {}
+        }
+        if let Some((connection, direct)) = self.links.break_direct(&ended, self.now) {
+            self.broken_connections.push(connection);
+            self.note_broken(direct);
+        }
+    }
+
+    pub(crate) fn flush_links(
+        &mut self,
+        mut send: impl FnMut(ConnectionId, &mut Vec<u8>) -> usize,
+    ) {
+        self.links.flush(self.now, &mut send);
+        self.relays.flush(send);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use fulmar_cluster::{Incarnation, NodeId, Range, ShardIndex, Time, Zone};
+    use fulmar_engine::KeyHasher;
+    use fulmar_protocol::command::Argv;
+    use fulmar_protocol::command::table::CommandId;
+    use fulmar_protocol::node::Purpose;
+    use fulmar_protocol::resp::RespVersion;
+
+    use super::RemoteNodes;
+    use crate::admin::{MemberPorts, MemberView};
+    use crate::config::cluster::{ClusterConfig, Minority};
+    use crate::forward::forwards::{Destination, Forward, Target};
+    use crate::forward::hot_copies::SentRead;
+    use crate::host::ConnectionId;
+    use crate::link::links::{LinkName, Remote};
+    use crate::process::cluster::Shared;
+    use crate::request::pending::Pending;
+    use crate::request::route::tests::view;
+    use crate::shards::message::ReplyForm;
+
+    const OTHER: NodeId = NodeId(2);
+
+    /// Node 1 of the view that has `foo`; node 2 has `bar`.
+    fn shared() -> Shared {
+        let config = ClusterConfig {
+            port: 0,
+            announce_host: String::new(),
+            announce_port: None,
+            client_port: Some(0),
+            join: Vec::new(),
+            bootstrap_expect: None,
+            replicas: 1,
+            zone: Zone::default(),
+            weight: 1,
+            directory: "".into(),
+            minority: Minority::Serve,
+            rebuild_delay: Duration::ZERO,
+            drain_timeout: Duration::from_secs(20),
+            format_level: fulmar_cluster::FormatLevel::NEWEST,
+            secret: Vec::new(),
+        };
+        let ports = MemberPorts {
+            resp: 1,
+            replaced_resp: None,
+            cluster_clients: None,
+            tls: None,
+            replica: 2,
+            http: None,
+            cluster: 3,
+        };
+        let member_view = MemberView::new("host".into(), ports, true);
+        let shared = Shared::new(config, NodeId(1), Incarnation(1), member_view);
+        shared.views.publish(Arc::new(view()));
+        shared
+    }
+
+    #[test]
+    fn a_detour_that_never_opened_does_not_end_replication() {
+        let shared = shared();
+        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, 1 << 20);
+        let direct = Remote::Node(OTHER).link_for(Purpose::Replicate);
+        let by_three = LinkName {
+            relay: Some(NodeId(3)),
+            ..direct
+        };
+        for (index, name) in (0..).zip([by_three, direct]) {
+            let id = ConnectionId::new(index, 0);
+            nodes.links.want(name, Time(0));
+            assert_eq!(nodes.take_wanted_links(), [name]);
+            nodes.link_connected(name, id);
+            nodes.link_ended(id, false);
+            assert_eq!(nodes.broken.has(OTHER), name == direct, "{name:?}");
+        }
+    }
+
+    #[test]
+    fn a_write_that_waits_to_be_sent_ends_the_copy() {
+        let shared = shared();
+        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, 1 << 20);
+        nodes.keep_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
+        let connection = ConnectionId::new(1, 0);
+        let (key, now) = (b"bar", Time(1_000));
+        nodes.start_turn(now);
+        // The other node cannot be reached for a while.
+        nodes.link_failed(Remote::Node(OTHER).link_for(Purpose::Forward));
+        let read = SentRead {
+            node: OTHER,
+            at: now,
+        };
+        let copies = nodes.hot_copies.as_mut().expect("given");
+        copies.handle_reply(key, b"$1\r\nv\r\n", Some(250), read, now);
+        assert_eq!(nodes.read_copy(key, connection, now), Some(&b"v"[..]));
+        let argv = Argv {
+            args: &[b"SET", key, b"w"],
+            staged: &[],
+        };
+        let destination = Destination {
+            connection,
+            target: Target::Part(0),
+            form: ReplyForm::Resp(RespVersion::Resp2),
+        };
+        let args = Pending::new(&argv, Vec::new());
+        let range = Some(Range::of(key));
+        nodes.forward(Forward::new(
+            destination,
+            CommandId::Set,
+            args,
+            true,
+            OTHER,
+            range,
+            now,
+        ));
+        assert_eq!(nodes.forward_counts().sent, 0, "it waits");
+        assert_eq!(nodes.read_copy(key, connection, now), None);
+    }
+}

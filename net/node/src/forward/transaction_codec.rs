@@ -1,0 +1,40 @@
+//! Encodes a transaction's queue as the arguments of one command to another node: EXEC, then for each queued
+//! command the number of its arguments (4 bytes, little-endian) and the arguments. Pure.
+
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::node::ARGUMENTS_MAX;
+
+use crate::request::pending::Pending;
+
+const NAME: &[u8] = b"EXEC";
+
+/// `None` if the queue has too many arguments for one command.
+pub(crate) fn encode_transaction(queue: &[Vec<&[u8]>]) -> Option<Pending> {
+    let count = |args: &Vec<&[u8]>| u32::try_from(args.len()).expect("at most ARGUMENTS_MAX");
+    let counts: Vec<[u8; 4]> = queue.iter().map(|args| count(args).to_le_bytes()).collect();
+    let mut encoded: Vec<&[u8]> = vec![NAME];
+    for (count, args) in counts.iter().zip(queue) {
+        encoded.push(count);
+        encoded.extend(args);
+    }
+    let argv = Argv {
+        args: &encoded,
+        staged: &[],
+    };
+    (encoded.len() <= ARGUMENTS_MAX).then(|| Pending::new(&argv, Vec::new()))
+}
+
+/// The queue in a command's arguments, if it is one.
+pub(crate) fn decode_transaction<'a, 'b>(args: &'a [&'b [u8]]) -> Option<&'a [&'b [u8]]> {
+    let (&name, rest) = args.split_first()?;
+    (name == NAME).then_some(rest)
+}
+
+/// Takes the first command off a queue; `None` if it is invalid.
+pub(crate) fn take_command<'a, 'b>(encoded: &mut &'a [&'b [u8]]) -> Option<&'a [&'b [u8]]> {
+    let (count, rest) = encoded.split_first()?;
+    let count = u32::from_le_bytes((*count).try_into().ok()?);
+    let (args, rest) = rest.split_at_checked(count as usize)?;
+    *encoded = rest;
+    Some(args)
+}

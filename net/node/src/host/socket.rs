@@ -1,0 +1,54 @@
+//! Sockets. Each is closed when it is dropped. No call blocks.
+
+use std::io::IoSliceMut;
+use std::net::SocketAddr;
+
+use crate::admin::ClientAddress;
+
+/// The number by which a [`Backend`](crate::host::Backend) knows a socket or an event.
+pub type Descriptor = i32;
+
+/// One end of a connection.
+pub trait Socket: Send {
+    /// Its number.
+    fn descriptor(&self) -> Descriptor;
+
+    /// Both ends, as CLIENT LIST shows them.
+    fn address(&self) -> ClientAddress;
+
+    /// The other end, if it is connected by TCP.
+    fn remote_address(&self) -> Option<SocketAddr>;
+
+    /// Sends a few bytes if there is room for them.
+    fn send_now(&self, bytes: &[u8]);
+
+    /// Reads what has arrived, and returns its length. An end or an error is left to the next receive.
+    fn receive_now(&self, pieces: &mut [IoSliceMut<'_>]) -> usize;
+
+    /// How many bytes the other side's kernel has acknowledged; `None` if nothing is in flight.
+    fn acknowledged_bytes(&self) -> Option<u64>;
+
+    /// Bytes that have not been sent when it is closed will be dropped.
+    fn drop_unsent_at_close(&self);
+
+    /// Ends both directions, which completes the operations in flight.
+    fn shut_down(&self);
+}
+
+/// A socket that accepts connections. Each core has its own for each port.
+pub trait ListeningSocket: Send {
+    /// Its number.
+    fn descriptor(&self) -> Descriptor;
+
+    /// Lets only the first `count` cores get this port's new connections, if that is possible.
+    fn give_to_first(&self, count: usize);
+}
+
+/// The socket for heartbeats and gossip.
+pub trait DatagramSocket: Send {
+    /// Its number.
+    fn descriptor(&self) -> Descriptor;
+
+    /// Sends a datagram, which may be lost.
+    fn send_to(&self, datagram: &[u8], to: SocketAddr);
+}

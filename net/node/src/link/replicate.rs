@@ -1,0 +1,147 @@
+//! Writes the messages of a core's replication to the links at the end of a turn: for copies on other nodes,
+//! and for the primaries that it follows.
+
+use fulmar_cluster::replication::{
+    Address, ControlEncoder, EntryEncoder, HEADER_BYTES, Header, Replication,
+};
+use fulmar_cluster::{NodeId, Time};
+use fulmar_protocol::node::{Encoder, PayloadEncoder, Purpose};
+use fulmar_shard::{Now, Shard, ShardStore};
+
+use super::links::{Links, Remote};
+
+/// The most batches to one core per turn; the others follow in the next.
+const BATCHES_PER_TURN: usize = 4;
+
+/// The nodes whose links broke since the last turn.
+#[derive(Debug, Default)]
+pub(crate) struct Broken(Vec<NodeId>);
+
+impl Broken {
+    pub(crate) fn has(&self, node: NodeId) -> bool {
+        self.0.contains(&node)
+    }
+
+    pub(crate) fn note(&mut self, node: NodeId) {
+        if !self.has(node) {
+            self.0.push(node);
+        }
+    }
+}
+
+/// What remains for later turns.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Remaining {
+    /// The next turn has more to send.
+    pub(crate) is_more: bool,
+    /// When a full sync continues that is limited in its speed.
+    pub(crate) sync_at: Option<Time>,
+}
+
+/// Writes all messages of `shard` to `links`.
+pub(crate) fn replicate(
+    shard: &mut Shard,
+    links: &mut Links,
+    broken: &mut Broken,
+    now: Now,
+) -> Remaining {
+    let replicated = shard.replicate(now, |replication, store| {
+        end_sessions(replication, store, broken);
+        let time = now.cluster_time();
+        let mut is_more = replication.advance(store, time);
+        let followers: Vec<Address> = replication.followers().collect();
+        for to in followers {
+            is_more |= send_batches(to, replication, store, links, time);
+        }
+        let sources: Vec<Address> = replication.sources().collect();
+        for from in sources {
+            send_messages(from, replication, links, time);
+        }
+        let sync_at = replication.sync_resumes_at();
+        Remaining { is_more, sync_at }
+    });
+    replicated.unwrap_or_default()
+}
+
+fn end_sessions(replication: &mut Replication, store: &mut ShardStore<'_>, broken: &mut Broken) {
+    if broken.0.is_empty() {
+        return;
+    }
+    let is_broken = |address: &Address| broken.has(address.core.node);
+    let followers: Vec<Address> = replication.followers().filter(is_broken).collect();
+    for follower in followers {
+        replication.handle_disconnected(follower.core);
+    }
+    let sources: Vec<Address> = replication.sources().filter(is_broken).collect();
+    for source in sources {
+        replication.handle_source_closed(source.core, store);
+    }
+    broken.0.clear();
+}
+
+/// Returns true if there is more than fits into this turn.
+fn send_batches(
+    to: Address,
+    replication: &mut Replication,
+    store: &ShardStore<'_>,
+    links: &mut Links,
+    now: Time,
+) -> bool {
+    let link = Remote::Node(to.core.node).link_for(Purpose::Replicate);
+    if !links.want(link, now) {
+        return false;
+    }
+    if !replication.is_connected(to) && !replication.handle_connected(to) {
+        return false;
+    }
+    for _ in 0..BATCHES_PER_TURN {
+        let Some(out) = links.writer(link, now) else {
+            // The bytes in the buffer must be sent first. Then the core gets another turn.
+            return false;
+        };
+        let start = out.len();
+        let mut encoder = Encoder::new(out);
+        // The batch contains remaining times to live, which decrease while it is on its way.
+        encoder.clock(now.0);
+        let mut batch = encoder.batch();
+        begin(&mut batch);
+        let mut entries = EntryEncoder(batch.payload());
+        if let Some(header) = replication.poll_batch(to.core, store, now, &mut entries) {
+            finish(batch, &header);
+        } else {
+            drop(batch);
+            out.truncate(start);
+            return false;
+        }
+    }
+    true
+}
+
+fn send_messages(from: Address, replication: &mut Replication, links: &mut Links, now: Time) {
+    let link = Remote::Node(from.core.node).link_for(Purpose::Replicate);
+    if !links.want(link, now) {
+        return;
+    }
+    let Some(out) = links.writer(link, now) else {
+        return;
+    };
+    let mut encoder = Encoder::new(out);
+    let mut frame = encoder.follower_messages();
+    begin(&mut frame);
+    let mut messages = ControlEncoder(frame.payload());
+    if let Some(header) = replication.poll_control(from.core, &mut messages) {
+        finish(frame, &header);
+    }
+}
+
+/// Reserves room for the header, which is written last.
+fn begin(frame: &mut PayloadEncoder<'_>) {
+    frame.payload().extend_from_slice(&[0; HEADER_BYTES]);
+}
+
+fn finish(mut frame: PayloadEncoder<'_>, header: &Header) {
+    let mut bytes = Vec::with_capacity(HEADER_BYTES);
+    header.encode(&mut bytes);
+    frame.body_mut()[..HEADER_BYTES].copy_from_slice(&bytes);
+    frame.finish();
+}

@@ -1,0 +1,76 @@
+//! A node as its host sees it: it makes the cores, and can be asked to stop.
+
+use std::sync::Mutex;
+
+use fulmar_cluster::replication::Unsaved;
+use fulmar_protocol::command::table::CommandId;
+
+use crate::control::Parts as ControlParts;
+use crate::control::drain_report::report_drain;
+use crate::core::{Arrivals, Core, Listener};
+use crate::host::Backend;
+use crate::process::Process;
+use crate::process::locks::lock;
+
+/// One process of Fulmar. [`Boot`](crate::boot::Boot) makes it.
+pub struct Node {
+    pub(crate) process: Process,
+    arrivals: Arrivals,
+    /// Until the first core takes it.
+    control: Mutex<Option<ControlParts>>,
+}
+
+impl Node {
+    pub(crate) fn new(process: Process, control: Option<ControlParts>) -> Self {
+        Self {
+            arrivals: Arrivals::new(process.cores.len()),
+            control: Mutex::new(control),
+            process,
+        }
+    }
+
+    /// Makes the core of this index, which begins to accept connections. To be called once for each shard.
+    pub fn core<B: Backend>(
+        &self,
+        index: usize,
+        network: B,
+        listeners: Vec<Listener>,
+    ) -> Core<'_, B> {
+        let control = lock(&self.control).take_if(|_| index == 0);
+        Core::new(
+            &self.process,
+            index,
+            network,
+            listeners,
+            &self.arrivals,
+            control,
+        )
+    }
+
+    /// Begins to stop. In a cluster, other nodes first take over this node's ranges, for which it waits up to its
+    /// drain time-out.
+    pub fn leave(&self) {
+        self.process.leave();
+    }
+
+    /// Accepts no more connections, answers all commands that have arrived, and ends all cores.
+    pub fn stop(&self) {
+        self.process.stop();
+    }
+
+    /// Whether its cores are ending.
+    pub fn is_stopping(&self) -> bool {
+        self.process.is_stopping()
+    }
+
+    /// How often all cores have executed a command.
+    pub fn calls_count(&self, id: CommandId) -> u64 {
+        let cores = self.process.cores.iter();
+        cores.map(|core| core.commands.of(id).calls).sum()
+    }
+
+    /// Logs and returns what a drain could not hand over, if anything. The cores must have ended.
+    pub fn report_drain(&self) -> Option<Unsaved> {
+        report_drain(&self.process)
+    }
+}

@@ -1,0 +1,241 @@
+//! The state of the cluster that all cores of a node share.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use fulmar_cluster::{ClusterId, ClusterSecret, Incarnation, NodeId, Time};
+
+use super::locks::lock;
+use super::view::Views;
+use crate::admin::MemberView;
+use crate::config::cluster::ClusterConfig;
+use crate::control::operator_requests::Admin;
+use crate::control::seeds::Seeds;
+use crate::link::connection_generations::ConnectionGenerations;
+use crate::link::detour_report::Detours;
+use crate::link::greeting::Refusal;
+
+/// The most waiting messages of other nodes' coordinators. Further ones are dropped, and their senders repeat
+/// them.
+const MESSAGES_MAX: usize = 1_024;
+
+/// The time between two warnings of the same kind in the log.
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+/// Which commands this node may execute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Serving {
+    /// None: it is not a member, or not since its last start.
+    Outside,
+    /// All that the topology assigns to it.
+    Everything,
+    /// Only reads: there is no quorum, and it is configured to refuse writes.
+    Reads,
+    /// None for now: the machine was asleep, and the node does not know yet what has changed.
+    Unconfirmed,
+}
+
+impl Serving {
+    /// Whether a command on keys of this node may be executed.
+    pub(crate) fn executes(self, is_write: bool) -> bool {
+        match self {
+            Self::Everything => true,
+            Self::Reads => !is_write,
+            Self::Outside | Self::Unconfirmed => false,
+        }
+    }
+}
+
+/// A message for the coordinator.
+#[derive(Debug)]
+pub(crate) struct ControlMessage {
+    pub(crate) from: NodeId,
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// The shared state.
+pub(crate) struct Shared {
+    pub(crate) config: ClusterConfig,
+    /// The secret of the cluster, by which nodes authenticate each other.
+    pub(crate) secret: ClusterSecret,
+    pub(crate) own: NodeId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) views: Arc<Views>,
+    pub(crate) admin: Admin,
+    /// This node as clients see it.
+    pub(crate) member_view: MemberView,
+    cluster: Mutex<Option<ClusterId>>,
+    serving: AtomicU8,
+    /// It has served nothing for so long that commands no longer wait for it.
+    is_down: AtomicBool,
+    /// A core noticed that the machine was asleep, and control does not know it yet.
+    was_asleep: AtomicBool,
+    /// How much longer than usual to wait for other nodes, since this one is running late.
+    pub(crate) overload_ms: AtomicU64,
+    messages: (Sender<ControlMessage>, Receiver<ControlMessage>),
+    /// The newest connections for commands from other nodes.
+    pub(crate) generations: ConnectionGenerations,
+    /// The addresses of `--join`, and the nodes that have answered there.
+    pub(crate) seeds: Seeds,
+    /// The nodes that are reached through others.
+    pub(crate) detours: Detours,
+    /// Counts events after which a WAIT may be complete.
+    ack_generation: AtomicU64,
+    /// The times of the last warnings about secrets, clusters and versions.
+    warned_ms: [AtomicU64; 3],
+    /// The addresses at which nodes listen for each other, members or not, and whether they understand TLS there.
+    addresses: Mutex<Vec<(NodeId, SocketAddr, bool)>>,
+}
+
+impl Shared {
+    pub(crate) fn new(
+        config: ClusterConfig,
+        own: NodeId,
+        incarnation: Incarnation,
+        member_view: MemberView,
+    ) -> Self {
+        Self {
+            secret: ClusterSecret::new(&config.secret),
+            config,
+            own,
+            incarnation,
+            views: Arc::default(),
+            admin: Admin::default(),
+            member_view,
+            cluster: Mutex::default(),
+            serving: AtomicU8::new(Serving::Outside as u8),
+            is_down: AtomicBool::new(false),
+            was_asleep: AtomicBool::new(false),
+            overload_ms: AtomicU64::new(0),
+            messages: bounded(MESSAGES_MAX),
+            generations: ConnectionGenerations::default(),
+            seeds: Seeds::default(),
+            detours: Detours::default(),
+            ack_generation: AtomicU64::new(0),
+            warned_ms: Default::default(),
+            addresses: Mutex::default(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn serving(&self) -> Serving {
+        match self.serving.load(Ordering::Acquire) {
+            0 => Serving::Outside,
+            1 => Serving::Everything,
+            2 => Serving::Reads,
+            _ => Serving::Unconfirmed,
+        }
+    }
+
+    pub(crate) fn set_serving(&self, serving: Serving) {
+        self.serving.store(serving as u8, Ordering::Release);
+    }
+
+    /// Whether this node has served nothing for so long that commands no longer wait for it.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_down.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_down(&self, is_down: bool) {
+        self.is_down.store(is_down, Ordering::Relaxed);
+    }
+
+    /// A core noticed that the machine was asleep for so long that other nodes may have taken over. Nothing
+    /// is executed until control knows the state of the cluster.
+    pub(crate) fn note_asleep(&self) {
+        self.was_asleep.store(true, Ordering::SeqCst);
+        self.set_serving(Serving::Unconfirmed);
+    }
+
+    /// Whether a core has called [`note_asleep`](Self::note_asleep) since the last call.
+    pub(crate) fn take_asleep(&self) -> bool {
+        self.was_asleep.swap(false, Ordering::SeqCst)
+    }
+
+    /// A follower has acknowledged something, or the view has changed: a WAIT may be complete.
+    pub(crate) fn bump_ack_generation(&self) {
+        self.ack_generation.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// The number of such events.
+    pub(crate) fn ack_generation(&self) -> u64 {
+        self.ack_generation.load(Ordering::SeqCst)
+    }
+
+    /// Adds a message for the coordinator. It is dropped if too many are waiting.
+    pub(crate) fn enqueue(&self, message: ControlMessage) {
+        // Coordinators repeat their messages, so each of them may be lost.
+        let _ = self.messages.0.try_send(message);
+    }
+
+    /// Whether there are messages for control.
+    pub(crate) fn has_messages(&self) -> bool {
+        !self.messages.1.is_empty() || self.was_asleep.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn take_message(&self) -> Option<ControlMessage> {
+        self.messages.1.try_recv().ok()
+    }
+
+    /// Logs why this node and `who` refuse each other and how to solve it, but not every time.
+    pub(crate) fn warn_refused(&self, refusal: Refusal, who: &str, now: Time) {
+        let (kind, advice) = match refusal {
+            Refusal::Proof => (
+                0,
+                "it has a different cluster secret: give all nodes the same one",
+            ),
+            Refusal::OtherCluster => (
+                1,
+                "it belongs to another cluster, and clusters do not merge: correct --join, or start one of the nodes \
+                 with a new --node-dir",
+            ),
+            Refusal::Version => (
+                2,
+                "the two nodes have no protocol version or format level in common: upgrade the older one",
+            ),
+            Refusal::Itself | Refusal::OtherNode => {
+                tracing::debug!(who, ?refusal, "no link");
+                return;
+            }
+        };
+        let last = &self.warned_ms[kind];
+        let before = last.load(Ordering::Relaxed);
+        if before > 0 && now.0.saturating_sub(before) < WARNING_INTERVAL_MS {
+            return;
+        }
+        // If several cores are here at the same time, one of them logs it.
+        let is_first = last.compare_exchange(before, now.0, Ordering::Relaxed, Ordering::Relaxed);
+        if is_first.is_ok() {
+            tracing::warn!(who, "no connection with this node: {advice}");
+        }
+    }
+
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        *lock(&self.cluster)
+    }
+
+    pub(crate) fn set_cluster(&self, cluster: ClusterId) {
+        *lock(&self.cluster) = Some(cluster);
+    }
+
+    /// The address at which a node listens for others, if it is known.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        let addresses = lock(&self.addresses);
+        let known = addresses.iter().find(|(known, ..)| *known == node);
+        known.map(|&(_, address, _)| address)
+    }
+
+    /// Whether the node at this address supports TLS; true for an unknown node.
+    pub(crate) fn understands_tls(&self, address: SocketAddr) -> bool {
+        let addresses = lock(&self.addresses);
+        let known = addresses.iter().find(|(_, known, _)| *known == address);
+        known.is_none_or(|&(.., understands)| understands)
+    }
+
+    pub(crate) fn set_addresses(&self, addresses: Vec<(NodeId, SocketAddr, bool)>) {
+        *lock(&self.addresses) = addresses;
+    }
+}

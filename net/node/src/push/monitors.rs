@@ -1,0 +1,112 @@
+//! MONITOR: clients that get the commands of all others.
+//!
+//! Sessions notice such clients in the same way as changed rights of their users (`access.rs`), through the
+//! one flag that they check for each command. So commands are not slower while there is no monitor.
+
+use std::fmt::Write;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fulmar_engine::Database;
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags};
+
+use super::pushes::{Push, Pushes};
+use crate::host::Clocks;
+use crate::process::locks::lock;
+use crate::session::clients::Registration;
+use crate::users::secrets::hide_secrets;
+
+/// The clients that use MONITOR.
+#[derive(Default)]
+pub(crate) struct Monitors {
+    are_some: AtomicBool,
+    clients: Mutex<Vec<Registration>>,
+}
+
+impl Monitors {
+    pub(crate) fn are_some(&self) -> bool {
+        self.are_some.load(Ordering::Relaxed)
+    }
+
+    /// Adds a client; false if it was there.
+    pub(crate) fn add(&self, client: &Registration) -> bool {
+        let mut clients = lock(&self.clients);
+        let is_new = !clients.iter().any(|one| one.id == client.id);
+        if is_new {
+            clients.push(client.clone());
+        }
+        self.are_some.store(true, Ordering::Relaxed);
+        is_new
+    }
+
+    /// Removes a client; false if it was not there.
+    pub(crate) fn remove(&self, client: &Registration) -> bool {
+        let mut clients = lock(&self.clients);
+        let place = clients.iter().position(|one| one.id == client.id);
+        place.map(|place| clients.swap_remove(place));
+        self.are_some.store(!clients.is_empty(), Ordering::Relaxed);
+        place.is_some()
+    }
+
+    /// Sends a command of the client `from`, and its database, to all monitors.
+    pub(crate) fn show(
+        &self,
+        pushes: &Pushes,
+        clocks: &dyn Clocks,
+        (database, from): (Database, &dyn std::fmt::Display),
+        spec: &CommandSpec,
+        argv: &Argv<'_>,
+    ) {
+        // Such commands can contain passwords of users.
+        if spec.flags.contains(Flags::ADMIN) || spec.id == CommandId::Monitor {
+            return;
+        }
+        let now = clocks.unix_time();
+        let (seconds, us) = (now.as_secs(), now.subsec_micros());
+        let mut line = format!("+{seconds}.{us:06} [{} {from}]", database.0);
+        let mut args = argv.args.to_vec();
+        hide_secrets(spec.id, &mut args);
+        for arg in args {
+            line.push_str(" \"");
+            quote(arg, &mut line);
+            line.push('"');
+        }
+        line.push_str("\r\n");
+        let push = Push {
+            heads: [""; 2],
+            rest: line.into_bytes().into(),
+        };
+        for client in lock(&self.clients).iter() {
+            pushes.send(&client.mailbox, push.clone());
+        }
+    }
+}
+
+/// Quotes bytes as Redis does for people.
+fn quote(bytes: &[u8], out: &mut String) {
+    for &byte in bytes {
+        match byte {
+            b'\\' | b'"' => out.extend(['\\', char::from(byte)]),
+            b'\n' => out.push_str("\\n"),
+            b'\r' => out.push_str("\\r"),
+            b'\t' => out.push_str("\\t"),
+            7 => out.push_str("\\a"),
+            8 => out.push_str("\\b"),
+            b' '..=b'~' => out.push(char::from(byte)),
+            _ => write!(out, "\\x{byte:02x}").expect("a String takes any text"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::quote;
+
+    #[test]
+    fn bytes_are_quoted_as_redis_does() {
+        let mut out = String::new();
+        quote(b"a b\\\"\n\r\t\x07\x08\0\x7f\xff", &mut out);
+        assert_eq!(out, r#"a b\\\"\n\r\t\a\b\x00\x7f\xff"#);
+    }
+}

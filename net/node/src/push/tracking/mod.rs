@@ -1,0 +1,429 @@
+//! Client-side caching: remembers which clients have read which keys, and informs them of changes.
+//!
+//! ```text
+//! a client with tracking reads a key -> its id is added to the key's entry, under the token of the key's shard
+//! the key changes                    -> the shard calls `note`: the entry is removed, and its clients get a message
+//! ```
+//! Invariants:
+//! 1. A client is added after its reply was written or its place reserved, and before the token is released.
+//!    So a change comes either before the read, or it finds the entry, and the message follows the reply.
+//! 2. Whenever an entry is removed, all its clients are informed.
+//! 3. Only one lock is held at a time: a part of the table, the clients, then those of `Entry::push`.
+//!
+//! While no client uses tracking, shards don't report changes.
+
+mod executing;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use fulmar_cluster::{Range, ShardIndex};
+use fulmar_engine::KeyHasher;
+use fulmar_protocol::ReplySink;
+use fulmar_protocol::command::table::{CommandSpec, Flags, Scope};
+use fulmar_protocol::resp::{Encoder, RespVersion};
+use fulmar_shard::{Change, ChangeListener, RangeOf, Shard, ShardMask};
+
+use self::executing::Executors;
+pub(crate) use self::executing::{Client as TrackingClient, Executing};
+use self::table::Table;
+use super::pushes::{Push, Pushes};
+use crate::admin as session;
+use crate::admin::{ClientState, TrackingCounts};
+use crate::config::Config;
+use crate::host::Host;
+use crate::session::clients::Registration;
+use crate::shards::token::Tokens;
+
+/// The default of `tracking-table-max-keys`.
+const KEYS_MAX: u64 = 1_000_000;
+/// The most memory of the table, as a fraction of the node's memory.
+const MEMORY_SHARE: u64 = 8;
+/// The most keys that are dropped at a tick if there are too many.
+const DROPPED_PER_TICK: usize = 10_000;
+
+const INVALIDATE: [&str; 2] = [
+    "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n",
+    ">2\r\n$10\r\ninvalidate\r\n",
+];
+const REDIRECT_BROKEN: [&str; 2] = [
+    "*2\r\n$21\r\ntracking-redir-broken\r\n",
+    ">2\r\n$21\r\ntracking-redir-broken\r\n",
+];
+
+/// The state of client-side caching.
+pub(crate) struct Tracking {
+    pushes: Arc<Pushes>,
+    host: Arc<dyn Host>,
+    pub(crate) executors: Executors,
+    range_of: RangeOf,
+    table: Table,
+    keys_max: AtomicU64,
+    bytes_max: AtomicU64,
+    clients: RwLock<BTreeMap<u64, Arc<Tracker>>>,
+    clients_count: AtomicUsize,
+    /// Clients that use BCAST, by prefix.
+    by_prefix: RwLock<Prefixes>,
+    prefixes_count: AtomicUsize,
+    /// There may have been changes of which they were not informed.
+    has_missed: AtomicBool,
+    /// At the last tick the node was informed of all changes of its keys.
+    was_informed: AtomicBool,
+}
+
+type Prefixes = BTreeMap<Box<[u8]>, Vec<Arc<Tracker>>>;
+
+/// A client that uses tracking.
+struct Tracker {
+    client: Registration,
+    /// The client that gets the messages instead, and the id by which it was named.
+    redirect: Option<(u64, Option<Registration>)>,
+    is_no_loop: bool,
+}
+
+impl Tracker {
+    /// Whether the client wants to know about changes by the client `by`.
+    fn cares(&self, by: Option<u64>) -> bool {
+        !self.is_no_loop || by != Some(self.client.id)
+    }
+
+    /// Sends the message that some keys, or all, are outdated.
+    fn notify(&self, pushes: &Pushes, rest: Arc<[u8]>) {
+        let push = Push {
+            heads: INVALIDATE,
+            rest,
+        };
+        let Some((id, target)) = &self.redirect else {
+            return self.client.push(pushes, push, false);
+        };
+        match target.as_ref().filter(|target| target.mailbox.is_open()) {
+            Some(target) => target.push(pushes, push, true),
+            None => {
+                self.client.note_redirect_broken(true);
+                let push = Push {
+                    heads: REDIRECT_BROKEN,
+                    rest: format!(":{id}\r\n").into_bytes().into(),
+                };
+                self.client.push(pushes, push, false);
+            }
+        }
+    }
+
+    fn notify_all(&self, pushes: &Pushes) {
+        let null = match self.client.version() {
+            RespVersion::Resp2 => &b"$-1\r\n"[..],
+            RespVersion::Resp3 => b"_\r\n",
+        };
+        self.notify(pushes, null.into());
+    }
+}
+
+impl Tracking {
+    pub(crate) fn new(
+        config: &Config,
+        pushes: &Arc<Pushes>,
+        host: &Arc<dyn Host>,
+        hasher: KeyHasher,
+    ) -> Self {
+        Self {
+            pushes: Arc::clone(pushes),
+            host: Arc::clone(host),
+            executors: Executors::new(config.shards),
+            range_of: config.range_of(),
+            table: Table::new(hasher),
+            keys_max: AtomicU64::new(KEYS_MAX),
+            bytes_max: AtomicU64::new(config.memory_bytes_max / MEMORY_SHARE),
+            clients: RwLock::default(),
+            clients_count: AtomicUsize::new(0),
+            by_prefix: RwLock::default(),
+            prefixes_count: AtomicUsize::new(0),
+            has_missed: AtomicBool::new(false),
+            was_informed: AtomicBool::new(false),
+        }
+    }
+
+    // --- tracking clients ---
+
+    /// Changes a client's settings. `target` is the client that gets the messages instead.
+    pub(crate) fn set(
+        &self,
+        client: &Registration,
+        wanted: &session::Tracking,
+        target: Option<Registration>,
+    ) {
+        let id = client.id;
+        let tracker = wanted.is_on.then(|| {
+            Arc::new(Tracker {
+                client: Arc::clone(client),
+                redirect: (wanted.redirect != 0).then_some((wanted.redirect, target)),
+                is_no_loop: wanted.is_no_loop,
+            })
+        });
+        client.note_redirect_broken(false);
+        // Both change under one lock, so that each message finds one of them.
+        let mut clients = write(&self.clients);
+        match &tracker {
+            Some(tracker) => drop(clients.insert(id, Arc::clone(tracker))),
+            None => drop(clients.remove(&id)),
+        }
+        self.clients_count.store(clients.len(), Ordering::Relaxed);
+        drop(clients);
+        if wanted.prefixes.is_empty() && self.prefixes_count.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let mut by_prefix = write(&self.by_prefix);
+        by_prefix.retain(|_, trackers| {
+            trackers.retain(|tracker| tracker.client.id != id);
+            !trackers.is_empty()
+        });
+        for prefix in &wanted.prefixes {
+            let trackers = by_prefix.entry(prefix.clone()).or_default();
+            trackers.extend(tracker.clone());
+        }
+        (self.prefixes_count).store(by_prefix.len(), Ordering::Relaxed);
+    }
+
+    // --- shards ---
+
+    /// Starts or stops a shard's reports of changes, as clients need them. Called at each tick of its core.
+    pub(crate) fn tick(self: &Arc<Self>, shard: &mut Shard) {
+        let is_wanted = self.clients_count.load(Ordering::Relaxed) > 0;
+        if is_wanted && self.listen(shard) {
+            self.has_missed.store(true, Ordering::Relaxed);
+        } else if !is_wanted && shard.has_change_listener() {
+            shard.set_change_listener(None);
+        }
+    }
+
+    /// Starts a shard's reports of changes; false if it already sends them.
+    pub(crate) fn listen(self: &Arc<Self>, shard: &mut Shard) -> bool {
+        let is_new = !shard.has_change_listener();
+        if is_new {
+            let (own, index) = (Arc::clone(self), shard.index());
+            let listener: ChangeListener = Arc::new(move |change| own.note(change, index));
+            shard.set_change_listener(Some(listener));
+        }
+        is_new
+    }
+
+    // --- what is read ---
+
+    /// Until the result is dropped, all that `core` executes counts as the client's, if it uses
+    /// tracking. The shards must be held.
+    pub(crate) fn begin<'n>(
+        self: &'n Arc<Self>,
+        client: &ClientState,
+        core: usize,
+        shards: &ShardMask,
+        tokens: &mut Tokens<'_>,
+    ) -> Option<Executing<'n>> {
+        let tracking = &client.tracking;
+        if !tracking.is_on {
+            return None;
+        }
+        for shard in shards.iter() {
+            self.listen(tokens.shard(shard));
+        }
+        let client = TrackingClient {
+            id: client.id,
+            keeps_values: tracking.is_next_noted(),
+        };
+        Some(self.executors.begin(client, core, *shards))
+    }
+
+    /// `core` has executed a command, and still holds its shards.
+    pub(crate) fn note_read(&self, core: usize, spec: &CommandSpec, args: &[&[u8]]) {
+        // Scripts report the keys that they read.
+        if spec.flags.contains(Flags::READONLY) && spec.scope != Scope::Script {
+            self.note_keys(core, spec.keys_in(args));
+        }
+    }
+
+    /// The client whose command `core` executes must be informed when one of these keys changes, if it
+    /// uses tracking.
+    pub(crate) fn note_keys<'k>(&self, core: usize, keys: impl Iterator<Item = &'k [u8]>) {
+        let Some(TrackingClient {
+            id,
+            keeps_values: true,
+        }) = self.executors.client(core)
+        else {
+            return;
+        };
+        for key in keys {
+            self.table.insert(self.range_of.range(key), key, id);
+            // Two are dropped for each new key, so that a lower `keys_max` is reached after some time.
+            let _ = self.drop_one() && self.drop_one();
+        }
+    }
+
+    /// Removes any key if there are too many; false if there are not.
+    fn drop_one(&self) -> bool {
+        let keys_max = self.keys_max.load(Ordering::Relaxed);
+        let has_room = keys_max == 0 || self.table.keys_count() as u64 <= keys_max;
+        if has_room && self.table.bytes() <= self.bytes_max.load(Ordering::Relaxed) {
+            return false;
+        }
+        match self.table.take_any(self.host.random()) {
+            Some((key, readers)) => self.notify(&readers, &key, None),
+            None => return false,
+        }
+        true
+    }
+
+    /// Tells a client that some keys, or all, are outdated already, because its reads of them were not noted.
+    pub(crate) fn invalidate(&self, id: u64, keys: Option<&[Box<[u8]>]>) {
+        let clients = read(&self.clients);
+        match (clients.get(&id), keys) {
+            (Some(tracker), Some(keys)) => {
+                tracker.notify(&self.pushes, encode(keys.iter().map(|key| &**key)));
+            }
+            (Some(tracker), None) => tracker.notify_all(&self.pushes),
+            (None, _) => {}
+        }
+    }
+
+    // --- what changes ---
+
+    /// Called by shards.
+    fn note(&self, change: Change<'_>, shard: ShardIndex) {
+        match change {
+            Change::Key(key) => self.note_key(key, self.executors.writer(shard)),
+            Change::End(key) => self.note_key(key, None),
+            Change::Range(range) => {
+                self.has_missed.store(true, Ordering::Relaxed);
+                self.drop_range(range);
+            }
+            Change::All => self.invalidate_all(),
+        }
+    }
+
+    /// A key was changed, by this client if it uses tracking.
+    fn note_key(&self, key: &[u8], by: Option<u64>) {
+        if self.prefixes_count.load(Ordering::Relaxed) > 0 {
+            self.broadcast(key, by);
+        }
+        if let Some(readers) = self.table.take(self.range_of.range(key), key) {
+            self.notify(&readers, key, by);
+        }
+    }
+
+    /// Tells the clients that have read a key that it is outdated.
+    fn notify(&self, readers: &[u64], key: &[u8], by: Option<u64>) {
+        let rest = encode(std::iter::once(key));
+        let clients = read(&self.clients);
+        let trackers = readers.iter().filter_map(|id| clients.get(id));
+        for tracker in trackers.filter(|tracker| tracker.cares(by)) {
+            tracker.notify(&self.pushes, Arc::clone(&rest));
+        }
+    }
+
+    fn broadcast(&self, key: &[u8], by: Option<u64>) {
+        let mut rest = None;
+        let by_prefix = read(&self.by_prefix);
+        let fitting = by_prefix
+            .iter()
+            .filter(|(prefix, _)| key.starts_with(prefix));
+        let trackers = fitting.flat_map(|(_, trackers)| trackers);
+        for tracker in trackers.filter(|tracker| tracker.cares(by)) {
+            let rest = rest.get_or_insert_with(|| encode(std::iter::once(key)));
+            tracker.notify(&self.pushes, Arc::clone(rest));
+        }
+    }
+
+    /// Tells all clients that all keys are outdated.
+    pub(crate) fn invalidate_all(&self) {
+        self.table.clear();
+        let clients = read(&self.clients);
+        clients
+            .values()
+            .for_each(|one| one.notify_all(&self.pushes));
+    }
+
+    /// To be called once a tick, for what could not be done before. `is_informed`: the node is informed of
+    /// all changes of its keys.
+    pub(crate) fn catch_up(&self, is_informed: bool) {
+        if self.was_informed.swap(is_informed, Ordering::Relaxed) && !is_informed {
+            self.invalidate_all();
+        }
+        if self.has_missed.swap(false, Ordering::Relaxed) {
+            let by_prefix = read(&self.by_prefix);
+            let mut told = Vec::new();
+            for tracker in by_prefix.values().flatten() {
+                if !told.contains(&tracker.client.id) {
+                    told.push(tracker.client.id);
+                    tracker.notify_all(&self.pushes);
+                }
+            }
+        }
+        for _ in 0..DROPPED_PER_TICK {
+            if !self.drop_one() {
+                break;
+            }
+        }
+        if self.clients_count.load(Ordering::Relaxed) == 0 && self.table.keys_count() > 0 {
+            self.drop_some_ranges();
+        }
+    }
+
+    /// Drops a tick's share of the keys, since freeing a million would stall the core.
+    fn drop_some_ranges(&self) {
+        let left_count = self.table.keys_count().saturating_sub(DROPPED_PER_TICK);
+        for range in Range::all().take_while(|_| self.table.keys_count() > left_count) {
+            self.drop_range(range);
+        }
+    }
+
+    fn drop_range(&self, range: Range) {
+        for (key, readers) in self.table.take_range(range) {
+            self.notify(&readers, &key, None);
+        }
+    }
+
+    // --- figures ---
+
+    pub(crate) fn set_memory_bytes_max(&self, bytes: u64) {
+        self.bytes_max
+            .store(bytes / MEMORY_SHARE, Ordering::Relaxed);
+    }
+
+    pub(crate) fn keys_max(&self) -> u64 {
+        self.keys_max.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_keys_max(&self, count: u64) {
+        self.keys_max.store(count, Ordering::Relaxed);
+    }
+
+    /// The memory that it takes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.table.bytes()
+    }
+
+    pub(crate) fn counts(&self) -> TrackingCounts {
+        TrackingCounts {
+            clients: self.clients_count.load(Ordering::Relaxed),
+            keys: self.table.keys_count(),
+            items: self.table.items_count(),
+            prefixes: self.prefixes_count.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// The keys as an array, which is the same in both versions of RESP.
+fn encode<'k>(keys: impl ExactSizeIterator<Item = &'k [u8]>) -> Arc<[u8]> {
+    let mut out = Vec::new();
+    let mut encoder = Encoder::new(&mut out, RespVersion::Resp2);
+    encoder.array(keys.len());
+    keys.for_each(|key| encoder.bulk(key));
+    out.into()
+}
+
+fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+    lock.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+    lock.write().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,181 @@
+//! The writes of a connection, for WAIT: in which ranges they were, and whether they may be lost.
+//!
+//! Positions in the log are not kept, because WAIT waits for all earlier writes to these ranges, whichever
+//! client made them. This takes about 300 bytes for a connection that writes, however much, and none for one that
+//! only reads.
+
+use fulmar_cluster::{Epoch, Range, RangeSet};
+
+use crate::process::view::{Owner, View};
+
+/// The writes of one connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Writes {
+    ranges: RangeSet,
+    /// The nodes whose ranges in `epoch` are all among these, which spares most scripts a pass over all ranges.
+    whole_nodes: Vec<Owner>,
+    /// Up to this epoch no such write was lost.
+    epoch: Epoch,
+    /// Some writes went to a primary that died before they were acknowledged, or that the cluster had not
+    /// decided on: they can't be acknowledged any more.
+    is_lost: bool,
+    /// WAIT has reported that they are acknowledged, or lost. The next write starts over.
+    is_reported: bool,
+}
+
+impl Writes {
+    pub(crate) fn new(view: &View) -> Self {
+        Self {
+            ranges: RangeSet::EMPTY,
+            whole_nodes: Vec::new(),
+            epoch: view.topology().epoch(),
+            is_lost: false,
+            is_reported: false,
+        }
+    }
+
+    /// Adds a write to `range` that is executed now or soon. `view` must not be newer than the topology by
+    /// which it is executed.
+    #[inline]
+    pub(crate) fn note(&mut self, range: Range, view: &View) {
+        if self.is_reported {
+            *self = Self::new(view);
+        }
+        let topology = view.topology();
+        if self.epoch != topology.epoch() {
+            self.follow(view);
+        }
+        self.ranges.insert(range);
+        self.is_lost |= topology.branch().is_some();
+    }
+
+    /// The same for a script that may write to any range of a node.
+    pub(crate) fn note_node(&mut self, owner: Owner, view: &View) {
+        let is_current = !self.is_reported && self.epoch == view.topology().epoch();
+        if !is_current || !self.whole_nodes.contains(&owner) {
+            let ranges = Range::all().filter(|&range| view.owner(range) == owner);
+            ranges.for_each(|range| self.note(range, view));
+            self.whole_nodes.retain(|&other| other != owner);
+            self.whole_nodes.push(owner);
+        }
+    }
+
+    /// Checks whether the writes are still valid in `view`.
+    #[cold]
+    pub(crate) fn follow(&mut self, view: &View) {
+        let is_acknowledged = self.is_reported && !self.is_lost;
+        let is_broken = |range| view.last_break(range) > self.epoch;
+        if !is_acknowledged {
+            self.is_lost |= self.ranges.iter().any(is_broken);
+        }
+        self.epoch = view.topology().epoch();
+        self.whole_nodes.clear();
+    }
+
+    /// The ranges that WAIT must check.
+    pub(crate) fn ranges(&self) -> &RangeSet {
+        &self.ranges
+    }
+
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_lost
+    }
+
+    /// Called with the reply of WAIT.
+    pub(crate) fn note_reported(&mut self, replicas: usize) {
+        self.is_reported |= replicas > 0 || self.is_lost;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_cluster::topology::Parts;
+    use fulmar_cluster::{ClusterId, Epoch, Incarnation, Member, NodeId, Range, Topology, Zone};
+
+    use super::{RangeSet, Writes};
+    use crate::process::view::View;
+    use crate::process::view::tests::{view_behind, view_of};
+
+    /// Views of epochs 1, 2, ...; in each the primaries of some ranges have died.
+    fn views(died: &[&[u16]]) -> Vec<View> {
+        let member = |incarnation| Member {
+            id: NodeId(1),
+            incarnation: Incarnation(incarnation),
+            cores: 1,
+            weight: 1,
+            zone: Zone::default(),
+        };
+        let mut parts = Topology::founded(ClusterId(1), member(1), 1).to_parts();
+        let mut views = vec![view_of(
+            NodeId(1),
+            Topology::new(parts.clone()).expect("consistent"),
+        )];
+        for (epoch, ranges) in (2..).zip(died) {
+            parts.epoch = Epoch(epoch);
+            parts.members[0] = member(epoch);
+            for &range in *ranges {
+                parts.table[usize::from(range)].term = Epoch(epoch);
+            }
+            let topology = Topology::new(Parts { ..parts.clone() }).expect("consistent");
+            views.push(view_behind(views.last(), NodeId(1), topology));
+        }
+        views
+    }
+
+    fn range(index: u16) -> Range {
+        Range::from_index(index).expect("below the count")
+    }
+
+    #[test]
+    fn a_set_of_ranges_survives_its_encoding() {
+        let mut set = RangeSet::EMPTY;
+        assert!(set.is_empty());
+        for index in [0, 63, 64, 2_047] {
+            set.insert(range(index));
+        }
+        let bytes = set.encode();
+        assert_eq!(bytes.len(), 256);
+        assert_eq!(RangeSet::decode(&bytes), Some(set.clone()));
+        assert_eq!(RangeSet::decode(&bytes[1..]), None);
+        let indices: Vec<u16> = set.iter().map(Range::index).collect();
+        assert_eq!(indices, [0, 63, 64, 2_047]);
+    }
+
+    #[test]
+    fn what_a_dead_primary_had_is_lost_until_that_was_told() {
+        let views = views(&[&[6], &[5]]);
+        let mut writes = Writes::new(&views[0]);
+        writes.note(range(5), &views[0]);
+        writes.follow(&views[1]);
+        assert!(!writes.is_lost(), "another range");
+        writes.follow(&views[2]);
+        assert!(writes.is_lost());
+        writes.note(range(5), &views[2]);
+        assert!(writes.is_lost(), "what came before is not told yet");
+        writes.note_reported(0);
+        assert!(writes.is_lost(), "asked again, it is told again");
+        writes.note(range(7), &views[2]);
+        assert!(!writes.is_lost());
+        let ranges: Vec<u16> = writes.ranges().iter().map(Range::index).collect();
+        assert_eq!(ranges, [7]);
+    }
+
+    #[test]
+    fn what_was_acknowledged_outlives_its_primary() {
+        let views = views(&[&[5]]);
+        let mut writes = Writes::new(&views[0]);
+        writes.note(range(5), &views[0]);
+        writes.note_reported(0);
+        writes.note(range(6), &views[0]);
+        assert!(writes.ranges().contains(range(5)), "nothing was told of it");
+        writes.note_reported(1);
+        writes.follow(&views[1]);
+        assert!(!writes.is_lost());
+        writes.note(range(8), &views[1]);
+        assert!(!writes.ranges().contains(range(5)));
+    }
+}

@@ -1,0 +1,129 @@
+//! The texts of scripts, shared by all cores.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::table::{CommandId, lookup};
+use fulmar_script::{Digest, DigestMap, declares_all_keys};
+
+use super::watchdog::Watchdog;
+use crate::config::Config;
+use crate::process::locks::lock;
+
+/// The most memory of a script. If the memory limit is less than sixteen times this, a sixteenth of the
+/// limit.
+const SCRIPT_BYTES_MAX: u64 = 32 << 20;
+/// The most bytes of cached texts. Beyond this the oldest are dropped, and clients have to send them again.
+const TEXTS_BYTES_MAX: usize = 16 << 20;
+/// A shorter text counts as this long, for its entries in the tables.
+const TEXT_BYTES_MIN: usize = 256;
+
+/// The scripts that a process knows.
+#[derive(Default)]
+pub(crate) struct Scripts {
+    known: Mutex<Known>,
+    /// The number of SCRIPT FLUSH commands.
+    pub(super) flushes: AtomicU64,
+    pub(crate) watchdog: Watchdog,
+    pub(super) script_bytes_max: usize,
+    /// A script has been run.
+    pub(super) are_used: AtomicBool,
+}
+
+#[derive(Default)]
+struct Known {
+    texts: DigestMap<Text>,
+    order: VecDeque<Digest>,
+    bytes: usize,
+}
+
+/// A cached script.
+#[derive(Clone)]
+struct Text {
+    bytes: Arc<[u8]>,
+    /// It uses only the keys that it declares.
+    declares_all_keys: bool,
+}
+
+impl Text {
+    fn counted_bytes(&self) -> usize {
+        self.bytes.len().max(TEXT_BYTES_MIN)
+    }
+}
+
+impl Scripts {
+    pub(crate) fn new(config: &Config) -> Self {
+        let bytes_max = SCRIPT_BYTES_MAX.min(config.memory_bytes_max / 16);
+        Self {
+            script_bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
+            ..Self::default()
+        }
+    }
+
+    /// The memory that is reserved for scripts: for each long one, at least for one, and for a copy of a
+    /// result.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        if !self.are_used.load(Ordering::Relaxed) {
+            return 0;
+        }
+        let count = self.watchdog.running().len().max(1) + 1;
+        (count * self.script_bytes_max) as u64
+    }
+
+    /// The text of a cached script.
+    pub(super) fn text(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
+        let digest = Digest::parse(digest)?;
+        let known = lock(&self.known);
+        known.texts.get(&digest).map(|text| Arc::clone(&text.bytes))
+    }
+
+    /// The name and the first argument with which EVALSHA is sent to another node, which may not know the script.
+    /// `None` for other commands and for unknown scripts.
+    pub(crate) fn spelled_out(&self, args: &[&[u8]]) -> Option<(&'static [u8], Arc<[u8]>)> {
+        let name = match lookup(args).ok()?.id {
+            CommandId::EvalSha => &b"EVAL"[..],
+            CommandId::EvalShaRo => b"EVAL_RO",
+            _ => return None,
+        };
+        Some((name, self.text(args[1])?))
+    }
+
+    /// Whether a script uses only the keys that it declares; `None` if it is not cached.
+    pub(super) fn declares_all_keys(&self, digest: Digest) -> Option<bool> {
+        let known = lock(&self.known);
+        known.texts.get(&digest).map(|text| text.declares_all_keys)
+    }
+
+    pub(super) fn flush(&self) {
+        *lock(&self.known) = Known::default();
+        self.flushes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn note(&self, digest: Digest, text: &[u8]) {
+        // Other cores need not wait for this.
+        let text = Text {
+            bytes: text.into(),
+            declares_all_keys: declares_all_keys(text),
+        };
+        let mut known = lock(&self.known);
+        if known.texts.contains_key(&digest) {
+            return;
+        }
+        known.bytes += text.counted_bytes();
+        known.order.push_back(digest);
+        known.texts.insert(digest, text);
+        while known.bytes > TEXTS_BYTES_MAX {
+            let oldest = known.order.pop_front();
+            let Some(text) = oldest.and_then(|digest| known.texts.remove(&digest)) else {
+                break;
+            };
+            known.bytes -= text.counted_bytes();
+        }
+    }
+}
+
+pub(super) fn no_script() -> CommandError {
+    CommandError::script("NOSCRIPT No matching script. Please use EVAL.")
+}

@@ -1,0 +1,264 @@
+//! Executes the commands that a script calls.
+
+use fulmar_cluster::ShardIndex;
+use fulmar_engine::Key;
+use fulmar_protocol::acl::Denied;
+use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Scope, lookup};
+use fulmar_protocol::command::{
+    Argv, Command, ConnectionCommand, DataCommand, reply_command, reply_help,
+};
+use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
+use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_script::Host;
+use fulmar_shard::{Access, Now, ShardSet, Single, ValueSink, execute};
+
+use super::watchdog::{KILLED, KillSwitch};
+use crate::admin::snapshot::snapshot;
+use crate::admin::{refusal, render_info};
+use crate::host::Clocks;
+use crate::shards::held_shards::HeldShards;
+use crate::users::acl_log::{Refusal, RefusedIn};
+
+/// The shortest time slice: less than a sleeping core needs to wake up.
+pub(crate) const SLICE_US_MIN: u64 = 10;
+/// The first time slice of a script, and the longest.
+pub(crate) const SLICE_US_MAX: u64 = 1_000;
+
+/// The script, and the shards that are held for it.
+pub(super) struct Caller<'a, 't, 'n> {
+    pub(super) shards: &'a mut HeldShards<'t, 'n>,
+    /// The keys that the script declares.
+    pub(super) keys: &'a [&'a [u8]],
+    pub(super) now: Now,
+    pub(super) switch: &'a KillSwitch,
+    pub(super) slice: TimeSlice,
+}
+
+/// How long a script runs before it is suspended.
+pub(super) struct TimeSlice {
+    us: u64,
+    /// It begins with the first check. Most scripts end before that, and never read the clock.
+    pub(super) since_us: Option<u64>,
+}
+
+impl TimeSlice {
+    pub(super) fn new(us: u64) -> Self {
+        Self { us, since_us: None }
+    }
+}
+
+impl Host for Caller<'_, '_, '_> {
+    fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) {
+        if let Err(error) = self.try_call(args, may_write, reply) {
+            reply.error(&error);
+        }
+    }
+
+    fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
+        let spec = match lookup(args) {
+            Ok(spec) => spec,
+            Err(CommandError::WrongArity(id)) => id.spec(),
+            Err(_) => return None,
+        };
+        Some(
+            self.shards
+                .client
+                .is_none_or(|client| client.user.check(spec, args).is_ok()),
+        )
+    }
+
+    fn is_time_up(&mut self) -> bool {
+        let now_us = self.shards.scripts.host.clock_us();
+        now_us >= *self.slice.since_us.get_or_insert(now_us) + self.slice.us
+    }
+
+    fn log(&mut self, level: i64, text: &str) {
+        match level {
+            0 | 1 => tracing::debug!("script: {text}"),
+            2 => tracing::info!("script: {text}"),
+            _ => tracing::warn!("script: {text}"),
+        }
+    }
+}
+
+impl Caller<'_, '_, '_> {
+    fn try_call(
+        &mut self,
+        args: &[&[u8]],
+        may_write: bool,
+        reply: &mut dyn ValueSink,
+    ) -> Result<(), CommandError> {
+        let refuse = |text: &str| Err(CommandError::script(text));
+        let spec = match lookup(args) {
+            Ok(spec) => spec,
+            Err(CommandError::WrongArity(_)) => {
+                return refuse("ERR Wrong number of args calling Redis command from script");
+            }
+            Err(_) => return refuse("ERR Unknown Redis command called from script"),
+        };
+        if spec.flags.contains(Flags::NO_SCRIPT) {
+            return refuse("ERR This Redis command is not allowed from script");
+        }
+        if (spec.is_write() || spec.is_publish()) && !may_write {
+            return refuse("ERR Write commands are not allowed from read-only scripts.");
+        }
+        let process = self.shards.publisher.process;
+        if let Some(client) = self.shards.client
+            && let Err(denied) = client.user.check(spec, args)
+        {
+            let refusal = Refusal {
+                place: RefusedIn::Script,
+                ..refusal(denied, spec, args, client, self.now)
+            };
+            process.access.log().add(refusal, self.now.time);
+            return refuse(match denied {
+                Denied::Command => {
+                    "ERR The user executing the script can't run this command or subcommand"
+                }
+                Denied::Channel(_) => {
+                    "ERR The user executing the script can't publish to the channel mentioned in the command"
+                }
+                Denied::Key(_) => {
+                    "ERR The user executing the script can't access at least one of the keys mentioned in the \
+                     command arguments"
+                }
+            });
+        }
+        if process.monitors.are_some() {
+            let argv = Argv { args, staged: &[] };
+            let from = (self.shards.database, &"lua" as _);
+            process
+                .monitors
+                .show(&process.pushes, &*process.host, from, spec, &argv);
+        }
+        if spec.keys_in(args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
+            return Err(CommandError::KeyTooLong);
+        }
+        // Most commands have one key, which is hashed only once.
+        let only = spec.keys.is_only_the_first().then(|| args.get(1)).flatten();
+        let only = only.map(|key| self.shards.place(key));
+        let is_held = match only {
+            Some((shard, _)) => self.shards.tokens.holds(shard),
+            None => self.holds(spec, args),
+        };
+        if !is_held {
+            return refuse("ERR Script attempted to access a key that it did not declare");
+        }
+        if spec.is_write() && !self.switch.begin_write() {
+            return refuse(KILLED);
+        }
+        match Command::parse(spec, Argv { args, staged: &[] })? {
+            Command::Data(command) => {
+                if !self.execute(&command, (spec, args), only, reply) {
+                    return refuse(
+                        "ERR Script attempted to access a non local key in a cluster node",
+                    );
+                }
+                // As in Redis, this depends not on the keys that were read, but on those that the script
+                // declares.
+                if spec.flags.contains(Flags::READONLY) {
+                    let tracking = &self.shards.publisher.process.tracking;
+                    tracking.note_keys(self.shards.publisher.core, self.keys.iter().copied());
+                }
+                Ok(())
+            }
+            Command::Connection(ConnectionCommand::Select { index }) => {
+                let database = self.shards.databases.find(index, spec.id)?;
+                self.shards.select(database);
+                reply.ok();
+                Ok(())
+            }
+            Command::Connection(ConnectionCommand::PubSub(command)) => {
+                self.shards.publisher.answer(&command, reply)
+            }
+            Command::Connection(ConnectionCommand::Info { sections }) => {
+                let tokens = &mut *self.shards.tokens;
+                for shard in tokens.held().collect::<Vec<_>>() {
+                    process.cores[shard.index()].publish(tokens.shard(shard).stats(self.now));
+                }
+                reply.verbatim(&render_info(sections, &snapshot(process, self.now)));
+                Ok(())
+            }
+            Command::Connection(command) => answer(&command, &*process.host, reply),
+        }
+    }
+
+    /// Executes a command on data. False if this node may not serve its keys.
+    fn execute(
+        &mut self,
+        command: &DataCommand<'_>,
+        (spec, args): (&CommandSpec, &[&[u8]]),
+        only: Option<(ShardIndex, Key<'_>)>,
+        reply: &mut dyn ValueSink,
+    ) -> bool {
+        let Some((shard, key)) = only else {
+            let may_execute = self.has_keys(spec, args);
+            if may_execute {
+                execute(command, self.shards, &mut [], self.now, reply);
+            }
+            return may_execute;
+        };
+        let (placement, access) = (
+            self.shards.placement,
+            Access::of(spec, self.shards.allows_stale),
+        );
+        let shard = self.shards.tokens.shard(shard);
+        let may_execute = shard.can_serve(key.range(), access);
+        if may_execute {
+            let mut shard = Single::new(shard, Some(key), placement);
+            execute(command, &mut shard, &mut [], self.now, reply);
+        }
+        may_execute
+    }
+
+    /// Whether the shards for a command are held. These are all shards, unless it was proven that the script
+    /// needs fewer.
+    fn holds(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        let held = |shard| self.shards.tokens.holds(shard);
+        match spec.scope {
+            Scope::AllShards => (0..self.shards.count())
+                .all(|shard| held(ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX)))),
+            _ => spec.keys_in(args).all(|key| held(self.shards.place(key).0)),
+        }
+    }
+
+    /// Whether this node may execute a command on these keys.
+    fn has_keys(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        let access = Access::of(spec, self.shards.allows_stale);
+        spec.keys_in(args).all(|key| {
+            let (shard, key) = self.shards.locate(key);
+            shard.can_serve(key.range(), access)
+        })
+    }
+}
+
+/// Answers commands that need no key and don't depend on the client.
+fn answer(
+    command: &ConnectionCommand<'_>,
+    clocks: &dyn Clocks,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
+    match *command {
+        ConnectionCommand::Ping { message: None } => reply.status("PONG"),
+        ConnectionCommand::Ping {
+            message: Some(message),
+        }
+        | ConnectionCommand::Echo { message } => reply.bulk(message),
+        ConnectionCommand::Command(ref command) => reply_command(command, reply),
+        ConnectionCommand::Help(id @ (CommandId::CommandHelp | CommandId::PubSubHelp)) => {
+            reply_help(id, reply);
+        }
+        ConnectionCommand::Time => {
+            // Unlike the time for deadlines, this continues while a script runs.
+            let now = clocks.unix_time();
+            reply.array(2);
+            reply.bulk(now.as_secs().to_string().as_bytes());
+            reply.bulk(now.subsec_micros().to_string().as_bytes());
+        }
+        _ => {
+            let text = "ERR This Redis command is not allowed from script";
+            return Err(CommandError::script(text));
+        }
+    }
+    Ok(())
+}

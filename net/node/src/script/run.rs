@@ -1,0 +1,97 @@
+//! Starts a script.
+
+use fulmar_protocol::command::Eval;
+use fulmar_script::{Digest, Script};
+use fulmar_shard::{Now, Outcome, ValueSink};
+
+use super::cache::no_script;
+use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
+use super::core_scripts::CoreScripts;
+use super::suspended::Suspended;
+use super::watchdog::KillSwitch;
+use crate::shards::held_shards::HeldShards;
+
+/// How the first time slice of a script ended.
+pub(crate) enum Started {
+    /// The reply is written.
+    Ended(Outcome),
+    Suspended(Box<Suspended>),
+}
+
+impl CoreScripts<'_> {
+    /// Whether a script must not start yet. Long ones that overlap could keep a command from ever getting all its shards.
+    #[inline]
+    pub(crate) fn must_yield(&self, eval: &Eval<'_>) -> bool {
+        self.shared.watchdog.is_command_starving(self.host)
+            && self
+                .identify(eval)
+                .is_some_and(|one| self.history.was_long(one.digest))
+    }
+
+    /// Runs the first time slice of a script, on the shards that it needs.
+    pub(crate) fn start(
+        &self,
+        eval: &Eval<'_>,
+        shards: &mut HeldShards<'_, '_>,
+        now: Now,
+        reply: &mut dyn ValueSink,
+    ) -> Started {
+        let text = || match eval.is_digest {
+            true => self.shared.text(eval.script),
+            false => Some(eval.script.into()),
+        };
+        // The interpreter may still know a script whose text was dropped.
+        let digest = self.identify(eval).map(|one| one.digest);
+        let compiled = digest
+            .or_else(|| Digest::parse(eval.script))
+            .ok_or_else(no_script);
+        let compiled = compiled.and_then(|digest| Ok((digest, self.compiled(digest, text)?)));
+        let (digest, mut interpreter) = match compiled {
+            Ok(compiled) => compiled,
+            Err(error) => {
+                reply.error(&error);
+                return Started::Ended(Outcome::Failed);
+            }
+        };
+        let script = Script {
+            digest,
+            keys: eval.keys,
+            args: eval.args,
+            may_write: eval.may_write,
+        };
+        // The first slice is for scripts that end within it. One that has just taken long would only delay others.
+        let was_long = self.history.was_long(digest);
+        let slice_us = if was_long { SLICE_US_MIN } else { SLICE_US_MAX };
+        let switch = KillSwitch::default();
+        let mut caller = Caller {
+            shards,
+            keys: eval.keys,
+            now,
+            switch: &switch,
+            slice: TimeSlice::new(slice_us),
+        };
+        if let Some(outcome) = interpreter.run(&script, &mut caller, reply) {
+            self.interpreters.give_back(interpreter);
+            if was_long {
+                self.history.note_run(digest, false);
+            }
+            return Started::Ended(outcome);
+        }
+        let since_us = caller.slice.since_us.unwrap_or_default();
+        let publisher = &shards.publisher;
+        let tracking = publisher.process.tracking.executors.client(publisher.core);
+        let keys = eval.keys.iter().filter(|_| tracking.is_some());
+        Started::Suspended(Box::new(Suspended {
+            interpreter,
+            digest,
+            run_us: slice_us,
+            tracking,
+            tracked_keys: keys.map(|&key| key.into()).collect(),
+            since_us,
+            switch: self.shared.watchdog.register(switch),
+            now,
+            database: shards.database,
+            allows_stale: shards.allows_stale,
+        }))
+    }
+}

@@ -1,0 +1,327 @@
+//! The connected RESP clients of all cores, for CLIENT LIST, and the number of all connections.
+//!
+//! Each connection owns its state. The register has a copy that is updated when the client changes its
+//! settings, and some atomics that are updated with its activity. Locks are taken when a client connects,
+//! disconnects, changes its settings, or lists the others, but never per command.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use fulmar_engine::Time;
+use fulmar_protocol::acl::User;
+use fulmar_protocol::command::table::{COMMANDS, CommandId};
+use fulmar_protocol::resp::RespVersion;
+use fulmar_shard::Now;
+
+use crate::admin::{ClientAddress, ClientState};
+use crate::config::Config;
+use crate::connection::service::Service;
+use crate::process::locks::lock;
+use crate::push::pubsub::names::Names;
+use crate::push::pushes::{Mailbox, Push, Pushes};
+
+/// The shortest time between two messages about wrong passwords in the log.
+const REFUSED_MS_MIN: u64 = 1_000;
+/// HTTP connections beyond `maxclients`, for health checks: if these got no answer, the server might be
+/// restarted and lose its data.
+const PAGES_MAX: usize = 16;
+/// RESP connections from this machine beyond `maxclients`, for an operator.
+const OPERATORS_MAX: usize = 1;
+/// Means that there was no command.
+const NO_COMMAND: u8 = u8::MAX;
+
+const _: () = assert!(CommandId::COUNT <= NO_COMMAND as usize);
+
+/// The register of clients.
+pub(crate) struct Clients {
+    count: AtomicUsize,
+    /// The number of connections beyond `count_max`.
+    pages: AtomicUsize,
+    operators: AtomicUsize,
+    count_max: AtomicU32,
+    timeout_seconds: AtomicU32,
+    next_id: AtomicU64,
+    /// When a wrong password was last logged.
+    refused_ms: AtomicU64,
+    entries: Mutex<BTreeMap<u64, Registration>>,
+    /// Until when the clients' commands are paused, or only their writes.
+    pause: Mutex<Option<(Time, bool)>>,
+}
+
+/// A client's entry, which its connection shares.
+pub(crate) type Registration = Arc<Entry>;
+
+/// A client in the register. The fields that each request reads come first, so that they share a cache line.
+#[repr(C)]
+pub(crate) struct Entry {
+    last_active: AtomicU64,
+    /// The number of commands queued in its transaction, plus 1; 0: no transaction is open.
+    queued: AtomicUsize,
+    watched_keys: AtomicUsize,
+    last_command: AtomicU8,
+    /// Messages to this client from other connections.
+    pub(crate) mailbox: Mailbox,
+    /// Bytes received but not yet executed, and bytes of replies not yet sent.
+    input_bytes: AtomicUsize,
+    output_bytes: AtomicUsize,
+    /// The client that gets its invalidation messages has disconnected.
+    is_redirect_broken: AtomicBool,
+    /// Its connection must be closed.
+    is_killed: AtomicBool,
+    /// The client's id.
+    pub(crate) id: u64,
+    state: Mutex<ClientState>,
+    /// Its subscriptions.
+    pub(crate) names: Mutex<Names>,
+}
+
+impl Clients {
+    pub(crate) fn new(config: &Config) -> Self {
+        let count_max = u32::try_from(config.clients_max).unwrap_or(u32::MAX);
+        Self {
+            count: AtomicUsize::new(0),
+            pages: AtomicUsize::new(0),
+            operators: AtomicUsize::new(0),
+            count_max: AtomicU32::new(count_max),
+            timeout_seconds: AtomicU32::new(0),
+            next_id: AtomicU64::new(1),
+            refused_ms: AtomicU64::new(0),
+            entries: Mutex::default(),
+            pause: Mutex::default(),
+        }
+    }
+
+    // --- how many there are ---
+
+    /// Counts another connection, unless the limit is reached.
+    pub(crate) fn try_enter(&self, service: Service) -> bool {
+        let (count, max) = self.places(service);
+        let enters = count.fetch_add(1, Ordering::Relaxed) < max;
+        if !enters {
+            self.leave(service);
+        }
+        enters
+    }
+
+    pub(crate) fn leave(&self, service: Service) {
+        self.places(service).0.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// The number of connections of this kind, and the limit.
+    fn places(&self, service: Service) -> (&AtomicUsize, usize) {
+        match service {
+            Service::Pages => (&self.pages, PAGES_MAX),
+            Service::Operator => (&self.operators, OPERATORS_MAX),
+            _ => (&self.count, self.count_max() as usize),
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        let counts = [&self.count, &self.pages, &self.operators];
+        let counts = counts.map(|count| count.load(Ordering::Relaxed));
+        counts.iter().sum()
+    }
+
+    pub(crate) fn count_max(&self) -> u32 {
+        self.count_max.load(Ordering::Relaxed)
+    }
+
+    /// Changes `maxclients`. The limit of open files must allow it.
+    pub(crate) fn set_count_max(&self, count_max: u32) {
+        self.count_max.store(count_max, Ordering::Relaxed);
+    }
+
+    /// Seconds after which an idle client is disconnected; 0: never.
+    pub(crate) fn timeout_seconds(&self) -> u32 {
+        self.timeout_seconds.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_timeout_seconds(&self, seconds: u32) {
+        self.timeout_seconds.store(seconds, Ordering::Relaxed);
+    }
+
+    // --- identity ---
+
+    /// Logs that a client gave a wrong password, but not every time.
+    pub(crate) fn note_refused_password(&self, client: &ClientState, now: Now) {
+        let (now_ms, before) = (now.time.0, self.refused_ms.load(Ordering::Relaxed));
+        if before > 0 && now_ms < before + REFUSED_MS_MIN {
+            return;
+        }
+        self.refused_ms.store(now_ms, Ordering::Relaxed);
+        tracing::warn!(client = %client.address, "a wrong password");
+    }
+
+    /// Adds a client, and returns its state with a new id.
+    pub(crate) fn register(
+        &self,
+        address: ClientAddress,
+        user: Arc<User>,
+        now: Now,
+    ) -> (ClientState, Registration) {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let state = ClientState::new(id, address, user, now);
+        let registration = Arc::new(Entry::new(state.clone(), now));
+        lock(&self.entries).insert(id, Arc::clone(&registration));
+        (state, registration)
+    }
+
+    /// The entry of a connected client.
+    pub(crate) fn get(&self, id: u64) -> Option<Registration> {
+        lock(&self.entries).get(&id).cloned()
+    }
+
+    pub(crate) fn unregister(&self, id: u64) {
+        lock(&self.entries).remove(&id);
+    }
+
+    /// Marks the clients whose connections must be closed; returns their number.
+    pub(crate) fn kill(&self, is_meant: &dyn Fn(&ClientState) -> bool) -> usize {
+        let entries: Vec<Registration> = lock(&self.entries).values().cloned().collect();
+        let meant = entries.iter().filter(|entry| is_meant(&entry.state()));
+        let new = meant.filter(|entry| !entry.is_killed.swap(true, Ordering::Relaxed));
+        new.count()
+    }
+
+    pub(crate) fn pause(&self, until: Option<(Time, bool)>) {
+        *lock(&self.pause) = until;
+    }
+
+    /// Until when commands are paused, or only writes if the flag is set.
+    pub(crate) fn paused(&self, now: Now) -> Option<(Time, bool)> {
+        let mut pause = lock(&self.pause);
+        pause.take_if(|(until, _)| now.time >= *until);
+        *pause
+    }
+
+    /// Calls `visit` with each client, by rising id.
+    pub(crate) fn visit(&self, visit: &mut dyn FnMut(&ClientState)) {
+        let entries: Vec<Registration> = lock(&self.entries).values().cloned().collect();
+        for entry in entries {
+            visit(&entry.state());
+        }
+    }
+}
+
+impl Entry {
+    fn new(state: ClientState, now: Now) -> Self {
+        Self {
+            last_active: AtomicU64::new(now.time.0),
+            queued: AtomicUsize::new(0),
+            watched_keys: AtomicUsize::new(0),
+            last_command: AtomicU8::new(NO_COMMAND),
+            mailbox: Mailbox::default(),
+            input_bytes: AtomicUsize::new(0),
+            output_bytes: AtomicUsize::new(0),
+            is_redirect_broken: AtomicBool::new(false),
+            is_killed: AtomicBool::new(false),
+            id: state.id,
+            state: Mutex::new(state),
+            names: Mutex::default(),
+        }
+    }
+
+    /// Notes that the client has just sent something.
+    #[inline]
+    pub(crate) fn note_active(&self, now: Now, last_command: Option<CommandId>) {
+        self.last_active.store(now.time.0, Ordering::Relaxed);
+        if let Some(id) = last_command {
+            self.last_command.store(id as u8, Ordering::Relaxed);
+        }
+    }
+
+    /// Updates the number of bytes that wait in the connection.
+    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
+        self.input_bytes.store(input_bytes, Ordering::Relaxed);
+        self.output_bytes.store(output_bytes, Ordering::Relaxed);
+    }
+
+    /// Updates the state of its transaction. `queued` is the number of commands if one is open.
+    #[inline]
+    pub(crate) fn note_transaction(&self, queued: Option<usize>, watched_keys: usize) {
+        let queued = queued.map_or(0, |count| count + 1);
+        self.queued.store(queued, Ordering::Relaxed);
+        self.watched_keys.store(watched_keys, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_redirect_broken(&self, is_broken: bool) {
+        (self.is_redirect_broken).store(is_broken, Ordering::Relaxed);
+    }
+
+    /// The client's version of RESP.
+    pub(crate) fn version(&self) -> RespVersion {
+        lock(&self.state).version()
+    }
+
+    /// Sends a message, unless the client could take it for a reply. With RESP2 only a subscriber can tell
+    /// them apart, and only if messages of this kind are sent to subscribers at all.
+    pub(crate) fn push(&self, pushes: &Pushes, push: Push, is_for_subscribers: bool) {
+        // Both locks are held until the message is in the mailbox: a change of either applies only to later
+        // messages.
+        let names = lock(&self.names);
+        let state = lock(&self.state);
+        if state.version() == RespVersion::Resp3 || is_for_subscribers && !names.is_empty() {
+            pushes.send(&self.mailbox, push);
+        }
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Relaxed)
+    }
+
+    /// Whether a user may have all subscriptions of this client.
+    pub(crate) fn may_hear_all(&self, user: &User) -> bool {
+        lock(&self.names).are_allowed(user)
+    }
+
+    /// Updates the copy of the client's settings.
+    pub(crate) fn note_state(&self, state: &ClientState) {
+        *lock(&self.state) = state.clone();
+    }
+
+    pub(crate) fn last_active(&self) -> Time {
+        Time(self.last_active.load(Ordering::Relaxed))
+    }
+
+    /// Fills in the sizes of its buffers, and the state of its transaction.
+    pub(crate) fn describe_load(&self, state: &mut ClientState) {
+        state.input_bytes = self.input_bytes.load(Ordering::Relaxed);
+        state.output_bytes = self.output_bytes.load(Ordering::Relaxed);
+        state.queued_commands = self.queued.load(Ordering::Relaxed).checked_sub(1);
+        state.watched_keys = self.watched_keys.load(Ordering::Relaxed);
+        state.tracking.is_redirect_broken = self.is_redirect_broken.load(Ordering::Relaxed);
+    }
+
+    fn state(&self) -> ClientState {
+        let mut state = lock(&self.state).clone();
+        state.last_active = self.last_active();
+        let last_command = usize::from(self.last_command.load(Ordering::Relaxed));
+        state.last_command = COMMANDS.get(last_command).map(|spec| spec.id);
+        self.describe_load(&mut state);
+        state
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::Arc;
+
+    use fulmar_engine::Time;
+    use fulmar_protocol::acl::Users;
+    use fulmar_shard::Now;
+
+    use super::{Entry, Registration};
+    use crate::admin::{ClientAddress, ClientState};
+
+    /// The entry of a client that is served nowhere.
+    pub(crate) fn registration(id: u64) -> Registration {
+        let user = Arc::clone(Users::default().default_user());
+        let now = Now {
+            time: Time(0),
+            unix_ms: 0,
+        };
+        let state = ClientState::new(id, ClientAddress::Unix("".into()), user, now);
+        Arc::new(Entry::new(state, now))
+    }
+}

@@ -1,0 +1,289 @@
+//! An HTTP connection. Requests on keys are passed to the executor; pages are answered here.
+
+use fulmar_engine::Time;
+use fulmar_protocol::Command;
+use fulmar_protocol::command::table::lookup;
+use fulmar_protocol::command::{Argv, Deadline, SetExpiry, Value};
+use fulmar_protocol::http::{
+    CONTINUE, ContentType, Decoded, Decoder, Encoder, KeyCommand, Page, ReplyForm, Request,
+    RequestError, Status,
+};
+
+use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
+use crate::process::Process;
+use crate::process::cluster::Serving;
+use crate::request as executor;
+use crate::request::pending::Pending;
+use crate::request::{Call, Context};
+use crate::shards::dispatch::{Dispatcher, Outcome};
+use crate::shards::message;
+use crate::stats::metrics;
+
+/// A body is buffered until it is complete. A longer one is refused while the clients of its core use too much
+/// memory.
+const BODY_BYTES_FREE: usize = 1_024 * 1_024;
+
+pub(crate) struct HttpSession {
+    decoder: Decoder,
+    /// The version of the users that the decoder has.
+    users_generation: Option<u64>,
+    /// A request that could not run yet, as a command's arguments.
+    pending: Option<(Pending, ReplyForm)>,
+    /// Clients may be paused.
+    may_wait: bool,
+    /// There are too many clients: it gets one page.
+    is_for_pages: bool,
+    /// Until its client has authenticated itself: when it connected, or last asked for an open page.
+    unproven_since: Option<Time>,
+}
+
+impl HttpSession {
+    pub(crate) fn new(dispatcher: &Dispatcher<'_>, is_for_pages: bool) -> Self {
+        let is_open = dispatcher.process().access.users().default_user().is_open();
+        Self {
+            decoder: Decoder::new(dispatcher.process().tuning.http_config()),
+            users_generation: None,
+            pending: None,
+            may_wait: false,
+            is_for_pages,
+            unproven_since: (!is_open).then_some(dispatcher.now().time),
+        }
+    }
+
+    /// Uses the user of this name for requests without credentials; false if there is no such user.
+    pub(crate) fn take_certified(&mut self, name: String, dispatcher: &Dispatcher<'_>) -> bool {
+        let users = dispatcher.process().access.users();
+        let user = users.get(name.as_bytes());
+        let is_known = user.is_some_and(|user| user.is_on());
+        self.decoder.set_certified(name);
+        self.unproven_since.take_if(|_| is_known);
+        is_known
+    }
+
+    pub(crate) fn is_unproven_for(&self, ms: u64, now: Time) -> bool {
+        self.unproven_since
+            .is_some_and(|since| now.0 > since.0 + ms)
+    }
+
+    pub(crate) fn has_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        let pending = self
+            .pending
+            .as_ref()
+            .map_or(0, |(pending, _)| pending.heap_bytes());
+        self.decoder.buffered_bytes() + pending
+    }
+
+    pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
+        let access = &context.dispatcher.process().access;
+        if self.users_generation != Some(access.generation()) {
+            self.users_generation = Some(access.generation());
+            self.decoder.set_users(access.users());
+            self.may_wait = true;
+        }
+        let mut consumed = 0;
+        let stop = match self.run_pending(context) {
+            Some(stop) => stop,
+            None => self.decode(input, &mut consumed, context),
+        };
+        self.unproven_since.take_if(|_| self.decoder.is_proven());
+        let is_long = self.decoder.buffered_bytes() > BODY_BYTES_FREE;
+        if is_long && context.dispatcher.memory.are_connections_large() {
+            self.decoder.refuse_body(RequestError::NoMemory);
+        }
+        Served { consumed, stop }
+    }
+
+    /// Runs the waiting request; `None` if there is none any more.
+    fn run_pending(&mut self, context: &mut Context<'_, '_>) -> Option<Stop> {
+        let (pending, form) = self.pending.take()?;
+        let outcome = pending.with_argv(|argv| run(argv.args, form, &mut self.may_wait, context));
+        let stop = after(outcome, form, context);
+        if outcome != Outcome::Done {
+            self.pending = Some((pending, form));
+        }
+        stop
+    }
+
+    fn decode(
+        &mut self,
+        input: &[u8],
+        consumed: &mut usize,
+        context: &mut Context<'_, '_>,
+    ) -> Stop {
+        let unix_ms = context.dispatcher.now().unix_ms;
+        let unix_seconds = u64::try_from(unix_ms / 1_000).unwrap_or(0);
+        for _ in 0..COMMANDS_PER_TURN {
+            if context.output.is_full() {
+                return Stop::Wait;
+            }
+            if context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
+                && !self.decoder.is_proven()
+                && *consumed < input.len()
+            {
+                return Stop::Close;
+            }
+            let stop = match self.decoder.decode(&input[*consumed..]) {
+                Decoded::Need { consumed: used } => {
+                    *consumed += used;
+                    if used == 0 || *consumed == input.len() {
+                        return Stop::NeedInput;
+                    }
+                    None
+                }
+                Decoded::Continue { consumed: used } => {
+                    *consumed += used;
+                    context.output.writer().extend_from_slice(CONTINUE);
+                    None
+                }
+                Decoded::Refuse {
+                    mut refusal,
+                    consumed: used,
+                } => {
+                    *consumed += used;
+                    refusal.form = refusal.form.at(unix_seconds);
+                    refusal.encode(context.output.writer());
+                    after(Outcome::Done, refusal.form, context)
+                }
+                Decoded::Request {
+                    request: Request::Page(page),
+                    form,
+                    consumed: used,
+                } => {
+                    *consumed += used;
+                    let form = form.at(unix_seconds);
+                    self.unproven_since =
+                        self.unproven_since.map(|_| context.dispatcher.now().time);
+                    answer_page(page, form, context);
+                    after(Outcome::Done, form, context)
+                }
+                Decoded::Request {
+                    form,
+                    consumed: used,
+                    ..
+                } if self.is_for_pages => {
+                    *consumed += used;
+                    Encoder::new(form.at(unix_seconds), context.output.writer())
+                        .refuse(Status::ServiceUnavailable, "max number of clients reached");
+                    Some(Stop::Close)
+                }
+                Decoded::Request {
+                    request: Request::Command(command),
+                    form,
+                    consumed: used,
+                } => {
+                    *consumed += used;
+                    let form = form.at(unix_seconds);
+                    let may_wait = &mut self.may_wait;
+                    let outcome = with_args(&command, |args| run(args, form, may_wait, context));
+                    if outcome != Outcome::Done {
+                        let keep =
+                            |args: &[&[u8]]| Pending::new(&Argv { args, staged: &[] }, Vec::new());
+                        self.pending = Some((with_args(&command, keep), form));
+                    }
+                    after(outcome, form, context)
+                }
+            };
+            if let Some(stop) = stop {
+                return stop;
+            }
+            if self.is_for_pages && !context.output.is_empty() {
+                return Stop::Close;
+            }
+        }
+        Stop::Again
+    }
+}
+
+/// Whether to stop after a request, and why.
+fn after(outcome: Outcome, form: ReplyForm, context: &mut Context<'_, '_>) -> Option<Stop> {
+    let is_last = outcome == Outcome::Done && !form.keep_alive();
+    stop_for(outcome, context).or_else(|| is_last.then_some(Stop::Close))
+}
+
+/// Runs a request as the command with these arguments, unless CLIENT PAUSE applies to it.
+fn run(
+    args: &[&[u8]],
+    form: ReplyForm,
+    may_wait: &mut bool,
+    context: &mut Context<'_, '_>,
+) -> Outcome {
+    let argv = Argv { args, staged: &[] };
+    let spec = lookup(args).expect("made by with_args");
+    if *may_wait {
+        let clients = &context.dispatcher.process().clients;
+        match clients.paused(context.dispatcher.now()) {
+            None => *may_wait = false,
+            Some((_, only_writes)) if only_writes && !spec.is_write() => {}
+            Some(_) => return Outcome::Later,
+        }
+    }
+    let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
+        unreachable!("made by with_args");
+    };
+    let call = Call {
+        spec,
+        command: &command,
+        args,
+        allows_stale: false,
+        client: None,
+    };
+    executor::run(&call, message::ReplyForm::Http(form), context)
+}
+
+/// The request as a command's arguments.
+fn with_args<R>(command: &KeyCommand<'_>, use_args: impl FnOnce(&[&[u8]]) -> R) -> R {
+    match command {
+        KeyCommand::Get { key } => use_args(&[b"GET", key]),
+        KeyCommand::Delete { key } => use_args(&[b"DEL", key]),
+        KeyCommand::Set(set) => {
+            let Value::Bytes(value) = set.value else {
+                unreachable!("HTTP streams no values");
+            };
+            match set.expiry {
+                SetExpiry::At(Deadline::In { ms }) => {
+                    use_args(&[b"SET", set.key, value, b"PX", ms.to_string().as_bytes()])
+                }
+                _ => use_args(&[b"SET", set.key, value]),
+            }
+        }
+    }
+}
+
+/// Why a load balancer should not use this node, as JSON; `None` if it is ready.
+fn unready(process: &Process) -> Option<String> {
+    if process.is_draining() {
+        return Some(r#"{"status":"draining"}"#.to_owned());
+    }
+    let shared = process.cluster.as_ref()?;
+    let status = match shared.serving() {
+        Serving::Everything if shared.admin.is_synced() => return None,
+        Serving::Everything | Serving::Outside => "syncing",
+        Serving::Reads | Serving::Unconfirmed => "no quorum",
+    };
+    let waiting_for = shared.admin.status().waiting_for;
+    Some(serde_json::json!({"status": status, "waiting_for": waiting_for}).to_string())
+}
+
+fn answer_page(page: Page, form: ReplyForm, context: &mut Context<'_, '_>) {
+    let process = context.dispatcher.process();
+    let mut encoder = Encoder::new(form, context.output.writer());
+    match page {
+        Page::Healthz => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ok"}"#),
+        Page::Readyz => match unready(process) {
+            None => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ready"}"#),
+            Some(why) => encoder.page(
+                Status::ServiceUnavailable,
+                ContentType::Json,
+                why.as_bytes(),
+            ),
+        },
+        Page::Metrics => {
+            let text = metrics::render(process);
+            encoder.page(Status::Ok, ContentType::OpenMetrics, text.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,488 @@
+//! A connection that another node has opened, for forwarded commands, replication, or messages between
+//! coordinators. The node must prove first that it knows the secret. After that, only frames for the
+//! connection's purpose are accepted.
+
+mod commands;
+mod deferred;
+
+use std::net::SocketAddr;
+
+use fulmar_cluster::replication::{
+    Control, ControlSink, Entry, Header, Replication, Verdict, decode_control, decode_entry,
+};
+use fulmar_cluster::{NodeId, ShardIndex, Time};
+use fulmar_protocol::command::Publication;
+use fulmar_protocol::node::{Decoded, Decoder, Encoder, Frame, Goodbye, Hello, Proof, Purpose};
+use fulmar_protocol::resp::FRAME_BYTES_MAX;
+
+use self::commands::ForwardedCommand;
+use self::deferred::Deferred;
+use super::inbound_waits::InboundWaits;
+use super::stop::{Served, Stop};
+use crate::connection::output::Output;
+use crate::forward::frames::Assembly;
+use crate::forward::lateness::Lateness;
+use crate::link::connection_generations::ConnectionGeneration;
+use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
+use crate::process::cluster::ControlMessage;
+use crate::request::Context;
+use crate::shards::dispatch::Dispatcher;
+
+/// The most frames handled in a turn.
+const FRAMES_PER_TURN: usize = 256;
+/// How long writes that belong to a newer topology wait for it.
+const AHEAD_MS_MAX: u64 = 2_000;
+/// The connection is closed if the greeting takes longer than this.
+const GREETING_MS_MAX: u64 = 5_000;
+/// The connection is closed if the other node is silent for this long. On an open link it sends a ping after
+/// a second without a reply.
+const SILENT_MS_MAX: u64 = 5_000;
+
+/// The longest message for a channel, which was a single command.
+const PUBLICATION_BYTES_MAX: usize = FRAME_BYTES_MAX + 64;
+
+enum Phase {
+    /// It has sent nothing.
+    Silent,
+    /// It has sent Hello, but no proof yet.
+    Greeting(Welcome),
+    Open(AuthenticatedNode),
+}
+
+/// The state of such a connection.
+pub(crate) struct InboundNodeSession {
+    address: Option<SocketAddr>,
+    began: Time,
+    heard_at: Time,
+    decoder: Decoder,
+    phase: Phase,
+    /// Set if it is for commands.
+    generation: Option<ConnectionGeneration>,
+    /// When the next batch was sent, by the other node's clock.
+    sent_ms: Option<u64>,
+    lateness: Lateness,
+    /// Since when the other node has had a newer topology than this one.
+    ahead_since: Option<Time>,
+    /// WAITs of its clients.
+    waits: InboundWaits,
+    /// Commands that come in several frames.
+    assemblies: Vec<Assembly>,
+    /// The first part of a message for channels.
+    published: Vec<u8>,
+    /// A complete command that has not been executed yet.
+    complete: Option<Assembly>,
+    deferred: Deferred<ForwardedCommand>,
+    /// When they were last tried, and how many shards were running long scripts then.
+    tried: (Time, usize),
+    /// Length of the incomplete frame in the input; 0 if there is none.
+    pub(crate) needed_bytes: usize,
+    /// All further bytes are passed on to another node.
+    pub(crate) is_relay: bool,
+}
+
+impl InboundNodeSession {
+    pub(crate) fn new(address: Option<SocketAddr>, now: Time) -> Self {
+        Self {
+            address,
+            began: now,
+            heard_at: now,
+            decoder: Decoder::new(),
+            phase: Phase::Silent,
+            generation: None,
+            sent_ms: None,
+            lateness: Lateness::default(),
+            ahead_since: None,
+            waits: InboundWaits::default(),
+            assemblies: Vec::new(),
+            published: Vec::new(),
+            complete: None,
+            deferred: Deferred::new(),
+            tried: (now, 0),
+            needed_bytes: 0,
+            is_relay: false,
+        }
+    }
+
+    /// Whether the other node is authenticated.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        matches!(self.phase, Phase::Open(_))
+    }
+
+    /// When a WAIT of its clients expires, if there is one.
+    pub(crate) fn wakes_at(&self) -> Option<Time> {
+        self.waits.wakes_at()
+    }
+
+    /// Whether the other node has been silent for too long.
+    pub(crate) fn is_overdue(&self, now: Time) -> bool {
+        if !self.is_authenticated() {
+            now.ms_since(self.began) >= GREETING_MS_MAX
+        } else {
+            now.ms_since(self.heard_at) >= SILENT_MS_MAX
+        }
+    }
+
+    pub(crate) fn has_pending(&self) -> bool {
+        self.complete.is_some() || !self.deferred.is_empty()
+    }
+
+    /// Its memory outside of the shards.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        let all = self.assemblies.iter().chain(&self.complete);
+        all.map(Assembly::heap_bytes).sum::<usize>()
+            + self.published.capacity()
+            + self.deferred.heap_bytes()
+    }
+
+    /// Releases the memory that was reserved for incomplete commands.
+    pub(crate) fn close(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        if let Some(nodes) = dispatcher.nodes_mut() {
+            let all = self.assemblies.iter().chain(&self.complete);
+            all.for_each(|assembly| nodes.budget.give(assembly.reserved()));
+        }
+    }
+
+    /// Announces that the connection will be closed.
+    pub(crate) fn say_goodbye(&self, reason: Goodbye, output: &mut Output) {
+        if self.is_authenticated() {
+            Encoder::new(output.writer()).goodbye(reason);
+        }
+    }
+
+    pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
+        self.heard_at = context.dispatcher.now().cluster_time();
+        self.needed_bytes = 0;
+        let are_waits_checked = self.waits.run(context);
+        let mut served = match self.run_deferred(context) {
+            Some(stop) => Served { consumed: 0, stop },
+            None => self.decode(input, context),
+        };
+        if matches!(served.stop, Stop::NeedInput | Stop::Wait) {
+            if !are_waits_checked {
+                served.stop = Stop::Again;
+            } else if !self.deferred.is_empty() {
+                served.stop = commands::try_later(context);
+            }
+        }
+        served
+    }
+
+    fn decode(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
+        let mut consumed = 0;
+        for _ in 0..FRAMES_PER_TURN {
+            if context.output.is_full() {
+                let stop = Stop::Wait;
+                return Served { consumed, stop };
+            }
+            if let Some(stop) = self.run_complete(context) {
+                return Served { consumed, stop };
+            }
+            let decoder = self.decoder;
+            let (stop, used) = match decoder.decode(&input[consumed..]) {
+                Decoded::Need(bytes) => {
+                    self.needed_bytes = bytes;
+                    (Some(Stop::NeedInput), 0)
+                }
+                Decoded::Skip { consumed } => (None, consumed),
+                Decoded::Frame { frame, consumed } => (self.handle(frame, context), consumed),
+                Decoded::Error(error) => {
+                    if self.is_authenticated() {
+                        tracing::warn!(
+                            address = ?self.address, %error,
+                            "another node violated the protocol"
+                        );
+                    }
+                    (self.leave(Goodbye::Protocol, context), 0)
+                }
+            };
+            if let Some(stop) = stop {
+                return Served { consumed, stop };
+            }
+            consumed += used;
+            if self.is_relay {
+                break;
+            }
+        }
+        let stop = Stop::Again;
+        Served { consumed, stop }
+    }
+
+    /// Handles a frame. If this must stop before the frame, returns why.
+    fn handle(&mut self, frame: Frame<'_>, context: &mut Context<'_, '_>) -> Option<Stop> {
+        let proven = match (&self.phase, &frame) {
+            (Phase::Open(proven), _) => *proven,
+            (Phase::Silent, Frame::Hello(hello)) => return self.handle_hello(*hello, context),
+            (Phase::Greeting(_), Frame::Proof(proof)) => return self.handle_proof(*proof, context),
+            // The other side may have refused this node's answer.
+            (_, Frame::Goodbye(reason)) => {
+                if let (Phase::Greeting(_), Some(refusal)) = (&self.phase, Refusal::of(*reason)) {
+                    self.warn_refused(refusal, context);
+                }
+                return Some(Stop::Close);
+            }
+            _ => return self.leave(Goodbye::Protocol, context),
+        };
+        match (frame, proven.purpose) {
+            (Frame::Goodbye(_), _) => Some(Stop::Close),
+            (Frame::Ping { nonce }, _) => {
+                Encoder::new(context.output.writer()).pong(nonce);
+                None
+            }
+            (Frame::Relay { node }, Purpose::Relay) => {
+                let nodes = context.dispatcher.nodes_mut()?;
+                if !nodes.relays.begin(context.id, NodeId(node)) {
+                    return self.leave(Goodbye::Overloaded, context);
+                }
+                self.is_relay = true;
+                None
+            }
+            (Frame::Published { bytes, is_last }, Purpose::Forward) => {
+                self.handle_published(bytes, is_last, context)
+            }
+            (Frame::Forward(forward), Purpose::Forward) => self.handle_forward(&forward, context),
+            (Frame::Arguments(more), Purpose::Forward) => self.handle_arguments(&more, context),
+            (Frame::Part(part), Purpose::Forward) => self.handle_part(&part, context),
+            (Frame::Clock { ms }, Purpose::Replicate) => {
+                self.sent_ms = Some(ms);
+                None
+            }
+            (Frame::Batch(batch), Purpose::Replicate) => self.handle_batch(batch, &proven, context),
+            (Frame::FollowerMessages(payload), Purpose::Replicate) => {
+                self.handle_follower_messages(payload, &proven, context)
+            }
+            (Frame::Users(text), Purpose::Control) => {
+                context.dispatcher.process().access.merge(text);
+                None
+            }
+            (Frame::Control(message), Purpose::Control) => {
+                // The level may have risen since the greeting.
+                let nodes = context.dispatcher.nodes();
+                if nodes.is_some_and(|nodes| proven.format_level < nodes.format_level()) {
+                    return self.leave(Goodbye::Version, context);
+                }
+                let (from, bytes) = (proven.node, message.to_vec());
+                context
+                    .dispatcher
+                    .send_to_control(ControlMessage { from, bytes });
+                None
+            }
+            _ => self.leave(Goodbye::Protocol, context),
+        }
+    }
+
+    /// Handles a message for channels, or its next part.
+    fn handle_published(
+        &mut self,
+        bytes: &[u8],
+        is_last: bool,
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        if self.published.len() + bytes.len() > PUBLICATION_BYTES_MAX {
+            return self.leave(Goodbye::Protocol, context);
+        }
+        if !is_last || !self.published.is_empty() {
+            self.published.extend_from_slice(bytes);
+        }
+        if !is_last {
+            return None;
+        }
+        let before = std::mem::take(&mut self.published);
+        let whole = if before.is_empty() { bytes } else { &before };
+        let Some(message) = Publication::decode(whole) else {
+            return self.leave(Goodbye::Protocol, context);
+        };
+        let process = context.dispatcher.process();
+        process.pubsub.publish_here(&process.pushes, &message);
+        None
+    }
+
+    /// Closes the connection, for a reason.
+    fn leave(&self, reason: Goodbye, context: &mut Context<'_, '_>) -> Option<Stop> {
+        Encoder::new(context.output.writer()).goodbye(reason);
+        Some(Stop::Close)
+    }
+
+    // --- the greeting ---
+
+    fn handle_hello(&mut self, hello: Hello, context: &mut Context<'_, '_>) -> Option<Stop> {
+        let nodes = context.dispatcher.nodes()?;
+        let challenge = context.dispatcher.host().random_bytes();
+        match Welcome::new(hello, &nodes.own(), challenge, context.output.writer()) {
+            Ok(welcome) => {
+                self.phase = Phase::Greeting(welcome);
+                None
+            }
+            Err(refusal) => self.refuse(refusal, context),
+        }
+    }
+
+    fn handle_proof(&mut self, proof: Proof, context: &mut Context<'_, '_>) -> Option<Stop> {
+        let nodes = context.dispatcher.nodes()?;
+        let Phase::Greeting(welcome) = &self.phase else {
+            return Some(Stop::Close);
+        };
+        match welcome.handle_proof(&proof, &nodes.own()) {
+            Ok(proven) if is_old(&proven, context) => self.leave(Goodbye::OldIncarnation, context),
+            Ok(proven) => {
+                self.generation = (proven.purpose == Purpose::Forward).then(|| {
+                    let generations = &nodes.shared().generations;
+                    generations.connected(proven.node, proven.core, proven.keeps_earlier)
+                });
+                self.phase = Phase::Open(proven);
+                self.decoder.open();
+                context.output.set_unordered();
+                None
+            }
+            Err(refusal) => self.refuse(refusal, context),
+        }
+    }
+
+    fn refuse(&self, refusal: Refusal, context: &mut Context<'_, '_>) -> Option<Stop> {
+        self.warn_refused(refusal, context);
+        match refusal.goodbye() {
+            Some(goodbye) => self.leave(goodbye, context),
+            None => Some(Stop::Close),
+        }
+    }
+
+    fn warn_refused(&self, refusal: Refusal, context: &Context<'_, '_>) {
+        if let Some(nodes) = context.dispatcher.nodes() {
+            let who = match self.address {
+                Some(address) => format!("a node at {address}"),
+                None => "a node".to_owned(),
+            };
+            nodes.shared().warn_refused(refusal, &who, nodes.now());
+        }
+    }
+
+    // --- replication ---
+
+    /// The header at the front of `input`, and the shard for which it is, whose token is then held.
+    /// Otherwise, why to stop before the frame.
+    fn open(
+        &self,
+        input: &mut &[u8],
+        proven: &AuthenticatedNode,
+        context: &mut Context<'_, '_>,
+    ) -> Result<(Header, ShardIndex), Option<Stop>> {
+        let Some((header, shard)) = header_of(input, proven, context) else {
+            return Err(self.leave(Goodbye::Protocol, context));
+        };
+        if !context.tokens.try_take(shard) {
+            return Err(Some(Stop::Again));
+        }
+        Ok((header, shard))
+    }
+
+    /// Applies writes of a primary's core to copies on this node. If this must stop before the frame, returns
+    /// why.
+    fn handle_batch(
+        &mut self,
+        mut input: &[u8],
+        proven: &AuthenticatedNode,
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        let (header, shard) = match self.open(&mut input, proven, context) {
+            Ok(opened) => opened,
+            Err(stop) => return stop,
+        };
+        let now = context.dispatcher.now();
+        let time = now.cluster_time();
+        let sent_ms = self.sent_ms;
+        let late_ms = sent_ms.map_or(0, |sent_ms| self.lateness.of(sent_ms, time));
+        let applied = context
+            .tokens
+            .shard(shard)
+            .replicate(now, |replication, store| {
+                store.late_ms = late_ms;
+                match replication.begin_batch(&header, store) {
+                    Verdict::Apply => {}
+                    Verdict::Ahead => return Some(Stop::Again),
+                    Verdict::Old | Verdict::Gap | Verdict::Sealed | Verdict::Stale => return None,
+                }
+                let mut apply = |entry: &Entry<'_>| replication.handle_entry(entry, store, time);
+                let mut outcome = Ok(());
+                while !input.is_empty() && outcome.is_ok() {
+                    outcome = decode_entry(&mut input, &mut apply);
+                }
+                replication.end_batch();
+                outcome.err().map(|_| Stop::Close)
+            });
+        context.dispatcher.note_written(shard);
+        let stop = applied.unwrap_or(Some(Stop::Close));
+        if stop != Some(Stop::Again) {
+            self.ahead_since = None;
+            return stop;
+        }
+        // It does not wait for ever for the topology: missing writes are requested again.
+        let since = *self.ahead_since.get_or_insert(time);
+        if time.ms_since(since) > AHEAD_MS_MAX {
+            return None;
+        }
+        if let Some(nodes) = context.dispatcher.nodes_mut() {
+            nodes.park(context.id);
+        }
+        Some(Stop::Wait)
+    }
+
+    /// Handles messages of a follower's core for the primary's core on this node.
+    fn handle_follower_messages(
+        &self,
+        mut input: &[u8],
+        proven: &AuthenticatedNode,
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        let (header, shard) = match self.open(&mut input, proven, context) {
+            Ok(opened) => opened,
+            Err(stop) => return stop,
+        };
+        let now = context.dispatcher.now();
+        let time = now.cluster_time();
+        let is_accepted = context
+            .tokens
+            .shard(shard)
+            .replicate(now, |replication, _| {
+                if !replication.begin_control(&header, time) {
+                    return true;
+                }
+                let mut outcome = Ok(());
+                while !input.is_empty() && outcome.is_ok() {
+                    outcome = decode_control(&mut input, &mut Follower(replication));
+                }
+                outcome.is_ok()
+            });
+        context.dispatcher.note_written(shard);
+        context.dispatcher.wakeups.has_acks = true;
+        (is_accepted != Some(true)).then_some(Stop::Close)
+    }
+}
+
+/// Whether a later start of that node is known.
+fn is_old(proven: &AuthenticatedNode, context: &Context<'_, '_>) -> bool {
+    let view = context.dispatcher.nodes().and_then(|nodes| nodes.view());
+    let member = view.and_then(|view| view.topology().member(proven.node));
+    member.is_some_and(|member| member.incarnation > proven.incarnation)
+}
+
+/// The header at the front of `input`, and the shard for which it is; `None` if it is invalid, or does not
+/// match the node at the other end.
+fn header_of(
+    input: &mut &[u8],
+    proven: &AuthenticatedNode,
+    context: &Context<'_, '_>,
+) -> Option<(Header, ShardIndex)> {
+    let header = Header::decode(input).ok()?;
+    let from = (header.from.core.node, header.from.incarnation);
+    let shard = header.to.core.core;
+    let is_right =
+        from == (proven.node, proven.incarnation) && shard.index() < context.tokens.shards_count();
+    is_right.then_some((header, shard))
+}
+
+struct Follower<'a>(&'a mut Replication);
+
+impl ControlSink for Follower<'_> {
+    fn control(&mut self, control: &Control<'_>) {
+        self.0.handle_control(control);
+    }
+}

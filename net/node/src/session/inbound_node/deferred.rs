@@ -1,0 +1,150 @@
+//! Commands of another node that wait here for a pause of writes, a long script, a topology or a quorum.
+//!
+//! They are not sent back, since later commands of the same client are already on their way and would overtake
+//! them. Those wait here as well if they share a range with one that waits. All others go ahead.
+
+use std::collections::VecDeque;
+
+use fulmar_cluster::{Range, RangeSet, Time};
+use fulmar_protocol::command::table::{Scope, lookup};
+use fulmar_protocol::command::{Argv, Command, DataCommand};
+use fulmar_protocol::node::AS_USER;
+use fulmar_shard::Route;
+
+use crate::forward::transaction_codec::{decode_transaction, take_command};
+use crate::request::pending::Pending;
+use crate::shards::dispatch::Dispatcher;
+
+/// Beyond either limit the whole connection waits.
+const COMMANDS_MAX: usize = 4_096;
+const BYTES_MAX: usize = 4 << 20;
+
+/// A waiting command. `H` is what it has beside its arguments.
+pub(super) struct DeferredCommand<H> {
+    pub(super) head: H,
+    pub(super) args: Pending,
+    pub(super) ranges: RangeSet,
+    pub(super) since: Time,
+}
+
+/// The waiting commands of one connection, in their order.
+pub(super) struct Deferred<H> {
+    commands: VecDeque<DeferredCommand<H>>,
+    ranges: RangeSet,
+    bytes: usize,
+}
+
+impl<H> Deferred<H> {
+    pub(super) const fn new() -> Self {
+        Self {
+            commands: VecDeque::new(),
+            ranges: RangeSet::EMPTY,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.bytes + self.commands.capacity() * size_of::<DeferredCommand<H>>()
+    }
+
+    /// Whether a command on these ranges has to wait behind the others.
+    pub(super) fn delays(&self, ranges: &RangeSet) -> bool {
+        self.ranges.intersects(ranges)
+    }
+
+    /// Appends a copy of a command; false if there is no room.
+    pub(super) fn try_push(
+        &mut self,
+        head: H,
+        args: &[&[u8]],
+        ranges: RangeSet,
+        since: Time,
+    ) -> bool {
+        let bytes: usize = args.iter().map(|arg| arg.len()).sum();
+        let has_room = self.commands.len() < COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX;
+        if has_room {
+            let args = Pending::new(&Argv { args, staged: &[] }, Vec::new());
+            self.push(DeferredCommand {
+                head,
+                args,
+                ranges,
+                since,
+            });
+        }
+        has_room
+    }
+
+    pub(super) fn push(&mut self, command: DeferredCommand<H>) {
+        self.ranges.insert_all(&command.ranges);
+        self.bytes += command.args.heap_bytes();
+        self.commands.push_back(command);
+    }
+
+    pub(super) fn take(&mut self) -> VecDeque<DeferredCommand<H>> {
+        std::mem::replace(self, Self::new()).commands
+    }
+}
+
+/// The ranges in which a command or a transaction must keep its place.
+pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet {
+    let args = match args {
+        [AS_USER, _, args @ ..] if !args.is_empty() => args,
+        _ => args,
+    };
+    let mut ranges = RangeSet::EMPTY;
+    match decode_transaction(args) {
+        None => add_ranges(args, dispatcher, &mut ranges),
+        Some(mut queue) => {
+            while let Some(args) = take_command(&mut queue) {
+                add_ranges(args, dispatcher, &mut ranges);
+            }
+        }
+    }
+    ranges
+}
+
+fn add_ranges(args: &[&[u8]], dispatcher: &Dispatcher<'_>, ranges: &mut RangeSet) {
+    let Ok(spec) = lookup(args) else {
+        return;
+    };
+    let has_any_key = match Command::parse(spec, Argv { args, staged: &[] }) {
+        Ok(Command::Data(DataCommand::Eval(eval))) => {
+            let scripts = &dispatcher.scripts;
+            matches!(scripts.route(&eval, &dispatcher.placement()), Route::All)
+        }
+        // With other reads of all keys, their client has nothing else on its way.
+        Ok(Command::Data(DataCommand::Scan { .. })) => true,
+        Ok(_) => spec.scope == Scope::AllShards && spec.is_write(),
+        Err(_) => return,
+    };
+    match has_any_key {
+        true => *ranges = RangeSet::ALL,
+        false => spec
+            .keys_in(args)
+            .for_each(|key| ranges.insert(Range::of(key))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BYTES_MAX, COMMANDS_MAX, Deferred, RangeSet, Time};
+
+    #[test]
+    fn their_number_and_bytes_are_bounded() {
+        let mut deferred = Deferred::new();
+        let mut push =
+            |value: &[u8]| deferred.try_push((), &[b"SET", b"a", value], RangeSet::ALL, Time(0));
+        assert!(!push(&vec![0; BYTES_MAX]));
+        assert_eq!(
+            (0..2 * COMMANDS_MAX).filter(|_| push(b"v")).count(),
+            COMMANDS_MAX
+        );
+        assert!(deferred.delays(&RangeSet::ALL));
+        assert_eq!(deferred.take().len(), COMMANDS_MAX);
+        assert!(!deferred.delays(&RangeSet::ALL));
+    }
+}

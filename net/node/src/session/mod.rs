@@ -1,0 +1,314 @@
+//! The protocol of a connection: turns its bytes into commands and passes them to the dispatcher.
+
+pub(crate) mod clients;
+mod http;
+mod inbound_node;
+mod inbound_waits;
+mod lookahead;
+mod outbound_node;
+mod relay;
+mod resp;
+mod stop;
+
+use fulmar_engine::{Rooms, Time};
+use fulmar_protocol::node::Goodbye;
+use fulmar_shard::Now;
+
+use crate::connection::output::Output;
+use crate::connection::service::Service;
+use crate::forward::forwards::Reply;
+use crate::host::{ConnectionId, Socket};
+use crate::push::pushes::Mailbox;
+use crate::request::Context;
+use crate::shards::dispatch::Dispatcher;
+use crate::shards::token::Tokens;
+use http::HttpSession;
+use inbound_node::InboundNodeSession;
+use outbound_node::OutboundNodeSession;
+use relay::RelaySession;
+use resp::RespSession;
+
+pub(crate) use lookahead::prefetch_single_commands;
+pub(crate) use stop::{Served, Stop};
+
+/// The protocol state of a connection.
+pub(crate) enum Session {
+    Resp(RespSession),
+    Http(HttpSession),
+    /// A connection that another node has opened.
+    InboundNode(Box<InboundNodeSession>),
+    /// A connection to another node that this one has opened.
+    OutboundNode(Box<OutboundNodeSession>),
+    /// A connection between two other nodes.
+    Relay(RelaySession),
+}
+
+impl Session {
+    pub(crate) fn new(service: Service, socket: &dyn Socket, dispatcher: &Dispatcher<'_>) -> Self {
+        match service {
+            Service::Resp | Service::ClusterClient | Service::Operator | Service::Replica => {
+                Self::Resp(RespSession::new(socket, service, dispatcher))
+            }
+            Service::InboundNode => {
+                // It is only logged.
+                let address = socket.remote_address();
+                let now = dispatcher.now().cluster_time();
+                Self::InboundNode(Box::new(InboundNodeSession::new(address, now)))
+            }
+            Service::OutboundNode(name) => {
+                Self::OutboundNode(Box::new(OutboundNodeSession::new(name, dispatcher.host())))
+            }
+            Service::Relay => Self::Relay(RelaySession::new(dispatcher.now().time)),
+            Service::Http => Self::Http(HttpSession::new(dispatcher, false)),
+            Service::Pages => Self::Http(HttpSession::new(dispatcher, true)),
+        }
+    }
+
+    /// Executes commands until it must stop.
+    #[inline]
+    pub(crate) fn serve(
+        &mut self,
+        id: ConnectionId,
+        input: &[u8],
+        output: &mut Output,
+        dispatcher: &mut Dispatcher<'_>,
+    ) -> Served {
+        let mut tokens = Tokens::new(&dispatcher.process().shards);
+        let context = &mut Context {
+            id,
+            tokens: &mut tokens,
+            output,
+            dispatcher,
+        };
+        match self {
+            Self::Resp(session) => session.serve(input, context),
+            Self::Http(session) => session.serve(input, context),
+            Self::InboundNode(session) => {
+                let served = session.serve(input, context);
+                if session.is_relay {
+                    *self = Self::Relay(RelaySession::new(context.dispatcher.now().time));
+                }
+                served
+            }
+            Self::OutboundNode(session) => {
+                session.serve(id, input, context.output, context.dispatcher)
+            }
+            Self::Relay(session) => session.serve(id, input, context.dispatcher),
+        }
+    }
+
+    /// The missing bytes of a long value that can be received directly into the engine's memory.
+    #[inline]
+    pub(crate) fn value_bytes_left(&self) -> usize {
+        match self {
+            Self::Resp(session) => session.value_bytes_left(),
+            _ => 0,
+        }
+    }
+
+    /// Calls `fill` to write the next part of that value, if that is possible now.
+    pub(crate) fn fill_value(
+        &mut self,
+        id: ConnectionId,
+        output: &mut Output,
+        dispatcher: &mut Dispatcher<'_>,
+        fill: impl FnOnce(Rooms<'_>) -> usize,
+    ) {
+        if let Self::Resp(session) = self {
+            let mut tokens = Tokens::new(&dispatcher.process().shards);
+            let context = &mut Context {
+                id,
+                tokens: &mut tokens,
+                output,
+                dispatcher,
+            };
+            session.fill_value(context, fill);
+        }
+    }
+
+    /// From now on this core serves the client, as this connection.
+    pub(crate) fn note_place(&self, id: ConnectionId, dispatcher: &Dispatcher<'_>) {
+        if let Self::Resp(session) = self {
+            session.note_place(id, dispatcher);
+        }
+    }
+
+    /// Appends messages for its client to the replies.
+    pub(crate) fn take_pushes(&self, output: &mut Output) {
+        if let Self::Resp(session) = self {
+            session.take_pushes(output);
+        }
+    }
+
+    /// The messages for its client that are not in the output yet.
+    pub(crate) fn mailbox(&self) -> Option<&Mailbox> {
+        match self {
+            Self::Resp(session) => Some(session.mailbox()),
+            _ => None,
+        }
+    }
+
+    /// The connection uses TLS.
+    pub(crate) fn note_encrypted(&mut self) {
+        if let Self::Resp(session) = self {
+            session.note_encrypted();
+        }
+    }
+
+    /// Its client's certificate names a user; false if there is none for it.
+    pub(crate) fn take_certified(&mut self, name: String, dispatcher: &Dispatcher<'_>) -> bool {
+        match self {
+            Self::Resp(session) => session.take_certified(&name, dispatcher),
+            Self::Http(session) => session.take_certified(name, dispatcher),
+            Self::InboundNode(_) | Self::OutboundNode(_) | Self::Relay(_) => true,
+        }
+    }
+
+    /// The client has read something.
+    pub(crate) fn note_active(&self, now: Now) {
+        if let Self::Resp(session) = self {
+            session.note_active(now);
+        }
+    }
+
+    /// When a RESP client last sent or read something.
+    pub(crate) fn last_active(&self) -> Option<Time> {
+        match self {
+            Self::Resp(session) => session.last_active(),
+            _ => None,
+        }
+    }
+
+    /// Whether a client has not authenticated itself for this long.
+    pub(crate) fn is_unproven_for(&self, ms: u64, now: Time) -> bool {
+        match self {
+            Self::Resp(session) => session.is_unproven_for(ms, now),
+            Self::Http(session) => session.is_unproven_for(ms, now),
+            _ => false,
+        }
+    }
+
+    /// Applies changes of its client's user; false if the user was deleted.
+    pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) -> bool {
+        match self {
+            Self::Resp(session) => session.renew_user(dispatcher),
+            _ => true,
+        }
+    }
+
+    /// Whether a RESP client has not sent a command yet.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self, Self::Resp(session) if session.is_silent())
+    }
+
+    /// Whether a command is waiting whose input has been consumed.
+    pub(crate) fn has_pending(&self) -> bool {
+        match self {
+            Self::Resp(session) => session.has_pending(),
+            Self::Http(session) => session.has_pending(),
+            Self::InboundNode(session) => session.has_pending(),
+            Self::OutboundNode(_) | Self::Relay(_) => false,
+        }
+    }
+
+    /// Its memory outside of the shards.
+    #[inline]
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        match self {
+            Self::Resp(session) => session.buffered_bytes(),
+            Self::Http(session) => session.buffered_bytes(),
+            Self::InboundNode(session) => session.buffered_bytes(),
+            Self::OutboundNode(_) | Self::Relay(_) => 0,
+        }
+    }
+
+    /// Updates the size of its client's buffers.
+    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
+        if let Self::Resp(session) = self {
+            session.note_buffered(input_bytes, output_bytes);
+        }
+    }
+
+    /// Releases what it has in shards.
+    pub(crate) fn close(&mut self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
+        match self {
+            Self::Resp(session) => session.close(dispatcher),
+            Self::OutboundNode(session) => session.close(id, dispatcher),
+            Self::InboundNode(session) => session.close(dispatcher),
+            Self::Relay(_) => {
+                if let Some(nodes) = dispatcher.nodes_mut() {
+                    nodes.relays.ended(id);
+                }
+            }
+            Self::Http(_) => {}
+        }
+    }
+
+    /// Writes what a connection to another node begins with; false if that is not possible.
+    pub(crate) fn greet(&mut self, output: &mut Output, dispatcher: &Dispatcher<'_>) {
+        if let (Self::OutboundNode(session), Some(nodes)) = (self, dispatcher.nodes()) {
+            session.greet(nodes, output.writer());
+        }
+    }
+
+    // --- where another node is at the other end ---
+
+    /// Length of the incomplete frame in the input; 0 if it is not known.
+    #[inline]
+    pub(crate) fn needed_bytes(&self) -> usize {
+        match self {
+            Self::InboundNode(session) => session.needed_bytes,
+            Self::OutboundNode(session) => session.needed_bytes,
+            Self::Resp(_) | Self::Http(_) | Self::Relay(_) => 0,
+        }
+    }
+
+    /// Whether the node that has connected has been silent for too long.
+    pub(crate) fn is_overdue(&self, now: Now) -> bool {
+        match self {
+            Self::InboundNode(session) => session.is_overdue(now.cluster_time()),
+            Self::Relay(session) => session.is_overdue(now.time),
+            _ => false,
+        }
+    }
+
+    /// Whether the other end is authenticated, if it is a node that has connected.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        match self {
+            Self::InboundNode(session) => session.is_authenticated(),
+            _ => true,
+        }
+    }
+
+    /// Sends a ping to the other node.
+    pub(crate) fn ping(&self, output: &mut Output, now: Now) {
+        if let Self::OutboundNode(_) = self {
+            OutboundNodeSession::ping(output, now.cluster_time());
+        }
+    }
+
+    /// Announces to another node that the connection will be closed.
+    pub(crate) fn say_goodbye(&self, reason: Goodbye, output: &mut Output) {
+        match self {
+            Self::InboundNode(session) => session.say_goodbye(reason, output),
+            Self::OutboundNode(session) => session.say_goodbye(reason, output),
+            Self::Resp(_) | Self::Http(_) | Self::Relay(_) => {}
+        }
+    }
+
+    /// When it must be served without an event; `None` unless it waits for acknowledgements.
+    pub(crate) fn wakes_at(&self) -> Option<fulmar_cluster::Time> {
+        match self {
+            Self::Resp(session) => session.wakes_at(),
+            Self::InboundNode(session) => session.wakes_at(),
+            Self::Http(_) | Self::OutboundNode(_) | Self::Relay(_) => None,
+        }
+    }
+
+    /// Handles the reply to one part of a command that several nodes execute.
+    pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) {
+        if let Self::Resp(session) = self {
+            session.fill_part(part, reply);
+        }
+    }
+}

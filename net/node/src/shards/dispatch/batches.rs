@@ -1,0 +1,287 @@
+//! Commands for the shards of other cores.
+//!
+//! They are collected in batches while a core serves its connections, and executed at the end of its turn: by
+//! this core if it can take the shard's token, otherwise by the shard's own core. So the memory of a shard
+//! moves to another core's cache once for many commands, and their waits for memory overlap.
+
+use std::collections::VecDeque;
+
+use fulmar_cluster::{Range, ShardIndex};
+use fulmar_engine::Key;
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::{Argv, Command};
+use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
+use fulmar_shard::{Access, PREFETCH_KEYS_MAX, Single, execute};
+
+use super::{BLOCKED_BYTES_MAX, Dispatcher, Outcome, PENDING_REPLIES_MAX, Routed, with_sink};
+use crate::config::Dispatch;
+use crate::connection::output::Output;
+use crate::connection::replies::Replies;
+use crate::forward::forwards::FORWARD_MS_MAX;
+use crate::process::Process;
+use crate::process::cluster::Serving;
+use crate::shards::message::{Attempt, BATCHES_IN_FLIGHT_MAX, Batch, Message, ReplyForm, Request};
+use crate::shards::token::Tokens;
+
+/// With this many commands in batches, they are executed before the end of the turn.
+const BATCHED_MAX: usize = 128;
+
+/// Batches that are neither executed nor sent yet.
+pub(super) struct Outboxes {
+    by_core: Vec<Outbox>,
+    /// The number of commands in them.
+    batched: usize,
+    spare: Vec<Batch>,
+}
+
+/// The batch for one core, and how many more can be sent to it.
+struct Outbox {
+    batch: Option<Batch>,
+    credits: usize,
+}
+
+impl Outboxes {
+    pub(super) fn new(cores_count: usize) -> Self {
+        let outbox = || Outbox {
+            batch: None,
+            credits: BATCHES_IN_FLIGHT_MAX,
+        };
+        Self {
+            by_core: (0..cores_count).map(|_| outbox()).collect(),
+            batched: 0,
+            spare: Vec::new(),
+        }
+    }
+}
+
+impl<'n> Dispatcher<'n> {
+    /// Sends the batches for which there are credits. Adds the cores that must be woken to `doorbells`.
+    pub(crate) fn flush(&mut self, doorbells: &mut Vec<u32>) {
+        for (index, outbox) in self.outboxes.by_core.iter_mut().enumerate() {
+            if outbox.credits == 0 {
+                continue;
+            }
+            if let Some(batch) = outbox.batch.take() {
+                outbox.credits -= 1;
+                self.outboxes.batched -= batch.remaining().len();
+                let counters = &self.process.cores[self.own.index()].counters;
+                counters.messages.add(1);
+                counters.commands_by_message.add(batch.len() as u64);
+                send(self.process, index, Message::Requests(batch), doorbells);
+            }
+        }
+    }
+
+    /// Whether the batches have so many commands that they should be executed before the end of the turn.
+    #[inline]
+    pub(crate) fn has_many_batched(&self) -> bool {
+        self.outboxes.batched >= BATCHED_MAX
+    }
+
+    /// Executes the batch for one of the other shards, if there is one that its own core does not use now.
+    pub(crate) fn execute_batched(&mut self) -> Option<Batch> {
+        if self.outboxes.batched == 0 || self.process.config.dispatch == Dispatch::Message {
+            return None;
+        }
+        for shard in (0..self.process.config.shards).map(ShardIndex) {
+            let outbox = &mut self.outboxes.by_core[shard.index()];
+            // It must not overtake a batch that was sent before.
+            let may_borrow = outbox.batch.is_some()
+                && outbox.credits == BATCHES_IN_FLIGHT_MAX
+                && self.process.cores[shard.index()].is_in_kernel();
+            let Some(mut batch) = outbox.batch.take_if(|_| may_borrow) else {
+                continue;
+            };
+            let count = batch.remaining().len();
+            let mut tokens = Tokens::new(&self.process.shards);
+            while tokens.try_take(shard) && self.execute_some(&mut batch, &mut tokens) {
+                tokens.release_all();
+                if batch.remaining().is_empty() {
+                    break;
+                }
+            }
+            let executed = count - batch.remaining().len();
+            self.outboxes.batched -= executed;
+            self.counters().borrows.add(executed as u64);
+            if batch.remaining().is_empty() {
+                self.outboxes.by_core[shard.index()].credits -= 1;
+                return Some(batch);
+            }
+            self.counters().borrows_failed.add(1);
+            self.outboxes.by_core[shard.index()].batch = Some(batch);
+        }
+        None
+    }
+
+    /// Adds a command to the batch for another core's shard.
+    pub(super) fn add_to_batch(
+        &mut self,
+        routed: &Routed<'_, '_>,
+        args: &[&[u8]],
+        output: &mut Output,
+    ) -> Outcome {
+        if output.pending_count() >= PENDING_REPLIES_MAX
+            || output.blocked_bytes() >= BLOCKED_BYTES_MAX
+        {
+            return Outcome::Wait;
+        }
+        let core = self.own.index();
+        let outbox = &mut self.outboxes.by_core[routed.shard.index()];
+        let batch = outbox.batch.get_or_insert_with(|| {
+            self.outboxes
+                .spare
+                .pop()
+                .unwrap_or_else(|| Batch::new(core))
+        });
+        batch.home = routed.shard.index();
+        if batch.is_full() {
+            return Outcome::Busy;
+        }
+        let request = Request {
+            id: routed.id,
+            connection: routed.connection,
+            reply_id: output.reserve(),
+            form: routed.form,
+            access: routed.access,
+            key: (routed.key.range(), routed.key.hash()),
+            args_count: args.len(),
+        };
+        batch.push(request, args);
+        self.outboxes.batched += 1;
+        Outcome::Done
+    }
+
+    /// Executes at most `count` batches of other cores on this core's shard, and sends them back. If one has
+    /// to wait, it stays in `backlog` with all later ones of its sender.
+    pub(crate) fn execute_batches(
+        &mut self,
+        backlog: &mut VecDeque<Batch>,
+        count: usize,
+        doorbells: &mut Vec<u32>,
+    ) {
+        let mut waiting: Vec<usize> = Vec::new();
+        let mut place = 0;
+        for _ in 0..count {
+            while backlog
+                .get(place)
+                .is_some_and(|batch| waiting.contains(&batch.sender))
+            {
+                place += 1;
+            }
+            let mut tokens = Tokens::new(&self.process.shards);
+            let Some(batch) = backlog.get_mut(place) else {
+                return;
+            };
+            if !tokens.try_take(self.own) {
+                if !tokens.is_blocked(self.own) {
+                    return;
+                }
+                batch.execute(usize::MAX, |request, _, replies| {
+                    self.refuse(request.id, &CommandError::Busy, request.form, replies);
+                    Attempt::Done
+                });
+            }
+            let mut goes_on = true;
+            while goes_on && !batch.remaining().is_empty() {
+                goes_on = self.execute_some(batch, &mut tokens);
+            }
+            if !goes_on {
+                waiting.push(batch.sender);
+                continue;
+            }
+            drop(tokens);
+            let batch = backlog.remove(place).expect("it was executed");
+            let sender = batch.sender;
+            send(self.process, sender, Message::Replies(batch), doorbells);
+        }
+    }
+
+    /// Executes the next commands of a batch on its shard, whose token must be held. False if one has to
+    /// wait.
+    fn execute_some(&mut self, batch: &mut Batch, tokens: &mut Tokens<'n>) -> bool {
+        // The batch may have been sent after this turn began. With the older time a relative TTL would end
+        // early.
+        self.clock.read();
+        let home = ShardIndex(u16::try_from(batch.home).expect("at most 1,024 shards"));
+        let next = batch.remaining().iter().take(PREFETCH_KEYS_MAX);
+        if next.len() > 1 {
+            let mut keys = [Key::new(b"", 0, 0); PREFETCH_KEYS_MAX];
+            let count = next.len();
+            for (key, request) in keys.iter_mut().zip(next) {
+                *key = request.key(b"");
+            }
+            tokens.shard(home).cache.prefetch(keys[..count].iter());
+        }
+        batch.execute(PREFETCH_KEYS_MAX, |request, args, replies| {
+            self.execute_one(request, args, home, tokens, replies)
+        })
+    }
+
+    fn execute_one(
+        &mut self,
+        request: &Request,
+        args: &[&[u8]],
+        home: ShardIndex,
+        tokens: &mut Tokens<'n>,
+        replies: &mut Replies,
+    ) -> Attempt {
+        let (access, form) = (request.access, request.form);
+        let argv = Argv { args, staged: &[] };
+        let spec = request.id.spec();
+        let command = Command::parse(spec, argv).expect("parsed before it was sent");
+        let Command::Data(command) = command else {
+            unreachable!("only commands on keys are sent");
+        };
+        // The command is not executed if its keys have moved to another node meanwhile.
+        if !self.may_execute(spec, args, access == Access::ReadStale, tokens) {
+            let shard = tokens.shard(home);
+            let mut ranges = spec.keys_in(args).map(Range::of);
+            if ranges.any(|range| shard.is_paused(range, access)) {
+                let nodes = self.nodes.iter();
+                let error = match nodes.map(|nodes| nodes.shared().serving()).next() {
+                    Some(Serving::Reads) => CommandError::ClusterDownReadsOnly,
+                    _ if shard.writes_paused_ms(self.now()) < FORWARD_MS_MAX => {
+                        return Attempt::Paused;
+                    }
+                    _ => CommandError::TryAgain,
+                };
+                self.refuse(spec.id, &error, form, replies);
+                return Attempt::Done;
+            }
+            let ReplyForm::Node { request, .. } = form else {
+                return Attempt::NotOwned;
+            };
+            NodeEncoder::new(&mut replies.bytes).status(&Status {
+                request,
+                status: ForwardStatus::TryAgain,
+                epoch: self.epoch().0,
+            });
+            return Attempt::Done;
+        }
+        let placement = self.placement();
+        let shard = tokens.shard(home);
+        let form = self.with_keep(form, || request.key(args[1]), shard);
+        let first = match spec.keys.is_only_the_first() {
+            true => args[1],
+            false => spec.keys_in(args).next().unwrap_or_default(),
+        };
+        let mut shards = Single::new(shard, Some(request.key(first)), placement);
+        let executed = with_sink(form, replies, |sink| {
+            execute(&command, &mut shards, &mut [], self.now(), sink)
+        });
+        self.count(spec.id, executed);
+        Attempt::Done
+    }
+
+    /// Takes a batch back after its replies have been read.
+    pub(crate) fn take_back(&mut self, batch: Batch) {
+        self.outboxes.by_core[batch.home].credits += 1;
+        self.outboxes.spare.push(batch);
+    }
+}
+
+fn send(process: &Process, core: usize, message: Message, doorbells: &mut Vec<u32>) {
+    if process.cores[core].send(message) {
+        doorbells.push(u32::try_from(core).expect("at most 1,024 cores"));
+    }
+}

@@ -1,0 +1,93 @@
+//! The shards of a command that needs several, of a transaction, or of a script.
+
+use std::rc::Rc;
+
+use fulmar_cluster::{HomeTable, ShardIndex};
+use fulmar_engine::{Database, Key};
+use fulmar_protocol::command::Eval;
+use fulmar_shard::{
+    Databases, Now, Outcome, Placement, QUEUE_BYTES_MAX, Shard, ShardSet, ValueSink,
+};
+
+use super::token::Tokens;
+use crate::admin::ClientState;
+use crate::push::pubsub::publisher::Publisher;
+use crate::script::{CoreScripts, Started, Suspended};
+
+/// All shards whose tokens are held.
+pub(crate) struct HeldShards<'t, 'n> {
+    pub(crate) tokens: &'t mut Tokens<'n>,
+    pub(crate) scripts: Rc<CoreScripts<'n>>,
+    pub(crate) placement: Placement<'n>,
+    pub(crate) databases: Databases,
+    /// The selected database.
+    pub(crate) database: Database,
+    /// The core that holds the tokens, for publishing messages.
+    pub(crate) publisher: Publisher<'n>,
+    /// The client whose rights limit the commands of scripts; `None`: they are not limited.
+    pub(crate) client: Option<&'t ClientState>,
+    /// Scripts may read the values of replicas.
+    pub(crate) allows_stale: bool,
+    /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
+    pub(crate) may_suspend: bool,
+    pub(crate) suspended: Option<Box<Suspended>>,
+    /// When the first long script of a transaction began. The time limits of all its scripts count from then.
+    pub(crate) long_since_us: Option<u64>,
+}
+
+impl ShardSet for HeldShards<'_, '_> {
+    fn run_script(&mut self, eval: &Eval<'_>, now: Now, reply: &mut dyn ValueSink) -> Outcome {
+        // A database that the script selects is only valid for the script.
+        let database = self.database;
+        let scripts = Rc::clone(&self.scripts);
+        let outcome = match scripts.start(eval, self, now, reply) {
+            Started::Ended(outcome) => outcome,
+            Started::Suspended(mut script) => {
+                script.since_us = *self.long_since_us.get_or_insert(script.since_us);
+                if self.may_suspend {
+                    self.suspended = Some(script);
+                    Outcome::Done
+                } else {
+                    script.run_to_end(self, reply)
+                }
+            }
+        };
+        self.database = database;
+        outcome
+    }
+
+    fn reply_bytes_max(&self) -> usize {
+        let config = &self.publisher.process.config;
+        config.client_buffer_bytes_max.max(QUEUE_BYTES_MAX)
+    }
+
+    fn has_suspended_script(&self) -> bool {
+        self.suspended.is_some()
+    }
+
+    fn database(&self) -> Database {
+        self.database
+    }
+
+    fn select(&mut self, database: Database) {
+        self.database = database;
+    }
+
+    fn place<'k>(&self, key: &'k [u8]) -> (ShardIndex, Key<'k>) {
+        let (shard, key) = self.placement.place(key);
+        (shard, key.in_database(self.database))
+    }
+
+    fn homes(&self) -> &HomeTable {
+        self.placement.homes
+    }
+
+    fn count(&self) -> usize {
+        self.tokens.shards_count()
+    }
+
+    fn at(&mut self, index: usize) -> &mut Shard {
+        let index = u16::try_from(index).expect("at most 1,024 shards");
+        self.tokens.shard(ShardIndex(index))
+    }
+}

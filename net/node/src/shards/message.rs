@@ -1,0 +1,305 @@
+//! Batches of commands from one core to another, and of the replies.
+//!
+//! A [`Batch`] makes the whole round trip: the home core of the shard adds the replies and sends it back, so
+//! its memory can be reused. A core has at most [`BATCHES_IN_FLIGHT_MAX`] batches at each other core, and
+//! every inbox has room for all of them, as requests and as replies. So sending never blocks and never fails.
+
+use fulmar_engine::Key;
+use fulmar_protocol::command::table::CommandId;
+use fulmar_protocol::http;
+use fulmar_protocol::resp::RespVersion;
+use fulmar_shard::Access;
+
+use crate::connection::output::ReplyId;
+use crate::connection::replies::{LeasedSegment, Replies};
+use crate::host::ConnectionId;
+
+/// The most batches that one core may have at another.
+pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 8;
+/// A batch with this many bytes of commands takes no more.
+pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1_024;
+
+/// A message in an inbox.
+pub(crate) enum Message {
+    /// Commands to execute. The batch must be sent back.
+    Requests(Batch),
+    Replies(Batch),
+}
+
+/// The encoding of a reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReplyForm {
+    /// RESP2 or RESP3.
+    Resp(RespVersion),
+    /// One HTTP response.
+    Http(http::ReplyForm),
+    /// A reply for another node.
+    Node {
+        /// The request's id.
+        request: u32,
+        /// The client's version of RESP.
+        version: RespVersion,
+        /// Whether that node may reuse the reply.
+        keep: Keep,
+    },
+}
+
+impl ReplyForm {
+    /// The version of RESP in which a reply is kept before it gets this form.
+    pub(crate) fn version(self) -> RespVersion {
+        match self {
+            Self::Resp(version) | Self::Node { version, .. } => version,
+            Self::Http(_) => RespVersion::Resp2,
+        }
+    }
+}
+
+/// Whether another node may reuse a reply for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keep {
+    /// It may not.
+    No,
+    /// It has asked for permission. Its copy has answered this many reads of the key since it last asked.
+    Asked { copy_reads: u32 },
+    /// It may, for this many milliseconds from its request on.
+    For { ms: u16 },
+}
+
+impl Keep {
+    /// The time in milliseconds that the reply contains.
+    pub(crate) fn ms(self) -> Option<u16> {
+        match self {
+            Self::No | Self::Asked { .. } => None,
+            Self::For { ms } => Some(ms),
+        }
+    }
+}
+
+/// A command in a batch, and the destination of its reply.
+pub(crate) struct Request {
+    pub(crate) id: CommandId,
+    pub(crate) connection: ConnectionId,
+    pub(crate) reply_id: ReplyId,
+    pub(crate) form: ReplyForm,
+    pub(crate) access: Access,
+    /// The range and hash of the first key.
+    pub(crate) key: (u16, u64),
+    pub(crate) args_count: usize,
+}
+
+impl Request {
+    /// The first key, whose bytes are passed again. To prefetch its item they are not needed.
+    #[inline]
+    pub(crate) fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
+        Key::new(bytes, self.key.0, self.key.1)
+    }
+}
+
+/// Commands of one core for another core's shard.
+pub(crate) struct Batch {
+    /// The index of the core that sent the commands.
+    pub(crate) sender: usize,
+    /// The index of the shard's core.
+    pub(crate) home: usize,
+    requests: Vec<Request>,
+    /// The arguments, each after its length.
+    bytes: Vec<u8>,
+    /// The bytes of commands that have been executed.
+    bytes_read: usize,
+    replies: Replies,
+    /// The end of each reply in the bytes of `replies`; `None`: the command was not executed.
+    reply_ends: Vec<Option<usize>>,
+}
+
+/// The result of trying to execute a command on its shard's core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// It was executed, and the reply was appended.
+    Done,
+    /// It was not executed: its keys are on another node.
+    NotOwned,
+    /// It was not executed: the writes of its keys are paused for a moment.
+    Paused,
+}
+
+/// The result of a command in a batch.
+pub(crate) enum Answer<'b> {
+    /// Its reply, and the long values in it.
+    Reply(&'b [u8], Vec<LeasedSegment>),
+    /// It was not executed because its keys were moving. These are its arguments.
+    NotExecuted(&'b [&'b [u8]], Access),
+}
+
+impl Batch {
+    pub(crate) fn new(sender: usize) -> Self {
+        Self {
+            sender,
+            home: sender,
+            requests: Vec::new(),
+            bytes: Vec::new(),
+            bytes_read: 0,
+            replies: Replies::default(),
+            reply_ends: Vec::new(),
+        }
+    }
+
+    /// Adds a command with its arguments.
+    #[inline]
+    pub(crate) fn push(&mut self, request: Request, args: &[&[u8]]) {
+        debug_assert_eq!(request.args_count, args.len());
+        for arg in args {
+            self.bytes.extend_from_slice(&arg.len().to_le_bytes());
+            self.bytes.extend_from_slice(arg);
+        }
+        self.requests.push(request);
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes.len() >= BATCH_BYTES_MAX
+    }
+
+    /// Number of commands.
+    pub(crate) fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Commands that have not been executed yet, in order.
+    pub(crate) fn remaining(&self) -> &[Request] {
+        &self.requests[self.reply_ends.len()..]
+    }
+
+    /// Executes the next `count` commands: `execute` is called with each command and its arguments, and
+    /// appends the reply. Returns false if a command has to wait; those after it then wait, too.
+    pub(crate) fn execute(
+        &mut self,
+        count: usize,
+        mut execute: impl FnMut(&Request, &[&[u8]], &mut Replies) -> Attempt,
+    ) -> bool {
+        let mut rest = &self.bytes[self.bytes_read..];
+        let mut args = Vec::new();
+        for request in self.requests[self.reply_ends.len()..].iter().take(count) {
+            split_args(&mut rest, request.args_count, &mut args);
+            let end = match execute(request, &args, &mut self.replies) {
+                Attempt::Done => Some(self.replies.bytes.len()),
+                Attempt::NotOwned => None,
+                Attempt::Paused => return false,
+            };
+            self.reply_ends.push(end);
+            self.bytes_read = self.bytes.len() - rest.len();
+        }
+        true
+    }
+
+    /// Calls `take` with the result of each command, then empties the batch for its next use.
+    pub(crate) fn drain_replies(&mut self, mut take: impl FnMut(&Request, Answer<'_>)) {
+        let mut start = 0;
+        let mut rest = self.bytes.as_slice();
+        let mut args = Vec::new();
+        // The arguments in front of `rest` that were not needed.
+        let mut passed = 0;
+        for (request, &end) in self.requests.iter().zip(&self.reply_ends) {
+            let Some(end) = end else {
+                split_args(&mut rest, std::mem::take(&mut passed), &mut args);
+                split_args(&mut rest, request.args_count, &mut args);
+                take(request, Answer::NotExecuted(&args, request.access));
+                continue;
+            };
+            let values = self.replies.take_values(&(start..end));
+            take(
+                request,
+                Answer::Reply(&self.replies.bytes[start..end], values),
+            );
+            start = end;
+            passed += request.args_count;
+        }
+        self.requests.clear();
+        self.bytes.clear();
+        self.bytes_read = 0;
+        self.replies.bytes.clear();
+        self.reply_ends.clear();
+        // After a large value or reply, the memory is freed.
+        self.bytes.shrink_to(BATCH_BYTES_MAX);
+        self.replies.bytes.shrink_to(BATCH_BYTES_MAX);
+    }
+}
+
+/// Takes the arguments of the next command off the front.
+fn split_args<'b>(rest: &mut &'b [u8], count: usize, args: &mut Vec<&'b [u8]>) {
+    args.clear();
+    for _ in 0..count {
+        let (length, behind) = rest
+            .split_first_chunk()
+            .expect("each argument was pushed behind its length");
+        let (arg, behind) = behind.split_at(usize::from_le_bytes(*length));
+        args.push(arg);
+        *rest = behind;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_protocol::command::table::CommandId;
+    use fulmar_protocol::resp::RespVersion;
+    use fulmar_shard::Access;
+
+    use super::{Answer, Attempt, Batch, ReplyForm, Request};
+    use crate::connection::output::Output;
+    use crate::host::ConnectionId;
+
+    #[test]
+    fn what_was_not_executed_comes_back_with_its_arguments() {
+        let mut output = Output::default();
+        let mut batch = Batch::new(0);
+        let commands: [&[&[u8]]; 4] = [
+            &[b"GET", b"a"],
+            &[b"SET", b"b", b""],
+            &[b"SET", b"c", b"value"],
+            &[b"GET", b"d"],
+        ];
+        // Twice, as a batch is used again.
+        for _ in 0..2 {
+            for args in commands {
+                let request = Request {
+                    id: CommandId::Get,
+                    connection: ConnectionId::new(0, 0),
+                    reply_id: output.reserve(),
+                    form: ReplyForm::Resp(RespVersion::Resp2),
+                    access: Access::Write,
+                    key: (0, 0),
+                    args_count: args.len(),
+                };
+                batch.push(request, args);
+            }
+            // The third has to wait, and the fourth with it.
+            for (count, is_paused, is_over) in [
+                (1, true, true),
+                (8, true, false),
+                (8, true, false),
+                (8, false, true),
+            ] {
+                let went = batch.execute(count, |_, args, replies| match args {
+                    [b"GET", key] => {
+                        replies.bytes.extend_from_slice(key);
+                        Attempt::Done
+                    }
+                    [_, b"c", _] if is_paused => Attempt::Paused,
+                    _ => Attempt::NotOwned,
+                });
+                assert_eq!(went, is_over);
+            }
+            let mut came = Vec::new();
+            batch.drain_replies(|_, answer| {
+                came.push(match answer {
+                    Answer::Reply(reply, _) => vec![reply.to_vec()],
+                    Answer::NotExecuted(args, access) => {
+                        assert_eq!(access, Access::Write);
+                        args.iter().map(|arg| arg.to_vec()).collect()
+                    }
+                });
+            });
+            let expected: [&[&[u8]]; 4] = [&[b"a"], commands[1], commands[2], &[b"d"]];
+            assert_eq!(came, expected);
+            assert_eq!(batch.len(), 0);
+        }
+    }
+}

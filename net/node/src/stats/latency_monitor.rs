@@ -1,0 +1,67 @@
+//! Measures how long commands take, for INFO, SLOWLOG and LATENCY.
+//!
+//! Reading a clock takes a noticeable part of a GET's time. So for commands on one key, and others that Redis
+//! calls fast, one call in [`SAMPLED`] is measured and counts for as many. All other commands are measured
+//! each time.
+
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
+use fulmar_protocol::command::table::{CommandSpec, Flags};
+
+use super::slow_log::SlowLog;
+use crate::process::locks::lock;
+
+/// How many calls one measured call stands for. A power of two.
+pub(crate) const SAMPLED: u64 = 16;
+
+/// The limits, and the commands that exceeded them.
+pub(crate) struct LatencyMonitor {
+    /// Commands that take at least this many microseconds are in the slow log; below 0: none are.
+    pub(crate) slower_than_us: AtomicI64,
+    pub(crate) commands_max: AtomicU32,
+    /// LATENCY includes commands that take at least this many milliseconds; 0: none.
+    pub(crate) event_ms: AtomicU32,
+    slow: Mutex<SlowLog>,
+}
+
+impl Default for LatencyMonitor {
+    /// The same defaults as in Redis.
+    fn default() -> Self {
+        Self {
+            slower_than_us: AtomicI64::new(10_000),
+            commands_max: AtomicU32::new(128),
+            event_ms: AtomicU32::new(0),
+            slow: Mutex::default(),
+        }
+    }
+}
+
+impl LatencyMonitor {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, SlowLog> {
+        lock(&self.slow)
+    }
+
+    /// The most commands in the slow log.
+    pub(crate) fn commands_max(&self) -> usize {
+        usize::try_from(self.commands_max.load(Ordering::Relaxed)).unwrap_or(usize::MAX)
+    }
+
+    /// Whether the slow log includes a command of this many microseconds.
+    pub(crate) fn is_slow(&self, us: u64) -> bool {
+        let slower_than_us = self.slower_than_us.load(Ordering::Relaxed);
+        u64::try_from(slower_than_us).is_ok_and(|limit| us >= limit)
+    }
+
+    /// Whether LATENCY includes it.
+    pub(crate) fn is_event(&self, us: u64) -> bool {
+        let event_ms = u64::from(self.event_ms.load(Ordering::Relaxed));
+        event_ms > 0 && us >= event_ms * 1_000
+    }
+}
+
+/// Whether only some calls of a command are measured.
+#[inline]
+pub(crate) fn is_sampled(spec: &CommandSpec) -> bool {
+    spec.keys.is_only_the_first() || spec.flags.contains(Flags::FAST)
+}

@@ -1,0 +1,5 @@
+//! Measurements for operators: metrics, the times of commands, and the slow log.
+
+pub(crate) mod latency_monitor;
+pub(crate) mod metrics;
+pub(crate) mod slow_log;

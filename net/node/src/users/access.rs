@@ -1,0 +1,346 @@
+//! The users and their rights, shared by all cores.
+//!
+//! Each connection caches its user, and looks it up again when the generation has changed: when it is next
+//! served, or at the next tick if it is idle. In a cluster, a change by ACL is saved in the node directory and
+//! sent to all other nodes. The password of `requirepass` is each node's own.
+
+use std::convert::Infallible;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use fulmar_cluster::NodeId;
+use fulmar_protocol::acl::{FileError, Users};
+use fulmar_protocol::{CommandError, Password};
+
+use super::acl_log::AclLog;
+use super::records::UserRecords;
+use crate::host::Host;
+use crate::process::locks::lock;
+
+/// The file in the node directory with the latest change of each user.
+const RECORDS_NAME: &str = "users.records";
+
+pub(crate) struct Access {
+    host: Arc<dyn Host>,
+    users: Mutex<Arc<Users>>,
+    generation: AtomicU64,
+    /// `requirepass`, for when a file says nothing of the default user.
+    password: Mutex<Option<Password>>,
+    file: Option<PathBuf>,
+    log: Mutex<AclLog>,
+    cluster: Option<Arc<ClusterUsers>>,
+}
+
+/// The changes of a cluster's users.
+struct ClusterUsers {
+    own: NodeId,
+    records: Mutex<UserRecords>,
+    /// The number of changes that this node has made.
+    own_changes: AtomicU64,
+    /// There are unsaved changes, and a job is about to save them.
+    is_to_write: AtomicBool,
+    /// Their file. The lock is held while it is written.
+    path: Mutex<PathBuf>,
+}
+
+impl Access {
+    /// Loads the users of `file`, if there is one, and applies the cluster's later changes. `cluster` has this
+    /// node's name and its directory.
+    ///
+    /// # Errors
+    /// What is wrong with a file.
+    pub(crate) fn open(
+        host: Arc<dyn Host>,
+        file: Option<&Path>,
+        password: Option<Password>,
+        cluster: Option<(NodeId, &Path)>,
+    ) -> Result<Self, String> {
+        let access = Self {
+            host,
+            users: Mutex::default(),
+            generation: AtomicU64::new(0),
+            password: Mutex::new(password),
+            file: file.map(Path::to_owned),
+            log: Mutex::default(),
+            cluster: cluster.map(|(own, directory)| {
+                Arc::new(ClusterUsers {
+                    own,
+                    records: Mutex::default(),
+                    own_changes: AtomicU64::new(0),
+                    is_to_write: AtomicBool::new(false),
+                    path: Mutex::new(directory.join(RECORDS_NAME)),
+                })
+            }),
+        };
+        let password = *lock(&access.password);
+        if let Some(path) = file {
+            let users = access.read(path)?;
+            access.update_always(|old| *old = users);
+        }
+        access.update_always(|users| demand(password, users));
+        if let Some(cluster) = &access.cluster {
+            let path = lock(&cluster.path).clone();
+            match access.host.read(&path) {
+                Ok(text) => {
+                    let of_file = access.users();
+                    access.merge(&text);
+                    access.prefer_file(&of_file);
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => {
+                    let path = path.display();
+                    return Err(format!("{path}: {error}"));
+                }
+            }
+            access.note_file();
+        }
+        // The configured password always works after a start, so that the operator is not locked out.
+        if let Some(password) = password {
+            access.update_always(|users| users.add_default_password(password));
+        }
+        Ok(access)
+    }
+
+    #[inline]
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
+    }
+
+    /// Makes all connections look up their clients' rights again.
+    pub(crate) fn renew(&self) {
+        self.generation.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn users(&self) -> Arc<Users> {
+        Arc::clone(&lock(&self.users))
+    }
+
+    /// Changes the users, unless `change` fails.
+    pub(crate) fn change<E>(
+        &self,
+        change: impl FnOnce(&mut Users) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.update(|before, users| {
+            change(users)?;
+            let password = *lock(&self.password);
+            self.note_changes(before, users, [password; 2]);
+            Ok(())
+        })
+    }
+
+    /// Gives the default user this password and no other; `None`: it needs none.
+    pub(crate) fn set_password(&self, password: Option<Password>) {
+        let earlier = std::mem::replace(&mut *lock(&self.password), password);
+        let Ok(()) = self.update::<Infallible>(|before, users| {
+            users.set_default_password(password);
+            self.note_changes(before, users, [earlier, password]);
+            Ok(())
+        });
+    }
+
+    fn update_always(&self, change: impl FnOnce(&mut Users)) {
+        let Ok(()) = self.update::<Infallible>(|_, users| {
+            change(users);
+            Ok(())
+        });
+    }
+
+    /// Applies one change at a time. `change` gets the old users, and a copy to edit.
+    fn update<E>(&self, change: impl FnOnce(&Users, &mut Users) -> Result<(), E>) -> Result<(), E> {
+        let mut current = lock(&self.users);
+        let mut users = Users::clone(&current);
+        change(&current, &mut users)?;
+        *current = Arc::new(users);
+        self.generation.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn log(&self) -> MutexGuard<'_, AclLog> {
+        lock(&self.log)
+    }
+
+    // --- the file ---
+
+    pub(crate) fn file(&self) -> Option<&Path> {
+        self.file.as_deref()
+    }
+
+    /// Replaces all users with those of the file.
+    pub(crate) fn load(&self) -> Result<(), CommandError> {
+        let path = self.file.as_ref().ok_or(CommandError::AclNoFile)?;
+        let users = self.read(path);
+        let users = users.map_err(|text| CommandError::acl(&text, b"", b""))?;
+        let password = *lock(&self.password);
+        let Ok(()) = self.change::<Infallible>(|old| {
+            *old = users;
+            demand(password, old);
+            Ok(())
+        });
+        self.note_file();
+        Ok(())
+    }
+
+    /// Users that were edited in the file since it was last read override the cluster's changes.
+    fn prefer_file(&self, of_file: &Users) {
+        let Some(text) = self.seen_path().and_then(|path| self.host.read(&path).ok()) else {
+            return;
+        };
+        let mut seen = Users::default();
+        if seen.load(&text).is_err() {
+            return;
+        }
+        demand(*lock(&self.password), &mut seen);
+        let line = |users: &Users, name: &[u8]| users.get(name).map(|user| user.line());
+        let names = seen.iter().chain(of_file.iter()).map(|user| user.name());
+        let is_changed = |name: &&[u8]| line(&seen, name) != line(of_file, name);
+        let changed: Vec<&[u8]> = names.filter(is_changed).collect();
+        let Ok(()) = self.change::<Infallible>(|users| {
+            for name in changed {
+                users.take_from(of_file, name);
+            }
+            Ok(())
+        });
+    }
+
+    /// Where a cluster's node keeps the file of users as it last saw it.
+    fn seen_path(&self) -> Option<PathBuf> {
+        let cluster = self.cluster.as_ref().filter(|_| self.file.is_some())?;
+        Some(lock(&cluster.path).with_extension("seen"))
+    }
+
+    /// Saves a copy of the file, to detect later edits.
+    fn note_file(&self) {
+        if let (Some(seen), Some(file)) = (self.seen_path(), &self.file) {
+            let noted = self
+                .host
+                .read(file)
+                .and_then(|text| self.host.replace(&seen, &text));
+            noted.unwrap_or_else(|error| tracing::error!("{}: {error}", seen.display()));
+        }
+    }
+
+    /// The users of a file, or its errors in Redis's words.
+    fn read(&self, path: &Path) -> Result<Users, String> {
+        let shown = path.display();
+        let text = self.host.read(path).map_err(|error| {
+            let (reason, advice) = (reason(&error), self.host.access_advice(path, &error));
+            format!("Error loading ACLs, opening file '{shown}': {reason}{advice}")
+        })?;
+        let mut users = Users::clone(&self.users());
+        let loaded = users.load(&text);
+        loaded.map(|()| users).map_err(|errors| {
+            let errors = errors.into_iter().map(|FileError { line, text }| match text {
+                text if text.starts_with("should ") => format!("{shown}:{line} {text}"),
+                text if text.starts_with("Duplicate ") => format!("WARNING: {text} on line {line}"),
+                text => format!("{shown}:{line}: {text}"),
+            });
+            let errors = errors.collect::<Vec<_>>().join(". ");
+            format!(
+                "{errors}. WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
+            )
+        })
+    }
+
+    /// Replaces the file atomically with the present users.
+    pub(crate) fn save(&self) -> Result<(), CommandError> {
+        let path = self.file.as_ref().ok_or(CommandError::AclNoFile)?;
+        self.host.replace(path, &self.users().to_file()).map_err(|error| {
+            // The file is replaced, which needs its directory.
+            let advice = self.host.access_advice(path.parent().unwrap_or(path), &error);
+            tracing::warn!("cannot save the ACL users to {}: {error}{advice}", path.display());
+            let text = "There was an error trying to save the ACLs. Please check the server logs for more information";
+            CommandError::acl(text, b"", b"")
+        })?;
+        self.note_file();
+        Ok(())
+    }
+}
+
+// --- in a cluster ---
+
+impl Access {
+    /// How often this node has changed users.
+    pub(crate) fn own_changes(&self) -> u64 {
+        let cluster = self.cluster.as_ref();
+        cluster.map_or(0, |cluster| cluster.own_changes.load(Ordering::Relaxed))
+    }
+
+    /// The changes of users for other nodes, in texts of at most `bytes_max`.
+    pub(crate) fn texts(&self, bytes_max: usize) -> Vec<Vec<u8>> {
+        let cluster = self.cluster.as_ref();
+        cluster.map_or_else(Vec::new, |cluster| lock(&cluster.records).texts(bytes_max))
+    }
+
+    /// Applies the changes in such a text that are newer than the known ones.
+    pub(crate) fn merge(&self, text: &[u8]) {
+        let Some(cluster) = &self.cluster else {
+            return;
+        };
+        let mut is_news = false;
+        self.update_always(|users| {
+            let mut records = lock(&cluster.records);
+            let names = records.merge(text);
+            is_news = !names.is_empty();
+            let configured = *lock(&self.password);
+            for name in &names {
+                records.apply(name, users, configured);
+            }
+        });
+        if is_news {
+            cluster.keep(&self.host);
+        }
+    }
+
+    fn note_changes(&self, before: &Users, after: &Users, configured: [Option<Password>; 2]) {
+        if let Some(cluster) = &self.cluster {
+            let unix = self.host.unix_time();
+            let unix_ms = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
+            let mut records = lock(&cluster.records);
+            let is_changed = records.note(before, after, cluster.own, configured, unix_ms);
+            drop(records);
+            if is_changed {
+                cluster.own_changes.fetch_add(1, Ordering::Relaxed);
+                cluster.keep(&self.host);
+            }
+        }
+    }
+}
+
+impl ClusterUsers {
+    /// Writes the records to the disk in the background, since that may take long.
+    fn keep(self: &Arc<Self>, host: &Arc<dyn Host>) {
+        if self.is_to_write.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (own, files) = (Arc::clone(self), Arc::clone(host));
+        let save = Box::new(move || {
+            let path = lock(&own.path);
+            own.is_to_write.store(false, Ordering::Relaxed);
+            let text = lock(&own.records).texts(usize::MAX).concat();
+            files
+                .replace(&path, &text)
+                .unwrap_or_else(|error| tracing::error!("cannot save the ACL users: {error}"));
+        });
+        if let Err(error) = host.in_background("users", save) {
+            tracing::error!("cannot save the ACL users: {error}");
+        }
+    }
+}
+
+/// Gives the default user the configured password if the file gives it none.
+fn demand(password: Option<Password>, users: &mut Users) {
+    if password.is_some() && users.default_user().takes_any_password() {
+        users.set_default_password(password);
+    }
+}
+
+/// The system's text for an error, without its number.
+fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error")
+        .next()
+        .unwrap_or_default()
+        .to_owned()
+}

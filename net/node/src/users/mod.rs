@@ -1,0 +1,8 @@
+//! Users and their rights: who they are, where they are saved, and how nodes agree on them. The rules themselves are
+//! in `fulmar_protocol::acl`.
+
+pub(crate) mod access;
+pub(crate) mod acl_log;
+pub(crate) mod exchange;
+mod records;
+pub(crate) mod secrets;

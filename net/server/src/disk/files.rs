@@ -1,0 +1,55 @@
+//! Small files that a node reads and replaces: users and certificates.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use fulmar_node::host::Files;
+
+use crate::system::System;
+
+impl Files for System {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
+    fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let mode = fs::metadata(path).map_or(0o600, |known| known.permissions().mode() & 0o777);
+        let mut beside = path.as_os_str().to_owned();
+        beside.push(".new");
+        // One that a crash left may have other permissions.
+        let _ = fs::remove_file(&beside);
+        let mut options = fs::OpenOptions::new();
+        options.write(true).create_new(true).mode(mode);
+        let mut file = options.open(&beside)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&beside, path)
+    }
+
+    fn modified(&self, path: &Path) -> Option<Duration> {
+        let modified = fs::metadata(path).and_then(|known| known.modified());
+        modified.ok()?.duration_since(UNIX_EPOCH).ok()
+    }
+
+    fn access_advice(&self, path: &Path, error: &io::Error) -> String {
+        access_advice(path, error)
+    }
+}
+
+/// The command that lets this process use `path`, to be appended to the text of `error`. Empty if permissions are not
+/// the cause.
+pub fn access_advice(path: &Path, error: &io::Error) -> String {
+    let (user, path) = (rustix::process::geteuid().as_raw(), path.display());
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            format!("; the server runs as user {user}: try `chown {user} {path}`")
+        }
+        io::ErrorKind::ReadOnlyFilesystem => {
+            format!("; {path} must be writable (with systemd: ReadWritePaths=)")
+        }
+        _ => String::new(),
+    }
+}
