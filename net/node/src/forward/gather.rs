@@ -309,10 +309,17 @@ impl Gather {
                 _ => MergedReply::Failed(Failure::Unknown),
             };
         }
-        for reply in &replies {
-            if let Some(Token::Error(text)) = next_token(&mut &**reply) {
-                return MergedReply::Error(text.to_vec());
-            }
+        let error = |reply: &&[u8]| match next_token(&mut &**reply) {
+            Some(Token::Error(text)) => Some(text.to_vec()),
+            _ => None,
+        };
+        if let Some(text) = replies.iter().find_map(error) {
+            let is_begun =
+                self.id.spec().is_write() && replies.iter().any(|one| error(one).is_none());
+            return match is_begun && says_not_executed(&text) {
+                true => MergedReply::Failed(Failure::Unknown),
+                false => MergedReply::Error(text),
+            };
         }
         let whole = match self.id {
             CommandId::MGet => self.merge_by_place(&replies, sink),
@@ -423,6 +430,12 @@ fn sum(replies: &[&[u8]], sink: &mut dyn ReplySink) -> Option<()> {
     }
     sink.integer(sum);
     Some(())
+}
+
+/// Whether clients take an error to mean that nothing was executed.
+fn says_not_executed(error: &[u8]) -> bool {
+    let code = error.split(|&byte| byte == b' ').next();
+    matches!(code, Some(b"BUSY" | b"TRYAGAIN" | b"CLUSTERDOWN"))
 }
 
 #[cfg(test)]
@@ -656,6 +669,10 @@ mod tests {
             whole(&gather),
             Err(MergedReply::Error(b"OOM no room".to_vec()))
         );
+        let (mut gather, _) = split_parts("MSET foo 1 bar 2");
+        gather.fill(0, Reply::Bytes(b"+OK\r\n".to_vec()));
+        gather.fill(1, Reply::Bytes(b"-BUSY a script runs\r\n".to_vec()));
+        assert_eq!(whole(&gather), Err(MergedReply::Failed(Failure::Unknown)));
         let (mut gather, _) = split_parts("MGET foo bar");
         gather.fill(0, Reply::Bytes(b"*1\r\n$1\r\nx\r\n".to_vec()));
         gather.fill(1, Reply::Bytes(b"*9\r\n".to_vec()));
