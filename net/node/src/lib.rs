@@ -57,4 +57,4 @@ pub use self::control::names::{Endpoint, NoEndpoint};
 pub use self::control::state::State;
 pub use self::core::{Core, Listener, Pause};
 pub use self::link::links::SILENT_MS_MAX;
-pub use self::node::Node;
+pub use self::node::{Node, TakenShard};

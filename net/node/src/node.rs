@@ -1,16 +1,21 @@
 //! A node as its host sees it: it makes the cores, and can be asked to stop.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::Unsaved;
 use fulmar_protocol::command::table::CommandId;
+use fulmar_shard::Shard;
 
+use crate::admin::snapshot::{cluster_view, node_stats};
+use crate::admin::{ClusterView, NodeStats};
 use crate::control::Parts as ControlParts;
 use crate::control::drain_report::report_drain;
 use crate::core::{Arrivals, Core, Listener};
 use crate::host::Backend;
 use crate::process::Process;
 use crate::process::locks::lock;
+use crate::shards::token::Tokens;
 
 /// One process of Fulmar. [`Boot`](crate::boot::Boot) makes it.
 pub struct Node {
@@ -69,8 +74,44 @@ impl Node {
         cores.map(|core| core.commands.of(id).calls).sum()
     }
 
+    /// Its statistics, which are up to a tick old.
+    pub fn stats(&self) -> NodeStats {
+        node_stats(&self.process)
+    }
+
+    /// The memory of its connections and links.
+    pub fn connection_bytes(&self) -> u64 {
+        self.process.total(|counters| &counters.connection_bytes)
+    }
+
+    /// The cluster as this node sees it, once it has one.
+    pub fn cluster(&self) -> Option<Arc<ClusterView>> {
+        cluster_view(&self.process)
+    }
+
+    /// Takes a shard's token, unless a core has it. No core can use the shard until the result is dropped.
+    pub fn take_shard(&self, index: ShardIndex) -> Option<TakenShard<'_>> {
+        let mut tokens = Tokens::new(&self.process.shards);
+        tokens
+            .try_take(index)
+            .then_some(TakenShard { tokens, index })
+    }
+
     /// Logs and returns what a drain could not hand over, if anything. The cores must have ended.
     pub fn report_drain(&self) -> Option<Unsaved> {
         report_drain(&self.process)
+    }
+}
+
+/// A shard whose token is held outside of the cores.
+pub struct TakenShard<'n> {
+    tokens: Tokens<'n>,
+    index: ShardIndex,
+}
+
+impl TakenShard<'_> {
+    /// The shard.
+    pub fn get(&mut self) -> &mut Shard {
+        self.tokens.shard(self.index)
     }
 }

@@ -49,7 +49,8 @@ impl MemberParts {
         let identity = self.identity(config, cluster, announced)?;
         let state = self.state;
         let member_view = MemberView::new(cluster.announce_host.as_str().into(), announced, true);
-        let shared = Shared::new(cluster.clone(), state.node, state.incarnation, member_view);
+        let mut shared = Shared::new(cluster.clone(), state.node, state.incarnation, member_view);
+        shared.sabotage = host.sabotage();
         let known = state.saved.topology.as_ref();
         let gossip = Gossip::new(
             shared.secret.clone(),

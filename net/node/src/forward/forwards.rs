@@ -31,7 +31,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 
 use crate::admin::MapPorts;
 use crate::connection::output::ReplyId;
-use crate::host::ConnectionId;
+use crate::host::{Bug, ConnectionId, Sabotage};
 use crate::link::links::Ended;
 use crate::request::pending::Pending;
 use crate::shards::message::ReplyForm;
@@ -186,6 +186,7 @@ pub(crate) struct ForwardCounts {
 #[derive(Debug)]
 pub(crate) struct Forwards {
     counts: ForwardCounts,
+    sabotage: Sabotage,
     places: Vec<Place>,
     free: Vec<u16>,
     /// Commands that are sent again when the topology or a link has changed.
@@ -305,7 +306,12 @@ impl Forwards {
             args_bytes: 0,
             args_bytes_max,
             counts: ForwardCounts::default(),
+            sabotage: Sabotage::default(),
         }
+    }
+
+    pub(crate) fn with(self, sabotage: Sabotage) -> Self {
+        Self { sabotage, ..self }
     }
 
     /// The memory of arguments and incomplete replies.
@@ -484,7 +490,11 @@ impl Forwards {
                 return self.fail(&forward, Failure::NotExecuted);
             }
             // The owner has no quorum. If the write were sent again, it would come after the client's next commands.
-            ForwardStatus::Down if knows == forward.epoch_sent && forward.may_write() => {
+            ForwardStatus::Down
+                if knows == forward.epoch_sent
+                    && forward.may_write()
+                    && !self.sabotage.has(Bug::RepeatsRefusedWrites) =>
+            {
                 return self.fail(&forward, Failure::Down);
             }
             ForwardStatus::Refused => return self.fail(&forward, Failure::TooLong),
@@ -579,6 +589,7 @@ impl Forwards {
             .filter_map(|place| place.forward.as_deref());
         let awaited = sent.filter(|forward| !forward.is_idempotent && is_orphaned(forward));
         let clients: BTreeSet<_> = awaited
+            .filter(|_| !self.sabotage.has(Bug::RepeatsAtNewOwner))
             .map(|forward| forward.destination.connection)
             .collect();
         self.give_up(true, now, |forward| {

@@ -19,7 +19,7 @@ use super::forwards::{Destination, Failure, Filled, Forward, ForwardCounts, Forw
 use super::frames as command;
 use super::frames::Budget;
 use super::hot_copies::{HotCopies, SentRead};
-use crate::host::ConnectionId;
+use crate::host::{Bug, ConnectionId};
 use crate::link::greeting::LocalNode;
 use crate::link::links::{Ended, LinkAction, LinkName, Links, Remote};
 use crate::link::relays::Relays;
@@ -84,7 +84,7 @@ impl<'n> RemoteNodes<'n> {
             links: Links::default(),
             broken_connections: Vec::new(),
             relays: Relays::default(),
-            forwards: Forwards::new(bytes_max, bytes_max),
+            forwards: Forwards::new(bytes_max, bytes_max).with(shared.sabotage),
             hot_copies: None,
             now: Time(0),
             has_changed: false,
@@ -313,7 +313,9 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn forward(&mut self, forward: Forward) {
         self.forwards.enter(&forward);
         let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
-        if self.forwards.would_wait_again(&forward, is_heard) {
+        if self.forwards.would_wait_again(&forward, is_heard)
+            && !self.shared.sabotage.has(Bug::WaitsAddUp)
+        {
             return self.forwards.fail(&forward, Failure::NotExecuted);
         }
         self.note_written(&forward);
@@ -377,6 +379,7 @@ impl<'n> RemoteNodes<'n> {
         if self
             .forwards
             .is_behind_detour(forward.destination.connection)
+            && !self.shared.sabotage.has(Bug::OvertakesDetour)
         {
             return Some(forward);
         }

@@ -11,6 +11,7 @@ mod backend;
 pub(crate) mod clock;
 mod disk;
 mod operation;
+mod sabotage;
 mod socket;
 
 use std::io;
@@ -21,6 +22,7 @@ use std::time::Duration;
 pub use self::backend::{Backend, BufferId, Completion, TIMERS, failure, timer_index};
 pub use self::disk::{Disk, Written};
 pub use self::operation::{ConnectionId, Operation, UserData};
+pub use self::sabotage::{Bug, Sabotage};
 pub use self::socket::{DatagramSocket, Descriptor, ListeningSocket, Socket};
 
 /// What all cores of a node share of their surroundings.
@@ -36,6 +38,11 @@ pub trait Host: Clocks + Files + Addresses + Machine + Send + Sync {
 
     /// The node has been asked to stop or to leave its cluster.
     fn note_stopping(&self);
+
+    /// The bug that the node is to have.
+    fn sabotage(&self) -> Sabotage {
+        Sabotage::default()
+    }
 }
 
 /// The clocks.

@@ -13,6 +13,7 @@ use crate::admin::MemberView;
 use crate::config::cluster::ClusterConfig;
 use crate::control::operator_requests::Admin;
 use crate::control::seeds::Seeds;
+use crate::host::Sabotage;
 use crate::link::connection_generations::ConnectionGenerations;
 use crate::link::detour_report::Detours;
 use crate::link::greeting::Refusal;
@@ -62,6 +63,7 @@ pub(crate) struct Shared {
     /// The secret of the cluster, by which nodes authenticate each other.
     pub(crate) secret: ClusterSecret,
     pub(crate) own: NodeId,
+    pub(crate) sabotage: Sabotage,
     pub(crate) incarnation: Incarnation,
     pub(crate) views: Arc<Views>,
     pub(crate) admin: Admin,
@@ -101,6 +103,7 @@ impl Shared {
             secret: ClusterSecret::new(&config.secret),
             config,
             own,
+            sabotage: Sabotage::default(),
             incarnation,
             views: Arc::default(),
             admin: Admin::default(),

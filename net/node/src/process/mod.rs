@@ -21,7 +21,7 @@ use crate::config::tuning::Tuning;
 use crate::config::{Config, Dispatch, Io};
 use crate::connection::tls::TlsSettings;
 use crate::control::operator_requests::AdminRequest;
-use crate::host::{Descriptor, Host};
+use crate::host::{Descriptor, Host, Sabotage};
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
 use crate::push::pushes::Pushes;
@@ -36,6 +36,7 @@ use crate::users::access::Access;
 /// Shards, their tokens, and the handles of the cores.
 pub(crate) struct Process {
     pub(crate) host: Arc<dyn Host>,
+    pub(crate) sabotage: Sabotage,
     pub(crate) config: Config,
     pub(crate) homes: HomeTable,
     pub(crate) hasher: KeyHasher,
@@ -216,6 +217,7 @@ impl Process {
             stopping: AtomicBool::new(false),
             drained: AtomicUsize::new(0),
             config: parts.config,
+            sabotage: parts.host.sabotage(),
             host: parts.host,
         }
     }

@@ -4,6 +4,7 @@ use fulmar_protocol::CommandError;
 
 use super::route::ClusterRoute;
 use crate::forward::remote_nodes::RemoteNodes;
+use crate::host::Bug;
 use crate::process::cluster::Serving;
 use crate::process::view::View;
 
@@ -33,7 +34,9 @@ pub(crate) fn admit(
         (Serving::Unconfirmed, _) if !shared.is_down() => return Admission::Later,
         (Serving::Unconfirmed, _) | (Serving::Outside, None) => false,
         (Serving::Outside, Some(view)) => {
-            !shared.is_down() || leads_to_heard_node(route(view), view)
+            !shared.is_down()
+                || shared.sabotage.has(Bug::WaitsForQuorumForEver)
+                || leads_to_heard_node(route(view), view)
         }
     };
     match is_admitted {

@@ -50,6 +50,7 @@ use crate::connection::output::Output;
 use crate::connection::replies::Replies;
 use crate::forward::forwards::FORWARD_MS_MAX;
 use crate::forward::remote_nodes::RemoteNodes;
+use crate::host::Bug;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
 use crate::process::cluster::ControlMessage;
@@ -165,6 +166,11 @@ impl<'n> Dispatcher<'n> {
 
     pub(crate) fn host(&self) -> &'n dyn Host {
         &*self.process.host
+    }
+
+    #[inline]
+    pub(crate) fn has_bug(&self, bug: Bug) -> bool {
+        self.process.sabotage.has(bug)
     }
 
     /// The index of this core.

@@ -147,6 +147,12 @@ impl ClusterView {
         rank.map_or(0, |rank| self.work().to_fill[rank])
     }
 
+    /// Whether any copy is still to be filled, or any range to be handed over.
+    pub fn has_moves(&self) -> bool {
+        let work = self.work();
+        work.to_hand_over > 0 || work.to_fill.iter().any(|&count| count > 0)
+    }
+
     /// The number of copies that this node has by the topology, and how many of these are being filled.
     pub fn own_copies(&self) -> (usize, usize) {
         let all = self.topology.ranges();

@@ -21,6 +21,7 @@ use crate::admin::ClientState;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, command_bytes_max};
 use crate::forward::transaction_codec::{decode_transaction, take_command};
+use crate::host::Bug;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::process::cluster::Serving;
 use crate::request::{
@@ -233,7 +234,7 @@ impl InboundNodeSession {
         }
         let is_next =
             self.deferred.is_empty() || !self.deferred.delays(&ranges_of(args, context.dispatcher));
-        if is_next {
+        if is_next || context.dispatcher.has_bug(Bug::OvertakesDeferred) {
             match self.attempt(&forwarded, args, context) {
                 Ok(false) => {}
                 answered => return answered.err(),
@@ -289,7 +290,9 @@ impl InboundNodeSession {
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
     ) -> Result<bool, Stop> {
-        if !{ self.generation.as_ref() }.is_some_and(ConnectionGeneration::is_current) {
+        if !{ self.generation.as_ref() }.is_some_and(ConnectionGeneration::is_current)
+            && !context.dispatcher.has_bug(Bug::ExecutesLateCommands)
+        {
             return Err(Stop::Close);
         }
         let outcome = match refuse_misdirected(forwarded, context) {
@@ -461,6 +464,7 @@ fn refuse_keys(
 ) -> Option<ForwardOutcome> {
     if !context.dispatcher.owns_all(spec, args, allows_stale)
         || is_late(forwarded, spec, args, context)
+            && !context.dispatcher.has_bug(Bug::ExecutesLateCommands)
     {
         return Some(ForwardOutcome::Refused(ForwardStatus::Moved));
     }

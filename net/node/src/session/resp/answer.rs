@@ -9,6 +9,7 @@ use fulmar_shard::{Outcome as Executed, Replay, ShardSet};
 use super::{RespSession, current_view, has_password, release};
 use crate::admin::info_view::InfoView;
 use crate::admin::{ClientState, Endpoint, execute_connection, reply_version};
+use crate::host::Bug;
 use crate::request::{Context, detach_queue, permit_queued};
 use crate::session::clients::Registration;
 use crate::shards::dispatch::{Dispatcher, RestOfQueue};
@@ -210,7 +211,9 @@ impl Replay for Answerer<'_, '_> {
         if changes_state(command) {
             self.registration.note_state(self.client);
             let executors = &self.dispatcher.process().tracking.executors;
-            executors.choose(self.dispatcher.core(), self.client.tracking.is_next_noted());
+            let is_noted = self.client.tracking.is_next_noted()
+                && !self.dispatcher.has_bug(Bug::IgnoresCachingInMulti);
+            executors.choose(self.dispatcher.core(), is_noted);
             self.has_changed = true;
         }
         executed

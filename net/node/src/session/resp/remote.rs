@@ -9,8 +9,11 @@ use fulmar_shard::{Outcome as Executed, ShardMask, StagedChain};
 
 use super::RespSession;
 use crate::admin::Endpoint;
-use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Forward, Redirection, Reply, Target};
+use crate::forward::forwards::{
+    Destination, FORWARD_MS_MAX, Failure, Forward, Redirection, Reply, Target,
+};
 use crate::forward::gather::{Gather, MergedReply, SubCommand};
+use crate::host::Bug;
 use crate::process::cluster::Serving;
 use crate::process::view::{Owner, View};
 use crate::request::pending::Pending;
@@ -67,7 +70,14 @@ impl RespSession {
         let form = ReplyForm::Resp(self.client.version());
         let mode = self.client_mode();
         let view = context.dispatcher.nodes()?.view()?;
-        let route = route_in_cluster(spec, argv.args, view, mode);
+        let route = match route_in_cluster(spec, argv.args, view, mode) {
+            ClusterRoute::Moved(_, node)
+                if context.dispatcher.has_bug(Bug::ForwardsClusterWrites) =>
+            {
+                ClusterRoute::Forward(node)
+            }
+            route => route,
+        };
         if let (DataCommand::Eval(_), ClusterRoute::Forward(_)) = (command, route)
             && let Some((name, text)) = context.dispatcher.process().scripts.spelled_out(argv.args)
         {
@@ -86,7 +96,11 @@ impl RespSession {
                 let error = self.moved(slot.number(), view);
                 Some(self.reject(Some(spec), &error, chains, context))
             }
-            ClusterRoute::Forward(_) if mode.is_cluster_aware && spec.is_write() => {
+            ClusterRoute::Forward(_)
+                if mode.is_cluster_aware
+                    && spec.is_write()
+                    && !context.dispatcher.has_bug(Bug::ForwardsClusterWrites) =>
+            {
                 Some(self.await_redirection(spec, chains, context))
             }
             ClusterRoute::CrossSlot => {
@@ -368,7 +382,12 @@ impl RespSession {
                 out.extend_from_slice(&text);
                 out.extend_from_slice(b"\r\n");
             }
-            MergedReply::Failed(failure) => {
+            MergedReply::Failed(mut failure) => {
+                if gather.id() == CommandId::MSet
+                    && context.dispatcher.has_bug(Bug::HidesPartialWrites)
+                {
+                    failure = Failure::NotExecuted;
+                }
                 out.truncate(start);
                 Encoder::new(out, self.client.version()).error(&failure.into());
             }

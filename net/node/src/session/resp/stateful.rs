@@ -10,6 +10,7 @@ use fulmar_protocol::command::{
 use fulmar_shard::{Route, ShardMask, ShardSet, StagedChain, execute};
 
 use super::RespSession;
+use crate::host::Bug;
 use crate::request::{Call, Context, refusal, take_for_queue, take_shards};
 use crate::shards::dispatch::Outcome;
 use crate::shards::message::ReplyForm;
@@ -35,7 +36,8 @@ impl RespSession {
         let staged = chains.iter().flatten();
         staged.for_each(|staged| mask.insert(staged.shard));
         // A message may announce the writes before it, so it must not overtake them.
-        let may_publish = is_exec || spec.is_publish();
+        let may_publish =
+            is_exec || spec.is_publish() && !context.dispatcher.has_bug(Bug::PublishOvertakes);
         if context.output.pending_count() > 0 && (may_publish || !mask.is_empty()) {
             return Outcome::Wait;
         }
@@ -102,7 +104,12 @@ impl RespSession {
         let is_exec = spec.id == CommandId::Exec;
         let error = match why {
             // A pipelined transaction would run unguarded after a refusal.
-            Outcome::Busy if spec.id == CommandId::Watch => None,
+            Outcome::Busy
+                if spec.id == CommandId::Watch
+                    && !context.dispatcher.has_bug(Bug::RefusesWatch) =>
+            {
+                None
+            }
             Outcome::Park if is_exec && self.has_queue_moved(context.dispatcher) => {
                 (!self.follow_queue(context)).then_some(CommandError::TryAgain)
             }

@@ -13,6 +13,7 @@ use super::{Context, RespSession, release};
 use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Forward, Target};
 use crate::forward::gather::{Gather, LAST_TRY_MS};
 use crate::forward::transaction_codec::encode_transaction;
+use crate::host::Bug;
 use crate::process::view::{Owner, View};
 use crate::request::pending::Pending;
 use crate::request::route::{ClusterRoute, can_be_shared, route_in_cluster};
@@ -143,7 +144,10 @@ impl RespSession {
         if texts.iter().map(|(_, (_, text))| text.len()).sum::<usize>() > QUEUE_BYTES_MAX {
             return None;
         }
-        for (place, (name, text)) in &texts {
+        for (place, (name, text)) in texts
+            .iter()
+            .filter(|_| !dispatcher.has_bug(Bug::ForwardsDigestOnly))
+        {
             commands[*place][..2].copy_from_slice(&[name, text]);
         }
         encode(&commands)

@@ -1,0 +1,53 @@
+//! A command that must not be repeated is executed at most once, and exactly once if it was acknowledged.
+
+use std::collections::BTreeMap;
+
+use super::history::Outcome;
+use super::timeline::Timeline;
+use super::{Verdict, require};
+use crate::clients::Reply;
+
+/// Keys that one client each increments.
+#[derive(Default)]
+pub(crate) struct Counters(BTreeMap<String, Counter>);
+
+#[derive(Default)]
+struct Counter {
+    /// The increments that may have been executed.
+    sent: i64,
+    /// The last result.
+    last: i64,
+    first_sent_at: u64,
+}
+
+impl Counters {
+    pub(crate) fn begin(&mut self, key: &str, now: u64) {
+        let first = Counter {
+            first_sent_at: now,
+            ..Counter::default()
+        };
+        self.0.entry(key.to_owned()).or_insert(first).sent += 1;
+    }
+
+    pub(crate) fn end(
+        &mut self,
+        key: &str,
+        reply: &Reply,
+        outcome: Outcome,
+        timeline: &Timeline,
+    ) -> Verdict {
+        let counter = self.0.get_mut(key).expect("it was begun");
+        counter.sent -= i64::from(outcome == Outcome::NotExecuted);
+        let &Reply::Integer(value) = reply else {
+            return Ok(());
+        };
+        let (sent, last) = (counter.sent, std::mem::replace(&mut counter.last, value));
+        require(value <= sent, || {
+            format!("{key} is {value} after {sent} increments")
+        })?;
+        require(
+            value > last || !timeline.keeps_all_since(counter.first_sent_at),
+            || format!("{key} went from {last} to {value}"),
+        )
+    }
+}

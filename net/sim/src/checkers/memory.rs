@@ -1,0 +1,64 @@
+//! A node's memory stays within its limit, and all of it returns when the clients have left and the keys are deleted.
+
+use fulmar_engine::limits::PAGE_BYTES;
+
+use super::{Verdict, Violation, require};
+use crate::world::Process;
+
+/// What a core's idle links may keep.
+const LINKS_BYTES_MAX: u64 = 256 << 10;
+
+pub(crate) fn check_limit(process: &Process<'_>) -> Verdict {
+    let (mut items_bytes, mut reserved_bytes) = (0, 0);
+    for index in process.shards() {
+        let Some(mut shard) = process.node.take_shard(index) else {
+            return Ok(());
+        };
+        let stats = shard.get().cache.stats();
+        items_bytes += stats.pages_in_use * PAGE_BYTES as u64 + stats.index_bytes;
+        reserved_bytes += stats.reserved_bytes;
+    }
+    // A shard may borrow memory that others have yet to free.
+    let limit = process.memory_bytes_max;
+    require(items_bytes <= limit + limit / 4, || {
+        format!("a node's items take {items_bytes} B of {limit}")
+    })?;
+    match items_bytes + reserved_bytes <= limit {
+        true => Ok(()),
+        false => Err(Violation::Known(
+            "loans, and buffers that are counted after they were filled, exceed the memory limit",
+        )),
+    }
+}
+
+/// Says what a node still holds.
+pub(crate) fn check_returned(process: &Process<'_>) -> Result<(), String> {
+    let (stats, links_bytes) = (
+        process.node.stats(),
+        process.shards().count() as u64 * LINKS_BYTES_MAX,
+    );
+    let connection_bytes = process.node.connection_bytes().saturating_sub(links_bytes);
+    let (engine, channels) = (stats.shards.engine, stats.channels);
+    let held = [
+        ("clients", stats.clients),
+        ("items", engine.items),
+        ("pages", engine.pages_in_use),
+        ("leased bytes", engine.leased_bytes),
+        ("bytes of incomplete values", engine.uncommitted_bytes),
+        ("watched keys", stats.shards.watched_keys),
+        (
+            "subscriptions",
+            (channels.channels + channels.patterns) as u64,
+        ),
+        (
+            "tracking clients and keys",
+            (stats.tracking.clients + stats.tracking.keys) as u64,
+        ),
+        ("hot copies", stats.cluster.hot_copies),
+        ("bytes for connections", connection_bytes),
+    ];
+    let left = held.into_iter().find(|&(_, count)| count > 0);
+    left.map_or(Ok(()), |(what, count)| {
+        Err(format!("a node still holds {count} {what}"))
+    })
+}

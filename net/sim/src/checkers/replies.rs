@@ -1,0 +1,79 @@
+//! Each command gets exactly one reply, in time; and without a reason no error and no disconnection.
+
+use std::ops::Range;
+
+use super::timeline::Timeline;
+use super::{Verdict, Violation, require};
+use crate::clients::{Failure, Reply, SCRIPT_US_MAX};
+use crate::kernel::MS;
+
+/// The promised 3 s, and some time for a busy machine.
+const REPLY_US_MAX: u64 = 3_200 * MS;
+/// Behind commands that have waited for one thing, a command may wait for another. But two full waits don't add up.
+const PIPELINE_US_MAX: u64 = 5_500 * MS;
+
+/// How long a client has waited for a reply.
+#[derive(Clone, Copy)]
+pub(crate) struct Wait {
+    pub(crate) machine: usize,
+    pub(crate) sent_at: u64,
+    /// Since the reply before it.
+    pub(crate) alone_us: u64,
+    /// Including the waits for those before it, since it was sent.
+    pub(crate) total_us: u64,
+}
+
+pub(crate) fn check_wait(timeline: &Timeline, wait: Wait, now: u64) -> Verdict {
+    let Wait {
+        machine,
+        sent_at,
+        alone_us,
+        total_us,
+    } = wait;
+    let excused_us = timeline.stalled_us(machine, sent_at..now)
+        + u64::from(timeline.has_long_scripts) * SCRIPT_US_MAX;
+    require(
+        alone_us <= REPLY_US_MAX + excused_us && total_us <= PIPELINE_US_MAX + excused_us,
+        || {
+            let (sent_ms, alone_ms) = (sent_at / MS, alone_us / MS);
+            format!(
+                "node {machine} has not answered a command of {sent_ms} ms, which is the oldest for {alone_ms} ms"
+            )
+        },
+    )
+}
+
+/// `echo` is the reply to an ECHO at the end of a pipeline.
+pub(crate) fn check_mark(mark: &str, echo: &Reply) -> Verdict {
+    require(echo.text() == mark.as_bytes(), || {
+        format!("replies are out of step: ECHO got {echo:?}")
+    })
+}
+
+pub(crate) fn check_error(
+    timeline: &Timeline,
+    reply: &Reply,
+    span: Range<u64>,
+    is_exec_at_replica: bool,
+) -> Verdict {
+    let has_reason = match reply.failure() {
+        Some(Failure::Unavailable) => !timeline.was_calm(span) || timeline.has_long_scripts,
+        Some(Failure::Unknown) => !timeline.was_harmless(span) || timeline.has_long_scripts,
+        Some(Failure::OutOfMemory) => timeline.is_memory_full,
+        Some(Failure::Refused | Failure::Own) | None => true,
+    };
+    if !has_reason && is_exec_at_replica {
+        return Err(Violation::Known(
+            "a transaction of reads gets TRYAGAIN at a replica that has its keys",
+        ));
+    }
+    require(has_reason, || {
+        format!("without a fault, a command got {reply:?}")
+    })
+}
+
+pub(crate) fn check_disconnection(timeline: &Timeline, machine: usize, opened_at: u64) -> Verdict {
+    require(timeline.has_stopped(machine, opened_at), || {
+        format!("node {machine} runs, but has closed a connection")
+    })
+}

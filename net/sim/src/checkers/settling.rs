@@ -1,0 +1,47 @@
+//! When the faults are over, all running nodes agree on a topology in which every range has all its copies.
+
+use fulmar_node::admin::ClusterView;
+
+use crate::plan::Setup;
+use crate::world::Process;
+
+/// Says what is still missing.
+pub(crate) fn check(processes: &[&Process<'_>], setup: &Setup) -> Result<(), String> {
+    if !setup.is_cluster {
+        return Ok(());
+    }
+    let views: Option<Vec<_>> = processes
+        .iter()
+        .map(|process| process.node.cluster())
+        .collect();
+    let views = views.ok_or("a node has no cluster")?;
+    let first = views.first().ok_or("no node runs")?.topology();
+    let replicas = usize::from(setup.replicas).min(views.len() - 1);
+    let is_ready = |view: &ClusterView| {
+        view.status().is_ready
+            && !view.status().is_provisional
+            && view.silent_members().next().is_none()
+    };
+    let problem = if !views.iter().all(|view| is_ready(view)) {
+        "a node is not ready"
+    } else if views
+        .iter()
+        .any(|view| view.topology().epoch() != first.epoch())
+    {
+        "the nodes have different topologies"
+    } else if first.members().len() != views.len()
+        || views.iter().any(|view| first.member(view.own()).is_none())
+    {
+        "the members are not the running nodes"
+    } else if first
+        .ranges()
+        .any(|(_, copies)| copies.replicas.len() != replicas || !copies.learners.is_empty())
+    {
+        "copies are missing or moving"
+    } else if views.iter().any(|view| view.has_moves()) {
+        "ranges are still to be moved"
+    } else {
+        return Ok(());
+    };
+    Err(format!("{problem}, in epoch {}", first.epoch().0))
+}

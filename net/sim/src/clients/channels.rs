@@ -1,0 +1,82 @@
+//! Publishers, which announce each of their writes, and subscribers, which read what was announced.
+
+use fulmar_node::Port;
+
+use super::{Client, Command, command};
+use crate::checkers::messages::Subscription;
+use crate::plan::pick;
+
+const CHANNEL: &str = "news";
+
+pub(super) async fn publish(client: &mut Client) -> Option<()> {
+    let (mut connection, key) = (client.connect(Port::Resp)?, client.fresh_name("announced"));
+    let mut number = 0;
+    while client.pause().await {
+        let numbers = number + 1..=number + pick(&mut client.rng, &[1, 1, 5]);
+        number = *numbers.end();
+        let announce = |number: u64| {
+            [
+                command!["SET", key, number.to_string()],
+                command!["PUBLISH", CHANNEL, format!("{number} {key}")],
+            ]
+        };
+        let commands: Vec<Command> = numbers.clone().flat_map(announce).collect();
+        let since = client.now();
+        let replies = connection.pipeline(&commands).await?;
+        for (number, replies) in numbers.zip(replies.chunks(2)) {
+            if replies[0].is_ok() {
+                client.scene.judge("messages", |checkers, _| {
+                    checkers
+                        .messages
+                        .note_written(&key, number, since, &checkers.timeline)
+                });
+            }
+            // A gap in the numbers would look like a lost message.
+            replies[1].failure().is_none().then_some(())?;
+        }
+    }
+    Some(())
+}
+
+pub(super) async fn subscribe(client: &mut Client) -> Option<()> {
+    let (mut connection, mut reader) = (client.connect(Port::Resp)?, client.connect(Port::Resp)?);
+    connection
+        .call(command!["HELLO", pick(&mut client.rng, &["2", "3"])])
+        .await?;
+    connection.send(&[pick(
+        &mut client.rng,
+        &[
+            command!["SUBSCRIBE", CHANNEL],
+            command!["PSUBSCRIBE", "ne*"],
+        ],
+    )]);
+    connection.expect_no_reply();
+    let mut subscription = Subscription::default();
+    while client.pause().await {
+        let mut latest = None;
+        for message in connection.take_messages()? {
+            let [kind, .., payload] = message.items() else {
+                panic!("a subscriber got {message:?}");
+            };
+            if kind.text().ends_with(b"message") {
+                let text = String::from_utf8_lossy(payload.text()).into_owned();
+                let (key, number) = (text.split_once(' ')?.1.to_owned(), payload.number()?);
+                client.scene.judge("messages", |checkers, now| {
+                    subscription.check(&key, number, &checkers.timeline, now)
+                });
+                latest = Some((key, number));
+            }
+        }
+        if let Some((key, number)) = latest
+            && let [value] = reader.call(command!["MGET", key]).await?.items()
+            && value.number().unwrap_or(0) < number
+        {
+            client.scene.judge("messages", |checkers, _| {
+                checkers
+                    .messages
+                    .note_overtaken(&key, number, &checkers.timeline)
+            });
+        }
+    }
+    Some(())
+}

@@ -1,0 +1,251 @@
+//! A client's connection. It sends commands, matches the replies to them, and has each reply's time checked.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::task::Poll;
+
+use fulmar_node::Port;
+
+use super::reply::shorten;
+use super::{Command, Reply, Scene, command, http, port_number};
+use crate::checkers::replies::{self, Wait};
+use crate::kernel::{Due, MS, Received, StreamId};
+
+/// How often a client that waits looks at its clock.
+const LOOK_US: u64 = 100 * MS;
+
+/// A connection to one node. Its methods return `None` once it has ended.
+pub(crate) struct Connection {
+    scene: Rc<Scene>,
+    client: usize,
+    pub(crate) stream: StreamId,
+    pub(crate) machine: usize,
+    pub(crate) port: Port,
+    opened_at: u64,
+    hang_up_at: u64,
+    input: Vec<u8>,
+    unanswered: VecDeque<Unanswered>,
+    reads_replicas: bool,
+    waited_us: u64,
+    look_at: u64,
+    /// Pushes of RESP3 that came between the replies.
+    pub(super) pushes: Vec<Reply>,
+}
+
+/// A command that was sent.
+struct Unanswered {
+    sent_at: u64,
+    /// How long its connection had waited for replies by then.
+    waited_before_us: u64,
+    is_exec: bool,
+}
+
+impl Connection {
+    pub(super) fn open(
+        scene: &Rc<Scene>,
+        client: usize,
+        machine: usize,
+        port: Port,
+    ) -> Option<Self> {
+        let mut state = scene.kernel.lock();
+        let address = SocketAddr::new(state.machines[machine].ip, port_number(port));
+        let stream = state.connect_client(client, address)?;
+        tracing::debug!("connects to {machine} at {port:?}");
+        Some(Self {
+            scene: Rc::clone(scene),
+            client,
+            stream,
+            machine,
+            port,
+            opened_at: state.now(),
+            hang_up_at: u64::MAX,
+            input: Vec::new(),
+            unanswered: VecDeque::new(),
+            reads_replicas: port == Port::Replica,
+            waited_us: 0,
+            look_at: 0,
+            pushes: Vec::new(),
+        })
+    }
+
+    /// The client drops this connection then, in the middle of whatever it does.
+    pub(super) fn hang_up_after(&mut self, us: u64) {
+        let mut state = self.scene.kernel.lock();
+        self.hang_up_at = state.now() + us;
+        state.after(us, Due::Client(self.client));
+    }
+
+    pub(super) fn send(&mut self, commands: &[Command]) {
+        let (mut bytes, now) = (Vec::new(), self.scene.kernel.now());
+        for command in commands {
+            tracing::debug!("{} <- {}", self.machine, describe(command));
+            match self.port {
+                Port::Http => http::encode(command, &mut bytes),
+                _ => encode(command, &mut bytes),
+            }
+            self.reads_replicas |= command[0].eq_ignore_ascii_case(b"READONLY");
+            self.unanswered.push_back(Unanswered {
+                sent_at: now,
+                waited_before_us: self.waited_us,
+                is_exec: command[0] == b"EXEC",
+            });
+        }
+        let mut state = self.scene.kernel.lock();
+        if now < self.hang_up_at {
+            state.write(self.stream, &bytes);
+        } else {
+            let count = state.rng.usize(..=bytes.len());
+            state.write(self.stream, &bytes[..count]);
+            state.close(self.stream);
+        }
+    }
+
+    /// The reply to the oldest command that has none.
+    pub(super) async fn reply(&mut self) -> Option<Reply> {
+        let Unanswered {
+            sent_at,
+            waited_before_us,
+            is_exec,
+        } = self.unanswered.pop_front().expect("a command was sent");
+        let since = self.scene.kernel.now();
+        let reply = poll_fn(|_| {
+            let now = self.scene.kernel.now();
+            let wait = Wait {
+                machine: self.machine,
+                sent_at,
+                alone_us: now - since,
+                total_us: self.waited_us - waited_before_us + now - since,
+            };
+            self.scene.judge("replies", |checkers, now| {
+                replies::check_wait(&checkers.timeline, wait, now)
+            });
+            self.poll_reply()
+        });
+        let reply = reply.await?;
+        self.waited_us += self.scene.kernel.now() - since;
+        self.scene.replies_count.update(|count| count + 1);
+        self.scene.judge("replies", |checkers, now| {
+            replies::check_error(
+                &checkers.timeline,
+                &reply,
+                sent_at..now,
+                is_exec && self.reads_replicas,
+            )
+        });
+        Some(reply)
+    }
+
+    /// The replies to the next `count` commands.
+    pub(super) async fn replies(&mut self, count: usize) -> Option<Vec<Reply>> {
+        let mut replies = Vec::new();
+        for _ in 0..count {
+            replies.push(self.reply().await?);
+        }
+        Some(replies)
+    }
+
+    pub(super) async fn call(&mut self, command: Command) -> Option<Reply> {
+        self.send(&[command]);
+        self.reply().await
+    }
+
+    /// Sends commands at once, and checks that each gets exactly one reply.
+    pub(super) async fn pipeline(&mut self, commands: &[Command]) -> Option<Vec<Reply>> {
+        let mark = format!("mark {}", self.scene.kernel.now());
+        self.send(&[commands, &[command!["ECHO", mark]]].concat());
+        let replies = self.replies(commands.len()).await?;
+        let echo = self.reply().await?;
+        self.scene
+            .judge("replies", |_, _| replies::check_mark(&mark, &echo));
+        Some(replies)
+    }
+
+    /// What has arrived unasked: pushes, and the messages of RESP2.
+    pub(super) fn take_messages(&mut self) -> Option<Vec<Reply>> {
+        while let Poll::Ready(message) = self.poll_message() {
+            self.pushes.push(message?);
+        }
+        Some(std::mem::take(&mut self.pushes))
+    }
+
+    /// The next reply is a message and not an answer, as after SUBSCRIBE.
+    pub(super) fn expect_no_reply(&mut self) {
+        self.unanswered.pop_back();
+    }
+
+    fn poll_reply(&mut self) -> Poll<Option<Reply>> {
+        loop {
+            match self.poll_message() {
+                Poll::Ready(Some(push @ Reply::List(b'>', _))) => self.pushes.push(push),
+                Poll::Pending => break,
+                ready => return ready,
+            }
+        }
+        let mut state = self.scene.kernel.lock();
+        if state.now() >= self.look_at {
+            self.look_at = state.now() + LOOK_US;
+            state.after(LOOK_US, Due::Client(self.client));
+        }
+        Poll::Pending
+    }
+
+    fn poll_message(&mut self) -> Poll<Option<Reply>> {
+        if self.scene.kernel.now() >= self.hang_up_at {
+            tracing::debug!("hangs up on {}", self.machine);
+            return Poll::Ready(None);
+        }
+        let received = self
+            .scene
+            .kernel
+            .lock()
+            .read(self.stream, usize::MAX, &mut self.input);
+        let mut rest = &self.input[..];
+        let decode = if self.port == Port::Http {
+            http::decode
+        } else {
+            Reply::decode
+        };
+        if let Some(reply) = decode(&mut rest) {
+            tracing::debug!("{} -> {reply:?}", self.machine);
+            self.input.drain(..self.input.len() - rest.len());
+            return Poll::Ready(Some(reply));
+        }
+        match received {
+            Received::Bytes(_) => self.poll_message(),
+            // A machine without power closes nothing.
+            Received::Nothing if !self.scene.kernel.lock().is_other_end_gone(self.stream) => {
+                Poll::Pending
+            }
+            _ => {
+                tracing::debug!("is disconnected by {}", self.machine);
+                self.scene.judge("replies", |checkers, _| {
+                    replies::check_disconnection(&checkers.timeline, self.machine, self.opened_at)
+                });
+                Poll::Ready(None)
+            }
+        }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.scene.kernel.lock().close(self.stream);
+    }
+}
+
+fn encode(command: &Command, out: &mut Vec<u8>) {
+    out.extend_from_slice(format!("*{}\r\n", command.len()).as_bytes());
+    for word in command {
+        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        out.extend_from_slice(word);
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+/// A command for a log.
+pub(crate) fn describe(command: &Command) -> String {
+    let words: Vec<String> = command.iter().map(|word| shorten(word)).collect();
+    words.join(" ")
+}

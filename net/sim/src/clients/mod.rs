@@ -1,0 +1,222 @@
+//! Clients. Each is an `async` function that the world polls when bytes have arrived for it or its pause is over.
+
+mod caching;
+mod channels;
+mod connection;
+mod http;
+mod keys;
+mod load;
+mod reply;
+mod rights;
+mod scan;
+mod scene;
+mod slot_map;
+mod table;
+mod transactions;
+
+use std::cell::RefMut;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use fastrand::Rng;
+use fulmar_node::Port;
+
+pub(crate) use self::connection::{Connection, describe};
+pub(crate) use self::load::SCRIPT_US_MAX;
+pub(crate) use self::reply::{Failure, Reply};
+pub(crate) use self::scene::Scene;
+use crate::checkers::Checkers;
+use crate::kernel::{Due, MS};
+use crate::world::REFERENCE;
+
+/// A client's function.
+pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
+
+/// A command and its arguments.
+pub(crate) type Command = Vec<Vec<u8>>;
+
+/// Makes a [`Command`] of texts and bytes.
+macro_rules! command {
+    ($($word:expr),+ $(,)?) => { vec![$(AsRef::<[u8]>::as_ref(&$word).to_vec()),+] };
+}
+use command;
+
+/// What a client does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// Writes its own keys and reads everybody's, in all ways, through any node.
+    Keys,
+    /// The same with the slot map.
+    KeysByMap,
+    /// The same over HTTP.
+    KeysByHttp,
+    /// Reads everybody's keys at the ports for replicas.
+    ReplicaReads,
+    /// Commands on keys from the command table, also sent to the reference.
+    KeyCommands,
+    /// The other commands of the table.
+    OtherCommands,
+    /// Increments of a shared key, guarded by WATCH.
+    Transactions,
+    Publisher,
+    Subscriber,
+    /// Keeps what it has read until it is told otherwise.
+    Caching,
+    /// Changes a user's rights, and acts as that user.
+    Rights,
+    Scan,
+    LongScripts,
+    /// Keeps the memory full.
+    Filler,
+    /// At the end, reads all keys that were written.
+    LastReads,
+    /// Then deletes everything.
+    Flush,
+}
+
+impl Workload {
+    /// Those that any run may have.
+    pub(crate) const USUAL: [Self; 12] = [
+        Self::Keys,
+        Self::KeysByMap,
+        Self::KeysByHttp,
+        Self::ReplicaReads,
+        Self::KeyCommands,
+        Self::OtherCommands,
+        Self::Transactions,
+        Self::Publisher,
+        Self::Subscriber,
+        Self::Caching,
+        Self::Rights,
+        Self::Scan,
+    ];
+
+    pub(crate) fn start(self, mut client: Client) -> Task {
+        Box::pin(async move {
+            let client = &mut client;
+            match self {
+                Self::LastReads => return keys::read_all(client).await,
+                Self::Flush => return load::flush(client).await,
+                _ => {}
+            }
+            while client.pause().await {
+                self.session(client).await;
+            }
+        })
+    }
+
+    /// What it does from connecting until a connection ends, which is `None`.
+    async fn session(self, client: &mut Client) -> Option<()> {
+        match self {
+            Self::Keys => keys::through_any_node(client, Port::Resp).await,
+            Self::KeysByHttp => keys::through_any_node(client, Port::Http).await,
+            Self::KeysByMap => keys::by_map(client).await,
+            Self::ReplicaReads => keys::at_replicas(client).await,
+            Self::KeyCommands => table::key_commands(client).await,
+            Self::OtherCommands => table::other_commands(client).await,
+            Self::Transactions => transactions::increment(client).await,
+            Self::Publisher => channels::publish(client).await,
+            Self::Subscriber => channels::subscribe(client).await,
+            Self::Caching => caching::read_and_keep(client).await,
+            Self::Rights => rights::change_and_use(client).await,
+            Self::Scan => scan::scan(client).await,
+            Self::LongScripts => load::long_scripts(client).await,
+            Self::Filler => load::fill(client).await,
+            Self::LastReads | Self::Flush => None,
+        }
+    }
+}
+
+/// The number of a port on every machine.
+pub(crate) fn port_number(port: Port) -> u16 {
+    match port {
+        Port::Resp => 6_379,
+        Port::Replica => 6_380,
+        Port::Http => 8_379,
+        Port::Node => 16_379,
+        Port::ClusterClient => 16_380,
+    }
+}
+
+/// What a client's function has.
+pub(crate) struct Client {
+    scene: Rc<Scene>,
+    index: usize,
+    rng: Rng,
+    pause_ms: u64,
+    names_count: u64,
+}
+
+impl Client {
+    pub(crate) fn new(scene: &Rc<Scene>, index: usize, seed: u64, pause_ms: u64) -> Self {
+        Self {
+            scene: Rc::clone(scene),
+            index,
+            rng: Rng::with_seed(seed),
+            pause_ms,
+            names_count: 0,
+        }
+    }
+
+    fn now(&self) -> u64 {
+        self.scene.kernel.now()
+    }
+
+    fn checkers(&self) -> RefMut<'_, Checkers> {
+        self.scene.checkers()
+    }
+
+    /// True once in `count` times.
+    fn one_in(&mut self, count: u32) -> bool {
+        self.rng.u32(..count) == 0
+    }
+
+    /// A name that nobody has used.
+    fn fresh_name(&mut self, prefix: &str) -> String {
+        self.names_count += 1;
+        format!("{prefix}{}.{}", self.index, self.names_count)
+    }
+
+    async fn sleep(&self, us: u64) {
+        let until = self.now() + us;
+        self.scene.kernel.lock().after(us, Due::Client(self.index));
+        poll_fn(|_| {
+            if self.now() >= until {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+    }
+
+    /// Pauses between two rounds of commands. False if the time for clients is over.
+    async fn pause(&mut self) -> bool {
+        let us = self.rng.u64(..=self.pause_ms * MS);
+        self.sleep(us).await;
+        self.now() < self.scene.end_at.get()
+    }
+
+    /// Any machine on which a node runs.
+    fn any_machine(&mut self) -> Option<usize> {
+        let state = self.scene.kernel.lock();
+        let running = (0..REFERENCE).filter(|&index| state.machines[index].first_core.is_some());
+        self.rng.choice(running.collect::<Vec<_>>())
+    }
+
+    /// Connects to any node. Now and then the connection is one that the client drops at a random moment.
+    fn connect(&mut self, port: Port) -> Option<Connection> {
+        let machine = self.any_machine()?;
+        let mut connection = self.connect_to(machine, port)?;
+        if self.one_in(3) {
+            connection.hang_up_after(self.rng.u64(..3_000 * MS));
+        }
+        Some(connection)
+    }
+
+    fn connect_to(&mut self, machine: usize, port: Port) -> Option<Connection> {
+        Connection::open(&self.scene, self.index, machine, port)
+    }
+}

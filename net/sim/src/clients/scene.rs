@@ -1,0 +1,80 @@
+//! What the world and all clients share.
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeMap;
+
+use crate::checkers::{Checkers, Finding, Verdict, Violation};
+use crate::kernel::{Kernel, MS};
+use crate::plan::{Plan, Setup};
+use crate::report::Report;
+
+/// The kernel, the checkers, and what they have found.
+pub(crate) struct Scene {
+    pub(crate) kernel: Kernel,
+    pub(crate) setup: Setup,
+    /// When clients begin no further rounds.
+    pub(crate) end_at: Cell<u64>,
+    pub(super) replies_count: Cell<u64>,
+    checkers: RefCell<Checkers>,
+    finding: RefCell<Option<Finding>>,
+    expected: RefCell<BTreeMap<&'static str, u64>>,
+}
+
+impl Scene {
+    pub(crate) fn new(kernel: &Kernel, plan: &Plan) -> Self {
+        Self {
+            kernel: kernel.clone(),
+            setup: plan.setup.clone(),
+            end_at: Cell::new(0),
+            replies_count: Cell::new(0),
+            checkers: RefCell::new(Checkers::new(plan)),
+            finding: RefCell::default(),
+            expected: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn checkers(&self) -> RefMut<'_, Checkers> {
+        self.checkers.borrow_mut()
+    }
+
+    /// Asks a checker, and notes what it finds.
+    pub(crate) fn judge(
+        &self,
+        checker: &'static str,
+        check: impl FnOnce(&mut Checkers, u64) -> Verdict,
+    ) {
+        let verdict = check(&mut self.checkers(), self.kernel.now());
+        match verdict {
+            Ok(()) => {}
+            Err(Violation::New(text)) => self.fail(checker, text),
+            Err(Violation::Known(name)) => {
+                *self.expected.borrow_mut().entry(name).or_default() += 1
+            }
+        }
+    }
+
+    pub(crate) fn fail(&self, checker: &'static str, text: String) {
+        let at_ms = self.kernel.now() / MS;
+        tracing::error!("FINDING {checker}: {text}");
+        self.finding.borrow_mut().get_or_insert(Finding {
+            checker,
+            at_ms,
+            text,
+        });
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.finding.borrow().is_some()
+    }
+
+    pub(crate) fn report(&self, turns_count: u64) -> Report {
+        Report {
+            finding: self.finding.take(),
+            expected: self.expected.take(),
+            simulated_ms: self.kernel.now() / MS,
+            turns_count,
+            replies_count: self.replies_count.get(),
+            trace_hash: self.kernel.lock().trace_hash(),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Commands made from the command table, so that a new one is sent without anybody remembering it.
+//!
+//! A command gets keys and values where the table has them, and words from a list elsewhere. That is tried again until
+//! the server's parser accepts it, or a few times for the sake of the errors.
+
+use fulmar_node::Port;
+use fulmar_protocol::command::table::{COMMANDS, CommandId, CommandSpec, Flags, Scope};
+use fulmar_protocol::command::{Argv, Command as Parsed};
+
+use super::{Client, Command, command};
+use crate::checkers::reference;
+use crate::plan::pick;
+use crate::world::REFERENCE;
+
+/// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
+const LEFT_OUT: [CommandId; 29] = {
+    use CommandId as Id;
+    [
+        Id::AclDelUser,
+        Id::AclSetUser,
+        Id::ClientKill,
+        Id::ClientPause,
+        Id::ClusterAdopt,
+        Id::ClusterDrain,
+        Id::ClusterFailover,
+        Id::ClusterRebalance,
+        Id::ConfigSet,
+        Id::Debug,
+        Id::Discard,
+        Id::Exec,
+        Id::FlushAll,
+        Id::FlushDb,
+        Id::Monitor,
+        Id::Multi,
+        Id::PSubscribe,
+        Id::PUnsubscribe,
+        Id::Quit,
+        Id::Reset,
+        Id::SSubscribe,
+        Id::SUnsubscribe,
+        Id::ScriptFlush,
+        Id::ScriptKill,
+        Id::Subscribe,
+        Id::SwapDb,
+        Id::Unsubscribe,
+        Id::Wait,
+        Id::Watch,
+    ]
+};
+
+/// As a time to live, none of these ends within a run.
+const NUMBERS: [&str; 6] = ["0", "-1", "-7", "100000", "250000", "9223372036854775807"];
+/// For commands without times.
+const SMALL_NUMBERS: [&str; 5] = ["1", "2", "7", "1.5", "#3"];
+const OPTIONS: &str = "NX XX GT LT GET KEEPTTL EX PX PERSIST IFEQ REPLACE BYTE BIT AND OR XOR NOT SET INCRBY OVERFLOW SAT FAIL u8 i5 LEN \
+    IDX WITHMATCHLEN MATCH COUNT TYPE string * ON OFF YES BCAST NOLOOP OPTIN get default memory";
+const VALUES: [&str; 5] = ["", "7", "-3", "1.25", "a value"];
+const TRIES_MAX: usize = 200;
+
+/// Any command of the table on a connection's own keys, to a node and to the reference.
+pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
+    // A cluster has no databases, and says so in its own words.
+    let specs = specs(|spec| spec.scope == Scope::Keys && spec.id != CommandId::Move);
+    let mut connection = client.connect(Port::Resp)?;
+    let mut twin = client.connect_to(REFERENCE, Port::Resp)?;
+    let hello = command!["HELLO", pick(&mut client.rng, &["2", "3"])];
+    connection.call(hello.clone()).await?;
+    twin.call(hello).await?;
+    let (since, name) = (client.now(), client.fresh_name("table"));
+    // Keys of one group are on one node.
+    let group = |tag| ["a", "b", "c"].map(|key| format!("{{{name}.{tag}}}{key}"));
+    let groups = [0, 1, 2].map(group);
+    while client.pause().await {
+        let count = pick(&mut client.rng, &[1, 1, 4, 12]);
+        let commands: Vec<Command> = (0..count)
+            .flat_map(|_| key_step(client, &specs, &groups))
+            .collect();
+        let replies = connection.pipeline(&commands).await?;
+        let expected = twin.pipeline(&commands).await?;
+        // From then on the two sides may differ, so the next connection takes new keys.
+        if replies.iter().any(super::Reply::is_disturbed)
+            || !client.checkers().timeline.keeps_all_since(since)
+        {
+            return None;
+        }
+        client.scene.judge("reference", |_, _| {
+            reference::compare(&commands, &replies, &expected)
+        });
+    }
+    Some(())
+}
+
+/// All other commands. Only their replies' number and time are checked, and that no node panics.
+pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
+    let specs = specs(|spec| spec.scope != Scope::Keys || spec.id == CommandId::Move);
+    let port = pick(
+        &mut client.rng,
+        &[Port::Resp, Port::Resp, Port::ClusterClient, Port::Replica],
+    );
+    let mut connection = client.connect(port)?;
+    let keys = [client.fresh_name("other")];
+    while client.pause().await {
+        let mut any = || {
+            let spec = pick(&mut client.rng, &specs);
+            generate(client, spec, &keys)
+        };
+        let mut commands = vec![any(), any()];
+        if client.one_in(5) {
+            commands = [vec![command!["MULTI"]], commands, vec![command!["EXEC"]]].concat();
+        }
+        connection.pipeline(&commands).await?;
+    }
+    Some(())
+}
+
+fn specs(is_wanted: impl Fn(&CommandSpec) -> bool) -> Vec<&'static CommandSpec> {
+    let is_sent = |spec: &&CommandSpec| {
+        is_wanted(spec) && !spec.is_container() && !LEFT_OUT.contains(&spec.id)
+    };
+    COMMANDS.iter().filter(is_sent).collect()
+}
+
+/// A command by itself, in a script, or with others in a transaction.
+fn key_step(
+    client: &mut Client,
+    specs: &[&'static CommandSpec],
+    groups: &[[String; 3]],
+) -> Vec<Command> {
+    let any = |client: &mut Client| {
+        let (spec, keys) = (pick(&mut client.rng, specs), pick(&mut client.rng, groups));
+        let command = generate(client, spec, &keys);
+        if !client.one_in(8) || spec.flags.contains(Flags::NO_SCRIPT) || reference::is_timed(spec) {
+            return command;
+        }
+        let script = "return redis.pcall(unpack(ARGV))";
+        [
+            command!["EVAL", script, "3", keys[0], keys[1], keys[2]],
+            command,
+        ]
+        .concat()
+    };
+    match client.rng.u8(..12) {
+        0 => {
+            let count = client.rng.usize(1..4);
+            let queue = (0..count).map(|_| any(client)).collect();
+            [vec![command!["MULTI"]], queue, vec![command!["EXEC"]]].concat()
+        }
+        // Commands that are split over nodes.
+        1 => {
+            let name = pick(
+                &mut client.rng,
+                &["MGET", "DEL", "UNLINK", "EXISTS", "TOUCH"],
+            );
+            vec![command![
+                name,
+                groups[0][0],
+                groups[1][1],
+                groups[2][2],
+                groups[0][1]
+            ]]
+        }
+        _ => vec![any(client)],
+    }
+}
+
+fn generate(client: &mut Client, spec: &'static CommandSpec, keys: &[String]) -> Command {
+    let tries = if client.one_in(20) { 1 } else { TRIES_MAX };
+    let mut command = Vec::new();
+    for _ in 0..tries {
+        command = any_arguments(client, spec, keys);
+        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        if Parsed::parse(
+            spec,
+            Argv {
+                args: &args,
+                staged: &[],
+            },
+        )
+        .is_ok()
+        {
+            break;
+        }
+    }
+    for position in spec.values.positions(command.len()) {
+        if client.one_in(30) {
+            command[position] = vec![b'v'; client.rng.usize(3_000..40_000)];
+        }
+    }
+    command
+}
+
+fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Command {
+    let mut command: Command = spec
+        .name
+        .split('|')
+        .map(|word| word.as_bytes().to_vec())
+        .collect();
+    let more = if spec.arity < 0 {
+        client.rng.usize(..5)
+    } else {
+        0
+    };
+    let (first, count) = (command.len(), usize::from(spec.arity.unsigned_abs()) + more);
+    let mut has_times =
+        reference::is_timed(spec) || spec.name.contains("ex") || spec.id == CommandId::Restore;
+    for position in first..count {
+        let word = match client.rng.u8(..3) {
+            _ if spec.keys.positions(count).any(|other| other == position) => {
+                &keys[client.rng.usize(..keys.len())]
+            }
+            _ if spec.values.positions(count).any(|other| other == position) => {
+                pick(&mut client.rng, &VALUES)
+            }
+            0 if !has_times => pick(&mut client.rng, &SMALL_NUMBERS),
+            0 | 1 => pick(&mut client.rng, &NUMBERS),
+            _ => {
+                let count = OPTIONS.split(' ').count();
+                OPTIONS
+                    .split(' ')
+                    .nth(client.rng.usize(..count))
+                    .unwrap_or_default()
+            }
+        };
+        has_times |= matches!(word, "EX" | "PX");
+        command.push(word.into());
+    }
+    command
+}

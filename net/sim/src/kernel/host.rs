@@ -1,0 +1,194 @@
+//! A machine as the host of a node.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use fulmar_node::host::{
+    Addresses, Bug, Clocks, Descriptor, Disk, Files, Host, Machine, ProcessFacts, Sabotage, Socket,
+    Written,
+};
+
+use super::sockets::SimSocket;
+use super::{CoreId, Due, Kernel, MS, number};
+
+/// The name that stands for all nodes that run.
+pub(crate) const CLUSTER_NAME: &str = "cache";
+
+/// The time that passes when a node reads its clock of durations. Otherwise an endless script would never yield.
+const READ_US: u64 = 50;
+const MEMORY_BYTES: u64 = 256 << 20;
+
+pub(crate) struct SimHost {
+    kernel: Kernel,
+    machine: usize,
+    first_core: CoreId,
+    boot_ms: u64,
+    bug: Option<Bug>,
+}
+
+impl SimHost {
+    pub(crate) fn new(
+        kernel: &Kernel,
+        machine: usize,
+        first_core: CoreId,
+        bug: Option<Bug>,
+    ) -> Self {
+        let boot_ms = kernel.lock().machines[machine].boot_ms;
+        Self {
+            kernel: kernel.clone(),
+            machine,
+            first_core,
+            boot_ms,
+            bug,
+        }
+    }
+}
+
+impl Host for SimHost {
+    fn random(&self) -> u64 {
+        self.kernel.lock().rng.u64(..)
+    }
+
+    fn in_background(&self, _name: &str, job: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        let mut state = self.kernel.lock();
+        let us = state.jitter(MS);
+        state.after(us, Due::Job(self.first_core, job));
+        Ok(())
+    }
+
+    /// The world asks the cores instead.
+    fn note_stopping(&self) {}
+
+    fn sabotage(&self) -> Sabotage {
+        Sabotage(self.bug)
+    }
+}
+
+impl Clocks for SimHost {
+    fn boot_ms(&self) -> u64 {
+        self.boot_ms + self.kernel.now() / MS
+    }
+
+    fn clock_us(&self) -> u64 {
+        self.boot_ms * MS + self.kernel.spend(READ_US)
+    }
+
+    fn unix_time(&self) -> Duration {
+        let start_ms = self.kernel.lock().machines[self.machine].unix_ms;
+        Duration::from_millis(start_ms.unsigned_abs()) + Duration::from_micros(self.kernel.now())
+    }
+
+    fn unix_offset_ms(&self) -> i64 {
+        self.kernel.lock().machines[self.machine].unix_ms - self.boot_ms.cast_signed()
+    }
+
+    fn cpu_time(&self) -> Duration {
+        Duration::from_micros(self.kernel.now())
+    }
+
+    /// Grows in every other period of two seconds, so that clients move to more cores and back.
+    fn busy_time(&self) -> Duration {
+        let (now, period_us) = (self.kernel.now(), 2_000 * MS);
+        Duration::from_micros(
+            now / (2 * period_us) * period_us + (now % (2 * period_us)).min(period_us),
+        )
+    }
+}
+
+impl Files for SimHost {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let files = &self.kernel.lock().machines[self.machine].files;
+        files
+            .get(path)
+            .cloned()
+            .ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let files = &mut self.kernel.lock().machines[self.machine].files;
+        files.insert(path.to_owned(), content.to_vec());
+        Ok(())
+    }
+
+    /// Only certificates are watched, and there are none.
+    fn modified(&self, _path: &Path) -> Option<Duration> {
+        None
+    }
+
+    fn access_advice(&self, _path: &Path, _error: &io::Error) -> String {
+        String::new()
+    }
+}
+
+impl Addresses for SimHost {
+    fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
+        if name != CLUSTER_NAME {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let state = self.kernel.lock();
+        let running = state.machines.iter().filter(|one| one.first_core.is_some());
+        Ok(running.map(|one| SocketAddr::new(one.ip, 0)).collect())
+    }
+
+    fn is_own_address(&self, ip: IpAddr) -> bool {
+        self.kernel.lock().machines[self.machine].ip == ip
+    }
+
+    fn source_address(&self, _bound: IpAddr, _target: SocketAddr) -> Option<IpAddr> {
+        Some(self.kernel.lock().machines[self.machine].ip)
+    }
+
+    fn socket_for(&self, address: SocketAddr) -> Option<Box<dyn Socket>> {
+        let stream = self.kernel.lock().open(self.machine, address);
+        Some(Box::new(SimSocket(self.kernel.clone(), stream)))
+    }
+}
+
+impl Machine for SimHost {
+    fn memory_bytes(&self) -> u64 {
+        MEMORY_BYTES
+    }
+
+    fn is_address_space_scarce(&self) -> bool {
+        false
+    }
+
+    fn idle_ms(&self, _cpus: &[usize]) -> Option<u64> {
+        None
+    }
+
+    fn reserve_sockets(&self, wanted: usize, _cores: u16, _is_clustered: bool) -> usize {
+        wanted
+    }
+
+    fn process_facts(&self) -> ProcessFacts {
+        ProcessFacts::default()
+    }
+}
+
+/// The node directory of this machine.
+pub(crate) struct SimDisk(pub(crate) Kernel, pub(crate) usize);
+
+impl Disk for SimDisk {
+    fn event(&self) -> Descriptor {
+        number(self.1)
+    }
+
+    fn persist(&self, ticket: u64, state: Vec<u8>) {
+        self.0.lock().persist(self.1, ticket, state);
+    }
+
+    fn remember(&self, members: String) {
+        self.0.lock().machines[self.1].members = members;
+    }
+
+    fn take_done(&self) -> Written {
+        let ticket = self.0.lock().machines[self.1].written.take();
+        Written {
+            ticket,
+            error: None,
+        }
+    }
+}

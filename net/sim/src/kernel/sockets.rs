@@ -1,0 +1,102 @@
+//! The sockets that a node holds.
+
+use std::io::IoSliceMut;
+use std::net::SocketAddr;
+
+use fulmar_node::admin::ClientAddress;
+use fulmar_node::host::{DatagramSocket, Descriptor, ListeningSocket, Socket};
+
+use super::tcp::Listening;
+use super::{Kernel, StreamId, number};
+
+pub(super) struct SimSocket(pub(super) Kernel, pub(super) StreamId);
+
+impl Socket for SimSocket {
+    fn descriptor(&self) -> Descriptor {
+        number(self.1.0)
+    }
+
+    fn address(&self) -> ClientAddress {
+        let stream = &self.0.lock().streams[self.1.0];
+        ClientAddress::Tcp {
+            remote: stream.remote,
+            local: stream.local,
+        }
+    }
+
+    fn remote_address(&self) -> Option<SocketAddr> {
+        Some(self.0.lock().streams[self.1.0].remote)
+    }
+
+    fn send_now(&self, bytes: &[u8]) {
+        self.0.lock().write(self.1, bytes);
+    }
+
+    fn receive_now(&self, pieces: &mut [IoSliceMut<'_>]) -> usize {
+        let mut bytes = Vec::new();
+        let room = pieces.iter().map(|piece| piece.len()).sum();
+        self.0.lock().read(self.1, room, &mut bytes);
+        std::io::Read::read_vectored(&mut &bytes[..], pieces).expect("a slice can be read")
+    }
+
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        self.0.lock().streams[self.1.0].acknowledged_bytes()
+    }
+
+    fn drop_unsent_at_close(&self) {
+        self.0.lock().streams[self.1.0].drops_unsent = true;
+    }
+
+    fn shut_down(&self) {
+        self.0.lock().shut_down(self.1);
+    }
+}
+
+impl Drop for SimSocket {
+    fn drop(&mut self) {
+        self.0.lock().close(self.1);
+    }
+}
+
+/// A core's listening socket.
+pub(crate) struct SimListener(Kernel, usize);
+
+impl SimListener {
+    pub(crate) fn new(kernel: &Kernel, address: SocketAddr) -> Self {
+        let listeners = &mut kernel.lock().listeners;
+        listeners.push(Listening {
+            address,
+            is_open: true,
+            acceptor: None,
+        });
+        Self(kernel.clone(), listeners.len() - 1)
+    }
+}
+
+impl ListeningSocket for SimListener {
+    fn descriptor(&self) -> Descriptor {
+        number(self.1)
+    }
+
+    /// As where the kernel forbids it: the cores have to move their connections.
+    fn give_to_first(&self, _count: usize) {}
+}
+
+impl Drop for SimListener {
+    fn drop(&mut self) {
+        self.0.lock().listeners[self.1].is_open = false;
+    }
+}
+
+/// The datagram socket of this machine.
+pub(crate) struct SimDatagrams(pub(crate) Kernel, pub(crate) usize);
+
+impl DatagramSocket for SimDatagrams {
+    fn descriptor(&self) -> Descriptor {
+        number(self.1)
+    }
+
+    fn send_to(&self, datagram: &[u8], to: SocketAddr) {
+        self.0.lock().send_datagram(self.1, to, datagram);
+    }
+}

@@ -1,0 +1,245 @@
+//! What goes wrong in a run, and what operators do.
+
+use fastrand::Rng;
+
+use super::{Setup, pick};
+use crate::kernel::CLIENTS;
+
+/// A fault, and its time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fault {
+    pub(crate) at_ms: u64,
+    pub(crate) for_ms: u64,
+    pub(crate) kind: FaultKind,
+}
+
+/// The kinds of faults. Nodes are named by their machines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FaultKind {
+    /// A new node joins.
+    Join {
+        node: usize,
+        cores: u16,
+    },
+    /// SIGTERM, and a new start afterwards unless it leaves for good.
+    Drain {
+        node: usize,
+        returns: bool,
+    },
+    /// The process ends at once, and is started again afterwards.
+    Kill {
+        node: usize,
+        loses_power: bool,
+        changes_address: bool,
+    },
+    /// Its cores don't run, but its kernel does.
+    Stall {
+        node: usize,
+    },
+    /// Nothing passes between the nodes whose bits are set and the others; if `is_one_way`, nothing from them.
+    Partition {
+        nodes: u16,
+        is_one_way: bool,
+    },
+    /// The same for one pair, perhaps only for TCP.
+    Cut {
+        from: usize,
+        to: usize,
+        is_one_way: bool,
+        is_tcp_only: bool,
+        /// What was sent meanwhile arrives afterwards, even if its sender has given up.
+        delivers_late: bool,
+    },
+    /// No node reaches any other.
+    Blackout,
+    /// The connections between two nodes are reset.
+    Reset {
+        one: usize,
+        other: usize,
+    },
+    /// Its packets take longer.
+    Delay {
+        node: usize,
+        ms: u64,
+    },
+    SlowDisk {
+        node: usize,
+        ms: u64,
+    },
+    /// Its wall clock is set, and set back afterwards.
+    ClockJump {
+        node: usize,
+        ms: i64,
+    },
+}
+
+impl Fault {
+    pub(crate) fn end_ms(&self) -> u64 {
+        self.at_ms + self.for_ms
+    }
+}
+
+impl FaultKind {
+    /// Whether it may cost no write and no replica's place.
+    pub(crate) fn is_harmless(self) -> bool {
+        matches!(
+            self,
+            Self::Join { .. } | Self::Drain { .. } | Self::ClockJump { .. }
+        )
+    }
+}
+
+/// The faults of a run: none, an operator's changes, a few faults one after the other, or many at once.
+pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
+    let mut chooser = Chooser {
+        rng,
+        nodes_count: setup.cores.len(),
+        faults: Vec::new(),
+    };
+    match (setup.is_cluster, chooser.rng.u8(..20)) {
+        (_, 0) | (false, 1..10) => {}
+        (false, _) => chooser.add_for_one_node(500),
+        (true, 1..6) => chooser.add_changes(),
+        (true, 6..13) => {
+            let mut at_ms = 1_200;
+            for _ in 0..chooser.rng.u8(1..=2) {
+                chooser.add_any(at_ms);
+                at_ms = chooser.faults.iter().map(Fault::end_ms).max().unwrap_or(0) + 4_000;
+            }
+        }
+        (true, 13..15) => chooser.add_power_cut(),
+        (true, _) => {
+            for _ in 0..chooser.rng.u8(2..=6) {
+                let at_ms = chooser.rng.u64(300..4_000);
+                match chooser.rng.u8(..4) {
+                    0 => chooser.add_change(at_ms, true),
+                    _ => chooser.add_any(at_ms),
+                }
+            }
+        }
+    }
+    chooser.faults.sort_by_key(|fault| fault.at_ms);
+    chooser.faults
+}
+
+struct Chooser<'r> {
+    rng: &'r mut Rng,
+    /// Including those that have joined.
+    nodes_count: usize,
+    faults: Vec<Fault>,
+}
+
+impl Chooser<'_> {
+    fn add(&mut self, at_ms: u64, kind: FaultKind) {
+        let most_ms = pick(self.rng, &[300, 1_500, 2_500, 4_000, 9_000]);
+        let for_ms = self.rng.u64(most_ms / 4..most_ms);
+        self.faults.push(Fault {
+            at_ms,
+            for_ms,
+            kind,
+        });
+    }
+
+    fn node(&mut self) -> usize {
+        self.rng.usize(..self.nodes_count)
+    }
+
+    fn kill(&mut self, node: usize) -> FaultKind {
+        FaultKind::Kill {
+            node,
+            loses_power: self.rng.bool(),
+            changes_address: self.rng.u8(..3) == 0,
+        }
+    }
+
+    /// Joins and drains, a while apart. No more than half of the nodes leave for good.
+    fn add_changes(&mut self) {
+        let (mut at_ms, mut leaving_max) = (self.rng.u64(200..600), self.nodes_count / 2);
+        for _ in 0..self.rng.u8(1..=3) {
+            let returns = leaving_max == 0 || self.rng.bool();
+            leaving_max -= usize::from(!returns);
+            self.add_change(at_ms, returns);
+            at_ms += self.rng.u64(100..2_500);
+        }
+    }
+
+    fn add_change(&mut self, at_ms: u64, returns: bool) {
+        let kind = if self.nodes_count < CLIENTS - 1 && self.rng.bool() {
+            self.nodes_count += 1;
+            FaultKind::Join {
+                node: self.nodes_count - 1,
+                cores: self.rng.u16(1..=3),
+            }
+        } else {
+            FaultKind::Drain {
+                node: self.node(),
+                returns,
+            }
+        };
+        let for_ms = self.rng.u64(1_000..2_000);
+        self.faults.push(Fault {
+            at_ms,
+            for_ms,
+            kind,
+        });
+    }
+
+    fn add_power_cut(&mut self) {
+        for node in 0..self.nodes_count {
+            let kind = self.kill(node);
+            self.add(500, kind);
+        }
+    }
+
+    fn add_for_one_node(&mut self, at_ms: u64) {
+        let node = self.node();
+        let kind = match self.rng.u8(..8) {
+            0..4 => self.kill(node),
+            4..7 => FaultKind::Stall { node },
+            _ => FaultKind::ClockJump {
+                node,
+                ms: self.rng.i64(-3_600_000..3_600_000),
+            },
+        };
+        self.add(at_ms, kind);
+    }
+
+    fn add_any(&mut self, at_ms: u64) {
+        let (node, count) = (self.node(), self.nodes_count);
+        if count == 1 {
+            return self.add_for_one_node(at_ms);
+        }
+        let other = (node + self.rng.usize(1..count)) % count;
+        let is_one_way = self.rng.u8(..3) == 0;
+        let kind = match self.rng.u8(..23) {
+            20 => FaultKind::Blackout,
+            21..23 => FaultKind::Stall { node },
+            0..7 => return self.add_for_one_node(at_ms),
+            7..10 => FaultKind::Partition {
+                nodes: 1 << node,
+                is_one_way,
+            },
+            10..12 => FaultKind::Partition {
+                nodes: self.rng.u16(1..(1 << count) - 1),
+                is_one_way,
+            },
+            12..16 => FaultKind::Cut {
+                from: node,
+                to: other,
+                is_one_way,
+                is_tcp_only: self.rng.bool(),
+                delivers_late: self.rng.bool(),
+            },
+            16 => FaultKind::Reset { one: node, other },
+            17..19 => FaultKind::Delay {
+                node,
+                ms: pick(self.rng, &[5, 30, 150]),
+            },
+            _ => FaultKind::SlowDisk {
+                node,
+                ms: pick(self.rng, &[30, 150, 600]),
+            },
+        };
+        self.add(at_ms, kind);
+    }
+}

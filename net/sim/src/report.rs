@@ -1,0 +1,52 @@
+//! What a run tells: its result, and on request its log.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+
+use crate::checkers::Finding;
+use crate::kernel::Kernel;
+
+thread_local! {
+    /// The kernel of this thread's latest run, for the times in the log.
+    static LATEST: RefCell<Option<Kernel>> = const { RefCell::new(None) };
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// The first broken promise.
+    pub finding: Option<Finding>,
+    /// How often each known fault was seen.
+    pub expected: BTreeMap<&'static str, u64>,
+    /// The virtual time that it took.
+    pub simulated_ms: u64,
+    /// The turns of all cores.
+    pub turns_count: u64,
+    /// The replies that clients got.
+    pub replies_count: u64,
+    /// A hash of all bytes that were sent, with their times.
+    pub trace_hash: u64,
+}
+
+pub(crate) fn follow_clock(kernel: &Kernel) {
+    LATEST.set(Some(kernel.clone()));
+}
+
+/// Calls `run`, and prints what nodes and clients log meanwhile, with virtual times. `filter` is as in `FULMAR_LOG`.
+pub fn trace<R>(filter: &str, run: impl FnOnce() -> R) -> R {
+    let time: fn(&mut Writer<'_>) -> fmt::Result = |out| {
+        let us = LATEST.with_borrow(|kernel| kernel.as_ref().map_or(0, Kernel::now));
+        write!(out, "{:3}.{:06}", us / 1_000_000, us % 1_000_000)
+    };
+    let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::new(filter));
+    let log = log
+        .with_timer(time)
+        .with_target(false)
+        .with_level(false)
+        .with_ansi(false);
+    tracing::subscriber::with_default(log.finish(), run)
+}

@@ -1,0 +1,125 @@
+//! Begins and ends the faults of a plan.
+
+use super::World;
+use crate::kernel::{CLIENTS, Due, MS};
+use crate::plan::{Fault, FaultKind};
+
+impl World<'_> {
+    pub(super) fn schedule_faults(&mut self) {
+        let mut state = self.scene.kernel.lock();
+        for (index, fault) in self.plan.faults.iter().enumerate() {
+            state.after(fault.at_ms * MS, Due::Fault(index, true));
+            state.after(fault.end_ms() * MS, Due::Fault(index, false));
+        }
+        self.faults_left = self.plan.faults.len();
+    }
+
+    pub(super) fn change_fault(&mut self, index: usize, begins: bool) {
+        let Fault { kind, for_ms, .. } = self.plan.faults[index];
+        let kernel = self.scene.kernel.clone();
+        if let (FaultKind::Drain { node, .. }, false) = (kind, begins)
+            && self.processes[node]
+                .as_ref()
+                .is_some_and(|one| one.is_draining)
+        {
+            return kernel.lock().after(100 * MS, Due::Fault(index, false));
+        }
+        tracing::warn!("{} {kind:?}", if begins { "begins" } else { "ends" });
+        self.scene
+            .checkers()
+            .timeline
+            .note_fault(kind, begins, kernel.now());
+        self.faults_left -= usize::from(!begins);
+        match (kind, begins) {
+            (FaultKind::Join { node, cores }, true) => {
+                self.cores[node] = cores;
+                self.start(node);
+            }
+            (FaultKind::Drain { node, .. }, true) => self.drain(node),
+            (
+                FaultKind::Drain {
+                    node,
+                    returns: true,
+                }
+                | FaultKind::Kill { node, .. },
+                false,
+            ) => self.start(node),
+            (
+                FaultKind::Kill {
+                    node,
+                    loses_power,
+                    changes_address,
+                },
+                true,
+            ) => {
+                self.kill(node, !loses_power);
+                if changes_address {
+                    kernel.lock().machines[node].change_address();
+                }
+            }
+            (FaultKind::Stall { node }, true) => {
+                if let Some(process) = &mut self.processes[node] {
+                    process.stalled_until = process.stalled_until.max(kernel.now() + for_ms * MS);
+                    self.scene
+                        .checkers()
+                        .timeline
+                        .note_stall(node, kernel.now()..process.stalled_until);
+                }
+            }
+            _ => self.change_machines(kind, begins),
+        }
+    }
+
+    fn change_machines(&self, kind: FaultKind, begins: bool) {
+        let state = &mut *self.scene.kernel.lock();
+        let change = |count: &mut u8| *count = if begins { *count + 1 } else { *count - 1 };
+        let us = |ms: u64| if begins { ms * MS } else { 0 };
+        match kind {
+            FaultKind::Partition { nodes, is_one_way } => {
+                let (inside, outside): (Vec<usize>, _) =
+                    (0..CLIENTS).partition(|node| nodes >> node & 1 == 1);
+                for (&from, &to) in inside
+                    .iter()
+                    .flat_map(|from| outside.iter().map(move |to| (from, to)))
+                {
+                    change(&mut state.cuts[from][to]);
+                    if !is_one_way {
+                        change(&mut state.cuts[to][from]);
+                    }
+                }
+            }
+            FaultKind::Cut {
+                from,
+                to,
+                is_one_way,
+                is_tcp_only,
+                delivers_late,
+            } => {
+                if delivers_late {
+                    change(&mut state.queues[from][to]);
+                    change(&mut state.queues[to][from]);
+                }
+                let cuts = if is_tcp_only {
+                    &mut state.tcp_cuts
+                } else {
+                    &mut state.cuts
+                };
+                change(&mut cuts[from][to]);
+                if !is_one_way {
+                    change(&mut cuts[to][from]);
+                }
+            }
+            FaultKind::Blackout => state.cuts[..CLIENTS]
+                .iter_mut()
+                .flat_map(|row| &mut row[..CLIENTS])
+                .for_each(change),
+            FaultKind::Reset { one, other } => state.reset_between(one, other),
+            FaultKind::Delay { node, ms } => state.machines[node].delay_us = us(ms),
+            FaultKind::SlowDisk { node, ms } => state.machines[node].disk_delay_us = us(ms),
+            FaultKind::ClockJump { node, ms } => {
+                state.machines[node].unix_ms += if begins { ms } else { -ms }
+            }
+            _ => {}
+        }
+    }
+}
