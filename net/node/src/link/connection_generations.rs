@@ -2,7 +2,8 @@
 //!
 //! When a core connects again, it resends the commands that had no reply on the earlier connection, or tells
 //! its clients that their outcome is unknown. A broken link may deliver such commands late, after newer ones,
-//! so they are not executed any more.
+//! so they are not executed any more. Published messages are dropped as soon as a newer connection has brought one, since
+//! they would come out of order.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,14 +16,23 @@ use crate::process::locks::lock;
 /// The number of connections that each core of other nodes has made, for cores that have one now.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionGenerations {
-    counts: Mutex<BTreeMap<(NodeId, u16), Arc<AtomicU64>>>,
+    counts: Mutex<BTreeMap<(NodeId, u16), Arc<Counts>>>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    connections: AtomicU64,
+    /// The number of the oldest connection that is valid.
+    oldest_valid: AtomicU64,
+    /// The number of the newest one that has brought a published message.
+    newest_publishing: AtomicU64,
 }
 
 /// A connection from such a core.
 #[derive(Debug)]
 pub(crate) struct ConnectionGeneration {
     number: u64,
-    latest: Arc<AtomicU64>,
+    counts: Arc<Counts>,
 }
 
 impl ConnectionGenerations {
@@ -35,16 +45,26 @@ impl ConnectionGenerations {
     ) -> ConnectionGeneration {
         let mut counts = lock(&self.counts);
         counts.retain(|_, count| Arc::strong_count(count) > 1);
-        let latest = Arc::clone(counts.entry((node, core)).or_default());
-        let step = u64::from(!keeps_earlier);
-        let number = latest.fetch_add(step, Ordering::AcqRel) + step;
-        ConnectionGeneration { number, latest }
+        let counts = Arc::clone(counts.entry((node, core)).or_default());
+        let number = counts.connections.fetch_add(1, Ordering::AcqRel) + 1;
+        if !keeps_earlier {
+            counts.oldest_valid.store(number, Ordering::Release);
+        }
+        ConnectionGeneration { number, counts }
     }
 }
 
 impl ConnectionGeneration {
     pub(crate) fn is_current(&self) -> bool {
-        self.latest.load(Ordering::Acquire) == self.number
+        self.number >= self.counts.oldest_valid.load(Ordering::Acquire)
+    }
+
+    /// A published message has come on this connection. False if it must be dropped.
+    pub(crate) fn accept_published(&self) -> bool {
+        self.counts
+            .newest_publishing
+            .fetch_max(self.number, Ordering::AcqRel)
+            <= self.number
     }
 }
 
@@ -53,6 +73,14 @@ mod tests {
     use fulmar_cluster::NodeId;
 
     use super::ConnectionGenerations;
+
+    #[test]
+    fn a_message_is_dropped_once_a_newer_connection_has_brought_one() {
+        let latest = ConnectionGenerations::default();
+        let [detour, direct] = [false, true].map(|keeps| latest.connected(NodeId(1), 0, keeps));
+        assert!(detour.accept_published() && direct.accept_published());
+        assert!(detour.is_current() && !detour.accept_published());
+    }
 
     #[test]
     fn a_connection_is_the_newest_until_its_core_makes_another() {

@@ -292,7 +292,9 @@ impl InboundNodeSession {
             return self.leave(Goodbye::Protocol, context);
         };
         let process = context.dispatcher.process();
-        process.pubsub.publish_here(&process.pushes, &message);
+        if (self.generation.as_ref()).is_some_and(ConnectionGeneration::accept_published) {
+            process.pubsub.publish_here(&process.pushes, &message);
+        }
         None
     }
 
