@@ -219,7 +219,10 @@ impl Connection {
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> Progress {
-        if let Some(nodes) = dispatcher.nodes_mut().filter(|_| self.input.is_empty()) {
+        if let Some(nodes) = dispatcher
+            .nodes_mut()
+            .filter(|_| self.input.is_empty() && !self.session.has_pending())
+        {
             nodes.note_fresh_input(self.id);
         }
         let waits = self.is_full() || self.output.is_between_epochs(dispatcher.epoch());

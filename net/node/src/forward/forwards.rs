@@ -13,9 +13,6 @@
 //! The waiting commands of one connection are tried again in their order, and its next commands wait behind
 //! them. Otherwise a later command on the same key could be executed first.
 //!
-//! When a command has waited its full time, those that its client had already sent behind it fail at once if they need
-//! the same node or a silent one. Otherwise the waits of a pipeline would add up.
-//!
 //! A command that may have been executed is repeated only if that makes no difference. If it does, the client
 //! is told that the outcome is unknown.
 
@@ -196,8 +193,8 @@ pub(crate) struct Forwards {
     delayed: Vec<Destination>,
     /// Commands on a detour that a direct link has replaced, and their clients.
     on_old_detours: Vec<(RequestId, ConnectionId)>,
-    /// Clients whose commands have just waited their full time, and for which node.
-    timed_out: BTreeSet<(ConnectionId, NodeId)>,
+    /// The client, node and deadline of each command that has failed since the last call.
+    failed: Vec<(ConnectionId, NodeId, Time)>,
     /// Bytes of incomplete replies, and their limit.
     replies_bytes: usize,
     replies_bytes_max: usize,
@@ -259,10 +256,6 @@ impl Forward {
         self.hops
     }
 
-    fn route(&self) -> (ConnectionId, NodeId) {
-        (self.destination.connection, self.node)
-    }
-
     /// Whether its reply may be reused, if the owner allows it.
     pub(crate) fn is_keepable(&self) -> bool {
         self.id == CommandId::Get && !self.may_read_replica
@@ -300,7 +293,7 @@ impl Forwards {
             filled: Vec::new(),
             delayed: Vec::new(),
             on_old_detours: Vec::new(),
-            timed_out: BTreeSet::new(),
+            failed: Vec::new(),
             replies_bytes: 0,
             replies_bytes_max,
             args_bytes: 0,
@@ -486,7 +479,6 @@ impl Forwards {
         match status.status {
             // The command has waited at the owner, and later ones may have been executed since.
             ForwardStatus::TryAgain if waited_ms + RETRY_MS_MAX >= DEFERRED_MS_MAX => {
-                self.timed_out.insert(forward.route());
                 return self.fail(&forward, Failure::NotExecuted);
             }
             // The owner has no quorum. If the write were sent again, it would come after the client's next commands.
@@ -669,14 +661,16 @@ impl Forwards {
 
     /// Gives up the commands whose deadline is over.
     pub(crate) fn expire(&mut self, now: Time) {
-        self.timed_out.clear();
         self.give_up(true, now, |forward| {
             forward.answer_by.is_some_and(|at| at <= now)
         });
         for index in 0..self.places.len() {
             let place = &self.places[index];
-            if let Some(forward) = place.forward.as_ref().filter(|one| one.deadline <= now) {
-                self.timed_out.insert(forward.route());
+            if place
+                .forward
+                .as_ref()
+                .is_some_and(|one| one.deadline <= now)
+            {
                 self.fail_at(place.id(index));
             }
         }
@@ -686,10 +680,7 @@ impl Forwards {
             };
             if forward.deadline > now {
                 self.waiting.push_back(forward);
-                continue;
-            }
-            self.timed_out.insert(forward.route());
-            if forward.refused == Some(ForwardStatus::Down) {
+            } else if forward.refused == Some(ForwardStatus::Down) {
                 self.fail(&forward, Failure::Down);
             } else {
                 self.fail(&forward, Failure::NotExecuted);
@@ -697,26 +688,8 @@ impl Forwards {
         }
     }
 
-    /// Whether a new command would wait a second time: it was behind one that has just waited its full time, and needs
-    /// the same node or a silent one.
-    pub(crate) fn would_wait_again(
-        &self,
-        forward: &Forward,
-        is_heard: impl FnOnce() -> bool,
-    ) -> bool {
-        let client = forward.destination.connection;
-        let mut own = self
-            .timed_out
-            .range((client, NodeId(0))..=(client, NodeId(u64::MAX)));
-        own.next().is_some() && (self.timed_out.contains(&forward.route()) || !is_heard())
-    }
-
-    /// A client sends new commands, which get their full time.
-    #[inline]
-    pub(crate) fn forget_timeouts(&mut self, client: ConnectionId) {
-        if !self.timed_out.is_empty() {
-            self.timed_out.retain(|&(other, _)| other != client);
-        }
+    pub(super) fn take_failed(&mut self) -> Vec<(ConnectionId, NodeId, Time)> {
+        std::mem::take(&mut self.failed)
     }
 
     /// The results since the last call.
@@ -730,6 +703,11 @@ impl Forwards {
             failure => failure,
         };
         self.counts.failed += 1;
+        self.failed.push((
+            forward.destination.connection,
+            forward.node,
+            forward.deadline,
+        ));
         self.leave(forward, Reply::Failed(failure));
     }
 }

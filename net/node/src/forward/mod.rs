@@ -3,6 +3,7 @@
 //! ```text
 //! remote_nodes.rs       a core's access to the other nodes
 //! forwards.rs           forwarded commands, their retries and replies; frames.rs: their encoding
+//! patience.rs           how long a client may still wait
 //! gather.rs             commands that several nodes execute in parts; scan.rs: SCAN over all members
 //! transaction_codec.rs  a transaction as one command
 //! hot_copies.rs         other nodes' hot keys, answered here for a moment
@@ -13,6 +14,7 @@ pub(crate) mod frames;
 pub(crate) mod gather;
 mod hot_copies;
 pub(crate) mod lateness;
+mod patience;
 pub(crate) mod remote_nodes;
 pub(crate) mod scan;
 pub(crate) mod transaction_codec;

@@ -15,10 +15,13 @@ use fulmar_protocol::node::{
 use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::{Now, Shard};
 
-use super::forwards::{Destination, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId};
+use super::forwards::{
+    Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
+};
 use super::frames as command;
 use super::frames::Budget;
 use super::hot_copies::{HotCopies, SentRead};
+use super::patience::Patience;
 use crate::host::{Bug, ConnectionId};
 use crate::link::greeting::LocalNode;
 use crate::link::links::{Ended, LinkAction, LinkName, Links, Remote};
@@ -38,6 +41,7 @@ pub(crate) struct RemoteNodes<'n> {
     /// Connections between other nodes that go through this one.
     pub(crate) relays: Relays,
     forwards: Forwards,
+    patience: Patience,
     /// `None` if this node keeps no copies.
     hot_copies: Option<HotCopies>,
     now: Time,
@@ -85,6 +89,7 @@ impl<'n> RemoteNodes<'n> {
             broken_connections: Vec::new(),
             relays: Relays::default(),
             forwards: Forwards::new(bytes_max, bytes_max).with(shared.sabotage),
+            patience: Patience::default(),
             hot_copies: None,
             now: Time(0),
             has_changed: false,
@@ -210,6 +215,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// Serves a connection again after a while, or when the topology has changed.
     pub(crate) fn park(&mut self, connection: ConnectionId) {
+        self.patience.note_parked(connection, self.now);
         if self.parked.is_empty() {
             self.parked_until = self.now.plus_ms(PARKED_MS);
         }
@@ -246,6 +252,7 @@ impl<'n> RemoteNodes<'n> {
     /// To be called once a tick: gives up expired commands. Returns the links that need something.
     pub(crate) fn tick(&mut self) -> Vec<(ConnectionId, LinkAction)> {
         self.forwards.expire(self.now);
+        self.patience.tick(self.now);
         if let Some(copies) = &mut self.hot_copies {
             copies.expire(self.now);
         }
@@ -311,10 +318,13 @@ impl<'n> RemoteNodes<'n> {
 
     /// Sends a command to another node, now or as soon as that can be reached.
     pub(crate) fn forward(&mut self, forward: Forward) {
+        let client = forward.destination.connection;
+        let forward = forward.due_by(self.waits_since(client).plus_ms(FORWARD_MS_MAX));
         self.forwards.enter(&forward);
         let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
-        if self.forwards.would_wait_again(&forward, is_heard)
-            && !self.shared.sabotage.has(Bug::WaitsAddUp)
+        if self
+            .patience
+            .has_given_up(client, forward.node, is_heard, self.now)
         {
             return self.forwards.fail(&forward, Failure::NotExecuted);
         }
@@ -324,10 +334,15 @@ impl<'n> RemoteNodes<'n> {
         }
     }
 
-    /// Input has arrived from a client that had none waiting.
+    /// The time from which the deadline of a client's next command counts.
+    pub(crate) fn waits_since(&self, client: ConnectionId) -> Time {
+        self.patience.start(client, self.now)
+    }
+
+    /// Input has arrived from a client that had no command waiting.
     #[inline]
     pub(crate) fn note_fresh_input(&mut self, client: ConnectionId) {
-        self.forwards.forget_timeouts(client);
+        self.patience.refill(client);
     }
 
     /// Keeps a command that can't be executed here yet. It fails if there is no room.
@@ -537,6 +552,11 @@ impl<'n> RemoteNodes<'n> {
     }
 
     pub(crate) fn take_filled(&mut self) -> Vec<Filled> {
+        for (client, node, deadline) in self.forwards.take_failed() {
+            if !self.shared.sabotage.has(Bug::WaitsAddUp) {
+                self.patience.note_failed(client, node, deadline, self.now);
+            }
+        }
         self.forwards.take_filled()
     }
 

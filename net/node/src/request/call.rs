@@ -1,5 +1,6 @@
 //! A command for the executor, and what it is executed with.
 
+use fulmar_cluster::Time;
 use fulmar_protocol::command::table::{CommandId, CommandSpec};
 use fulmar_protocol::command::{Argv, DataCommand};
 use fulmar_shard::ShardMask;
@@ -23,6 +24,14 @@ pub(crate) struct Context<'c, 'n> {
 }
 
 impl<'n> Context<'_, 'n> {
+    /// The time from which the deadline of the client's present command counts.
+    pub(crate) fn waits_since(&self) -> Time {
+        let now = self.dispatcher.now().cluster_time();
+        self.dispatcher
+            .nodes()
+            .map_or(now, |nodes| nodes.waits_since(self.id))
+    }
+
     /// Gives a suspended script its shards, and the place of its command's reply. `client` limits its rights.
     pub(super) fn detach(
         &mut self,

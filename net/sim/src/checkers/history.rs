@@ -54,7 +54,7 @@ pub(crate) struct Read {
     pub(crate) writes_count: u64,
     /// How old its value may be.
     pub(crate) stale_us: u64,
-    /// A replica may answer it, whose lag has no bound during faults.
+    /// A replica may answer it, whose lag has no bound during faults, or without room.
     pub(crate) is_at_replica: bool,
 }
 
@@ -180,7 +180,7 @@ impl History {
             Range::of(key.as_bytes()),
             read.sender.at.saturating_sub(read.stale_us)..now,
         );
-        if read.is_at_replica && !timeline.was_harmless(span.clone()) {
+        if read.is_at_replica && (timeline.is_memory_full || !timeline.was_harmless(span.clone())) {
             return Ok(());
         }
         let access = Access {

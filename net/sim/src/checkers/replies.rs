@@ -9,8 +9,8 @@ use crate::kernel::MS;
 
 /// The promised 3 s, and some time for a busy machine.
 const REPLY_US_MAX: u64 = 3_200 * MS;
-/// Behind commands that have waited for one thing, a command may wait for another. But two full waits don't add up.
-const PIPELINE_US_MAX: u64 = 5_500 * MS;
+/// Behind commands that have waited in vain, a command gets a short chance with each node, but no second full wait.
+const PIPELINE_US_MAX: u64 = 5_000 * MS;
 
 /// How long a client has waited for a reply.
 #[derive(Clone, Copy)]
@@ -19,7 +19,7 @@ pub(crate) struct Wait {
     pub(crate) sent_at: u64,
     /// Since the reply before it.
     pub(crate) alone_us: u64,
-    /// Including the waits for those before it, since it was sent.
+    /// Including the waits for those before it that failed, since it was sent.
     pub(crate) total_us: u64,
 }
 

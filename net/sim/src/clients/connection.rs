@@ -37,7 +37,7 @@ pub(crate) struct Connection {
 /// A command that was sent.
 struct Unanswered {
     sent_at: u64,
-    /// How long its connection had waited for replies by then.
+    /// How long its connection had waited for errors by then.
     waited_before_us: u64,
     is_exec: bool,
 }
@@ -124,7 +124,7 @@ impl Connection {
             self.poll_reply()
         });
         let reply = reply.await?;
-        self.waited_us += self.scene.kernel.now() - since;
+        self.waited_us += u64::from(reply.is_disturbed()) * (self.scene.kernel.now() - since);
         self.scene.replies_count.update(|count| count + 1);
         self.scene.judge("replies", |checkers, now| {
             replies::check_error(

@@ -231,7 +231,7 @@ impl Chooser<'_> {
                 delivers_late: self.rng.bool(),
             },
             16 => FaultKind::Reset { one: node, other },
-            17..19 => FaultKind::Delay {
+            17..=18 => FaultKind::Delay {
                 node,
                 ms: pick(self.rng, &[5, 30, 150]),
             },

@@ -32,7 +32,7 @@ impl RespSession {
         }
         self.note_writes(CommandId::Exec.spec(), &[], context);
         let now = context.dispatcher.now().cluster_time();
-        let since = *self.exec_since.get_or_insert(now);
+        let since = *self.exec_since.get_or_insert_with(|| context.waits_since());
         if now.ms_since(since) + LAST_TRY_MS > FORWARD_MS_MAX {
             return Some(self.refuse_queue(&CommandError::TryAgain, context));
         }

@@ -166,7 +166,12 @@ impl RespSession {
         context: &mut Context<'_, '_>,
     ) -> Outcome {
         let now = context.dispatcher.now().cluster_time();
-        if now.ms_since(*self.redirection_since.get_or_insert(now)) < FORWARD_MS_MAX {
+        if now.ms_since(
+            *self
+                .redirection_since
+                .get_or_insert_with(|| context.waits_since()),
+        ) < FORWARD_MS_MAX
+        {
             return Outcome::Park;
         }
         self.reject(Some(spec), &CommandError::TryAgain, chains, context)
@@ -322,7 +327,7 @@ impl RespSession {
             return Outcome::Wait;
         }
         let now = context.dispatcher.now().cluster_time();
-        let mut gather = Gather::new(spec.id, now);
+        let mut gather = Gather::new(spec.id, context.waits_since());
         let parts = gather.split(spec, argv.args, view, now);
         // This node's part is first: if it can't be executed now, nothing has been sent to the others.
         let own = parts.iter().find(|part| part.owner == Owner::Own);

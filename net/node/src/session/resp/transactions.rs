@@ -169,7 +169,7 @@ impl RespSession {
             return Some(Outcome::Wait);
         }
         let now = context.dispatcher.now().cluster_time();
-        let since = self.exec_since.unwrap_or(now);
+        let since = self.exec_since.unwrap_or_else(|| context.waits_since());
         let is_late = now.ms_since(since) + LAST_TRY_MS > FORWARD_MS_MAX;
         if is_late || !self.transaction.is_portable() {
             return Some(self.refuse_queue(&CommandError::TryAgain, context));
@@ -205,7 +205,7 @@ impl RespSession {
     /// or queued long values gets an error.
     pub(super) fn follow_queue(&mut self, context: &mut Context<'_, '_>) -> bool {
         let now = context.dispatcher.now().cluster_time();
-        let since = *self.exec_since.get_or_insert(now);
+        let since = *self.exec_since.get_or_insert_with(|| context.waits_since());
         let is_late = now.ms_since(since) >= FORWARD_MS_MAX;
         if is_late || self.client_mode().is_cluster_aware || !self.transaction.is_portable() {
             return false;
@@ -222,9 +222,8 @@ impl RespSession {
 
     /// Executes EXEC again, on the node that has the keys now, because they were moving before.
     pub(super) fn exec_again(&mut self, view: &View, context: &mut Context<'_, '_>) {
-        let now = context.dispatcher.now().cluster_time();
         self.gather = None;
-        self.exec_since.get_or_insert(now);
+        self.exec_since.get_or_insert_with(|| context.waits_since());
         if let Some(owner) = self.owner_of_queue(view) {
             self.queue_owner = Some(owner);
         }
