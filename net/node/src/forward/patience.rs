@@ -71,20 +71,19 @@ impl Patience {
         waited.at = now;
     }
 
-    /// A command for `node` has failed that would have waited until `deadline`.
+    /// A command has failed, perhaps at `node`, that would have waited until `deadline`.
     pub(super) fn note_failed(
         &mut self,
         client: ConnectionId,
-        node: NodeId,
+        node: Option<NodeId>,
         deadline: Time,
         now: Time,
     ) {
         let spent_ms = FORWARD_MS_MAX.saturating_sub(deadline.ms_since(now));
         let waited = self.entry(client, now);
         (waited.ms, waited.at) = (waited.ms(now).max(spent_ms), now);
-        if spent_ms >= DEFERRED_MS_MAX && !waited.given_up.contains(&node) {
-            waited.given_up.push(node);
-        }
+        let is_new = |node: &NodeId| spent_ms >= DEFERRED_MS_MAX && !waited.given_up.contains(node);
+        waited.given_up.extend(node.filter(is_new));
     }
 
     #[inline]
@@ -133,7 +132,7 @@ mod tests {
     #[test]
     fn after_a_full_wait_only_other_nodes_that_are_heard_get_a_last_chance() {
         let (mut patience, now) = (Patience::default(), Time(10_000));
-        patience.note_failed(CLIENT, NodeId(1), now, now);
+        patience.note_failed(CLIENT, Some(NodeId(1)), now, now);
         let gives_up = |patience: &Patience, node, is_heard| {
             patience.has_given_up(CLIENT, NodeId(node), || is_heard, now)
         };

@@ -319,7 +319,7 @@ impl<'n> RemoteNodes<'n> {
     /// Sends a command to another node, now or as soon as that can be reached.
     pub(crate) fn forward(&mut self, forward: Forward) {
         let client = forward.destination.connection;
-        let forward = forward.due_by(self.waits_since(client).plus_ms(FORWARD_MS_MAX));
+        let forward = self.within_budget(forward);
         self.forwards.enter(&forward);
         let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
         if self
@@ -339,6 +339,16 @@ impl<'n> RemoteNodes<'n> {
         self.patience.start(client, self.now)
     }
 
+    fn within_budget(&self, forward: Forward) -> Forward {
+        let since = self.waits_since(forward.destination.connection);
+        forward.due_by(since.plus_ms(FORWARD_MS_MAX))
+    }
+
+    /// Parts of a client's command, which may wait until `deadline`, have come back unexecuted.
+    pub(crate) fn note_returned(&mut self, client: ConnectionId, deadline: Time) {
+        self.patience.note_failed(client, None, deadline, self.now);
+    }
+
     /// Input has arrived from a client that had no command waiting.
     #[inline]
     pub(crate) fn note_fresh_input(&mut self, client: ConnectionId) {
@@ -346,7 +356,8 @@ impl<'n> RemoteNodes<'n> {
     }
 
     /// Keeps a command that can't be executed here yet. It fails if there is no room.
-    pub(crate) fn keep(&mut self, forward: Box<Forward>) {
+    pub(crate) fn keep(&mut self, mut forward: Box<Forward>) {
+        *forward = self.within_budget(*forward);
         let has_room = self.forwards.has_room(1);
         self.forwards.enter(&forward);
         if has_room {
@@ -554,7 +565,8 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn take_filled(&mut self) -> Vec<Filled> {
         for (client, node, deadline) in self.forwards.take_failed() {
             if !self.shared.sabotage.has(Bug::WaitsAddUp) {
-                self.patience.note_failed(client, node, deadline, self.now);
+                self.patience
+                    .note_failed(client, Some(node), deadline, self.now);
             }
         }
         self.forwards.take_filled()

@@ -45,8 +45,9 @@ impl RespSession {
         // This node's part is first: if it can't be executed now, nothing has been sent to the others.
         let (own, others): (Vec<_>, Vec<_>) = parts.into_iter().partition(QueuePart::is_own);
         for part in own {
-            let Some(reply) = execute_part(&part.encoded, version, user.as_ref(), context) else {
-                return Some(Outcome::Busy);
+            let reply = match execute_part(&part.encoded, version, user.as_ref(), context) {
+                Ok(reply) => reply,
+                Err(why) => return Some(why),
             };
             gather.fill(part.part, Reply::Bytes(reply));
         }
@@ -96,8 +97,8 @@ fn send_parts(
     {
         let Owner::Node(node) = owner else {
             match execute_part(&encoded, version, user, context) {
-                Some(reply) => drop(gather.fill(part, Reply::Bytes(reply))),
-                None => gather.put_unexecuted(part, encoded),
+                Ok(reply) => drop(gather.fill(part, Reply::Bytes(reply))),
+                Err(_) => gather.put_unexecuted(part, encoded),
             }
             continue;
         };
@@ -121,13 +122,13 @@ fn send_parts(
     }
 }
 
-/// Executes this node's part, and returns its reply; `None` if it can't be executed now.
+/// Executes this node's part, and returns its reply, or why it can't be executed now.
 fn execute_part(
     encoded: &Pending,
     version: RespVersion,
     user: Option<&Arc<User>>,
     context: &mut Context<'_, '_>,
-) -> Option<Vec<u8>> {
+) -> Result<Vec<u8>, Outcome> {
     let placement = context.dispatcher.placement();
     let mut transaction = Transaction::default();
     let mut is_queued = transaction.begin().is_ok();
@@ -140,9 +141,7 @@ fn execute_part(
         }
     });
     debug_assert!(is_queued, "it was queued before");
-    if take_for_queue(&transaction, context).is_err() {
-        return None;
-    }
+    take_for_queue(&transaction, context)?;
     let mut reply = Vec::new();
     let mut sink = Encoder::new(&mut reply, version);
     let client = user.map(|user| forwarded_client(Arc::clone(user), context.dispatcher));
@@ -153,5 +152,5 @@ fn execute_part(
         context.dispatcher,
         &mut sink,
     );
-    Some(reply)
+    Ok(reply)
 }

@@ -334,8 +334,8 @@ impl RespSession {
         if let Some(own) = own {
             match execute_part(spec, &own.args, context) {
                 Ok(reply) => gather.fill(own.part, Reply::Bytes(reply)),
-                Err(None) => return Outcome::Busy,
-                Err(Some(error)) => return self.reject(Some(spec), &error, chains, context),
+                Err((why, None)) => return why,
+                Err((_, Some(error))) => return self.reject(Some(spec), &error, chains, context),
             };
         }
         send_parts(spec, &gather, &parts, context);
@@ -414,6 +414,9 @@ impl RespSession {
         let (Some(view), Some(gather)) = (nodes.view().cloned(), &mut self.gather) else {
             return false;
         };
+        if gather.unexecuted_count() > 0 {
+            nodes.note_returned(context.id, gather.deadline());
+        }
         let Some(is_time) = gather.wants_again(view.topology().epoch(), now) else {
             return false;
         };
@@ -429,7 +432,7 @@ impl RespSession {
             return true;
         }
         if gather.id() == CommandId::Exec {
-            self.exec_again(&view, context);
+            self.exec_again(&view);
             return true;
         }
         // A part may be split over all members.
@@ -501,12 +504,12 @@ pub(super) fn with_values<'a>(argv: &Argv<'a>, values: &'a [Vec<u8>]) -> Vec<&'a
 /// Executes this node's part of a command, and returns its reply in RESP2.
 ///
 /// # Errors
-/// It can't be executed now; with the error for the client if it should not wait any longer.
+/// Why it can't be executed now, with the error for the client if it should not wait any longer.
 fn execute_part(
     spec: &'static CommandSpec,
     args: &[&[u8]],
     context: &mut Context<'_, '_>,
-) -> Result<Vec<u8>, Option<CommandError>> {
+) -> Result<Vec<u8>, (Outcome, Option<CommandError>)> {
     let argv = Argv { args, staged: &[] };
     let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
         unreachable!("a part of a command that was parsed");
@@ -521,7 +524,7 @@ fn execute_part(
     let (tokens, dispatcher) = (&mut *context.tokens, &mut *context.dispatcher);
     let shards = call.route(dispatcher).shards(tokens.shards_count());
     call.take(&shards, tokens, dispatcher)
-        .map_err(|why| refusal(why, &shards, tokens, dispatcher))?;
+        .map_err(|why| (why, refusal(why, &shards, tokens, dispatcher)))?;
     let mut reply = Vec::new();
     let mut sink = Encoder::new(&mut reply, RespVersion::Resp2);
     call.execute(tokens, dispatcher, &mut sink);

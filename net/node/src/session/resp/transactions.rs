@@ -169,7 +169,7 @@ impl RespSession {
             return Some(Outcome::Wait);
         }
         let now = context.dispatcher.now().cluster_time();
-        let since = self.exec_since.unwrap_or_else(|| context.waits_since());
+        let since = *self.exec_since.get_or_insert_with(|| context.waits_since());
         let is_late = now.ms_since(since) + LAST_TRY_MS > FORWARD_MS_MAX;
         if is_late || !self.transaction.is_portable() {
             return Some(self.refuse_queue(&CommandError::TryAgain, context));
@@ -221,9 +221,8 @@ impl RespSession {
     }
 
     /// Executes EXEC again, on the node that has the keys now, because they were moving before.
-    pub(super) fn exec_again(&mut self, view: &View, context: &mut Context<'_, '_>) {
+    pub(super) fn exec_again(&mut self, view: &View) {
         self.gather = None;
-        self.exec_since.get_or_insert_with(|| context.waits_since());
         if let Some(owner) = self.owner_of_queue(view) {
             self.queue_owner = Some(owner);
         }
