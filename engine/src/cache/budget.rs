@@ -174,7 +174,7 @@ impl Cache {
         let with_table = left / (PAGE_BYTES + PAGE_TABLE_ENTRY_BYTES);
         let beside_table = left.saturating_sub(self.slab.table_bytes()) / PAGE_BYTES;
         self.slab.set_resident_max(with_table.min(beside_table));
-        self.go_on_fitting();
+        self.continue_shrinking();
         self.evacuate(EVACUATED_CHUNKS_MAX);
     }
 
@@ -203,7 +203,7 @@ impl Cache {
     }
 
     /// Starts to empty a page if there are too many and none is being emptied.
-    pub(super) fn go_on_fitting(&mut self) {
+    pub(super) fn continue_shrinking(&mut self) {
         for _ in 0..EVACUATED_CHUNKS_MAX {
             let is_done = !self.slab.is_over() || self.evacuation.is_some();
             if is_done || !self.evacuate_any() {

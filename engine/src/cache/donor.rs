@@ -98,7 +98,7 @@ fn ranked(
     let mut donors = [(Rank::SPARE, ListId::new(ClassId::SEGMENT_LARGE, kind)); CLASSES_COUNT];
     let mut count = 0;
     for class in ClassId::all() {
-        let (list, is_of_kind) = list_to_lose(lists, class, kind);
+        let (list, is_of_kind) = eviction_list(lists, class, kind);
         let rank = match lists.count(list) {
             _ if has_spare(slab, class, free_share) => Rank::SPARE,
             0 => continue,
@@ -148,7 +148,7 @@ fn may_lose(lists: &Lists, class: ClassId, kind: ListKind) -> bool {
 
 /// The list from which a class would evict to give up a page, and whether it is of this kind and long enough
 /// for that.
-fn list_to_lose(lists: &Lists, class: ClassId, kind: ListKind) -> (ListId, bool) {
+fn eviction_list(lists: &Lists, class: ClassId, kind: ListKind) -> (ListId, bool) {
     let of_kind = ListId::new(class, kind);
     let other = ListId::new(class, kind.other());
     let (count, other_count) = (lists.count(of_kind), lists.count(other));

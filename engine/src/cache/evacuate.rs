@@ -113,7 +113,7 @@ impl Cache {
                     if let Some(needy) = needy.filter(|_| self.slab.has_free_page()) {
                         self.slab.assign_page(needy);
                     }
-                    self.go_on_fitting();
+                    self.continue_shrinking();
                     return true;
                 }
             }

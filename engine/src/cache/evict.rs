@@ -55,7 +55,7 @@ impl Cache {
                 // All evicted items were in the sealed page: unseal it and take one of its chunks.
                 self.stop_evacuation();
                 if let Some(handle) = self.slab.allocate(class) {
-                    self.go_on_fitting();
+                    self.continue_shrinking();
                     return Ok(handle);
                 }
                 continue;
@@ -70,7 +70,7 @@ impl Cache {
             if self.can_restore_reserve()
                 && let Some(handle) = self.slab.allocate_reserved(class)
             {
-                self.go_on_fitting();
+                self.continue_shrinking();
                 // Else the item that is written now might be evicted to refill the reserve.
                 if self.slab.is_over() && self.evacuation.is_none() {
                     self.take_loan();

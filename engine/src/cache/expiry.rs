@@ -45,7 +45,7 @@ impl Cache {
         // Pages that were being made resident when the limit fell can be given back only now.
         self.slab.trim();
         if self.slab.is_over() {
-            self.go_on_fitting();
+            self.continue_shrinking();
             if self.evacuation.is_some() && self.evacuate(work_max.min(EVACUATED_CHUNKS_MAX)) {
                 return true;
             }

@@ -4,7 +4,7 @@
 //! not use goes to those that fill up, unless its own items are younger than theirs, since then it needs the
 //! memory soon. Once all memory is used, it goes from the shard whose oldest items are the oldest to the
 //! shard whose oldest items are the youngest, until their ages are about the same. Before all that, loans are
-//! repaid: a shard borrows memory for a value that is longer than all that the shard has.
+//! repaid: a shard takes a loan for a value that is longer than all that the shard has.
 
 use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;

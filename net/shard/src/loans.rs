@@ -1,4 +1,4 @@
-//! Memory that shards borrow beyond their limits, because a value can be longer than all that its shard has.
+//! Memory that is lent to shards beyond their limits, because a value can be longer than all that its shard has.
 //! They repay it when the balancer has made room in other shards.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -13,7 +13,7 @@ pub struct Loans {
 /// One shard's part in the loans.
 #[derive(Debug, Default)]
 struct Account {
-    /// The most that all shards together may owe for it to borrow more.
+    /// The most that all shards together may owe for it to get a further loan.
     bytes_max: AtomicUsize,
     /// The other shards can't free any memory for it.
     is_exhausted: AtomicBool,
@@ -38,7 +38,7 @@ impl Loans {
         self.accounts.len()
     }
 
-    /// Lets the shard at this index borrow only while all together owe at most `bytes_max`.
+    /// Lets the shard at this index take a loan only while all together owe at most `bytes_max`.
     pub(crate) fn set_credit(&self, place: usize, bytes_max: usize, is_exhausted: bool) {
         let account = &self.accounts[place];
         account.bytes_max.store(bytes_max, Relaxed);

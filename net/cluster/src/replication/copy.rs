@@ -208,7 +208,7 @@ impl RangeCopy {
     }
 
     /// Drops some more of what it holds; true if there is more.
-    pub(super) fn go_on_emptying(&mut self, store: &mut dyn Store) -> bool {
+    pub(super) fn continue_emptying(&mut self, store: &mut dyn Store) -> bool {
         let State::Emptying { cursor } = &mut self.state else {
             return false;
         };

@@ -244,7 +244,7 @@ impl Replication {
         let Some(copy) = self.copies.first_emptying() else {
             return false;
         };
-        if !copy.go_on_emptying(store)
+        if !copy.continue_emptying(store)
             && let Some(from) = copy.source()
         {
             let range = copy.range;

@@ -94,7 +94,7 @@ impl Replication {
                     {
                         self.counts.writes_behind += copy.announced.0.saturating_sub(copy.seq.0);
                         // The rest of a copy that was given up must not come back.
-                        while copy.go_on_emptying(store) {}
+                        while copy.continue_emptying(store) {}
                         self.primary_terms_count += 1;
                         copy.become_primary(primary_term(self.primary_terms_count), log_head);
                     }

@@ -159,7 +159,7 @@ impl Node for InfoView<'_, '_> {
         client.subscriptions = Subscriptions::default();
     }
 
-    fn note_monitor(&mut self, client: &ClientState) {
+    fn set_monitor(&mut self, client: &ClientState) {
         let process = self.dispatcher.process();
         let Some(registration) = process.clients.get(client.id) else {
             return;

@@ -147,7 +147,7 @@ fn answer(
             node.end_subscriptions(client);
             let tracked = client.tracking.is_on;
             client.reset();
-            node.note_monitor(client);
+            node.set_monitor(client);
             if tracked {
                 node.track(client);
             }
@@ -183,7 +183,7 @@ fn answer(
         }
         ConnectionCommand::Monitor => {
             client.is_monitor = true;
-            node.note_monitor(client);
+            node.set_monitor(client);
             reply.ok();
         }
         ConnectionCommand::PubSub(ref command) => node.answer_pubsub(command, client, reply)?,
@@ -296,7 +296,7 @@ fn answer_client(
             reply.ok();
         }
         ClientCommand::Caching { mode } => {
-            tracking::choose(mode, client)?;
+            tracking::set_caching(mode, client)?;
             reply.ok();
         }
         ClientCommand::GetRedir => reply.integer(client.tracking.target()),

@@ -101,7 +101,7 @@ pub trait Node {
     }
 
     /// Starts or stops to send a client the commands of others, as its `is_monitor` says.
-    fn note_monitor(&mut self, client: &ClientState) {
+    fn set_monitor(&mut self, client: &ClientState) {
         let _ = client;
     }
 

@@ -179,7 +179,7 @@ fn check_prefixes(current: &BTreeSet<Box<[u8]>>, new: &[&[u8]]) -> Result<(), Co
 }
 
 /// CLIENT CACHING.
-pub(super) fn choose(mode: &[u8], client: &mut ClientState) -> Result<(), CommandError> {
+pub(super) fn set_caching(mode: &[u8], client: &mut ClientState) -> Result<(), CommandError> {
     let tracking = &mut client.tracking;
     if !tracking.is_on {
         return refuse(

@@ -20,9 +20,9 @@ const DECIDING_BYTES: usize = 6;
 
 /// The layer between a connection's socket and its session.
 pub(crate) enum Encryption {
-    /// Plain text.
+    /// Plaintext.
     None,
-    /// The port accepts both TLS and plain text; the first bytes decide.
+    /// The port accepts both TLS and plaintext; the first bytes decide.
     Undecided,
     Tls {
         stream: Box<TlsStream>,
@@ -100,9 +100,9 @@ impl Connection {
             return Progress::Again;
         }
         *is_postponed = false;
-        let mut plain = pool.take();
+        let mut plaintext = pool.take();
         let was_open = stream.is_open();
-        let taken = stream.receive(received, &mut plain);
+        let taken = stream.receive(received, &mut plaintext);
         self.has_remote_closed |= stream.has_remote_closed();
         if let Err(error) = taken {
             let reason = match error {
@@ -117,11 +117,11 @@ impl Connection {
         if !was_open {
             self.identify(dispatcher);
         }
-        let progress = match plain.is_empty() && !self.has_remote_closed {
+        let progress = match plaintext.is_empty() && !self.has_remote_closed {
             true => Progress::Idle,
-            false => self.receive_plain(&plain, dispatcher, pool),
+            false => self.receive_plaintext(&plaintext, dispatcher, pool),
         };
-        pool.give(plain);
+        pool.give(plaintext);
         self.account(dispatcher);
         progress
     }
@@ -151,7 +151,7 @@ impl Connection {
                 return Progress::Idle;
             };
             self.encryption = Encryption::tls(stream, dispatcher.now().time);
-            self.session.note_encrypted();
+            self.session.set_encrypted();
             return self.receive_encrypted(&begun, dispatcher, pool);
         }
         if tls.is_some_and(|tls| tls.is_required(is_node)) {
@@ -234,13 +234,13 @@ impl Connection {
         };
         if stream.is_open() {
             let mut replies = self.output.take_ready();
-            let sent = match replies.is_plain() {
+            let sent = match !replies.has_leases() {
                 true if replies.is_empty() => Ok(()),
                 true => stream.send(&replies.bytes),
                 false => {
-                    let plain = replies.to_bytes();
+                    let plaintext = replies.to_bytes();
                     dispatcher.cleanups.release(replies.take_leases());
-                    stream.send(&plain)
+                    stream.send(&plaintext)
                 }
             };
             pool.give(replies.bytes);

@@ -142,9 +142,9 @@ impl Connection {
     ) -> Self {
         let mut session = Session::new(service, &*socket, dispatcher);
         if matches!(encryption, Encryption::Tls { .. }) {
-            session.note_encrypted();
+            session.set_encrypted();
         }
-        session.note_place(id, dispatcher);
+        session.set_place(id, dispatcher);
         Self {
             id,
             service,
@@ -206,14 +206,14 @@ impl Connection {
         pool: &mut Pool,
     ) -> Progress {
         match self.encryption.is_none() {
-            true => self.receive_plain(received, dispatcher, pool),
+            true => self.receive_plaintext(received, dispatcher, pool),
             false => self.receive_encrypted(received, dispatcher, pool),
         }
     }
 
     /// Parses bytes in place, unless older ones are waiting.
     #[inline]
-    fn receive_plain(
+    fn receive_plaintext(
         &mut self,
         received: &[u8],
         dispatcher: &mut Dispatcher<'_>,
@@ -366,7 +366,7 @@ impl Connection {
     /// Continues on another core, with this id.
     pub(crate) fn join_core(&mut self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
         self.id = id;
-        self.session.note_place(id, dispatcher);
+        self.session.set_place(id, dispatcher);
         self.account(dispatcher);
     }
 
@@ -598,10 +598,10 @@ impl Connection {
     }
 
     /// Records the time that a long script took.
-    pub(crate) fn note_time(&self, origin: &Origin, us: u64, dispatcher: &Dispatcher<'_>) {
+    pub(crate) fn record_time(&self, origin: &Origin, us: u64, dispatcher: &Dispatcher<'_>) {
         if let Session::Resp(session) = &self.session {
             origin.args.with_argv(|argv| {
-                session.note_time(origin.id, || argv.args.to_vec(), us, dispatcher);
+                session.record_time(origin.id, || argv.args.to_vec(), us, dispatcher);
             });
         }
     }
@@ -653,8 +653,8 @@ impl Connection {
     }
 
     /// Notes that the client has read something.
-    pub(crate) fn note_active(&self, now: Now) {
-        self.session.note_active(now);
+    pub(crate) fn mark_active(&self, now: Now) {
+        self.session.mark_active(now);
     }
 
     /// The time at which it must be served without an event; `None` unless it waits for acknowledgements.
@@ -732,7 +732,7 @@ impl Connection {
             + self.session.buffered_bytes();
         if heap_bytes != self.accounted_bytes {
             self.session
-                .note_buffered(self.input.len(), self.output.capacity_bytes());
+                .set_buffered_bytes(self.input.len(), self.output.capacity_bytes());
             dispatcher.memory.account(self.accounted_bytes, heap_bytes);
             self.accounted_bytes = heap_bytes;
         }

@@ -164,7 +164,7 @@ impl Output {
     }
 
     /// The command of a pending reply is waiting to be tried again, or is a long script.
-    pub(crate) fn note_delayed(&mut self, id: ReplyId) {
+    pub(crate) fn mark_delayed(&mut self, id: ReplyId) {
         if !self.delayed.contains(&id) {
             self.delayed.push(id);
         }

@@ -43,10 +43,10 @@ impl Replies {
         self.bytes.len() + self.values_bytes
     }
 
-    /// Whether there are no values.
+    /// Whether there are values between the bytes.
     #[inline]
-    pub fn is_plain(&self) -> bool {
-        self.values.is_empty()
+    pub fn has_leases(&self) -> bool {
+        !self.values.is_empty()
     }
 
     /// An encoder for RESP replies.
@@ -363,7 +363,7 @@ pub(crate) mod tests {
         }
         let order = [&expected[1][..], &expected[2], &expected[0]].concat();
         assert!(all_bytes(&to, 0) == order);
-        assert!(from.is_plain());
+        assert!(!from.has_leases());
         assert_eq!(from.len(), from.bytes.len());
         values.release(to.take_leases());
     }

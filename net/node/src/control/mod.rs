@@ -397,7 +397,7 @@ impl<'n> Control<'n> {
                 CoordinatorEvent::Install(topology) => {
                     // The others learn of the epoch before all shards have applied it.
                     if let Some((_, view)) = &self.published {
-                        view.note_superseded();
+                        view.mark_superseded();
                     }
                     self.begin(Work::Install {
                         topology,

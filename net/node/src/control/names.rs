@@ -105,7 +105,7 @@ impl Names {
         if is_old && has_room && !name.is_looked_up {
             name.asked_at = Some(now);
             let (names, text, host) = (Arc::clone(&self.all), host.clone(), Arc::clone(&self.host));
-            let job = Box::new(move || note_lookup(&text, host.resolve(&text), &names));
+            let job = Box::new(move || store_lookup(&text, host.resolve(&text), &names));
             name.is_looked_up = self.host.in_background("lookup", job).is_ok();
         }
         let mut addresses = name.addresses.clone();
@@ -122,7 +122,7 @@ impl Names {
     }
 }
 
-fn note_lookup(
+fn store_lookup(
     host: &str,
     found: io::Result<Vec<SocketAddr>>,
     names: &Mutex<BTreeMap<String, Name>>,

@@ -87,7 +87,7 @@ impl Admin {
         self.is_synced.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_synced(&self) {
+    pub(crate) fn mark_synced(&self) {
         self.is_synced.store(true, Ordering::Relaxed);
     }
 }

@@ -112,12 +112,12 @@ impl Control<'_> {
             let is_decided = serving_state == ServingState::Decided;
             if !self.shared.admin.is_synced() && is_decided && is_synced(&view) {
                 tracing::info!("all copies are complete");
-                self.shared.admin.note_synced();
+                self.shared.admin.mark_synced();
             }
             let view = Arc::new(View::new(view, before.as_deref()));
-            view.note_informed(|member| self.coordinator.has_shown(member, view.topology()));
+            view.mark_informed(|member| self.coordinator.has_shown(member, view.topology()));
             if self.tasks.iter().any(Task::is_install) {
-                view.note_superseded();
+                view.mark_superseded();
             }
             self.published = Some((now, Arc::clone(&view)));
             self.shared.views.publish(view);
@@ -134,7 +134,7 @@ impl Control<'_> {
             if now.ms_since(*at) > inform_ms {
                 view.note_late();
             }
-            view.note_informed(|member| self.coordinator.has_shown(member, view.topology()));
+            view.mark_informed(|member| self.coordinator.has_shown(member, view.topology()));
         }
     }
 

@@ -98,7 +98,7 @@ impl Control<'_> {
                 given_up,
                 writes_behind,
             } => {
-                self.note_losses(&topology, given_up, writes_behind);
+                self.count_losses(&topology, given_up, writes_behind);
                 self.shared.set_cluster(topology.cluster());
                 self.discovery.membership.learn_cluster(topology.cluster());
                 self.paused = None;
@@ -112,7 +112,7 @@ impl Control<'_> {
                     );
                 }
                 if let Some(before) = &self.installed {
-                    self.note_members(before, &topology);
+                    self.log_member_changes(before, &topology);
                 }
                 self.has_learners = topology
                     .ranges()
@@ -134,7 +134,7 @@ impl Control<'_> {
     }
 
     /// Logs and counts what a failover has lost, and counts what a drain has.
-    fn note_losses(&mut self, topology: &Topology, given_up: Unsaved, writes_behind: u64) {
+    fn count_losses(&mut self, topology: &Topology, given_up: Unsaved, writes_behind: u64) {
         let status = &mut self.admin_status;
         status.writes_behind += writes_behind;
         if self.leaving_since.is_some() {
@@ -168,7 +168,7 @@ impl Control<'_> {
     }
 
     /// Logs which members have joined and left, and why.
-    fn note_members(&self, before: &Topology, topology: &Topology) {
+    fn log_member_changes(&self, before: &Topology, topology: &Topology) {
         let name = |id| self.discovery.describe(id);
         if topology.format_level() > before.format_level() {
             let level = topology.format_level();

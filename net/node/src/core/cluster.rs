@@ -97,7 +97,7 @@ impl<B: Backend> Core<'_, B> {
             if let Target::Reply(reply_id) = destination.target
                 && let Some(connection) = self.connections.get_mut(destination.connection)
             {
-                connection.output.note_delayed(reply_id);
+                connection.output.mark_delayed(reply_id);
             }
         }
         // Returned commands of one connection are executed in their order.

@@ -39,9 +39,11 @@ impl<B: Backend> Core<'_, B> {
     }
 
     /// Reports that the last client is gone. Until all cores have done so, others may need this core's shard.
-    pub(super) fn note_drained(&mut self) {
+    pub(super) fn report_drained(&mut self) {
         let is_empty = self.connections.count() == 0 && self.draining_ticks.is_some();
-        if is_empty && !std::mem::replace(&mut self.is_drained, true) && self.process.note_drained()
+        if is_empty
+            && !std::mem::replace(&mut self.is_drained, true)
+            && self.process.report_drained()
         {
             let cores = 0..u32::try_from(self.process.cores.len()).expect("at most 1,024 cores");
             self.doorbells.extend(cores);

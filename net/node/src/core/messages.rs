@@ -59,7 +59,7 @@ impl<B: Backend> Core<'_, B> {
                 Answer::Reply(reply, values) => (reply, values),
                 Answer::NotExecuted(args, access) => {
                     if let Some(connection) = self.connections.get_mut(id) {
-                        connection.output.note_delayed(request.reply_id);
+                        connection.output.mark_delayed(request.reply_id);
                         let redirection = connection.redirection();
                         try_again(request, args, access, redirection, &mut self.dispatcher);
                     }

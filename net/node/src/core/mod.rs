@@ -278,7 +278,7 @@ impl<'n, B: Backend> Core<'n, B> {
         self.pool.shrink();
         self.drive_cluster();
         self.dispatcher.flush(&mut self.doorbells);
-        self.note_drained();
+        self.report_drained();
         self.deliver_pushes();
         self.ring_doorbells();
         self.send_all();
@@ -468,7 +468,7 @@ impl<'n, B: Backend> Core<'n, B> {
             return;
         };
         if let Some(connection) = self.connections.get_mut(origin.connection) {
-            connection.note_time(&origin, us, &self.dispatcher);
+            connection.record_time(&origin, us, &self.dispatcher);
             let unwanted = connection.fill_from_shards(origin.reply_id, reply);
             self.dispatcher.cleanups.release(unwanted);
             let progress = connection.resume_after_reply();
@@ -526,11 +526,11 @@ impl<'n, B: Backend> Core<'n, B> {
             return;
         }
         if let Some(offset) = connection.sent_part(sent) {
-            connection.note_active(self.dispatcher.now());
+            connection.mark_active(self.dispatcher.now());
             self.network.send_rest(connection.fd(), id, replies, offset);
             return;
         }
-        if !replies.is_plain() {
+        if replies.has_leases() {
             self.dispatcher.cleanups.release(replies.take_leases());
         }
         self.pool.give(replies.bytes);

@@ -9,7 +9,7 @@
 //! more than L before. Clients of this core never read a value older than what they have written: the copy is
 //! dropped when the write comes by, and so is the reply to any read that was sent before it.
 //!
-//! In the last quarter of a lease a single read goes to the owner to renew the copy, so that not all reads go
+//! In the last quarter of that time a single read goes to the owner to renew the copy, so that not all reads go
 //! there when it ends. This read reports how many reads the copy has answered. The client that sent it is not
 //! answered from the old copy any more, since the owner's reply to it may be newer.
 
@@ -60,8 +60,8 @@ pub(crate) struct HotCopies {
     copies: HashMap<Box<[u8]>, HotCopy, KeyHasher>,
     bytes: usize,
     bytes_max: usize,
-    /// The longest accepted lease.
-    lease_ms_max: u16,
+    /// The highest maximum age that is accepted.
+    age_ms_max: u16,
     /// By hash of the key: the time of the last write through this core.
     written: Box<[Time]>,
     all_written: Time,
@@ -76,19 +76,14 @@ pub(crate) struct SentRead {
 }
 
 impl HotCopies {
-    /// For a core with this much memory, and leases of at most `lease_ms_max`. Writes before `now` are
+    /// For a core with this much memory, and maximum ages of at most `age_ms_max`. Writes before `now` are
     /// unknown, so replies to reads that were sent before are not kept.
-    pub(crate) fn new(
-        lease_ms_max: u16,
-        memory_bytes: usize,
-        hasher: KeyHasher,
-        now: Time,
-    ) -> Self {
+    pub(crate) fn new(age_ms_max: u16, memory_bytes: usize, hasher: KeyHasher, now: Time) -> Self {
         Self {
             copies: HashMap::with_hasher(hasher),
             bytes: 0,
             bytes_max: BYTES_MAX.min(memory_bytes / MEMORY_SHARE),
-            lease_ms_max,
+            age_ms_max,
             written: vec![Time(0); WRITES_COUNT].into(),
             all_written: now,
             reads: 0,
@@ -166,7 +161,7 @@ impl HotCopies {
         let (Some(ms), Some(Token::Bulk(value))) = (keep_ms, next_token(&mut reply)) else {
             return;
         };
-        let ms = u64::from(ms.min(self.lease_ms_max));
+        let ms = u64::from(ms.min(self.age_ms_max));
         let until = read.at.plus_ms(ms);
         let written = self.written[self.place(key)].max(self.all_written);
         if written >= read.at || until <= now {
@@ -200,14 +195,14 @@ impl HotCopies {
     /// replies to reads that were sent before it are not kept.
     pub(crate) fn handle_command(&mut self, args: &[&[u8]], now: Time) {
         let Some(mut queue) = decode_transaction(args) else {
-            return self.note_writes(args, now);
+            return self.record_writes(args, now);
         };
         while let Some(args) = take_command(&mut queue) {
-            self.note_writes(args, now);
+            self.record_writes(args, now);
         }
     }
 
-    fn note_writes(&mut self, args: &[&[u8]], now: Time) {
+    fn record_writes(&mut self, args: &[&[u8]], now: Time) {
         let Ok(spec) = lookup(args) else {
             return;
         };
@@ -236,7 +231,7 @@ impl HotCopies {
         self.spend_where(now, |key, copy| !is_owner(copy.node, Range::of(key)));
     }
 
-    /// Drops values whose lease is over, and spent copies whose reads could not be reported in time.
+    /// Drops values that have reached their maximum age, and spent copies whose reads could not be reported in time.
     pub(crate) fn expire(&mut self, now: Time) {
         self.spend_where(now, |_, copy| copy.until <= now);
         let bytes = &mut self.bytes;
@@ -292,13 +287,13 @@ mod tests {
     };
     use crate::host::ConnectionId;
 
-    const LEASE_MS: u16 = 100;
+    const AGE_MS: u16 = 100;
     const OWNER: NodeId = NodeId(2);
     /// The maximum one-way delay of the slow network.
     const DELAY_MS_MAX: u64 = 40;
 
     fn copies() -> HotCopies {
-        HotCopies::new(LEASE_MS, 1 << 30, KeyHasher::new([1, 2, 3, 4]), Time(0))
+        HotCopies::new(AGE_MS, 1 << 30, KeyHasher::new([1, 2, 3, 4]), Time(0))
     }
 
     fn read_at(ms: u64) -> SentRead {
@@ -322,12 +317,12 @@ mod tests {
     }
 
     fn keep(copies: &mut HotCopies, key: &[u8], value: &str, sent: u64, now: u64) {
-        let keep_ms = Some(LEASE_MS);
+        let keep_ms = Some(AGE_MS);
         copies.handle_reply(key, &bulk(value), keep_ms, read_at(sent), Time(now));
     }
 
     #[test]
-    fn a_lease_counts_from_when_the_request_was_sent() {
+    fn the_age_counts_from_when_the_request_was_sent() {
         let mut copies = copies();
         keep(&mut copies, b"k", "v", 1_000, 1_060);
         assert_eq!(read(&mut copies, b"k", 1_070), Some(&b"v"[..]));
@@ -339,7 +334,7 @@ mod tests {
         copies.expire(Time(1_100 + SPENT_MS));
         assert!(copies.is_empty());
         assert_eq!(copies.heap_bytes(), 0);
-        // A reply that took longer than the lease is not kept.
+        // A reply that took longer than the maximum age is not kept.
         keep(&mut copies, b"k", "v", 1_000, 1_100);
         assert!(copies.is_empty());
     }
@@ -359,11 +354,11 @@ mod tests {
     }
 
     #[test]
-    fn the_shorter_of_two_leases_counts() {
+    fn the_shorter_of_two_maximum_ages_counts() {
         let mut copies = copies();
-        let keep_ms = Some(10 * LEASE_MS);
+        let keep_ms = Some(10 * AGE_MS);
         copies.handle_reply(b"k", &bulk("v"), keep_ms, read_at(0), Time(1));
-        assert_eq!(read(&mut copies, b"k", u64::from(LEASE_MS)), None);
+        assert_eq!(read(&mut copies, b"k", u64::from(AGE_MS)), None);
     }
 
     #[test]
@@ -420,11 +415,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_without_a_lease_ends_the_copy() {
+    fn a_reply_without_a_maximum_age_ends_the_copy() {
         for (reply, keep_ms) in [
             (bulk("w"), None),
-            (b"$-1\r\n".to_vec(), Some(LEASE_MS)),
-            (b"-ERR no\r\n".to_vec(), Some(LEASE_MS)),
+            (b"$-1\r\n".to_vec(), Some(AGE_MS)),
+            (b"-ERR no\r\n".to_vec(), Some(AGE_MS)),
         ] {
             let mut copies = copies();
             keep(&mut copies, b"k", "v", 1_000, 1_001);
@@ -484,18 +479,18 @@ mod tests {
         }
         assert_eq!(copies.count(), COPIES_MAX);
         let small = 3 * (OVERHEAD_BYTES + 101) * MEMORY_SHARE;
-        let mut copies = HotCopies::new(LEASE_MS, small, KeyHasher::new([1, 2, 3, 4]), Time(0));
+        let mut copies = HotCopies::new(AGE_MS, small, KeyHasher::new([1, 2, 3, 4]), Time(0));
         for key in [b"a", b"b", b"c", b"d", b"a"] {
             keep(&mut copies, key, &"v".repeat(100), 1_000, 1_001);
         }
         assert_eq!(copies.count(), 3);
         assert!(copies.heap_bytes() <= small / MEMORY_SHARE);
-        let large = HotCopies::new(LEASE_MS, usize::MAX, KeyHasher::new([1, 2, 3, 4]), Time(0));
+        let large = HotCopies::new(AGE_MS, usize::MAX, KeyHasher::new([1, 2, 3, 4]), Time(0));
         assert_eq!(large.bytes_max, BYTES_MAX);
     }
 
     /// Simulates one owner, one core with copies, a slow network, and a remote writer. Returns the age of the oldest
-    /// value read, and the number of reads that a copy served. `is_right`: the lease counts from the request, as it
+    /// value read, and the number of reads that a copy served. `is_right`: the age counts from the request, as it
     /// must.
     fn oldest_read_ms(seed: u64, is_right: bool, delay_ms_max: u64) -> (u64, u64) {
         let mut random = seed;
@@ -545,15 +540,15 @@ mod tests {
     }
 
     #[test]
-    fn no_value_is_older_than_the_lease_over_a_slow_network() {
-        let lease = u64::from(LEASE_MS);
+    fn no_value_is_older_than_its_maximum_age_over_a_slow_network() {
+        let age_max = u64::from(AGE_MS);
         let mut has_failed = false;
         for seed in 1..40 {
             let (age, reads) = oldest_read_ms(seed, true, DELAY_MS_MAX);
-            assert!(age <= lease, "seed {seed}: {age} ms");
+            assert!(age <= age_max, "seed {seed}: {age} ms");
             assert!(reads > 1_000, "seed {seed}: {reads} reads only");
-            // The rule broken on purpose: the lease counts from when the reply came.
-            has_failed |= oldest_read_ms(seed, false, DELAY_MS_MAX).0 > lease;
+            // The rule broken on purpose: the age counts from when the reply came.
+            has_failed |= oldest_read_ms(seed, false, DELAY_MS_MAX).0 > age_max;
         }
         assert!(has_failed, "a broken rule is not seen");
     }

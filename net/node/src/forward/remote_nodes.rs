@@ -99,7 +99,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// Keeps copies of other nodes' hot keys for at most `ms` from now on, or none for 0. `memory_bytes` is
     /// the core's memory.
-    pub(crate) fn keep_copies(&mut self, ms: u16, memory_bytes: usize, hasher: KeyHasher) {
+    pub(crate) fn keep_hot_copies(&mut self, ms: u16, memory_bytes: usize, hasher: KeyHasher) {
         self.hot_copies = (ms > 0).then(|| HotCopies::new(ms, memory_bytes, hasher, self.now));
     }
 
@@ -184,7 +184,7 @@ impl<'n> RemoteNodes<'n> {
         for node in silent {
             for (connection, ended) in self.links.cut(node, self.now) {
                 self.broken_connections.extend(connection);
-                self.note_broken(ended);
+                self.handle_broken_link(ended);
             }
         }
     }
@@ -260,7 +260,7 @@ impl<'n> RemoteNodes<'n> {
         let mut actions = Vec::new();
         for (id, action, ended) in self.links.check_timeouts(self.now) {
             if action == LinkAction::Break {
-                self.note_broken(ended);
+                self.handle_broken_link(ended);
             }
             actions.push((id, action));
         }
@@ -292,7 +292,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// The value of another node's key, if this core may return it to a client at `now`.
     #[inline]
-    pub(crate) fn read_copy(
+    pub(crate) fn read_hot_copy(
         &mut self,
         key: &[u8],
         connection: ConnectionId,
@@ -522,12 +522,12 @@ impl<'n> RemoteNodes<'n> {
     /// This frame is not allowed after the earlier ones.
     pub(crate) fn handle_reply(&mut self, reply: &Reply<'_>) -> Result<(), OutOfStep> {
         let id = RequestId(reply.request);
-        self.keep_copy(id, reply);
+        self.keep_hot_copy(id, reply);
         self.forwards.handle_reply(id, reply.bytes, reply.is_last)
     }
 
     /// Keeps a reply as a copy, if it is complete. Longer ones are not kept.
-    fn keep_copy(&mut self, id: RequestId, reply: &Reply<'_>) {
+    fn keep_hot_copy(&mut self, id: RequestId, reply: &Reply<'_>) {
         let Some(copies) = &mut self.hot_copies else {
             return;
         };
@@ -611,7 +611,7 @@ impl<'n> RemoteNodes<'n> {
         }
         if let Some((connection, ended)) = self.links.opened(id, self.now) {
             self.broken_connections.extend(connection);
-            self.note_broken(ended);
+            self.handle_broken_link(ended);
         }
         self.has_changed = true;
     }
@@ -634,7 +634,7 @@ impl<'n> RemoteNodes<'n> {
 
     pub(crate) fn link_failed(&mut self, name: LinkName) {
         self.links.failed(name, self.now);
-        self.note_broken(Ended {
+        self.handle_broken_link(Ended {
             name,
             was_open: false,
         });
@@ -642,11 +642,11 @@ impl<'n> RemoteNodes<'n> {
 
     pub(crate) fn link_ended(&mut self, id: ConnectionId, is_refused: bool) {
         if let Some(ended) = self.links.ended(id, is_refused, self.now) {
-            self.note_broken(ended);
+            self.handle_broken_link(ended);
         }
     }
 
-    fn note_broken(&mut self, ended: Ended) {
+    fn handle_broken_link(&mut self, ended: Ended) {
         let Remote::Node(node) = ended.name.remote else {
             return;
         };
@@ -664,7 +664,7 @@ impl<'n> RemoteNodes<'n> {
         }
         if let Some((connection, direct)) = self.links.break_direct(&ended, self.now) {
             self.broken_connections.push(connection);
-            self.note_broken(direct);
+            self.handle_broken_link(direct);
         }
     }
 
@@ -760,7 +760,7 @@ mod tests {
     fn a_write_that_waits_to_be_sent_ends_the_copy() {
         let shared = shared();
         let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, 1 << 20);
-        nodes.keep_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
+        nodes.keep_hot_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
         let connection = ConnectionId::new(1, 0);
         let (key, now) = (b"bar", Time(1_000));
         nodes.start_turn(now);
@@ -772,7 +772,7 @@ mod tests {
         };
         let copies = nodes.hot_copies.as_mut().expect("given");
         copies.handle_reply(key, b"$1\r\nv\r\n", Some(250), read, now);
-        assert_eq!(nodes.read_copy(key, connection, now), Some(&b"v"[..]));
+        assert_eq!(nodes.read_hot_copy(key, connection, now), Some(&b"v"[..]));
         let argv = Argv {
             args: &[b"SET", key, b"w"],
             staged: &[],
@@ -794,6 +794,6 @@ mod tests {
             now,
         ));
         assert_eq!(nodes.forward_counts().sent, 0, "it waits");
-        assert_eq!(nodes.read_copy(key, connection, now), None);
+        assert_eq!(nodes.read_hot_copy(key, connection, now), None);
     }
 }

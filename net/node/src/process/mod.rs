@@ -297,7 +297,7 @@ impl Process {
     }
 
     /// Notes that another core has no clients any more; true if it was the last one.
-    pub(crate) fn note_drained(&self) -> bool {
+    pub(crate) fn report_drained(&self) -> bool {
         self.drained.fetch_add(1, Ordering::AcqRel) + 1 == self.cores.len()
     }
 

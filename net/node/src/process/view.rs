@@ -110,7 +110,7 @@ impl View {
     }
 
     /// Notes which members have applied this topology.
-    pub(crate) fn note_informed(&self, is_informed: impl Fn(NodeId) -> bool) {
+    pub(crate) fn mark_informed(&self, is_informed: impl Fn(NodeId) -> bool) {
         let epoch = self.topology().epoch().0;
         for (member, informed) in self.topology().members().iter().zip(&self.informed) {
             if informed.load(Ordering::Relaxed) < epoch && is_informed(member.id) {
@@ -126,7 +126,7 @@ impl View {
     }
 
     /// A newer topology is about to replace this one.
-    pub(crate) fn note_superseded(&self) {
+    pub(crate) fn mark_superseded(&self) {
         self.is_superseded.store(true, Ordering::Release);
     }
 
@@ -261,7 +261,7 @@ pub(crate) mod tests {
     /// A view of `own` with this topology, in which all members are heard and act on it.
     pub(crate) fn view_of(own: NodeId, topology: Topology) -> View {
         let view = view_behind(None, own, topology);
-        view.note_informed(|_| true);
+        view.mark_informed(|_| true);
         view
     }
 

@@ -41,7 +41,7 @@ impl<'n> Context<'_, 'n> {
         (id, args, form): (CommandId, &[&[u8]], ReplyForm),
     ) -> LongScript<'n> {
         let reply_id = self.output.reserve();
-        self.output.note_delayed(reply_id);
+        self.output.mark_delayed(reply_id);
         LongScript {
             script,
             tokens: self.tokens.split_off(shards.iter()),

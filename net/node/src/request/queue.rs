@@ -178,7 +178,7 @@ impl Replay for Sessionless<'_, '_> {
             self.dispatcher
                 .process()
                 .tracking
-                .note_read(self.dispatcher.core(), spec, args);
+                .track_read(self.dispatcher.core(), spec, args);
         }
     }
 

@@ -23,11 +23,11 @@ use crate::shards::token::Tokens;
 pub(crate) fn forward(
     call: &Call<'_>,
     node: NodeId,
-    accepts_copies: bool,
+    accepts_hot_copies: bool,
     form: ReplyForm,
     context: &mut Context<'_, '_>,
 ) -> Outcome {
-    if accepts_copies && answer_from_copy(call.command, form, context) {
+    if accepts_hot_copies && answer_from_hot_copy(call.command, form, context) {
         return Outcome::Done;
     }
     if context.output.pending_count() >= PENDING_REPLIES_MAX {
@@ -50,7 +50,7 @@ pub(crate) fn forward(
     Outcome::Done
 }
 
-fn answer_from_copy(
+fn answer_from_hot_copy(
     command: &DataCommand<'_>,
     form: ReplyForm,
     context: &mut Context<'_, '_>,
@@ -60,7 +60,7 @@ fn answer_from_copy(
     };
     let now = context.dispatcher.now().cluster_time();
     let nodes = context.dispatcher.nodes_mut();
-    let Some(value) = nodes.and_then(|nodes| nodes.read_copy(key, context.id, now)) else {
+    let Some(value) = nodes.and_then(|nodes| nodes.read_hot_copy(key, context.id, now)) else {
         return false;
     };
     with_sink(form, context.output.replies(), |sink| sink.bulk(value));

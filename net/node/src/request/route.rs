@@ -241,7 +241,7 @@ pub(crate) mod tests {
         let moved = ClusterRoute::Moved(Slot::of(b"bar"), NodeId(2));
         let view = view_behind(None, NodeId(1), view().topology().clone());
         for (informed, expected) in [(1, ClusterRoute::Forward(NodeId(2))), (2, moved)] {
-            view.note_informed(|member| member == NodeId(informed));
+            view.mark_informed(|member| member == NodeId(informed));
             assert_eq!(route_in_cluster(spec, args, &view, CLUSTER), expected);
         }
     }
@@ -262,14 +262,14 @@ pub(crate) mod tests {
             let topology = Topology::new(parts).expect("consistent");
             let view = view_behind(Some(&before), NodeId(1), topology);
             assert_eq!(route_in_cluster(spec, args, &view, CLUSTER), expected);
-            view.note_informed(|_| true);
+            view.mark_informed(|_| true);
             assert_eq!(route_in_cluster(spec, args, &view, CLUSTER), moved);
             // Nor is it known of an owner that showed nothing in time.
             let late = view_behind(None, NodeId(1), view.topology().clone());
             late.note_late();
             assert_eq!(route_in_cluster(spec, args, &late, CLUSTER), moved);
             // By the next topology it may be this node that the owner sends clients to.
-            view.note_superseded();
+            view.mark_superseded();
             assert_eq!(
                 route_in_cluster(spec, args, &view, CLUSTER),
                 ClusterRoute::Forward(NodeId(2))

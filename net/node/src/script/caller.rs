@@ -158,7 +158,7 @@ impl Caller<'_, '_, '_> {
                 // declares.
                 if spec.flags.contains(Flags::READONLY) {
                     let tracking = &self.shards.publisher.process.tracking;
-                    tracking.note_keys(self.shards.publisher.core, self.keys.iter().copied());
+                    tracking.track_keys(self.shards.publisher.core, self.keys.iter().copied());
                 }
                 Ok(())
             }

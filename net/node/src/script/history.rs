@@ -15,7 +15,7 @@ impl History {
         self.0.borrow().contains(&digest)
     }
 
-    pub(super) fn note_run(&self, digest: Digest, is_long: bool) {
+    pub(super) fn record_run(&self, digest: Digest, is_long: bool) {
         let mut long = self.0.borrow_mut();
         long.retain(|&other| other != digest);
         long.extend(is_long.then_some(digest));

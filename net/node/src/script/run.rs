@@ -73,7 +73,7 @@ impl CoreScripts<'_> {
         if let Some(outcome) = interpreter.run(&script, &mut caller, reply) {
             self.interpreters.give_back(interpreter);
             if was_long {
-                self.history.note_run(digest, false);
+                self.history.record_run(digest, false);
             }
             return Started::Ended(outcome);
         }

@@ -116,7 +116,7 @@ impl Suspended {
     pub(crate) fn finish(self, scripts: &CoreScripts<'_>) {
         scripts
             .history
-            .note_run(self.digest, self.run_us > SLICE_US_MAX);
+            .record_run(self.digest, self.run_us > SLICE_US_MAX);
         scripts.interpreters.give_back(self.interpreter);
     }
 }

@@ -71,7 +71,7 @@ impl Watchdog {
     }
 
     /// A command on several shards has found one of them with a long script.
-    pub(crate) fn note_starving(&self, clocks: &dyn Clocks) {
+    pub(crate) fn mark_starving(&self, clocks: &dyn Clocks) {
         (self.starving_until_us).store(clocks.clock_us() + STARVING_US, Ordering::Relaxed);
     }
 

@@ -144,7 +144,7 @@ impl Clients {
     // --- identity ---
 
     /// Logs that a client gave a wrong password, but not every time.
-    pub(crate) fn note_refused_password(&self, client: &ClientState, now: Now) {
+    pub(crate) fn log_wrong_password(&self, client: &ClientState, now: Now) {
         let (now_ms, before) = (now.time.0, self.refused_ms.load(Ordering::Relaxed));
         if before > 0 && now_ms < before + REFUSED_MS_MIN {
             return;
@@ -224,7 +224,7 @@ impl Entry {
 
     /// Notes that the client has just sent something.
     #[inline]
-    pub(crate) fn note_active(&self, now: Now, last_command: Option<CommandId>) {
+    pub(crate) fn mark_active(&self, now: Now, last_command: Option<CommandId>) {
         self.last_active.store(now.time.0, Ordering::Relaxed);
         if let Some(id) = last_command {
             self.last_command.store(id as u8, Ordering::Relaxed);
@@ -232,20 +232,20 @@ impl Entry {
     }
 
     /// Updates the number of bytes that wait in the connection.
-    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
+    pub(crate) fn set_buffered_bytes(&self, input_bytes: usize, output_bytes: usize) {
         self.input_bytes.store(input_bytes, Ordering::Relaxed);
         self.output_bytes.store(output_bytes, Ordering::Relaxed);
     }
 
     /// Updates the state of its transaction. `queued` is the number of commands if one is open.
     #[inline]
-    pub(crate) fn note_transaction(&self, queued: Option<usize>, watched_keys: usize) {
+    pub(crate) fn publish_transaction(&self, queued: Option<usize>, watched_keys: usize) {
         let queued = queued.map_or(0, |count| count + 1);
         self.queued.store(queued, Ordering::Relaxed);
         self.watched_keys.store(watched_keys, Ordering::Relaxed);
     }
 
-    pub(crate) fn note_redirect_broken(&self, is_broken: bool) {
+    pub(crate) fn set_redirect_broken(&self, is_broken: bool) {
         (self.is_redirect_broken).store(is_broken, Ordering::Relaxed);
     }
 
@@ -276,7 +276,7 @@ impl Entry {
     }
 
     /// Updates the copy of the client's settings.
-    pub(crate) fn note_state(&self, state: &ClientState) {
+    pub(crate) fn publish_client(&self, state: &ClientState) {
         *lock(&self.state) = state.clone();
     }
 

@@ -127,9 +127,9 @@ impl Session {
     }
 
     /// From now on this core serves the client, as this connection.
-    pub(crate) fn note_place(&self, id: ConnectionId, dispatcher: &Dispatcher<'_>) {
+    pub(crate) fn set_place(&self, id: ConnectionId, dispatcher: &Dispatcher<'_>) {
         if let Self::Resp(session) = self {
-            session.note_place(id, dispatcher);
+            session.set_place(id, dispatcher);
         }
     }
 
@@ -149,9 +149,9 @@ impl Session {
     }
 
     /// The connection uses TLS.
-    pub(crate) fn note_encrypted(&mut self) {
+    pub(crate) fn set_encrypted(&mut self) {
         if let Self::Resp(session) = self {
-            session.note_encrypted();
+            session.set_encrypted();
         }
     }
 
@@ -165,9 +165,9 @@ impl Session {
     }
 
     /// The client has read something.
-    pub(crate) fn note_active(&self, now: Now) {
+    pub(crate) fn mark_active(&self, now: Now) {
         if let Self::Resp(session) = self {
-            session.note_active(now);
+            session.mark_active(now);
         }
     }
 
@@ -223,9 +223,9 @@ impl Session {
     }
 
     /// Updates the size of its client's buffers.
-    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
+    pub(crate) fn set_buffered_bytes(&self, input_bytes: usize, output_bytes: usize) {
         if let Self::Resp(session) = self {
-            session.note_buffered(input_bytes, output_bytes);
+            session.set_buffered_bytes(input_bytes, output_bytes);
         }
     }
 

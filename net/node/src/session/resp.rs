@@ -134,7 +134,7 @@ impl RespSession {
         }
     }
 
-    pub(crate) fn note_place(&self, id: ConnectionId, dispatcher: &Dispatcher<'_>) {
+    pub(crate) fn set_place(&self, id: ConnectionId, dispatcher: &Dispatcher<'_>) {
         let pushes = &dispatcher.process().pushes;
         pushes.place(&self.registration.mailbox, dispatcher.core(), id);
     }
@@ -153,24 +153,25 @@ impl RespSession {
     }
 
     /// The connection uses TLS.
-    pub(crate) fn note_encrypted(&mut self) {
+    pub(crate) fn set_encrypted(&mut self) {
         self.client.is_encrypted = true;
     }
 
-    pub(crate) fn note_active(&self, now: Now) {
-        self.registration.note_active(now, None);
+    pub(crate) fn mark_active(&self, now: Now) {
+        self.registration.mark_active(now, None);
     }
 
-    pub(crate) fn note_buffered(&self, input_bytes: usize, output_bytes: usize) {
-        self.registration.note_buffered(input_bytes, output_bytes);
+    pub(crate) fn set_buffered_bytes(&self, input_bytes: usize, output_bytes: usize) {
+        self.registration
+            .set_buffered_bytes(input_bytes, output_bytes);
     }
 
     #[inline]
-    fn note_transaction(&self) {
+    fn publish_transaction(&self) {
         let open = self.transaction.is_open();
         let queued = open.then(|| self.transaction.commands_count());
         let watched_keys = self.transaction.watches_count();
-        self.registration.note_transaction(queued, watched_keys);
+        self.registration.publish_transaction(queued, watched_keys);
     }
 
     /// `None` for a subscriber or a monitor, which wait for messages.
@@ -225,7 +226,7 @@ impl RespSession {
             };
         }
         self.take_pushes(context.output);
-        context.dispatcher.note_end(None);
+        context.dispatcher.set_previous_end(None);
         let was_sliced = self.sliced.is_some();
         let mut consumed = 0;
         let waits = (!self.finish_gather(context))
@@ -244,8 +245,8 @@ impl RespSession {
             self.invalidate_foreign_keys(context);
         }
         self.registration
-            .note_active(context.dispatcher.now(), self.client.last_command);
-        self.note_transaction();
+            .mark_active(context.dispatcher.now(), self.client.last_command);
+        self.publish_transaction();
         Served { consumed, stop }
     }
 
@@ -459,7 +460,7 @@ impl RespSession {
     ) -> Outcome {
         let outcome = self.run_unmeasured(argv, known, chains, context);
         if let Some(measured) = context.dispatcher.take_measured() {
-            self.note_duration(argv, measured, outcome, context);
+            self.record_duration(argv, measured, outcome, context);
         }
         outcome
     }
@@ -524,7 +525,7 @@ impl RespSession {
                 return Outcome::Wait;
             }
             if is_in_cluster && spec.is_write() {
-                self.note_writes(spec, argv.args, context);
+                self.record_writes(spec, argv.args, context);
             }
             self.sliced = Some(Box::new(SlicedCommand::begin(spec.id, argv)));
             return Outcome::Done;
@@ -546,9 +547,9 @@ impl RespSession {
                         let range = Range::from_index(key.range());
                         range
                             .into_iter()
-                            .for_each(|range| self.note_write(range, context));
+                            .for_each(|range| self.record_write(range, context));
                     }
-                    _ => self.note_writes(spec, argv.args, context),
+                    _ => self.record_writes(spec, argv.args, context),
                 }
             }
             let form = ReplyForm::Resp(self.client.version());

@@ -133,7 +133,7 @@ impl<'n> Dispatcher<'n> {
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
                 let mut nodes = RemoteNodes::new(shared, own, config.shards, value_bytes_max);
-                nodes.keep_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
+                nodes.keep_hot_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
                 Box::new(nodes)
             }),
             applied: AppliedSettings::new(config),
@@ -463,7 +463,7 @@ impl<'n> Dispatcher<'n> {
             self.counters().borrows_failed.add(1);
             let are_several = shards.iter().nth(1).is_some();
             if are_several && shards.iter().any(|shard| tokens.is_held_long(shard)) {
-                self.process.scripts.watchdog.note_starving(self.host());
+                self.process.scripts.watchdog.mark_starving(self.host());
             }
         }
         taken

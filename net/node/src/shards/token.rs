@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn holders_exclude_each_other() {
-        // Plain additions lose counts as soon as two threads hold a token at once.
+        // Non-atomic additions lose counts as soon as two threads hold a token at once.
         let cells: Vec<TokenCell<u64>> = (0..3).map(|_| TokenCell::new(0)).collect();
         thread::scope(|scope| {
             for thread in 0..THREADS_COUNT {

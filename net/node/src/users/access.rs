@@ -94,7 +94,7 @@ impl Access {
                     return Err(format!("{path}: {error}"));
                 }
             }
-            access.note_file();
+            access.save_seen_file();
         }
         // The configured password always works after a start, so that the operator is not locked out.
         if let Some(password) = password {
@@ -125,7 +125,7 @@ impl Access {
         self.update(|before, users| {
             change(users)?;
             let password = *lock(&self.password);
-            self.note_changes(before, users, [password; 2]);
+            self.record_changes(before, users, [password; 2]);
             Ok(())
         })
     }
@@ -135,7 +135,7 @@ impl Access {
         let earlier = std::mem::replace(&mut *lock(&self.password), password);
         let Ok(()) = self.update::<Infallible>(|before, users| {
             users.set_default_password(password);
-            self.note_changes(before, users, [earlier, password]);
+            self.record_changes(before, users, [earlier, password]);
             Ok(())
         });
     }
@@ -178,7 +178,7 @@ impl Access {
             demand(password, old);
             Ok(())
         });
-        self.note_file();
+        self.save_seen_file();
         Ok(())
     }
 
@@ -211,7 +211,7 @@ impl Access {
     }
 
     /// Saves a copy of the file, to detect later edits.
-    fn note_file(&self) {
+    fn save_seen_file(&self) {
         if let (Some(seen), Some(file)) = (self.seen_path(), &self.file) {
             let noted = self
                 .host
@@ -253,7 +253,7 @@ impl Access {
             let text = "There was an error trying to save the ACLs. Please check the server logs for more information";
             CommandError::acl(text, b"", b"")
         })?;
-        self.note_file();
+        self.save_seen_file();
         Ok(())
     }
 }
@@ -293,7 +293,7 @@ impl Access {
         }
     }
 
-    fn note_changes(&self, before: &Users, after: &Users, configured: [Option<Password>; 2]) {
+    fn record_changes(&self, before: &Users, after: &Users, configured: [Option<Password>; 2]) {
         if let Some(cluster) = &self.cluster {
             let unix = self.host.unix_time();
             let unix_ms = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);

@@ -57,12 +57,12 @@ impl Listeners {
         let (tls_port, tls_http_port) = tls.map_or((None, None), |tls| (tls.port, tls.http_port));
         let mut add = |port, service, tls_port: Option<u16>| {
             let is_encrypted = is_twice(port, tls_port);
-            let plain = self.listen(port, service, is_encrypted)?;
+            let unencrypted = self.listen(port, service, is_encrypted)?;
             let tls = match tls_port {
                 Some(port) if !is_encrypted => Some(self.listen(port, service, true)?),
                 tls => tls,
             };
-            Ok::<_, StartError>((plain, tls))
+            Ok::<_, StartError>((unencrypted, tls))
         };
         let (resp, tls) = add(config.port, Port::Resp, tls_port)?;
         let (http, tls_http) = match (config.http_port, tls_http_port) {

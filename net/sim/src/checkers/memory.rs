@@ -18,7 +18,7 @@ pub(crate) fn check_limit(process: &Process<'_>) -> Verdict {
         items_bytes += stats.pages_in_use * PAGE_BYTES as u64 + stats.index_bytes;
         reserved_bytes += stats.reserved_bytes;
     }
-    // A shard may borrow memory that others have yet to free.
+    // A shard may take a loan of memory that others have yet to free.
     let limit = process.memory_bytes_max;
     require(items_bytes <= limit + limit / 4, || {
         format!("a node's items take {items_bytes} B of {limit}")

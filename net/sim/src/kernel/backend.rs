@@ -103,9 +103,9 @@ impl SimBackend {
     fn write(&self, state: &mut State, stream: StreamId, id: ConnectionId, offset: usize) -> i32 {
         let replies = &self.sends[&id];
         let joined;
-        let mut rest = match replies.is_plain() {
-            true => &replies.bytes[offset..],
-            false => {
+        let mut rest = match replies.has_leases() {
+            false => &replies.bytes[offset..],
+            true => {
                 joined = replies.to_bytes();
                 &joined[offset..]
             }

@@ -50,7 +50,7 @@ impl FullSync {
     }
 
     /// From where a later session can go on if everything sent so far arrives.
-    pub(super) fn safe(&self, is_item_under_way: bool) -> Walk {
+    pub(super) fn resume_point(&self, is_item_under_way: bool) -> Walk {
         if self.found_at < self.found.len() || is_item_under_way {
             self.walk_of_found
         } else {

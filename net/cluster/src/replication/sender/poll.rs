@@ -29,7 +29,7 @@ impl FollowerSender {
         }
         keys.clear();
         let mut batch = Batch::new(sink, keys);
-        self.catch_fall(context);
+        self.restart_behind_log(context);
         self.send_pending(context, &mut batch);
         self.answer_fetches(context, &mut batch);
         self.answer_missing(context, &mut batch);
@@ -38,7 +38,7 @@ impl FollowerSender {
         let sync_bytes = self.in_flight.iter().map(|batch| batch.sync_bytes);
         let may_sync = sync_bytes.sum::<usize>() < SYNC_WINDOW_BYTES_MAX;
         let bytes_before = batch.bytes;
-        let sync = may_sync.then(|| self.go_on_with_sync(context, permit, &mut batch));
+        let sync = may_sync.then(|| self.continue_sync(context, permit, &mut batch));
         let sync = sync.flatten();
         let mut sync_bytes = batch.bytes - bytes_before;
         // The other half of the window stays free for new writes.
@@ -91,7 +91,7 @@ impl FollowerSender {
     }
 
     /// If entries fell out of the log before this sender read them, their ranges start from the beginning.
-    fn catch_fall(&mut self, context: &SendContext<'_>) {
+    fn restart_behind_log(&mut self, context: &SendContext<'_>) {
         if self.cursor >= context.log.oldest() {
             return;
         }

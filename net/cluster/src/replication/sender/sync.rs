@@ -18,7 +18,7 @@ use crate::replication::EntryKind;
 
 impl FollowerSender {
     /// Sends more of the full sync, if this follower is being filled. Returns where that sync would go on.
-    pub(super) fn go_on_with_sync(
+    pub(super) fn continue_sync(
         &mut self,
         context: &SendContext<'_>,
         permit: &mut SyncPermit,
@@ -54,9 +54,13 @@ impl FollowerSender {
             sync.skip_key();
             permit.spend(batch.bytes - bytes_before);
         }
-        let safe = (range, sync.id, sync.safe(self.transfers.has_of_sync()));
+        let resume_point = (
+            range,
+            sync.id,
+            sync.resume_point(self.transfers.has_of_sync()),
+        );
         self.followed[position].sync = Some(sync);
-        Some(safe)
+        Some(resume_point)
     }
 
     /// Begins the next sync if none runs, or goes on with an interrupted one.

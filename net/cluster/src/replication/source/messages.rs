@@ -70,7 +70,7 @@ impl Source {
             sink.control(&Control::Refuse { range, term });
         }
         self.missing.ask(&mut sink);
-        polled.divergent = self.go_on_rewinding(own, copies, log, keys, &mut sink);
+        polled.divergent = self.continue_rewinding(own, copies, log, keys, &mut sink);
         if !self.answers.is_empty() {
             self.send_answers(copies, &mut sink);
         }

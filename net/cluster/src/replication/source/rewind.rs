@@ -24,7 +24,7 @@ impl Source {
     }
 
     /// Requests the next group of keys. Returns how many of them this node wrote as their primary.
-    pub(super) fn go_on_rewinding(
+    pub(super) fn continue_rewinding(
         &mut self,
         own: NodeId,
         copies: &mut Copies,

@@ -245,7 +245,7 @@ impl ClusterView {
                 })
                 .collect(),
         };
-        serde_json::to_string(&status).expect("plain structures of numbers and texts")
+        serde_json::to_string(&status).expect("structures of numbers and texts")
     }
 
     fn member_status<'v>(

@@ -1,7 +1,7 @@
 //! TLS with rustls, between a connection's socket and its session.
 //!
 //! ```text
-//! socket --bytes--> stream.rs --plain bytes--> session --replies--> stream.rs --bytes--> socket
+//! socket --bytes--> stream.rs --plaintext--> session --replies--> stream.rs --bytes--> socket
 //! files.rs      reads certificates and keys
 //! names.rs      reads the name in a certificate
 //! settings.rs   the configuration for new connections, which can change while the server runs

@@ -12,8 +12,8 @@ use rustls::{ClientConfig, Error, ServerConfig};
 
 /// The most bytes that encryption adds to a record, in any version of TLS.
 const RECORD_OVERHEAD_BYTES: usize = 64;
-/// The most plain bytes in a record.
-const RECORD_PLAIN_BYTES: usize = 16 * 1_024;
+/// The most plaintext in a record.
+const RECORD_PLAINTEXT_BYTES: usize = 16 * 1_024;
 /// The most memory that an empty buffer keeps.
 const IDLE_BYTES_MAX: usize = 4 * 1_024;
 
@@ -124,15 +124,15 @@ impl TlsStream {
         self.incoming.extend_from_slice(bytes);
     }
 
-    /// Processes bytes from the socket, and appends the decrypted ones to `plain`.
+    /// Processes bytes from the socket, and appends the decrypted ones to `plaintext`.
     ///
     /// # Errors
     /// The connection has failed. The output, with an alert for the other side, is still to be sent.
-    pub(crate) fn receive(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<(), Error> {
+    pub(crate) fn receive(&mut self, bytes: &[u8], plaintext: &mut Vec<u8>) -> Result<(), Error> {
         if !self.has_failed {
             self.incoming.extend_from_slice(bytes);
         }
-        let progress = self.advance(plain, |_, _| {});
+        let progress = self.advance(plaintext, |_, _| {});
         if self.incoming.is_empty() {
             self.incoming.shrink_to(IDLE_BYTES_MAX);
         }
@@ -140,13 +140,15 @@ impl TlsStream {
     }
 
     /// Encrypts bytes, and appends them to the output. The handshake must be complete.
-    pub(crate) fn send(&mut self, plain: &[u8]) -> Result<(), Error> {
-        let records = plain.len() / RECORD_PLAIN_BYTES + 1;
+    pub(crate) fn send(&mut self, plaintext: &[u8]) -> Result<(), Error> {
+        let records = plaintext.len() / RECORD_PLAINTEXT_BYTES + 1;
         let mut sealed = None;
-        // This yields no plain bytes, since `receive` has taken all that have arrived.
+        // This yields no plaintext, since `receive` has taken all that have arrived.
         let progress = self.advance(&mut Vec::new(), |traffic, outgoing| {
-            let room = plain.len() + records * RECORD_OVERHEAD_BYTES;
-            sealed = Some(append(outgoing, room, |room| traffic.encrypt(plain, room)));
+            let room = plaintext.len() + records * RECORD_OVERHEAD_BYTES;
+            sealed = Some(append(outgoing, room, |room| {
+                traffic.encrypt(plaintext, room)
+            }));
         });
         progress?;
         match sealed {
@@ -188,10 +190,10 @@ impl TlsStream {
         self.incoming.capacity() + self.outgoing.capacity()
     }
 
-    /// Processes all complete records. Then calls `write` if plain bytes can be encrypted.
+    /// Processes all complete records. Then calls `write` if plaintext can be encrypted.
     fn advance(
         &mut self,
-        plain: &mut Vec<u8>,
+        plaintext: &mut Vec<u8>,
         write: impl FnOnce(&mut dyn Traffic, &mut Vec<u8>),
     ) -> Result<(), Error> {
         if self.has_failed {
@@ -199,8 +201,8 @@ impl TlsStream {
         }
         let (incoming, outgoing) = (&mut self.incoming, &mut self.outgoing);
         let reached = match &mut self.side {
-            Side::Server(one) => advance(&mut **one, (incoming, outgoing), plain, write),
-            Side::Client(one) => advance(&mut **one, (incoming, outgoing), plain, write),
+            Side::Server(one) => advance(&mut **one, (incoming, outgoing), plaintext, write),
+            Side::Client(one) => advance(&mut **one, (incoming, outgoing), plaintext, write),
         };
         let reached = reached.inspect_err(|_| self.has_failed = true)?;
         self.is_open |= reached.is_open;
@@ -211,13 +213,13 @@ impl TlsStream {
 
 /// Writes records after the handshake. rustls has a type for each side.
 trait Traffic {
-    fn encrypt(&mut self, plain: &[u8], room: &mut [u8]) -> Result<usize, EncryptError>;
+    fn encrypt(&mut self, plaintext: &[u8], room: &mut [u8]) -> Result<usize, EncryptError>;
     fn queue_close_notify(&mut self, room: &mut [u8]) -> Result<usize, EncryptError>;
 }
 
 impl<D> Traffic for WriteTraffic<'_, D> {
-    fn encrypt(&mut self, plain: &[u8], room: &mut [u8]) -> Result<usize, EncryptError> {
-        WriteTraffic::encrypt(self, plain, room)
+    fn encrypt(&mut self, plaintext: &[u8], room: &mut [u8]) -> Result<usize, EncryptError> {
+        WriteTraffic::encrypt(self, plaintext, room)
     }
 
     fn queue_close_notify(&mut self, room: &mut [u8]) -> Result<usize, EncryptError> {
@@ -234,7 +236,7 @@ struct Reached {
 fn advance<R: Records>(
     records: &mut R,
     (incoming, outgoing): (&mut Vec<u8>, &mut Vec<u8>),
-    plain: &mut Vec<u8>,
+    plaintext: &mut Vec<u8>,
     write: impl FnOnce(&mut dyn Traffic, &mut Vec<u8>),
 ) -> Result<Reached, Error> {
     let mut reached = Reached::default();
@@ -246,7 +248,7 @@ fn advance<R: Records>(
                 while let Some(record) = traffic.next_record() {
                     let record = record?;
                     discard += record.discard;
-                    plain.extend_from_slice(record.payload);
+                    plaintext.extend_from_slice(record.payload);
                 }
                 true
             }

@@ -53,7 +53,7 @@ impl Executors {
     }
 
     /// The core's client has changed its choice inside a transaction.
-    pub(crate) fn choose(&self, core: usize, keeps_values: bool) {
+    pub(crate) fn set_keeps_values(&self, core: usize, keeps_values: bool) {
         if let Some(Client { id, .. }) = self.client(core) {
             self.set(core, Client { id, keeps_values });
         }

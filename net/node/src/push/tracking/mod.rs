@@ -101,7 +101,7 @@ impl Tracker {
         match target.as_ref().filter(|target| target.mailbox.is_open()) {
             Some(target) => target.push(pushes, push, true),
             None => {
-                self.client.note_redirect_broken(true);
+                self.client.set_redirect_broken(true);
                 let push = Push {
                     heads: REDIRECT_BROKEN,
                     rest: format!(":{id}\r\n").into_bytes().into(),
@@ -161,7 +161,7 @@ impl Tracking {
                 is_no_loop: wanted.is_no_loop,
             })
         });
-        client.note_redirect_broken(false);
+        client.set_redirect_broken(false);
         // Both change under one lock, so that each message finds one of them.
         let mut clients = write(&self.clients);
         match &tracker {
@@ -234,16 +234,16 @@ impl Tracking {
     }
 
     /// `core` has executed a command, and still holds its shards.
-    pub(crate) fn note_read(&self, core: usize, spec: &CommandSpec, args: &[&[u8]]) {
+    pub(crate) fn track_read(&self, core: usize, spec: &CommandSpec, args: &[&[u8]]) {
         // Scripts report the keys that they read.
         if spec.flags.contains(Flags::READONLY) && spec.scope != Scope::Script {
-            self.note_keys(core, spec.keys_in(args));
+            self.track_keys(core, spec.keys_in(args));
         }
     }
 
     /// The client whose command `core` executes must be informed when one of these keys changes, if it
     /// uses tracking.
-    pub(crate) fn note_keys<'k>(&self, core: usize, keys: impl Iterator<Item = &'k [u8]>) {
+    pub(crate) fn track_keys<'k>(&self, core: usize, keys: impl Iterator<Item = &'k [u8]>) {
         let Some(TrackingClient {
             id,
             keeps_values: true,
@@ -289,8 +289,8 @@ impl Tracking {
     /// Called by shards.
     fn note(&self, change: Change<'_>, shard: ShardIndex) {
         match change {
-            Change::Key(key) => self.note_key(key, self.executors.writer(shard)),
-            Change::End(key) => self.note_key(key, None),
+            Change::Key(key) => self.invalidate_key(key, self.executors.writer(shard)),
+            Change::End(key) => self.invalidate_key(key, None),
             Change::Range(range) => {
                 self.has_missed.store(true, Ordering::Relaxed);
                 self.drop_range(range);
@@ -300,7 +300,7 @@ impl Tracking {
     }
 
     /// A key was changed, by this client if it uses tracking.
-    fn note_key(&self, key: &[u8], by: Option<u64>) {
+    fn invalidate_key(&self, key: &[u8], by: Option<u64>) {
         if self.prefixes_count.load(Ordering::Relaxed) > 0 {
             self.broadcast(key, by);
         }

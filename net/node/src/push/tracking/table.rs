@@ -57,13 +57,13 @@ impl Table {
         let Some(readers) = part.get_mut(key) else {
             part.insert(key.into(), vec![id]);
             self.keys_count.fetch_add(1, Ordering::Relaxed);
-            self.note_more(1, key.len() + KEY_BYTES);
+            self.count_added(1, key.len() + KEY_BYTES);
             return;
         };
         // New clients have the highest ids.
         if let Err(place) = readers.binary_search(&id) {
             readers.insert(place, id);
-            self.note_more(1, READER_BYTES);
+            self.count_added(1, READER_BYTES);
         }
     }
 
@@ -79,7 +79,7 @@ impl Table {
         let readers = part.remove(key)?;
         // Only its keys count towards the limit.
         shrink(part);
-        self.note_gone(key, &readers);
+        self.count_removed(key, &readers);
         Some(readers)
     }
 
@@ -89,7 +89,7 @@ impl Table {
         if let Some(mut current) = self.part(range) {
             std::mem::swap(&mut *current, &mut part);
         }
-        (part.iter()).for_each(|(key, readers)| self.note_gone(key, readers));
+        (part.iter()).for_each(|(key, readers)| self.count_removed(key, readers));
         part
     }
 
@@ -133,12 +133,12 @@ impl Table {
         Some(lock(&parts[usize::from(range.index())]))
     }
 
-    fn note_more(&self, items: usize, bytes: usize) {
+    fn count_added(&self, items: usize, bytes: usize) {
         self.items_count.fetch_add(items, Ordering::Relaxed);
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    fn note_gone(&self, key: &[u8], readers: &Readers) {
+    fn count_removed(&self, key: &[u8], readers: &Readers) {
         let bytes = key.len() + KEY_BYTES + (readers.len() - 1) * READER_BYTES;
         self.keys_count.fetch_sub(1, Ordering::Relaxed);
         self.items_count.fetch_sub(readers.len(), Ordering::Relaxed);

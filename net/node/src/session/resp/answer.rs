@@ -46,7 +46,7 @@ impl RespSession {
             ConnectionCommand::Exec => return self.exec(context),
             _ => {
                 if matches!(command, ConnectionCommand::Client(_)) {
-                    self.note_transaction();
+                    self.publish_transaction();
                     self.registration.describe_load(&mut self.client);
                 }
                 if let ConnectionCommand::Cluster(ClusterCommand::Map(map)) = command
@@ -69,7 +69,7 @@ impl RespSession {
                     let mut reply = Encoder::new(&mut out, version);
                     let before = client.version();
                     let executed = execute_connection(command, client, &mut view, now, &mut reply);
-                    self.registration.note_state(client);
+                    self.registration.publish_client(client);
                     let mailbox = &self.registration.mailbox;
                     context.output.push(|out| mailbox.empty(out, before));
                     context.output.writer().append(&mut out);
@@ -79,11 +79,11 @@ impl RespSession {
                     execute_connection(command, client, &mut view, now, &mut reply)
                 };
                 if changes_state(command) {
-                    self.registration.note_state(&self.client);
+                    self.registration.publish_client(&self.client);
                     self.restrict(context.dispatcher);
                     if executed == Executed::Failed && has_password(command) {
                         let clients = &context.dispatcher.process().clients;
-                        clients.note_refused_password(&self.client, now);
+                        clients.log_wrong_password(&self.client, now);
                     }
                 }
                 self.is_quitting = self.client.is_closing;
@@ -146,7 +146,7 @@ impl RespSession {
         self.asleep_since_us = None;
         // Only the last check was measured.
         context.dispatcher.take_measured();
-        self.note_time(
+        self.record_time(
             CommandId::Debug,
             || args.to_vec(),
             slept_us,
@@ -209,11 +209,11 @@ impl Replay for Answerer<'_, '_> {
         let mut view = InfoView::new(self.dispatcher, None);
         let executed = execute_connection(command, self.client, &mut view, now, reply);
         if changes_state(command) {
-            self.registration.note_state(self.client);
+            self.registration.publish_client(self.client);
             let executors = &self.dispatcher.process().tracking.executors;
             let is_noted = self.client.tracking.is_next_noted()
                 && !self.dispatcher.has_bug(Bug::IgnoresCachingInMulti);
-            executors.choose(self.dispatcher.core(), is_noted);
+            executors.set_keeps_values(self.dispatcher.core(), is_noted);
             self.has_changed = true;
         }
         executed
@@ -223,7 +223,7 @@ impl Replay for Answerer<'_, '_> {
         self.dispatcher
             .process()
             .tracking
-            .note_read(self.dispatcher.core(), spec, args);
+            .track_read(self.dispatcher.core(), spec, args);
     }
 
     fn count(&mut self, id: CommandId, outcome: Executed) {

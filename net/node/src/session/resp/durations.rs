@@ -10,7 +10,7 @@ use crate::users::secrets::hide_secrets;
 impl RespSession {
     /// A measured command has ended, or will continue later.
     #[cold]
-    pub(super) fn note_duration(
+    pub(super) fn record_duration(
         &mut self,
         argv: &Argv<'_>,
         measured: Measured,
@@ -25,22 +25,22 @@ impl RespSession {
             && self.gather.is_none();
         let now_us = context.dispatcher.host().clock_us();
         let us = now_us.saturating_sub(measured.since_us);
-        context.dispatcher.note_end(Some(now_us));
+        context.dispatcher.set_previous_end(Some(now_us));
         if self.sliced.is_some() {
             self.slices_us = us;
         } else if is_over {
-            self.note_time(measured.id, || argv.args.to_vec(), us, context.dispatcher);
+            self.record_time(measured.id, || argv.args.to_vec(), us, context.dispatcher);
         }
     }
 
-    pub(crate) fn note_time<'a>(
+    pub(crate) fn record_time<'a>(
         &self,
         id: CommandId,
         args: impl FnOnce() -> Vec<&'a [u8]>,
         us: u64,
         dispatcher: &Dispatcher<'_>,
     ) {
-        dispatcher.note_duration(id, us);
+        dispatcher.record_duration(id, us);
         let latency_monitor = &dispatcher.process().latency_monitor;
         let flags = id.spec().flags;
         let is_slow = latency_monitor.is_slow(us) && !flags.contains(Flags::SKIP_SLOWLOG);

@@ -30,7 +30,7 @@ impl RespSession {
         if !nodes.has_room(view.topology().members().len(), context.id) {
             return Some(Outcome::Wait);
         }
-        self.note_writes(CommandId::Exec.spec(), &[], context);
+        self.record_writes(CommandId::Exec.spec(), &[], context);
         let now = context.dispatcher.now().cluster_time();
         let since = *self.exec_since.get_or_insert_with(|| context.waits_since());
         if now.ms_since(since) + LAST_TRY_MS > FORWARD_MS_MAX {

@@ -118,14 +118,14 @@ impl RespSession {
                 context,
             )),
             ClusterRoute::Forward(node) => {
-                self.note_writes(spec, argv.args, context);
-                let accepts_copies = !mode.is_cluster_aware && !self.client.tracking.is_on;
+                self.record_writes(spec, argv.args, context);
+                let accepts_hot_copies = !mode.is_cluster_aware && !self.client.tracking.is_on;
                 let call = self.call(spec, command, argv.args);
-                Some(forward(&call, node, accepts_copies, form, context))
+                Some(forward(&call, node, accepts_hot_copies, form, context))
             }
             ClusterRoute::Split | ClusterRoute::Broadcast => {
                 let view = view.clone();
-                self.note_writes(spec, argv.args, context);
+                self.record_writes(spec, argv.args, context);
                 Some(self.begin_gather(spec, argv, &view, chains, context))
             }
         }
@@ -261,7 +261,7 @@ impl RespSession {
     }
 
     /// Takes values that were streamed to a shard of this node, but belong to a key of another one, out of
-    /// the shard, and executes the command with plain arguments.
+    /// the shard, and executes the command with ordinary arguments.
     fn unstage_and_run(
         &mut self,
         spec: &'static CommandSpec,

@@ -40,7 +40,7 @@ impl RespSession {
         let mut view = InfoView::new(dispatcher, None);
         let now = dispatcher.now();
         let is_known = authenticate_by_certificate(name, &mut self.client, &mut view, now);
-        self.registration.note_state(&self.client);
+        self.registration.publish_client(&self.client);
         self.restrict(dispatcher);
         is_known
     }

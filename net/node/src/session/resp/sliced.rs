@@ -49,7 +49,7 @@ impl RespSession {
         let mut reply = context.output.replies().sink(self.client.version());
         let is_over = sliced.step(&mut shards, dispatcher.now(), &mut reply);
         for key in &tracked {
-            tracking.note_read(dispatcher.core(), spec, &[b"", key]);
+            tracking.track_read(dispatcher.core(), spec, &[b"", key]);
         }
         drop(executing);
         self.slices_us += dispatcher.host().clock_us().saturating_sub(since_us);
@@ -58,7 +58,7 @@ impl RespSession {
         }
         dispatcher.count(sliced.id(), Executed::Done);
         if let Some(sliced) = self.sliced.take() {
-            self.note_time(
+            self.record_time(
                 sliced.id(),
                 || sliced.args(),
                 self.slices_us,

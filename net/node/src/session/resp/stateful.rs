@@ -56,7 +56,7 @@ impl RespSession {
                 return self.wait_or_refuse(why, spec, &mask, chains, context);
             }
             if (is_exec || spec.is_write()) && context.dispatcher.nodes().is_some() {
-                self.note_writes(spec, args, context);
+                self.record_writes(spec, args, context);
             }
         }
         let tracking = &context.dispatcher.process().tracking;
@@ -155,7 +155,7 @@ impl RespSession {
                 dispatcher.now(),
                 &mut reply,
             );
-            (dispatcher.process().tracking).note_read(dispatcher.core(), call.spec, call.args);
+            (dispatcher.process().tracking).track_read(dispatcher.core(), call.spec, call.args);
             chains.clear();
             dispatcher.count(call.spec.id, executed);
             Outcome::Done

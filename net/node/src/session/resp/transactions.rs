@@ -98,7 +98,7 @@ impl RespSession {
     }
 
     /// Takes values that were streamed to a shard of this node, but belong to another node's transaction, out
-    /// of the shard, and queues them as plain arguments.
+    /// of the shard, and queues them as ordinary arguments.
     pub(super) fn queue_unstaged(
         &mut self,
         spec: &'static CommandSpec,
@@ -180,7 +180,7 @@ impl RespSession {
         let Some(args) = self.with_portable_queue(context.dispatcher, encode_transaction) else {
             return Some(self.refuse_queue(&CommandError::TransactionTooLarge, context));
         };
-        self.note_writes(CommandId::Exec.spec(), &[], context);
+        self.record_writes(CommandId::Exec.spec(), &[], context);
         let nodes = context.dispatcher.nodes_mut()?;
         let view = nodes.view()?;
         let mut gather = Gather::new(CommandId::Exec, since);

@@ -182,7 +182,7 @@ impl RespSession {
     // --- what is written ---
 
     /// Notes the writes of a command that is executed now or soon.
-    pub(super) fn note_writes(
+    pub(super) fn record_writes(
         &mut self,
         spec: &'static CommandSpec,
         args: &[&[u8]],
@@ -217,7 +217,7 @@ impl RespSession {
     }
 
     #[inline]
-    pub(super) fn note_write(&mut self, range: fulmar_cluster::Range, context: &Context<'_, '_>) {
+    pub(super) fn record_write(&mut self, range: fulmar_cluster::Range, context: &Context<'_, '_>) {
         if let Some(view) = context.dispatcher.nodes().and_then(|nodes| nodes.view()) {
             self.writes
                 .get_or_insert_with(|| Box::new(Writes::new(view)))

@@ -49,7 +49,7 @@ impl Dispatcher<'_> {
 
     /// Notes when a command ended, for the next of the same pipeline.
     #[inline]
-    pub(crate) fn note_end(&mut self, us: Option<u64>) {
+    pub(crate) fn set_previous_end(&mut self, us: Option<u64>) {
         self.stopwatch.ended_us = us;
     }
 
@@ -59,7 +59,7 @@ impl Dispatcher<'_> {
         self.stopwatch.measured.take()
     }
 
-    pub(crate) fn note_duration(&self, id: CommandId, us: u64) {
+    pub(crate) fn record_duration(&self, id: CommandId, us: u64) {
         self.commands().record_duration(id, us);
     }
 

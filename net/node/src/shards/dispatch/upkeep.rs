@@ -42,7 +42,7 @@ impl<'n> Dispatcher<'n> {
         if copy_ms != self.applied.hot_copy_ms {
             self.applied.hot_copy_ms = copy_ms;
             if let Some(nodes) = &mut self.nodes {
-                nodes.keep_copies(copy_ms, shard_bytes(self.process), self.process.hasher);
+                nodes.keep_hot_copies(copy_ms, shard_bytes(self.process), self.process.hasher);
             }
         }
         let mut tokens = Tokens::new(&self.process.shards);

@@ -63,7 +63,7 @@ pub(super) fn borrow(fd: RawFd) -> BorrowedFd<'static> {
 /// Sends as many bytes as the socket's buffer has room for, from the `offset`-th one on.
 #[inline]
 pub(super) fn send_some(fd: RawFd, replies: &Replies, offset: usize) -> Result<usize, Errno> {
-    if replies.is_plain() {
+    if !replies.has_leases() {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         return send(borrow(fd), &replies.bytes[offset..], flags);
     }

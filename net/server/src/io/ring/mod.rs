@@ -136,7 +136,7 @@ impl Ring {
             "one send in flight per connection"
         );
         let user_data = UserData::new(operation, id).bits();
-        if !replies.is_plain() {
+        if replies.has_leases() {
             let message = SendMessage::new(&replies, offset);
             let entry = opcode::SendMsg::new(Fd(fd), message.header())
                 .flags(libc::MSG_NOSIGNAL.cast_unsigned())
