@@ -33,6 +33,8 @@ use long_values::LongValues;
 
 /// Receiving stops at this much unparsed input, unless a frame of another node is longer.
 const INPUT_BYTES_MAX: usize = 64 * 1_024;
+/// The time in which the input that waited in the socket arrives.
+const CATCH_UP_MS: u64 = 100;
 
 /// Why a new client is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +100,8 @@ pub(crate) struct Connection {
     /// Received bytes. Those from `input_start` on are not parsed yet.
     input: Vec<u8>,
     input_start: usize,
+    /// Until then, new input may have been waiting in the socket, because receiving had stopped.
+    behind_until: Time,
     long_values: LongValues,
     /// Replies that are not sent yet.
     pub(crate) output: Output,
@@ -154,6 +158,7 @@ impl Connection {
             socket,
             input: Vec::new(),
             input_start: 0,
+            behind_until: Time(0),
             long_values: LongValues::default(),
             output: Output::default(),
             sending: None,
@@ -219,9 +224,11 @@ impl Connection {
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> Progress {
-        if let Some(nodes) = dispatcher
-            .nodes_mut()
-            .filter(|_| self.input.is_empty() && !self.session.has_pending())
+        let now = dispatcher.now().time;
+        if let Some(nodes) = dispatcher.nodes_mut()
+            && self.input.is_empty()
+            && !self.session.has_pending()
+            && now >= self.behind_until
         {
             nodes.note_fresh_input(self.id);
         }
@@ -267,6 +274,9 @@ impl Connection {
         {
             self.account(dispatcher);
             return Progress::Idle;
+        }
+        if self.unparsed_bytes() >= INPUT_BYTES_MAX {
+            self.behind_until = Time(dispatcher.now().time.0 + CATCH_UP_MS);
         }
         self.output.set_more_bytes(self.more_bytes());
         let mut input = std::mem::take(&mut self.input);
