@@ -303,6 +303,9 @@ impl Connection {
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> Served {
+        if self.has_remote_closed {
+            self.session.end_input();
+        }
         self.output.lend(pool);
         let served = self
             .session

@@ -148,6 +148,13 @@ impl Session {
         }
     }
 
+    /// Its client has closed its sending side.
+    pub(crate) fn end_input(&mut self) {
+        if let Self::Resp(session) = self {
+            session.is_input_over = true;
+        }
+    }
+
     /// The connection uses TLS.
     pub(crate) fn set_encrypted(&mut self) {
         if let Self::Resp(session) = self {

@@ -73,6 +73,8 @@ pub(crate) struct RespSession {
     /// Since when its client has been waiting for the end of DEBUG SLEEP.
     asleep_since_us: Option<u64>,
     is_quitting: bool,
+    /// Its client has closed its sending side.
+    pub(super) is_input_over: bool,
     /// The server is full, so only commands about the server are allowed.
     is_operator: bool,
     /// Some commands are not allowed, for that reason or by the rights of its user.
@@ -130,6 +132,7 @@ impl RespSession {
             redirection_since: None,
             asleep_since_us: None,
             is_quitting: false,
+            is_input_over: false,
             is_operator,
         }
     }
@@ -560,7 +563,7 @@ impl RespSession {
         self.run_stateful(spec, (&command, argv.args), &route, chains, context)
     }
 
-    /// A command of this client, for the executor.
+    /// A command of this client.
     #[inline]
     fn call<'a>(
         &'a self,

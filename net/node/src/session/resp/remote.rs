@@ -158,7 +158,8 @@ impl RespSession {
 
     /// Lets a cluster client's command wait until the new owner has the topology, and would not send the client
     /// back. A write is not forwarded meanwhile: the client may give up on this node and send the write to the new
-    /// owner, then newer ones, which a forwarded copy could undo.
+    /// owner, then newer ones, which a forwarded copy could undo. For the same reason it is refused once the client
+    /// has hung up, since the range may come back to this node.
     pub(super) fn await_redirection(
         &mut self,
         spec: &'static CommandSpec,
@@ -166,12 +167,8 @@ impl RespSession {
         context: &mut Context<'_, '_>,
     ) -> Outcome {
         let now = context.dispatcher.now().cluster_time();
-        if now.ms_since(
-            *self
-                .redirection_since
-                .get_or_insert_with(|| context.waits_since()),
-        ) < FORWARD_MS_MAX
-        {
+        let since = *(self.redirection_since).get_or_insert_with(|| context.waits_since());
+        if now.ms_since(since) < FORWARD_MS_MAX && !self.is_input_over {
             return Outcome::Park;
         }
         self.reject(Some(spec), &CommandError::TryAgain, chains, context)
