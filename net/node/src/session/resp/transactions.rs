@@ -213,9 +213,8 @@ impl RespSession {
         let Some(nodes) = context.dispatcher.nodes() else {
             return false;
         };
-        let view = nodes.view().cloned();
-        if let Some(owner) = view.and_then(|view| self.owner_of_queue(&view)) {
-            self.queue_owner = Some(owner);
+        if let Some(view) = nodes.view() {
+            self.place_queue_again(view);
         }
         true
     }
@@ -223,9 +222,7 @@ impl RespSession {
     /// Executes EXEC again, on the node that has the keys now, because they were moving before.
     pub(super) fn exec_again(&mut self, view: &View) {
         self.gather = None;
-        if let Some(owner) = self.owner_of_queue(view) {
-            self.queue_owner = Some(owner);
-        }
+        self.place_queue_again(view);
         let argv = Argv {
             args: &[b"EXEC"],
             staged: &[],
@@ -261,15 +258,22 @@ impl RespSession {
         self.queues(CommandSpec::is_write)
     }
 
-    /// The node that has all keys of the queue; `None` if there is no such node.
-    fn owner_of_queue(&self, view: &View) -> Option<Owner> {
-        let mut owners = Vec::new();
+    /// Finds the nodes that have the keys of the queue now.
+    fn place_queue_again(&mut self, view: &View) {
+        let (mut owners, mut can_be_split) = (Vec::new(), !self.client_mode().is_cluster_aware);
         self.transaction.visit_queue(|args| {
             if let Ok(spec) = lookup(args) {
-                owners.extend(spec.keys_in(args).map(|key| view.owner(Range::of(key))));
+                let own = spec.keys_in(args).map(|key| view.owner(Range::of(key)));
+                let mut own: Vec<_> = own.collect();
+                own.dedup();
+                can_be_split &= own.len() <= 1 || can_be_shared(spec.id);
+                owners.append(&mut own);
             }
         });
-        the_only(&mut owners)
+        match the_only(&mut owners) {
+            Some(owner) => self.queue_owner = Some(owner),
+            None => self.is_queue_split = can_be_split && !owners.is_empty(),
+        }
     }
 
     /// The queue was executed, or never will be.
