@@ -1,4 +1,4 @@
-//! A command for the executor, and what it is executed with.
+//! A command on data, and what it is executed with.
 
 use fulmar_cluster::Time;
 use fulmar_protocol::command::table::{CommandId, CommandSpec};

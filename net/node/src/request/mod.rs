@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! admission   may this node execute it now?
-//! route       by this node, another one, or several?         (cluster/route.rs)
+//! route       by this node, another one, or several?
 //! remote      by another node: forward it, wait for the reply
 //! local       here: find the shards, take them, execute, reply
 //! ```

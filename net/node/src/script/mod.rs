@@ -1,6 +1,6 @@
 //! Lua scripts: the cache of their texts, and their execution on held shards.
 //!
-//! A script runs in time slices, between which its core serves others (`executor/script.rs`).
+//! A script runs in time slices, between which its core serves others (`request/script.rs`).
 
 pub(crate) mod cache;
 mod caller;

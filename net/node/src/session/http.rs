@@ -1,4 +1,4 @@
-//! An HTTP connection. Requests on keys are passed to the executor; pages are answered here.
+//! An HTTP connection. Requests on keys are passed to `request`; pages are answered here.
 
 use fulmar_engine::Time;
 use fulmar_protocol::Command;
@@ -12,7 +12,7 @@ use fulmar_protocol::http::{
 use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
 use crate::process::Process;
 use crate::process::cluster::Serving;
-use crate::request as executor;
+use crate::request;
 use crate::request::pending::Pending;
 use crate::request::{Call, Context};
 use crate::shards::dispatch::{Dispatcher, Outcome};
@@ -231,7 +231,7 @@ fn run(
         allows_stale: false,
         client: None,
     };
-    executor::run(&call, message::ReplyForm::Http(form), context)
+    request::run(&call, message::ReplyForm::Http(form), context)
 }
 
 /// The request as a command's arguments.
