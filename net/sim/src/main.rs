@@ -47,7 +47,7 @@ struct Totals {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let first = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 48));
-    let count = (arguments.seeds).unwrap_or(arguments.minutes.map_or(1, |_| u64::MAX));
+    let count = (arguments.seeds).unwrap_or_else(|| arguments.minutes.map_or(1, |_| u64::MAX));
     let limit = (arguments.minutes).map_or(Duration::MAX, |minutes| {
         Duration::from_secs(minutes.saturating_mul(60))
     });

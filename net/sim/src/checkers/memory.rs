@@ -2,6 +2,7 @@
 
 use fulmar_engine::limits::PAGE_BYTES;
 
+use super::replicas::content;
 use super::{Verdict, Violation, require};
 use crate::world::Process;
 
@@ -59,6 +60,10 @@ pub(crate) fn check_returned(process: &Process<'_>) -> Result<(), String> {
     ];
     let left = held.into_iter().find(|&(_, count)| count > 0);
     left.map_or(Ok(()), |(what, count)| {
-        Err(format!("a node still holds {count} {what}"))
+        let keys = content(process).unwrap_or_default().into_keys().take(3);
+        let keys: Vec<_> = keys.map(|key| key.escape_ascii().to_string()).collect();
+        Err(format!(
+            "a node still holds {count} {what}, and the keys {keys:?}"
+        ))
     })
 }

@@ -45,11 +45,11 @@ pub(crate) fn compare(processes: &[&Process<'_>], setup: &Setup) -> Result<(), S
 }
 
 /// All keys of a node, including those that have expired and are not reclaimed yet.
-fn content(process: &Process<'_>) -> Option<Content> {
+pub(super) fn content(process: &Process<'_>) -> Option<Content> {
     let mut content = Content::new();
     let mut add = |item: Item<'_>| {
         item.value()
-            .copy_to(content.entry(item.key().to_vec()).or_default())
+            .copy_to(content.entry(item.key().to_vec()).or_default());
     };
     for index in process.shards() {
         let (mut shard, mut cursor) = (process.node.take_shard(index)?, 0);

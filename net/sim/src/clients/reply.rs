@@ -11,7 +11,7 @@ pub(crate) enum Reply {
     /// A string of any kind, with the byte that introduced it.
     Text(u8, Vec<u8>),
     /// The same for an array, map, set or push.
-    List(u8, Vec<Reply>),
+    List(u8, Vec<Self>),
 }
 
 /// What an error says about its command.

@@ -48,7 +48,7 @@ impl Scene {
             Ok(()) => {}
             Err(Violation::New(text)) => self.fail(checker, text),
             Err(Violation::Known(name)) => {
-                *self.expected.borrow_mut().entry(name).or_default() += 1
+                *self.expected.borrow_mut().entry(name).or_default() += 1;
             }
         }
     }

@@ -197,7 +197,7 @@ impl Backend for SimBackend {
             0 => state.complete(self.core, done(failure::WOULD_BLOCK)),
             // A short send that succeeds wakes nobody.
             result if result == number(length) => {
-                state.cores[self.core.0].completions.push(done(result))
+                state.cores[self.core.0].completions.push(done(result));
             }
             result => state.complete(self.core, done(result)),
         }

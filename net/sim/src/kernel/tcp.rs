@@ -243,7 +243,7 @@ impl State {
             };
         }
         move_front(&mut stream.inbox, count, |bytes| {
-            into.extend_from_slice(bytes)
+            into.extend_from_slice(bytes);
         });
         if let Some(other) = stream
             .other
@@ -309,7 +309,7 @@ impl State {
             count = self.rng.usize(1..count);
         }
         move_front(&mut sender.outbox, count, |bytes| {
-            receiver.inbox.extend(bytes)
+            receiver.inbox.extend(bytes);
         });
         receiver.has_ended = sender.outbox.is_empty() && sender.phase > Phase::Open;
         self.wake_writer(from);

@@ -45,7 +45,7 @@ fn smaller_plans(plan: &Plan) -> Vec<Plan> {
     let last_ms = plan.faults.last().map_or(0, |fault| fault.at_ms);
     if plan.duration_ms > last_ms + 500 {
         plans.push(changed(&|plan| {
-            plan.duration_ms = last_ms.midpoint(plan.duration_ms)
+            plan.duration_ms = last_ms.midpoint(plan.duration_ms);
         }));
     }
     plans

@@ -125,7 +125,7 @@ impl<'n> World<'n> {
             match world.scene.checkers().timeline.is_calm() {
                 true => Ok(()),
                 false => settling::check(&world.members(), &world.plan.setup)
-                    .and(Err("it keeps changing".to_owned())),
+                    .and_then(|()| Err("it keeps changing".to_owned())),
             }
         })
     }

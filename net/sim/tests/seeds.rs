@@ -1,0 +1,51 @@
+//! Seeds that always run, fresh ones, and the simulator's own promises.
+
+use std::time::{Duration, Instant};
+
+use fulmar_sim::{Bug, Plan, run, shrink};
+
+/// How long fresh seeds are begun.
+const FRESH_TIME: Duration = Duration::from_secs(15);
+/// Seeds that have found a bug.
+const MENDED: [u64; 2] = [217, 5_056];
+
+fn assert_passes(seed: u64) {
+    let report = run(&Plan::new(seed));
+    if let Some(finding) = report.finding {
+        panic!(
+            "seed {seed}: {finding}\nshrink it with: cargo run --release -p fulmar-sim -- --seed {seed}"
+        );
+    }
+    assert!(report.replies_count > 0, "seed {seed} ran no command");
+}
+
+#[test]
+fn fixed_seeds_keep_all_promises() {
+    (1..=16).chain(MENDED).for_each(assert_passes);
+}
+
+#[test]
+fn fresh_seeds_keep_all_promises() {
+    let started = Instant::now();
+    while started.elapsed() < FRESH_TIME {
+        assert_passes(fastrand::u64(..1 << 48));
+    }
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace_and_another_does_not() {
+    let reports = [21, 22, 21, 22].map(|seed| run(&Plan::new(seed)));
+    assert_eq!(reports[..2], reports[2..]);
+    assert_ne!(reports[0].trace_hash, reports[1].trace_hash);
+}
+
+#[test]
+fn a_bug_is_found_and_its_plan_shrinks() {
+    let mut plan = Plan::busy(1, 2_000);
+    assert_eq!(run(&plan).finding, None);
+    plan.bug = Some(Bug::ForwardsDigestOnly);
+    let finding = run(&plan).finding.expect("a transaction gets NOSCRIPT");
+    let (short, finding) = shrink(plan, finding);
+    assert!(finding.text.contains("NOSCRIPT"), "{finding}");
+    assert!(short.to_string().ends_with("[Keys]"), "{short}");
+}
