@@ -69,7 +69,8 @@ def check(timeout, shards=None, dispatch=None, only="any", alone=False, measures
     """
 
     def register(function):
-        module = os.path.splitext(os.path.basename(function.__code__.co_filename))[0]
+        path = os.path.relpath(function.__code__.co_filename, os.path.dirname(os.path.abspath(__file__)))
+        module = os.path.splitext(path)[0].replace(os.sep, ".")
         name = f"{module}.{function.__name__}"
         # A module run by itself is loaded twice: as the program and by the runner.
         REGISTRY[name] = Check(name, function, timeout, shards, dispatch, only, alone, measures)

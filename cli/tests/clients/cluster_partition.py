@@ -271,35 +271,6 @@ def order_when_a_detour_ends(context):
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
-def links_come_and_go(context):
-    """Single links fail in quick succession, in one or both directions: the load sees no stale value, and no
-    range is unavailable for more than a second."""
-    generator, network = random.Random(context.seed), Network()
-    with Cluster(context, 5, network=network) as cluster:
-        with Load(cluster, generator.random(), rate=1000, plain=True, waited_share=0.05) as load:
-            time.sleep(1)
-            end, cuts = time.monotonic() + (60 if context.long else 8), []
-            while time.monotonic() < end:
-                one, other = generator.sample(range(5), 2)
-                cuts.append(time.monotonic() - 0.1)
-                network.lose(one, other)
-                if generator.random() < 0.5:
-                    network.lose(other, one)
-                time.sleep(generator.uniform(0.2, 3))
-                network.heal()
-                time.sleep(generator.uniform(0.5, 1))
-            cluster.wait_ready(20)
-            result = load.stop()
-        cluster.verify()
-    windows = [max(result.windows(load.ranges, since, until))
-               for since, until in zip(cuts, [*cuts[1:], end + 20])]
-    context.note(f"{len(cuts)} cuts, {len(result.failures())} of {len(result.samples)} requests not "
-                 f"answered within 0.5 s, windows up to {max(windows):.2f} s")
-    require(not result.unserved(load.ranges, cuts[-1] + 0.2), "ranges were not served after the last cut")
-    context.target(max(windows) <= 1.0, f"a window of {max(windows):.2f} s")
-
-
-@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def what_a_deaf_node_asked_for(context):
     """A node that receives nothing from the others executes locally the writes it could not forward. After
     the heal, none of them overwrites a newer value."""

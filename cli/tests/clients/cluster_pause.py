@@ -188,28 +188,6 @@ def wall_clock_jumps(context):
         context.note(f"{len(result.samples)} requests, no error, no epoch")
 
 
-@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
-def writes_in_its_sockets(context):
-    """Cluster clients' writes to a paused primary are redirected when it resumes, and overwrite no newer value."""
-    with Cluster(context, 3) as cluster:
-        paused, other = cluster.nodes[2], cluster.nodes[0]
-        slots = cluster.slots()
-        keys = [key for key in map(str, range(150)) if slots[slot_of(key)] is paused]
-        links = [paused.connect() for _ in keys]
-        for link in links:
-            link.ok("CLUSTER", "SLOTS")
-        paused.pause()
-        for link, key in zip(links, keys):
-            link.send(encode("SET", key, "old"))
-        wait_until(lambda: paused not in cluster.owners(other), 10, "a failover")
-        require([other.call("SET", key, "new") for key in keys] == [b"OK"] * len(keys), "newer writes")
-        paused.resume()
-        replies = {str(link.reply())[:5] for link in links}
-        values = set(other.call("MGET", *keys))
-        require((replies, values) == ({"MOVED"}, {b"new"}), f"{replies}, {values}")
-        cluster.wait_ready()
-
-
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="cluster_pause"))

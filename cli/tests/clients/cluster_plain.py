@@ -13,14 +13,13 @@ import sys
 import threading
 import time
 
-from checks import check, parallel
+from checks import check
 from cluster import Cluster, slot_of
 from cluster_clients import SIZES, body
 from harness import Skip, require
 from http_curl import curl
-from order_check import Model, client
 from redis_py import equal, raises
-from resp import Connection, encode, integer
+from resp import encode
 
 try:
     import redis
@@ -189,36 +188,6 @@ def watches(client, key):
     return True
 
 
-class OneNodeTransactions(Model):
-    """Random commands on keys of all nodes, but transactions on those of one."""
-
-    def incr(self, *_):
-        key = b"{%b}:counter" % self.name.encode()
-        self.values[key] = b"%d" % (int(self.values.get(key, b"0")) + 1)
-        return encode("INCR", key), integer(int(self.values[key]))
-
-    def transaction(self, *_):
-        everything = self.keys, self.large_keys
-        self.keys = self.large_keys = [key for key in self.keys if key.startswith(b"{")]
-        try:
-            return super().transaction()
-        finally:
-            self.keys, self.large_keys = everything
-
-
-@check(timeout=60, shards=(2,), dispatch=("borrow",))
-def replies_in_order(context):
-    """Random pipelines from three clients, each at a different node: every reply byte matches the model.
-
-    Local and forwarded commands are mixed in every pipeline, cut at random places.
-    """
-    seconds = 60 if context.long else 5
-    with places(context, max_memory="512MiB") as nodes:
-        counts = parallel(client, [(port, f"p{i}", 4, context.seed, seconds, OneNodeTransactions,
-                                    host) for i, (host, port) in enumerate(nodes)], seconds + 40)
-    context.note(f"{sum(counts)} commands in {seconds} s, seed {context.seed}")
-
-
 def many_keys(number, host, port, stop):
     """Runs multi-key commands and transactions until told to stop; returns the number of rounds."""
     link, rounds = connect(host, port), 0
@@ -333,66 +302,6 @@ def becomes_a_cluster_client(context):
                 is_copy = question == ("READONLY",) and reply == b"v"
                 equal(is_copy or str(reply) == moved, True, f"after {question}: {reply!s}")
                 equal(plain.call("GET", foreign), b"v", "another connection")
-
-
-@check(timeout=60, shards=(1,), only="fulmar")
-def several_keys_while_ranges_move(context):
-    """An MSET whose first key stays and whose second is being handed over loses neither."""
-    with Cluster(context, 3, replicas=1) as cluster:
-        giver, taker = cluster.nodes[:2]
-        holders = {slot: (primary, *replicas) for first, last, primary, replicas in cluster.map()
-                   for slot in range(first, last + 1)}
-        stays, moves = (next(tag for tag in map(str, range(1000)) if holders[slot_of(tag)] == (giver, replica))
-                        for replica in (cluster.nodes[2], taker))
-        written = []
-        with giver.connect() as link, Connection(taker.replica_port) as asker:
-            asker.send(encode("CLUSTER", "FAILOVER"))
-            while len(written) % 2000 or cluster.owner_of(moves, giver) is giver:
-                written.append(f"{{{moves}}}{len(written)}")
-                link.ok("MSET", stays, 1, written[-1], 1)
-            lost = len(written) - link.ok("EXISTS", *written)
-        require(lost == 0, f"{lost} of {len(written)} confirmed keys are lost")
-
-
-@check(timeout=90, shards=(1, 2), dispatch=("borrow",), only="fulmar")
-def pipelines_keep_their_order_while_ranges_move(context):
-    """Forwarded commands that are safe to retry neither overtake nor undo those that are not."""
-    with Cluster(context, 3, replicas=1) as cluster:
-        asked = cluster.nodes[0]
-        keys = [f"key:{number}" for number in range(30)]
-        pipeline = b"".join(encode("SET", key, 1) + encode("INCR", key) + encode("GET", key) for key in keys)
-        with asked.connect() as link:
-            for taker in cluster.nodes[1:] * 2:
-                with Connection(taker.replica_port) as asker:
-                    asker.send(encode("CLUSTER", "FAILOVER"))
-                    epoch = int(asked.info("cluster")["cluster_epoch"])
-                    while int(asked.info("cluster")["cluster_epoch"]) < epoch + 2:
-                        link.send(pipeline * 10)
-                        for key in keys * 10:
-                            replies = [link.reply() for _ in range(3)]
-                            require(replies == [b"OK", 2, b"2"], f"SET 1, INCR and GET of {key}: {replies}")
-
-
-@check(timeout=90, shards=(2,), dispatch=("message",), only="fulmar")
-def writes_of_cluster_clients_are_never_forwarded(context):
-    """While ranges move they are executed here or redirected. A forwarded copy could undo the client's retry."""
-    with Cluster(context, 3, replicas=1) as cluster:
-        asked = cluster.nodes[0]
-        writes = [encode("SET", f"key:{number}", 1) for number in range(100)]
-        transactions = [encode("MULTI") + write + encode("EXEC") for write in writes]
-        sent = asked.info("cluster")["cluster_forwards_sent"]
-        with Connection(asked.client_port) as plain, Connection(asked.client_port) as queued:
-            for taker in cluster.nodes[1:] * 2:
-                with Connection(taker.replica_port) as asker:
-                    asker.send(encode("CLUSTER", "FAILOVER"))
-                    epoch = int(asked.info("cluster")["cluster_epoch"])
-                    while int(asked.info("cluster")["cluster_epoch"]) < epoch + 2:
-                        plain.send(b"".join(writes * 3))
-                        queued.send(b"".join(transactions))
-                        for _ in writes * 3:
-                            reply, _ = plain.reply(), queued.reply()
-                            require(reply == b"OK" or reply.startswith("MOVED"), f"SET: {reply}")
-        equal(asked.info("cluster")["cluster_forwards_sent"], sent, "forwarded commands")
 
 
 if __name__ == "__main__":

@@ -167,23 +167,6 @@ def one_long_message_for_many(context: Context) -> None:
         equal(str(link.call("PUBLISH", "c" * 16_384, "m")), "ERR argument is too long", "a long channel")
 
 
-@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
-def messages_follow_writes(context: Context) -> None:
-    """A message comes after the earlier writes of its pipeline, also if these are forwarded to a node that stalls."""
-    with Cluster(context, 2, replicas=0) as cluster, contextlib.ExitStack() as stack:
-        here, owner = cluster.nodes
-        key = cluster.key_of(owner)
-        link, hearing = stack.enter_context(here.connect()), stack.enter_context(subscribe(here.port, "changed"))
-        owner.pause()
-        try:
-            link.send(encode("SET", key, "new") + encode("PUBLISH", "changed", key))
-            is_early = bool(select.select([hearing.socket], [], [], 0.2)[0])
-        finally:
-            owner.resume()
-        require(not is_early, "the message has overtaken the write")
-        equal(hearing.reply()[-1], key.encode())
-
-
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def many_subscriptions(context):
     """One client's 100,000 channels and patterns do not slow PUBLISH, and are freed when it disconnects."""

@@ -6,8 +6,7 @@
     run.py --server /usr/bin/redis-server differential     the referee against itself
     run.py --list
 
-Each check module can be run by itself with the same options. With --jobs, failed checks are rerun alone at the end,
-since a busy machine can cause timeouts. Both results are printed. The last line of the output is `N passed, N failed`
+Each check module can be run by itself with the same options. The last line of the output is `N passed, N failed`
 (and `, N skipped` if some were); the exit code is 0 only if none failed and at least one passed.
 """
 
@@ -18,6 +17,7 @@ import gc
 import importlib
 import multiprocessing
 import os
+import pathlib
 import random
 import shutil
 import signal
@@ -31,14 +31,6 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from checks import REGISTRY, Configuration, Context  # noqa: E402
 from harness import CheckFailed, Skip, is_redis, require  # noqa: E402
 
-MODULES = ["differential", "random_commands", "redis_py", "redis_tools", "order_check", "fairness", "spread",
-           "transaction_check", "bad_input", "bad_start", "granted", "small_machine", "listening", "logs", "parameters",
-           "http_curl", "password", "acl", "tls", "tls_certificates", "tls_users", "client_control", "tracking",
-           "scripts", "databases", "pubsub", "integrations", "memory", "eviction", "ttl",
-           "idle_and_stop", "connections", "open_loop", "hot_keys", "cluster_clients", "cluster_change", "cluster_plain",
-           "cluster_start", "cluster_failover", "cluster_wait", "cluster_partition", "cluster_history",
-           "cluster_long_values", "cluster_return",
-           "cluster_pause", "cluster_resync", "cluster_memory", "cluster_hot_keys", "cluster_tls", "cluster_kubernetes"]
 SKIP_EXIT_CODE = 77
 POLL_SECONDS = 0.02
 # For checks that run alongside cluster checks: a third of the default scheduling weight.
@@ -69,6 +61,13 @@ def parse_options(arguments):
     if options.seed is None:
         options.seed = int.from_bytes(os.urandom(4), "little")
     return options
+
+
+def modules():
+    """The names of the files that have checks, here and in folders by topic."""
+    here = pathlib.Path(__file__).parent
+    paths = [path for path in sorted(here.rglob("*.py")) if "\n@check(" in path.read_text(encoding="utf-8")]
+    return [".".join(path.relative_to(here).with_suffix("").parts) for path in paths]
 
 
 def configurations(options):
@@ -241,7 +240,7 @@ def main(arguments=None, module=None):
     """Entry point; `module` limits it to the checks of one file."""
     options = parse_options(arguments)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    for name in [module] if module else MODULES:
+    for name in [module] if module else modules():
         importlib.import_module(name)
     pairs = list(selected(options, module))
     if options.list:
@@ -252,11 +251,6 @@ def main(arguments=None, module=None):
         return 2
     print(f"server {options.server}, seed {options.seed}, {len(pairs)} checks", flush=True)
     failed = run_all(pairs, options, counts := collections.Counter())
-    if failed and options.jobs > 1 and not options.fail_fast:
-        print(f"failed: {', '.join(failed)}\nonce more, alone:", flush=True)
-        counts["FAIL"] = 0
-        options.jobs = 1
-        failed = run_all([pair for pair in pairs if title_of(*pair) in failed], options, counts)
     if failed:
         print(f"failed: {', '.join(failed)}\nrepeat with --seed {options.seed}")
     skipped = f", {counts['skip']} skipped" if counts["skip"] else ""

@@ -983,21 +983,6 @@ def a_killed_client_is_listed_while_its_command_runs(context):
         wait_until(lambda: not link.call("CLIENT", "LIST", "ID", number), 10, "it is gone")
 
 
-@check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")
-def watch_waits_for_a_long_one(context):
-    """WATCH waits instead of getting BUSY, which would let a pipelined transaction run unguarded."""
-    with context.serve() as server, contextlib.ExitStack() as stack:
-        runner, watcher, link = (stack.enter_context(Connection(server.port)) for _ in range(3))
-        link.ok("CONFIG", "SET", "busy-reply-threshold", 20)
-        runner.send(encode("EVAL", "while true do end", 1, "k"))
-        while link.call("GET", "k") != BUSY:
-            time.sleep(0.01)
-        watcher.send(encode("WATCH", "k"))
-        time.sleep(0.1)
-        link.ok("SCRIPT", "KILL")
-        equal(watcher.reply(), b"OK")
-
-
 if __name__ == "__main__":
     import run
     sys.exit(run.main(module="scripts"))
