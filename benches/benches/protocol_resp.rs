@@ -3,10 +3,10 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use fulmar_protocol::command::table::lookup;
+use fulmar_commands::table::lookup;
+use fulmar_protocol::ReplySink;
 use fulmar_protocol::command::{Argv, glob};
 use fulmar_protocol::resp::{Decoded, Decoder, Encoder, RespVersion, Slices};
-use fulmar_protocol::{Command, ReplySink};
 
 const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -53,7 +53,7 @@ fn decode(criterion: &mut Criterion) {
         ("set_16000", long),
     ] {
         let mut group = criterion.benchmark_group("resp_decode");
-        let mut decoder = Decoder::new(VALUE_BYTES_MAX);
+        let mut decoder = Decoder::new(VALUE_BYTES_MAX, fulmar_commands::table::long_argument);
         let batch = frame.repeat(BATCH);
         group.throughput(Throughput::Elements(1));
         group.bench_function(format!("{name}/alone"), |bencher| {
@@ -90,16 +90,6 @@ fn parse(criterion: &mut Criterion) {
     for (name, args) in commands {
         group.bench_function(format!("lookup/{name}"), |bencher| {
             bencher.iter(|| lookup(black_box(args)).map(|spec| spec.id));
-        });
-        group.bench_function(format!("lookup_and_parse/{name}"), |bencher| {
-            bencher.iter(|| {
-                let argv = Argv {
-                    args: black_box(args),
-                    staged: &[],
-                };
-                let parsed = lookup(argv.args).and_then(|spec| Command::parse(spec, argv));
-                black_box(&parsed).is_ok()
-            });
         });
     }
     group.finish();

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use fulmar_cluster::{HomeTable, RANGES_COUNT, Range, ShardIndex};
+use fulmar_commands::table::lookup;
+use fulmar_commands::{Route, execute, route};
 use fulmar_engine::{Config, KeyHasher, Time};
-use fulmar_protocol::command::Command;
-use fulmar_protocol::command::table::lookup;
 use fulmar_protocol::resp::{Decoded, Decoder, Encoder, RespVersion, Slices};
-use fulmar_shard::{Now, Placement, RangeOf, Route, Shard, Single, execute, route};
+use fulmar_shard::{Now, Placement, RangeOf, Shard, Single};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -40,7 +40,7 @@ impl Core {
             shard: Shard::new(ShardIndex(0), config, 1).expect("the limits are sane"),
             homes: HomeTable::even(1),
             hasher,
-            decoder: Decoder::new(1 << 20),
+            decoder: Decoder::new(1 << 20, fulmar_commands::table::long_argument),
             now: Now {
                 time: Time(1),
                 unix_ms: 1_700_000_000_000,
@@ -70,15 +70,12 @@ impl Core {
                 hasher: self.hasher,
                 range_of: RangeOf::Tag,
             };
-            let Route::One(_, key) = route(spec, &argv, &placement) else {
+            let Route::One(_, key) = route(spec, argv.args, &placement) else {
                 panic!("there is one shard");
-            };
-            let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
-                panic!("the command has the right arguments");
             };
             let mut shards = Single::new(&mut self.shard, Some(key), placement);
             let mut reply = Encoder::new(&mut self.output, RespVersion::Resp2);
-            execute(&command, &mut shards, &mut [], self.now, &mut reply);
+            execute(spec, argv, &mut [], &mut shards, self.now, &mut reply);
         }
         assert_eq!(at, input.len(), "all commands are complete");
         self.output.len()

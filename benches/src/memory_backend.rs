@@ -13,12 +13,12 @@ use std::thread;
 use std::time::Duration;
 
 use fulmar_cluster::ShardIndex;
+use fulmar_commands::table::CommandId;
 use fulmar_node::host::{
     Backend, BufferId, Clocks, Completion, ConnectionId, Operation, Socket, TIMERS, UserData,
     failure, timer_index,
 };
 use fulmar_node::{Boot, BootError, Config, Io, Listener, Node, Port, Ports, Replies};
-use fulmar_protocol::command::table::CommandId;
 use fulmar_server::io::{KernelSocket, accepted};
 use fulmar_server::{System, machine};
 
@@ -57,7 +57,8 @@ pub fn run(
         .map(|index| boot.shard(index))
         .collect::<Result<_, _>>()?;
     let node = boot.finish(shards, Io::Uring, None)?;
-    let executed = || node.calls_count(CommandId::Get) + node.calls_count(CommandId::Set);
+    let executed =
+        || node.calls_count(CommandId::named("get")) + node.calls_count(CommandId::named("set"));
     thread::scope(|scope| {
         for (index, feed) in feeds.into_iter().enumerate() {
             let (node, cpu) = (&node, cpus[index % cpus.len()]);

@@ -83,6 +83,13 @@ pub struct ItemValue<'a> {
 }
 
 impl<'a> ItemValue<'a> {
+    /// A copy of its bytes.
+    pub fn to_vec(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(self.len());
+        self.copy_to(&mut bytes);
+        bytes
+    }
+
     #[inline]
     pub(crate) fn new(slab: &'a Slab, handle: Handle, meta: Meta) -> Self {
         if meta.has(Meta::CHAIN) {

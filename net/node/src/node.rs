@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::Unsaved;
-use fulmar_protocol::command::table::CommandId;
+use fulmar_commands::table::CommandId;
 use fulmar_shard::Shard;
 
 use crate::admin::snapshot::{cluster_view, node_stats};

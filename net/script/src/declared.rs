@@ -3,7 +3,7 @@
 //! The check is cheap, and reads only the text: each `redis.call` must name its command in quotes, and where the
 //! command has keys there must be `KEYS[...]`, or a local variable with that value. All other scripts may use any key.
 
-use fulmar_protocol::command::table::{Scope, find};
+use fulmar_commands::table::{Scope, find};
 
 use crate::tokens::{Token, tokens};
 
@@ -128,7 +128,7 @@ impl Proof<'_, '_> {
         };
         match spec.scope {
             Scope::Connection => true,
-            Scope::Keys if spec.keys.is_only_the_first() => self.key_at(at + 3).is_some(),
+            Scope::Keys if spec.has_one_key => self.key_at(at + 3).is_some(),
             // All of its arguments are keys.
             Scope::Keys if spec.values.first == 0 => {
                 let mut next = at + 3;

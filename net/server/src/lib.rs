@@ -20,6 +20,7 @@ pub use disk::files::access_advice;
 pub use fulmar_cluster::replication::Unsaved;
 pub use fulmar_cluster::topology::ZONE_BYTES_MAX;
 pub use fulmar_cluster::{FormatLevel, Zone};
+pub use fulmar_commands::acl::Password;
 pub use fulmar_engine::{ARENA_BYTES_MAX, DATABASES_COUNT_MAX, Eviction};
 pub use fulmar_node::admin::{ConfigChange, LogLevel, eviction_named};
 pub use fulmar_node::{
@@ -27,7 +28,6 @@ pub use fulmar_node::{
     Endpoint, HOT_COPY_MS_MAX, Io, Log, Minority, NoEndpoint, SHARD_BYTES_MIN, ServerCheck,
     TlsClient, TlsConfig, TlsError, TlsNodes, Tuner, UnixSocket, UserField,
 };
-pub use fulmar_protocol::Password;
 pub use io::unix_socket::UnixSocketError;
 pub use start::prepare::ClusterStartError;
 pub use start::{Server, Shutdown, StartError, Summary, base_bytes_max};

@@ -132,14 +132,21 @@ mod tests {
     fn each_change_is_told_once() {
         let (mut shard, told) = shard();
         let set = |shard: &mut Shard, text: &str, expiry| {
-            let stored = shard.store(&key(text), Content::Bytes(b"1"), expiry, at(1));
+            let stored = shard.store(
+                Some(crate::KeyEvent::Set),
+                &key(text),
+                Content::Bytes(b"1"),
+                expiry,
+                at(1),
+            );
             stored.expect("room");
         };
         set(&mut shard, "a", Expiry::At(Time(1_000)));
         assert_eq!(told(), ["a"]);
         shard.incr(&key("a"), 1, at(1)).expect("a number");
-        shard.append(&key("a"), b"x", at(1)).expect("room");
-        assert_eq!(shard.set_expiry(&key("a"), Expiry::Never, at(1)), Ok(()));
+        let mut entry = crate::Entry::new(&mut shard, key("a"), at(1));
+        entry.append(Content::Bytes(b"x")).expect("room");
+        assert_eq!(entry.set_expiry(Expiry::Never), Ok(()));
         assert_eq!(told(), ["a", "a", "a"]);
         assert!(shard.delete(&key("a"), at(1)) && !shard.delete(&key("a"), at(1)));
         assert_eq!(told(), ["a"]);

@@ -2,7 +2,6 @@
 
 use fulmar_engine::Database;
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::table::CommandId;
 
 /// The configuration of databases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,16 +22,23 @@ impl Default for Databases {
 }
 
 impl Databases {
-    /// The database with this index, for a command that names it.
+    /// The database with this index. `purpose` names its use in an error.
     ///
     /// # Errors
-    /// The reply if there is no such database, or if the command is not for clusters.
-    pub fn find(self, index: i32, id: CommandId) -> Result<Database, CommandError> {
-        let is_of_several = matches!(id, CommandId::Move | CommandId::SwapDb);
-        if self.is_clustered && (index != 0 || is_of_several) {
-            return Err(CommandError::OneDatabase(id));
+    /// The reply if there is no such database.
+    pub fn find(self, index: i32, purpose: &'static str) -> Result<Database, CommandError> {
+        if self.is_clustered && index != 0 {
+            return Err(CommandError::OneDatabase(purpose));
         }
         let found = u8::try_from(index).ok().filter(|&index| index < self.count);
         found.map(Database).ok_or(CommandError::DbIndexOutOfRange)
+    }
+
+    /// The same for a command that makes no sense with one database.
+    ///
+    /// # Errors
+    /// The reply if there is no such database, or if there is a cluster.
+    pub fn find_other(self, index: i32, purpose: &'static str) -> Result<Database, CommandError> {
+        self.find(if self.is_clustered { 1 } else { index }, purpose)
     }
 }

@@ -12,7 +12,7 @@ const RANGES_PER_SLICE: usize = 64;
 
 /// A command that is being executed.
 #[derive(Debug)]
-pub(crate) struct Digests {
+pub struct Digests {
     ranges: Vec<Range>,
     done: usize,
     /// The shard of the next slice, and the end of its ranges.
@@ -33,7 +33,8 @@ struct Found {
 }
 
 impl Digests {
-    pub(crate) fn new(ranges: Vec<Range>) -> Self {
+    /// For these ranges.
+    pub fn new(ranges: Vec<Range>) -> Self {
         Self {
             ranges,
             done: 0,
@@ -43,12 +44,13 @@ impl Digests {
         }
     }
 
-    pub(crate) fn heap_bytes(&self) -> usize {
+    /// The memory that it takes.
+    pub fn heap_bytes(&self) -> usize {
         self.ranges.capacity() * size_of::<Range>() + self.found.capacity() * size_of::<Found>()
     }
 
     /// The shard that the next slice needs; `None` if only the reply is missing.
-    pub(crate) fn shard_needed(&mut self, placement: &Placement<'_>) -> Option<ShardIndex> {
+    pub fn shard_needed(&mut self, placement: &Placement<'_>) -> Option<ShardIndex> {
         let home = |range: &Range| placement.homes.home(*range);
         let shard = self.ranges.get(self.done).map(home);
         self.next = shard.map(|shard| {
@@ -61,12 +63,7 @@ impl Digests {
 
     /// Executes a slice on the shard that [`shard_needed`](Self::shard_needed) named; true if the reply is
     /// complete.
-    pub(crate) fn step(
-        &mut self,
-        shards: &mut dyn ShardSet,
-        now: Now,
-        reply: &mut dyn ReplySink,
-    ) -> bool {
+    pub fn step(&mut self, shards: &mut dyn ShardSet, now: Now, reply: &mut dyn ReplySink) -> bool {
         let Some((shard, end)) = self.next else {
             self.reply(reply);
             return true;

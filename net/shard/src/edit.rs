@@ -1,13 +1,15 @@
 //! Changes to a part of a value, or to its deadline. Copies of a long value are sent only what changed.
 
-use fulmar_engine::{Cache, Expiry, Item, Key, StoreError, Time};
+use fulmar_engine::{Cache, Expiry, ItemValue, Key, Time};
+use fulmar_protocol::CommandError;
 
 use crate::key_events::KeyEvent;
+use crate::keyspace::failure;
 use crate::replica::{ChangesEncoder, Logged, WRITE_HEADER_BYTES};
 use crate::{Now, Shard};
 
 /// One command's access to one key. All that it changes reaches a copy at once.
-pub(crate) struct Edit<'a> {
+pub struct Edit<'a> {
     cache: &'a mut Cache,
     key: &'a Key<'a>,
     time: Time,
@@ -18,14 +20,15 @@ pub(crate) struct Edit<'a> {
 
 /// The most that an edit writes.
 #[derive(Clone, Copy)]
-pub(crate) struct Extent {
-    pub(crate) writes_count: usize,
+pub struct Extent {
+    /// The number of writes.
+    pub writes_count: usize,
     /// Of all writes together.
-    pub(crate) bytes_count: usize,
+    pub bytes_count: usize,
 }
 
 impl Extent {
-    fn of(bytes: &[u8]) -> Self {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
         Self {
             writes_count: 1,
             bytes_count: bytes.len(),
@@ -34,16 +37,40 @@ impl Extent {
 }
 
 impl Edit<'_> {
-    /// The key's item, as it is by now.
-    pub(crate) fn item(&self) -> Option<Item<'_>> {
-        self.cache.peek(self.key, self.time)
+    /// The value, as it is by now.
+    pub fn string(&self) -> Option<ItemValue<'_>> {
+        Some(self.cache.peek(self.key, self.time)?.value())
     }
 
     /// Overwrites a part of the value; returns the new length.
-    pub(crate) fn write(&mut self, offset: usize, bytes: &[u8]) -> Result<usize, StoreError> {
-        let bytes_count = self.cache.set_range(self.key, offset, bytes, self.time)?;
+    ///
+    /// # Errors
+    /// There is no memory, or the value would be too long.
+    pub fn write(&mut self, offset: usize, bytes: &[u8]) -> Result<usize, CommandError> {
+        let bytes_count =
+            (self.cache.set_range(self.key, offset, bytes, self.time)).map_err(failure::grow)?;
         self.note(|changes| changes.write(offset, bytes));
         Ok(bytes_count)
+    }
+
+    pub(crate) fn append(&mut self, suffix: &[u8]) -> Result<usize, CommandError> {
+        let bytes_count = self
+            .cache
+            .append(self.key, suffix, self.time)
+            .map_err(failure::grow)?;
+        self.note(|changes| changes.write(bytes_count - suffix.len(), suffix));
+        Ok(bytes_count)
+    }
+
+    pub(crate) fn set_expiry(&mut self, expiry: Expiry) -> Result<(), CommandError> {
+        if self
+            .cache
+            .set_expiry(self.key, expiry, self.time)
+            .map_err(failure::store)?
+        {
+            self.note(|changes| changes.deadline());
+        }
+        Ok(())
     }
 
     fn note(&mut self, encode: impl FnOnce(&mut ChangesEncoder<'_>)) {
@@ -83,52 +110,5 @@ impl Shard {
         }
         self.put_scratch(changes);
         result
-    }
-
-    /// Sets the deadline of a key, if it exists.
-    pub(crate) fn set_expiry(
-        &mut self,
-        key: &Key<'_>,
-        expiry: Expiry,
-        now: Now,
-    ) -> Result<(), StoreError> {
-        let event = match expiry {
-            Expiry::At(_) => KeyEvent::Expire,
-            _ => KeyEvent::Persist,
-        };
-        self.edit(key, event, Extent::of(&[]), now, |edit| {
-            if edit.cache.set_expiry(key, expiry, now.time)? {
-                edit.note(|changes| changes.deadline());
-            }
-            Ok(())
-        })
-    }
-
-    /// Appends to a key's value; returns the new length.
-    pub(crate) fn append(
-        &mut self,
-        key: &Key<'_>,
-        suffix: &[u8],
-        now: Now,
-    ) -> Result<usize, StoreError> {
-        self.edit(key, KeyEvent::Append, Extent::of(suffix), now, |edit| {
-            let bytes_count = edit.cache.append(key, suffix, now.time)?;
-            edit.note(|changes| changes.write(bytes_count - suffix.len(), suffix));
-            Ok(bytes_count)
-        })
-    }
-
-    /// Overwrites a part of a key's value; returns the new length.
-    pub(crate) fn set_range(
-        &mut self,
-        event: KeyEvent,
-        key: &Key<'_>,
-        offset: usize,
-        bytes: &[u8],
-        now: Now,
-    ) -> Result<usize, StoreError> {
-        self.edit(key, event, Extent::of(bytes), now, |edit| {
-            edit.write(offset, bytes)
-        })
     }
 }

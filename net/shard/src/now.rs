@@ -23,7 +23,7 @@ impl Now {
     }
 
     /// Milliseconds from now to `deadline`; not positive if it is past. Saturates.
-    pub(crate) fn ms_until(self, deadline: Deadline) -> i64 {
+    pub fn ms_until(self, deadline: Deadline) -> i64 {
         match deadline {
             Deadline::In { ms } => ms,
             Deadline::AtUnix { ms } => ms.saturating_sub(self.unix_ms),
@@ -31,18 +31,13 @@ impl Now {
     }
 
     /// `deadline` on the monotonic clock. Not later than now if it is past. Saturates.
-    pub(crate) fn time_of(self, deadline: Deadline) -> Time {
+    pub fn time_of(self, deadline: Deadline) -> Time {
         Time(self.time.0.saturating_add_signed(self.ms_until(deadline)))
     }
 
     /// Milliseconds left until `time`; 0 if it is past.
     pub(crate) fn ms_left(self, time: Time) -> i64 {
         i64::try_from(time.0.saturating_sub(self.time.0)).unwrap_or(i64::MAX)
-    }
-
-    /// The Unix time of `time`, in milliseconds. Saturates.
-    pub(crate) fn unix_ms_of(self, time: Time) -> i64 {
-        self.unix_ms.saturating_add(self.ms_left(time))
     }
 }
 
@@ -64,7 +59,7 @@ mod tests {
             }),
             Time(5_070)
         );
-        assert_eq!(NOW.unix_ms_of(Time(5_070)), 1_700_000_000_070);
+        assert_eq!(NOW.ms_left(Time(5_070)), 70);
     }
 
     #[test]
@@ -72,6 +67,6 @@ mod tests {
         assert_eq!(NOW.time_of(Deadline::AtUnix { ms: 1 }), Time(0));
         assert_eq!(NOW.time_of(Deadline::In { ms: i64::MIN }), Time(0));
         assert_eq!(NOW.ms_until(Deadline::AtUnix { ms: i64::MIN }), i64::MIN);
-        assert_eq!(NOW.unix_ms_of(Time(u64::MAX)), i64::MAX);
+        assert_eq!(NOW.ms_left(Time(u64::MAX)), i64::MAX);
     }
 }

@@ -81,10 +81,8 @@ mod tests {
         Topology, Zone,
     };
     use fulmar_engine::{Config, Database, Key, KeyHasher, Time};
-    use fulmar_protocol::command::DataCommand;
-    use fulmar_protocol::resp::{Encoder, RespVersion};
 
-    use crate::{Now, Placement, RangeOf, Shard, Single, execute};
+    use crate::{Now, Placement, RangeOf, Shard, Single};
 
     const HASHER: KeyHasher = KeyHasher::new([1, 2, 3, 4]);
     const NOW: Now = Now {
@@ -131,20 +129,6 @@ mod tests {
         shard
     }
 
-    fn reply(shard: &mut Shard, command: &DataCommand<'_>) -> Vec<u8> {
-        let homes = HomeTable::even(1);
-        let placement = Placement {
-            homes: &homes,
-            hasher: HASHER,
-            range_of: RangeOf::Tag,
-        };
-        let mut reply = Vec::new();
-        let mut sink = Encoder::new(&mut reply, RespVersion::Resp2);
-        let mut shards = Single::new(shard, None, placement);
-        execute(command, &mut shards, &mut [], NOW, &mut sink);
-        reply
-    }
-
     #[test]
     fn items_of_replicas_do_not_count() {
         let mut shard = shard();
@@ -152,21 +136,20 @@ mod tests {
         let count = (0..40_000).filter(is_own).count();
         assert_eq!(shard.primary_len(Database::FIRST), count);
         assert_eq!(shard.stats(NOW).keys_count(), count as u64);
-        assert_eq!(
-            reply(&mut shard, &DataCommand::DbSize),
-            format!(":{count}\r\n").as_bytes()
+        let (homes, hasher, range_of) = (&HomeTable::even(1), HASHER, RangeOf::Tag);
+        let mut shards = Single::new(
+            &mut shard,
+            None,
+            Placement {
+                homes,
+                hasher,
+                range_of,
+            },
         );
-        let head = format!("*{count}\r\n");
-        let keys = reply(&mut shard, &DataCommand::Keys { pattern: b"*" });
-        assert!(keys.starts_with(head.as_bytes()));
-        let scan = DataCommand::Scan {
-            cursor: 0,
-            pattern: None,
-            count: 1_000,
-            of_type: None,
-        };
-        let scanned = reply(&mut shard, &scan);
-        let scanned = String::from_utf8_lossy(&scanned).matches("$4").count();
+        let (mut keys, mut walked) = (crate::Keyspace::new(&mut shards, NOW), 0);
+        keys.for_each_key(&mut |_| walked += 1);
+        assert_eq!((keys.count(), walked), (count, count));
+        let scanned = keys.scan(0, 1_000, &|_| true).1.count();
         assert!((100..600).contains(&scanned), "{scanned}");
         let mut random = std::collections::BTreeSet::new();
         for _ in 0..500 {

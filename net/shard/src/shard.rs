@@ -6,14 +6,13 @@ use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{
     Cache, Chain, Config, ConfigError, Database, End, Expiry, IncrError, Key, StoreError, Time,
 };
-use fulmar_protocol::command::table::CommandSpec;
 
 use crate::changes::{Change, ChangeListener};
 use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
 use crate::watch::{WatchToken, Watches, WatchesFull};
-use crate::{Counters, Databases, Now, ShardStats};
+use crate::{Databases, Now, ShardStats};
 
 /// The most bytes of scratch space that are kept between commands.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
@@ -21,7 +20,7 @@ const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 /// The state of one core. It has a single owner, and uses neither clock nor socket.
 ///
 /// [`cache`](Self::cache) may be used directly to look at items. Reads that count as uses, writes of values
-/// and deadlines, and deletions go through [`execute`](crate::execute()), which also informs watched keys,
+/// and deadlines, and deletions go through [`Keyspace`](crate::Keyspace), which also informs watched keys,
 /// the log and the listeners.
 pub struct Shard {
     /// The engine.
@@ -56,18 +55,6 @@ pub enum Access {
     ReadStale,
 }
 
-impl Access {
-    /// How a command uses its keys.
-    #[inline]
-    pub fn of(spec: &CommandSpec, allows_stale: bool) -> Self {
-        match (spec.is_write(), allows_stale) {
-            (true, _) => Self::Write,
-            (false, true) => Self::ReadStale,
-            (false, false) => Self::Read,
-        }
-    }
-}
-
 /// A value that has arrived in a shard's engine and belongs to a command that is not executed yet.
 #[derive(Debug)]
 pub struct StagedChain {
@@ -78,7 +65,7 @@ pub struct StagedChain {
 }
 
 /// A value that is to be stored.
-pub(crate) enum Content<'a> {
+pub enum Content<'a> {
     /// Borrowed from the input.
     Bytes(&'a [u8]),
     /// Already in the engine.
@@ -174,7 +161,6 @@ impl Shard {
     /// The shard's statistics.
     pub fn stats(&self, now: Now) -> ShardStats {
         ShardStats {
-            commands: Counters::default(),
             engine: self.cache.stats(),
             databases: { 0..self.cache.databases_count() }
                 .map(|number| self.count_keys(Database(number)))
@@ -271,21 +257,9 @@ impl Shard {
         self.note_observers();
     }
 
-    /// Stores a value; a chain is freed if that fails.
+    /// Stores a value; a chain is freed if that fails. Without an `event` the caller reports one.
     #[inline]
     pub(crate) fn store(
-        &mut self,
-        key: &Key<'_>,
-        content: Content<'_>,
-        expiry: Expiry,
-        now: Now,
-    ) -> Result<(), StoreError> {
-        self.store_as(Some(KeyEvent::Set), key, content, expiry, now)
-    }
-
-    /// The same for a command other than SET; without an `event` the caller reports one.
-    #[inline]
-    pub(crate) fn store_as(
         &mut self,
         event: Option<KeyEvent>,
         key: &Key<'_>,
@@ -467,12 +441,18 @@ impl Shard {
     /// Copies a staged value and frees it, for the rare commands that cannot use a chain.
     pub fn unstage(&mut self, staged: StagedChain) -> Vec<u8> {
         debug_assert_eq!(staged.shard, self.index);
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(staged.chain.len());
         for part in self.cache.chain_parts(&staged.chain) {
             bytes.extend_from_slice(part);
         }
         self.cache.chain_free(staged.chain);
         bytes
+    }
+
+    /// Frees a staged value that was not stored.
+    pub fn free_staged(&mut self, staged: StagedChain) {
+        debug_assert_eq!(staged.shard, self.index);
+        self.cache.chain_free(staged.chain);
     }
 
     /// The next pseudo-random number (splitmix64).

@@ -6,11 +6,18 @@ use fulmar_engine::{Database, Key, KeyHasher};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Eval;
 
-use crate::{Now, Outcome, Shard, ValueSink};
+use crate::{Now, ScanPart, Shard, ValueSink};
+
+/// How a command ended, for the counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The reply was not an error.
+    Done,
+    /// The reply was an error.
+    Failed,
+}
 
 /// The shards whose tokens the caller holds right now.
-///
-/// [`route`](crate::route()) says which ones a command needs.
 pub trait ShardSet {
     /// The database on which commands operate.
     fn database(&self) -> Database;
@@ -50,6 +57,11 @@ pub trait ShardSet {
     /// Beyond this many bytes in the buffer, a command or transaction that is executed in one piece reads no more values.
     fn reply_bytes_max(&self) -> usize {
         usize::MAX
+    }
+
+    /// The part of a SCAN that these shards are.
+    fn scan_part(&self) -> ScanPart {
+        ScanPart::ALL
     }
 
     /// Whether the last script was left unfinished, and has no reply yet. Its transaction must wait for it.

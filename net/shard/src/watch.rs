@@ -43,7 +43,7 @@ impl WatchToken {
     }
 
     /// Whether both are for the same key, and `self` notices every write that `other` notices.
-    pub(crate) fn covers(&self, other: &Self) -> bool {
+    pub fn covers(&self, other: &Self) -> bool {
         self.shard == other.shard && self.place == other.place
     }
 }

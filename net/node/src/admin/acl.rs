@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use fulmar_protocol::acl::{CATEGORIES, Denied, User, commands_in};
-use fulmar_protocol::command::AclCommand;
-use fulmar_protocol::command::table::{CommandSpec, lookup};
+use fulmar_commands::acl::{CATEGORIES, Denied, User, commands_in};
+use fulmar_commands::server::AclCommand;
+use fulmar_commands::table::{CommandSpec, lookup};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::Now;
 

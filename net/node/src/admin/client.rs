@@ -4,11 +4,11 @@ use std::fmt::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use fulmar_commands::acl::User;
+use fulmar_commands::server::{ClientFilter, ClientKind};
+use fulmar_commands::table::CommandId;
 use fulmar_engine::{Database, Time};
-use fulmar_protocol::acl::User;
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_protocol::command::table::CommandId;
-use fulmar_protocol::command::{ClientFilter, ClientKind};
 use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::Now;
 

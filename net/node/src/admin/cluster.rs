@@ -25,7 +25,7 @@ mod view;
 use std::sync::Arc;
 
 use fulmar_cluster::{SLOTS_COUNT, SLOTS_PER_RANGE, Slot};
-use fulmar_protocol::command::ClusterCommand;
+use fulmar_commands::server::ClusterCommand;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{Now, Shard, parse_ranges};

@@ -1,8 +1,9 @@
 //! CONFIG GET and CONFIG SET: the parameters of Redis that mean something here.
 
+use fulmar_commands::acl::Password;
 use fulmar_engine::Eviction;
 use fulmar_protocol::command::{glob, number};
-use fulmar_protocol::{CommandError, Password, ReplySink};
+use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::KeyEventClasses;
 
 use super::buffer_limit::BufferLimit;

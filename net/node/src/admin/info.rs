@@ -187,11 +187,7 @@ fn write_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
         "total_connections_received",
         stats.connections_accepted,
     )?;
-    field(
-        out,
-        "total_commands_processed",
-        stats.shards.commands.calls(),
-    )?;
+    field(out, "total_commands_processed", stats.commands.calls())?;
     field(out, "total_net_input_bytes", stats.received_bytes)?;
     field(out, "total_net_output_bytes", stats.sent_bytes)?;
     field(out, "rejected_connections", stats.connections_refused)?;
@@ -205,7 +201,7 @@ fn write_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
     field(out, "tracking_total_keys", stats.tracking.keys)?;
     field(out, "tracking_total_items", stats.tracking.items)?;
     field(out, "tracking_total_prefixes", stats.tracking.prefixes)?;
-    field(out, "total_error_replies", stats.shards.commands.errors())
+    field(out, "total_error_replies", stats.commands.errors())
 }
 
 fn write_replication(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
@@ -223,7 +219,7 @@ fn write_cpu(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
 
 /// In Redis's order, since some monitoring tools rely on it.
 fn write_command_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
-    for (id, counts) in snapshot.stats.shards.commands.iter() {
+    for (id, counts) in snapshot.stats.commands.iter() {
         write!(out, "cmdstat_{}:calls={}", id.spec().name, counts.calls)?;
         let us_per_call = counts.us as f64 / counts.calls.max(1) as f64;
         write!(out, ",usec={},usec_per_call={us_per_call:.2}", counts.us)?;

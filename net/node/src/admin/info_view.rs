@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use crate::stats::commands::Durations;
 use fulmar_cluster::replication::Lag;
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
+use fulmar_commands::acl::Users;
+use fulmar_commands::server::{PubSubCommand, ScriptCommand};
+use fulmar_commands::table::CommandId;
 use fulmar_engine::Time;
-use fulmar_protocol::acl::Users;
-use fulmar_protocol::command::table::CommandId;
-use fulmar_protocol::command::{PubSubCommand, ScriptCommand};
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Durations, Now, Shard};
+use fulmar_shard::{Now, Shard};
 
 use super::snapshot::{cluster_view, node_config, node_facts, node_stats};
 use super::tuner::fitting_clients;

@@ -20,11 +20,9 @@ pub(crate) mod snapshot;
 mod tracking;
 pub(crate) mod tuner;
 
+use fulmar_commands::server::{ClientAttribute, ClientCommand, ClientFilter, ConnectionCommand};
+use fulmar_commands::table::{CommandId, reply_command, reply_help};
 use fulmar_engine::Time;
-use fulmar_protocol::command::table::CommandId;
-use fulmar_protocol::command::{
-    ClientAttribute, ClientCommand, ClientFilter, ConnectionCommand, reply_command, reply_help,
-};
 use fulmar_protocol::resp::RespVersion;
 use fulmar_protocol::{CommandError, REDIS_VERSION, ReplySink};
 use fulmar_shard::{Now, Outcome};
@@ -47,6 +45,7 @@ pub use node::{
 };
 pub use tracking::Tracking;
 
+pub use crate::stats::commands::{CommandCounts, Counters, DURATIONS_COUNT, Durations};
 pub use crate::stats::slow_log::{Moment, Moments, SlowCommand, SlowLog};
 pub use crate::users::acl_log::{AclLog, Reason, Refusal, RefusedIn};
 
@@ -57,12 +56,12 @@ pub const FULMAR_VERSION: &str = env!("CARGO_PKG_VERSION");
 #[inline]
 pub fn is_queued(id: CommandId) -> bool {
     let ends_or_guards = [
-        CommandId::Multi,
-        CommandId::Exec,
-        CommandId::Discard,
-        CommandId::Watch,
-        CommandId::Quit,
-        CommandId::Reset,
+        CommandId::MULTI,
+        CommandId::EXEC,
+        CommandId::DISCARD,
+        CommandId::WATCH,
+        CommandId::QUIT,
+        CommandId::RESET,
     ];
     !ends_or_guards.contains(&id)
 }
@@ -155,7 +154,7 @@ fn answer(
             reply.status("RESET");
         }
         ConnectionCommand::Select { index } => {
-            client.database = node.config().databases.find(index, CommandId::Select)?;
+            client.database = node.config().databases.find(index, "SELECT")?;
             reply.ok();
         }
         ConnectionCommand::Client(ref command) => {
@@ -175,11 +174,11 @@ fn answer(
         ConnectionCommand::MemoryStats => info::reply_memory_stats(node, reply),
         ConnectionCommand::Latency(command) => slow_log::answer_latency(command, node, reply),
         ConnectionCommand::Slowlog(command) => slow_log::answer_slowlog(command, node, reply),
-        ConnectionCommand::Help(id) => {
-            if id == CommandId::ClusterHelp {
+        ConnectionCommand::Help(name) => {
+            if name.eq_ignore_ascii_case(b"cluster") {
                 cluster::require(node)?;
             }
-            reply_help(id, reply);
+            reply_help(name, reply);
         }
         ConnectionCommand::Monitor => {
             client.is_monitor = true;

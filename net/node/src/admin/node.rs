@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::stats::commands::Durations;
+use fulmar_commands::acl::Users;
+use fulmar_commands::server::{PubSubCommand, ScriptCommand};
+use fulmar_commands::table::CommandId;
 use fulmar_engine::{Eviction, Time};
-use fulmar_protocol::acl::Users;
-use fulmar_protocol::command::table::CommandId;
-use fulmar_protocol::command::{PubSubCommand, ScriptCommand};
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Databases, Durations, KeyEventClasses, Now, ShardStats};
+use fulmar_shard::{Databases, KeyEventClasses, Now, ShardStats};
 
 use super::{
     BufferLimit, ClientState, ClusterView, ConfigChange, Failover, LogLevel, NotChangeable,
@@ -287,6 +288,8 @@ pub struct NodeConfig {
 /// Statistics of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStats {
+    /// Commands executed.
+    pub commands: super::Counters,
     /// The sum over all shards. Its command counts include commands that no shard executed.
     pub shards: ShardStats,
     /// Clients connected now.

@@ -1,9 +1,9 @@
 //! SLOWLOG and LATENCY.
 
+use crate::stats::commands::Durations;
+use fulmar_commands::server::{LatencyCommand, SlowlogCommand};
+use fulmar_commands::table::{COMMANDS, find};
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::table::{COMMANDS, find};
-use fulmar_protocol::command::{LatencyCommand, SlowlogCommand};
-use fulmar_shard::Durations;
 
 use super::Node;
 use crate::stats::slow_log::SlowLog;

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_protocol::command::table::COMMANDS;
-use fulmar_shard::{Counters as CommandCounts, Now, ShardStats};
+use crate::stats::commands::Counters as CommandCounts;
+use fulmar_commands::table::COMMANDS;
+use fulmar_shard::{Now, ShardStats};
 
 use super::{ClusterCounts, ClusterView, NodeConfig, NodeFacts, NodeStats, Snapshot, TlsView};
 use crate::connection::tls::{AuthClients, TlsNodes, UserField};
@@ -112,8 +113,8 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
             commands.add_to(spec.id, core.commands.of(spec.id));
         }
     }
-    shards.commands = commands;
     NodeStats {
+        commands,
         shards,
         clients: process.clients.count() as u64,
         connections_accepted: process.total(|counters| &counters.connections_accepted),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fulmar_cluster::ShardIndex;
+use fulmar_commands::acl::Password;
 use fulmar_engine::Eviction;
-use fulmar_protocol::Password;
 
 use super::{ConfigChange, LogLevel};
 use crate::config::Config;

@@ -9,8 +9,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use fulmar_commands::acl::Password;
 use fulmar_engine::Eviction;
-use fulmar_protocol::Password;
 use fulmar_shard::{Databases, RangeOf};
 
 use self::bind::Bind;

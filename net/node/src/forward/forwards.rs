@@ -20,8 +20,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
-use fulmar_protocol::acl::User;
-use fulmar_protocol::command::table::CommandId;
+use fulmar_commands::acl::User;
+use fulmar_commands::table::CommandId;
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -258,12 +258,12 @@ impl Forward {
 
     /// Whether its reply may be reused, if the owner allows it.
     pub(crate) fn is_keepable(&self) -> bool {
-        self.id == CommandId::Get && !self.may_read_replica
+        self.id == CommandId::GET && !self.may_read_replica
     }
 
     /// Whether it may write. A transaction's queue is checked as a whole.
     pub(crate) fn may_write(&self) -> bool {
-        self.id == CommandId::Exec || self.id.spec().is_write()
+        self.id == CommandId::EXEC || self.id.spec().is_write()
     }
 
     /// Its node was lost, so no reply is expected any more.
@@ -715,8 +715,8 @@ impl Forwards {
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::{Epoch, NodeId, Range, Time};
+    use fulmar_commands::table::CommandId;
     use fulmar_protocol::command::Argv;
-    use fulmar_protocol::command::table::CommandId;
     use fulmar_protocol::node::{ForwardStatus, Part, Purpose, Status};
     use fulmar_protocol::resp::RespVersion;
 
@@ -741,7 +741,7 @@ mod tests {
         let args = Pending::new(&Argv { args, staged: &[] }, Vec::new());
         Box::new(Forward::new(
             destination,
-            CommandId::Get,
+            CommandId::named("get"),
             args,
             is_idempotent,
             NODE,
@@ -754,11 +754,11 @@ mod tests {
     fn only_a_read_by_the_owner_may_be_kept() {
         let mut forward = forward(0, true);
         for (id, is_keepable, may_write) in [
-            (CommandId::Get, true, false),
-            (CommandId::MGet, false, false),
-            (CommandId::Set, false, true),
-            (CommandId::FlushAll, false, true),
-            (CommandId::Exec, false, true),
+            (CommandId::named("get"), true, false),
+            (CommandId::named("mget"), false, false),
+            (CommandId::named("set"), false, true),
+            (CommandId::named("flushall"), false, true),
+            (CommandId::named("exec"), false, true),
         ] {
             forward.id = id;
             forward.may_read_replica = false;
@@ -894,9 +894,9 @@ mod tests {
     #[test]
     fn a_write_that_was_sent_once_is_never_said_not_to_be_executed() {
         for (id, was_open, expected) in [
-            (CommandId::Set, true, Failure::Unknown),
-            (CommandId::Set, false, Failure::NotExecuted),
-            (CommandId::Get, true, Failure::NotExecuted),
+            (CommandId::named("set"), true, Failure::Unknown),
+            (CommandId::named("set"), false, Failure::NotExecuted),
+            (CommandId::named("get"), true, Failure::NotExecuted),
         ] {
             let mut forwards = Forwards::new(1_000, 1_000_000);
             let mut sent = forward(1, true);
@@ -1092,7 +1092,7 @@ mod tests {
         let mut forwards = Forwards::new(1_000, 1_000_000);
         let [first, second, third] = [1, 2, 3].map(|number| {
             let mut write = forward(number, true);
-            (write.id, write.was_sent) = (CommandId::Set, number > 1);
+            (write.id, write.was_sent) = (CommandId::named("set"), number > 1);
             insert(&mut forwards, write)
         });
         for id in [first, second] {

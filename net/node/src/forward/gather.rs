@@ -12,7 +12,7 @@ mod queue;
 use std::collections::BTreeMap;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
-use fulmar_protocol::command::table::{CommandId, CommandSpec};
+use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::resp::{Token, next_token};
 use fulmar_protocol::{CommandError, ReplySink};
 
@@ -303,7 +303,7 @@ impl Gather {
             let is_unknown = is_begun || self.is_doubtful || failures.contains(&Failure::Unknown);
             return MergedReply::Failed(if is_unknown { Failure::Unknown } else { first });
         }
-        if self.id == CommandId::Exec {
+        if self.id == CommandId::EXEC {
             return match replies[..] {
                 [reply] => MergedReply::Bytes(reply.to_vec()),
                 _ => MergedReply::Failed(Failure::Unknown),
@@ -322,13 +322,13 @@ impl Gather {
             };
         }
         let whole = match self.id {
-            CommandId::MGet => self.merge_by_place(&replies, sink),
-            CommandId::Keys => merge_arrays(&replies, sink),
-            CommandId::MSet | CommandId::FlushAll | CommandId::FlushDb => {
+            CommandId::MGET => self.merge_by_place(&replies, sink),
+            CommandId::KEYS => merge_arrays(&replies, sink),
+            CommandId::MSET | CommandId::FLUSHALL | CommandId::FLUSHDB => {
                 sink.ok();
                 Some(())
             }
-            CommandId::RandomKey => one_key(&replies, random, sink),
+            CommandId::RANDOMKEY => one_key(&replies, random, sink),
             _ => sum(&replies, sink),
         };
         match whole {
@@ -365,7 +365,10 @@ struct Share<'a> {
 }
 
 fn shares_by_owner<'a>(spec: &CommandSpec, args: &[&'a [u8]], view: &View) -> Vec<Share<'a>> {
-    let step = usize::from(spec.keys.step).max(1);
+    let step = match spec.keys {
+        fulmar_commands::table::Keys::Apart(keys, _) => keys.step(),
+        _ => 1,
+    };
     let mut shares: Vec<Share<'_>> = Vec::new();
     for (key, at) in spec.key_positions(args).enumerate() {
         let owner = view.owner(Range::of(args[at]));
@@ -441,8 +444,8 @@ fn says_not_executed(error: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::{Epoch, NodeId, Time};
+    use fulmar_commands::table::{CommandId, lookup};
     use fulmar_protocol::command::Argv;
-    use fulmar_protocol::command::table::{CommandId, lookup};
     use fulmar_protocol::resp::{Encoder, RespVersion};
 
     use super::{FORWARD_MS_MAX, Gather, LAST_TRY_MS, MergedReply};
@@ -482,7 +485,7 @@ mod tests {
         let node = NodeId(2);
         Reply::Returned(Box::new(Forward::new(
             destination,
-            CommandId::MGet,
+            CommandId::named("mget"),
             args,
             false,
             node,
@@ -498,7 +501,7 @@ mod tests {
             let Reply::Returned(mut forward) = unexecuted("MSET foo 1") else {
                 unreachable!("it is one that came back");
             };
-            forward.id = CommandId::MSet;
+            forward.id = CommandId::named("mset");
             if was_sent {
                 forward.note_lost();
             }
@@ -563,7 +566,7 @@ mod tests {
         assert_eq!(gather.wants_again(epoch, Time(19)), Some(false), "a pause");
         assert_eq!(gather.wants_again(epoch.next(), Time(19)), Some(true));
         assert_eq!(gather.wants_again(epoch, Time(20)), Some(true));
-        let parts = again(&mut gather, CommandId::MGet);
+        let parts = again(&mut gather, CommandId::named("mget"));
         let own = (1, Owner::Own, "MGET foo".to_owned());
         assert_eq!(
             parts,
@@ -585,7 +588,7 @@ mod tests {
         let (mut gather, _) = split_parts("DEL foo bar");
         gather.fill(0, Reply::Bytes(b":1\r\n".to_vec()));
         gather.fill(1, unexecuted("DEL bar"));
-        assert_eq!(again(&mut gather, CommandId::Del).len(), 1);
+        assert_eq!(again(&mut gather, CommandId::named("del")).len(), 1);
         gather.fill(1, Reply::Bytes(b":1\r\n".to_vec()));
         assert_eq!(whole(&gather), Ok(":2\r\n".into()));
         let (mut gather, _) = split_parts("DEL foo bar");
@@ -648,7 +651,7 @@ mod tests {
         let (mut gather, _) = split_parts("DBSIZE");
         gather.fill(0, Reply::Bytes(b":5\r\n".to_vec()));
         gather.fill(1, unexecuted("DBSIZE"));
-        let parts = again(&mut gather, CommandId::DbSize);
+        let parts = again(&mut gather, CommandId::named("dbsize"));
         let numbers: Vec<usize> = parts.iter().map(|part| part.0).collect();
         assert_eq!(numbers, [0, 1]);
         gather.fill(0, Reply::Bytes(b":5\r\n".to_vec()));

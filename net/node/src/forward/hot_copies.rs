@@ -17,8 +17,8 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 
 use fulmar_cluster::{NodeId, Range, Time};
+use fulmar_commands::table::{Scope, lookup};
 use fulmar_engine::KeyHasher;
-use fulmar_protocol::command::table::{Scope, lookup};
 use fulmar_protocol::resp::{Token, next_token};
 
 use super::transaction_codec::{decode_transaction, take_command};

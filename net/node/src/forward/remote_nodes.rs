@@ -683,9 +683,9 @@ mod tests {
     use std::time::Duration;
 
     use fulmar_cluster::{Incarnation, NodeId, Range, ShardIndex, Time, Zone};
+    use fulmar_commands::table::CommandId;
     use fulmar_engine::KeyHasher;
     use fulmar_protocol::command::Argv;
-    use fulmar_protocol::command::table::CommandId;
     use fulmar_protocol::node::Purpose;
     use fulmar_protocol::resp::RespVersion;
 
@@ -786,7 +786,7 @@ mod tests {
         let range = Some(Range::of(key));
         nodes.forward(Forward::new(
             destination,
-            CommandId::Set,
+            CommandId::named("set"),
             args,
             true,
             OTHER,

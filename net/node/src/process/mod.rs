@@ -9,11 +9,12 @@ use std::sync::atomic::{
 };
 use std::sync::{Arc, Mutex};
 
+use crate::stats::commands::{CommandCounts, DURATIONS_COUNT, Durations};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use fulmar_cluster::{HomeTable, ShardIndex};
+use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_engine::KeyHasher;
-use fulmar_protocol::command::table::{CommandId, CommandSpec};
-use fulmar_shard::{CommandCounts, DURATIONS_COUNT, Durations, Loans, Outcome, Shard, ShardStats};
+use fulmar_shard::{Loans, Outcome, Shard, ShardStats};
 
 use self::cluster::Shared;
 use self::locks::lock;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use fulmar_cluster::{Epoch, NodeId, RANGES_COUNT, Range, Topology};
-use fulmar_protocol::command::ClusterMap;
+use fulmar_commands::server::ClusterMap;
 use fulmar_protocol::resp::RespVersion;
 
 use super::locks::lock;
@@ -252,7 +252,7 @@ pub(crate) mod tests {
     use std::sync::Arc;
 
     use fulmar_cluster::{ClusterId, Epoch, Incarnation, Member, NodeId, Range, Topology, Zone};
-    use fulmar_protocol::command::ClusterMap;
+    use fulmar_commands::server::ClusterMap;
     use fulmar_protocol::resp::RespVersion;
 
     use super::{CachedView, MapPorts, Owner, View, Views};

@@ -7,9 +7,9 @@ use std::fmt::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_engine::Database;
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags};
 
 use super::pushes::{Push, Pushes};
 use crate::host::Clocks;
@@ -59,7 +59,7 @@ impl Monitors {
         argv: &Argv<'_>,
     ) {
         // Such commands can contain passwords of users.
-        if spec.flags.contains(Flags::ADMIN) || spec.id == CommandId::Monitor {
+        if spec.flags.contains(Flags::ADMIN) || spec.id == CommandId::MONITOR {
             return;
         }
         let now = clocks.unix_time();

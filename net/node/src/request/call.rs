@@ -1,8 +1,8 @@
 //! A command on data, and what it is executed with.
 
 use fulmar_cluster::Time;
-use fulmar_protocol::command::table::{CommandId, CommandSpec};
-use fulmar_protocol::command::{Argv, DataCommand};
+use fulmar_commands::table::{CommandId, CommandSpec};
+use fulmar_protocol::command::Argv;
 use fulmar_shard::ShardMask;
 
 use super::pending::Pending;
@@ -64,10 +64,46 @@ impl<'n> Context<'_, 'n> {
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) spec: &'static CommandSpec,
-    pub(crate) command: &'a DataCommand<'a>,
     pub(crate) args: &'a [&'a [u8]],
     /// It accepts a replica's value, which may be stale.
     pub(crate) allows_stale: bool,
     /// The client, if its user may not do everything.
     pub(crate) client: Option<&'a ClientState>,
+}
+
+/// A command whose arguments were read, if the node answers it.
+#[derive(Clone, Copy)]
+pub(crate) enum Command<'a> {
+    Connection(fulmar_commands::server::ConnectionCommand<'a>),
+    Data,
+}
+
+impl<'a> Command<'a> {
+    #[inline]
+    pub(crate) fn parse(
+        spec: &CommandSpec,
+        argv: Argv<'a>,
+    ) -> Result<Self, fulmar_protocol::CommandError> {
+        use fulmar_commands::table::Handler;
+        match spec.handler {
+            Handler::Server(parse) => parse(argv.args).map(Self::Connection),
+            Handler::Script => {
+                fulmar_commands::server::parse_eval(spec, argv.args).map(|_| Self::Data)
+            }
+            Handler::Data(_) if spec.id == CommandId::MSET && argv.args.len().is_multiple_of(2) => {
+                Err(fulmar_protocol::CommandError::WrongArity(spec.name))
+            }
+            Handler::Data(_) => Ok(Self::Data),
+        }
+    }
+}
+
+impl<'a> Call<'a> {
+    /// Its script, if it runs one.
+    pub(crate) fn eval(&self) -> Option<fulmar_protocol::command::Eval<'a>> {
+        let is_script = self.spec.scope == fulmar_commands::table::Scope::Script;
+        is_script
+            .then(|| fulmar_commands::server::parse_eval(self.spec, self.args).ok())
+            .flatten()
+    }
 }

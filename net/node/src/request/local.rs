@@ -1,10 +1,11 @@
 //! Executes commands on this node's shards.
 
+use fulmar_commands::table::CommandSpec;
+use fulmar_commands::{Route, execute, route};
 use fulmar_engine::Database;
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::table::CommandSpec;
-use fulmar_protocol::command::{Argv, DataCommand};
-use fulmar_shard::{Access, Outcome as Executed, Route, ShardMask, ValueSink, execute, route};
+use fulmar_protocol::command::Argv;
+use fulmar_shard::{Outcome as Executed, ShardMask, ValueSink};
 
 use super::call::{Call, Context};
 use crate::shards::dispatch::{Dispatcher, Outcome, Routed, with_sink};
@@ -21,7 +22,11 @@ impl<'a> Call<'a> {
 
     /// The shards that it needs.
     pub(crate) fn route(&self, dispatcher: &Dispatcher<'_>) -> Route<'a> {
-        route_data(self.spec, self.command, &self.argv(), dispatcher)
+        let placement = dispatcher.placement();
+        match self.eval() {
+            Some(eval) => dispatcher.scripts.route(&eval, &placement),
+            None => route(self.spec, self.args, &placement),
+        }
     }
 
     /// Executes a command on the shards that it needs. If that is a single one, another core may execute it,
@@ -40,8 +45,7 @@ impl<'a> Call<'a> {
             id: self.spec.id,
             shard,
             key,
-            command: self.command,
-            access: Access::of(self.spec, self.allows_stale),
+            access: self.spec.access(self.allows_stale),
             form,
             connection: context.id,
         };
@@ -67,7 +71,7 @@ impl<'a> Call<'a> {
             dispatcher.refuse(self.spec.id, &error, form, context.output.replies());
             return Outcome::Done;
         }
-        if let DataCommand::Eval(eval) = self.command {
+        if let Some(eval) = &self.eval() {
             return self.start_script(eval, (&shards, Database::FIRST), form, context);
         }
         let executed = with_sink(form, context.output.replies(), |sink| {
@@ -101,22 +105,14 @@ impl<'a> Call<'a> {
     ) -> Executed {
         let mut shards = dispatcher.shards(tokens, self.client);
         shards.allows_stale = self.allows_stale;
-        execute(self.command, &mut shards, &mut [], dispatcher.now(), sink)
-    }
-}
-
-/// The shards that a command on data needs.
-#[inline]
-pub(crate) fn route_data<'a>(
-    spec: &'static CommandSpec,
-    command: &DataCommand<'a>,
-    argv: &Argv<'a>,
-    dispatcher: &Dispatcher<'_>,
-) -> Route<'a> {
-    let placement = dispatcher.placement();
-    match command {
-        DataCommand::Eval(eval) => dispatcher.scripts.route(eval, &placement),
-        _ => route(spec, argv, &placement),
+        execute(
+            self.spec,
+            self.argv(),
+            &mut [],
+            &mut shards,
+            dispatcher.now(),
+            sink,
+        )
     }
 }
 

@@ -27,8 +27,8 @@ use crate::shards::dispatch::{Outcome, with_sink};
 use crate::shards::message::ReplyForm;
 
 pub(crate) use admission::{Admission, admit};
-pub(crate) use call::{Call, Context};
-pub(crate) use local::{refusal, route_data, take_shards};
+pub(crate) use call::{Call, Command, Context};
+pub(crate) use local::{refusal, take_shards};
 pub(crate) use queue::{
     detach_queue, execute_queue, forwarded_client, permit_queued, start_queue, take_for_queue,
 };

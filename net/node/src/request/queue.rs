@@ -4,12 +4,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use fulmar_protocol::acl::User;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, lookup};
-use fulmar_protocol::command::{Argv, ConnectionCommand};
+use fulmar_commands::acl::User;
+use fulmar_commands::server::ConnectionCommand;
+use fulmar_commands::table::{CommandId, CommandSpec, lookup};
+use fulmar_commands::{Replay, Transaction};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::Encoder;
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Now, Outcome as Executed, Replay, ShardSet, Transaction, ValueSink};
+use fulmar_shard::{Now, Outcome as Executed, ShardSet, ValueSink};
 
 use super::call::Context;
 use crate::admin::info_view::InfoView;
@@ -104,7 +106,7 @@ pub(crate) fn detach_queue(
     let shards = rest
         .transaction
         .shards_needed(context.tokens.shards_count());
-    let mut long = context.detach(script, &shards, client, (CommandId::Exec, &[b"EXEC"], form));
+    let mut long = context.detach(script, &shards, client, (CommandId::EXEC, &[b"EXEC"], form));
     (long.reply.bytes, long.rest) = (reply, Some(Box::new(rest)));
     let host = context.dispatcher.host();
     context.dispatcher.long_scripts.push(long, host);

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{NodeId, Slot, Time};
-use fulmar_protocol::command::table::{CommandId, Scope, lookup};
-use fulmar_protocol::command::{Argv, Command, DataCommand, SetCondition, SetReply};
-use fulmar_shard::{Access, Outcome as Executed, ShardMask, execute_scan};
+use fulmar_commands::table::{CommandId, Scope, lookup};
+use fulmar_protocol::command::Argv;
+use fulmar_shard::{Access, Outcome as Executed, ShardMask};
 
 use super::call::{Call, Context};
 use super::pending::Pending;
@@ -27,7 +27,7 @@ pub(crate) fn forward(
     form: ReplyForm,
     context: &mut Context<'_, '_>,
 ) -> Outcome {
-    if accepts_hot_copies && answer_from_hot_copy(call.command, form, context) {
+    if accepts_hot_copies && answer_from_hot_copy(call, form, context) {
         return Outcome::Done;
     }
     if context.output.pending_count() >= PENDING_REPLIES_MAX {
@@ -50,12 +50,8 @@ pub(crate) fn forward(
     Outcome::Done
 }
 
-fn answer_from_hot_copy(
-    command: &DataCommand<'_>,
-    form: ReplyForm,
-    context: &mut Context<'_, '_>,
-) -> bool {
-    let DataCommand::Get { key } = command else {
+fn answer_from_hot_copy(call: &Call<'_>, form: ReplyForm, context: &mut Context<'_, '_>) -> bool {
+    let (CommandId::GET, [_, key]) = (call.spec.id, call.args) else {
         return false;
     };
     let now = context.dispatcher.now().cluster_time();
@@ -64,7 +60,7 @@ fn answer_from_hot_copy(
         return false;
     };
     with_sink(form, context.output.replies(), |sink| sink.bulk(value));
-    context.dispatcher.count(CommandId::Get, Executed::Done);
+    context.dispatcher.count(CommandId::GET, Executed::Done);
     true
 }
 
@@ -77,11 +73,7 @@ pub(crate) fn try_again(
     redirection: Option<Redirection>,
     dispatcher: &mut Dispatcher<'_>,
 ) {
-    let argv = Argv { args, staged: &[] };
     let spec = lookup(args).expect("looked up before it was sent");
-    let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
-        unreachable!("only commands on keys are sent");
-    };
     dispatcher.count(spec.id, Executed::Done);
     let now = dispatcher.now().cluster_time();
     let Some(nodes) = dispatcher.nodes_mut() else {
@@ -94,7 +86,6 @@ pub(crate) fn try_again(
     };
     let call = Call {
         spec,
-        command: &command,
         args,
         allows_stale: access == Access::ReadStale,
         client: None,
@@ -110,7 +101,7 @@ fn forward_of(call: &Call<'_>, node: NodeId, destination: Destination, now: Time
         destination,
         call.spec.id,
         Pending::new(&call.argv(), Vec::new()),
-        !call.spec.is_write() || is_idempotent_write(call.command),
+        call.spec.may_repeat(call.args),
         node,
         key.map(|key| Slot::of(key).range()),
         now,
@@ -126,14 +117,12 @@ pub(crate) fn scan_cluster(
     form: ReplyForm,
     context: &mut Context<'_, '_>,
 ) -> Outcome {
-    let &DataCommand::Scan { cursor, .. } = call.command else {
-        unreachable!("no other command goes this way");
-    };
+    let cursor = fulmar_commands::scan_cursor(call.args).unwrap_or(0);
     let Some(view) = context.dispatcher.nodes().and_then(|nodes| nodes.view()) else {
         return Outcome::Busy;
     };
     match member_at(view.topology(), cursor) {
-        Some(node) if node == view.own() => scan_local(call.command, form, context),
+        Some(node) if node == view.own() => scan_local(call.args, form, context),
         Some(node) => forward(call, node, false, form, context),
         None => {
             with_sink(form, context.output.replies(), |sink| {
@@ -141,7 +130,7 @@ pub(crate) fn scan_cluster(
                 sink.bulk(b"0");
                 sink.array(0);
             });
-            context.dispatcher.count(CommandId::Scan, Executed::Done);
+            context.dispatcher.count(CommandId::SCAN, Executed::Done);
             Outcome::Done
         }
     }
@@ -149,7 +138,7 @@ pub(crate) fn scan_cluster(
 
 /// Executes SCAN of the whole cluster when the cursor is in this node's part.
 pub(crate) fn scan_local(
-    command: &DataCommand<'_>,
+    args: &[&[u8]],
     form: ReplyForm,
     context: &mut Context<'_, '_>,
 ) -> Outcome {
@@ -166,10 +155,18 @@ pub(crate) fn scan_local(
     }
     let now = context.dispatcher.now();
     let mut shards = context.dispatcher.shards(context.tokens, None);
+    shards.scan_part = part;
     let executed = with_sink(form, context.output.replies(), |sink| {
-        execute_scan(command, part, &mut shards, now, sink)
+        fulmar_commands::execute(
+            CommandId::SCAN.spec(),
+            Argv { args, staged: &[] },
+            &mut [],
+            &mut shards,
+            now,
+            sink,
+        )
     });
-    context.dispatcher.count(CommandId::Scan, executed);
+    context.dispatcher.count(CommandId::SCAN, executed);
     Outcome::Done
 }
 
@@ -201,13 +198,9 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         if !dispatcher.owns_all(spec, argv.args, forward.may_read_replica) {
             return Returned::Split;
         }
-        let Ok(Command::Data(command)) = Command::parse(spec, *argv) else {
-            unreachable!("only commands on keys are sent");
-        };
         let client = (forward.user.clone()).map(|user| forwarded_client(user, dispatcher));
         let call = Call {
             spec,
-            command: &command,
             args: argv.args,
             allows_stale: forward.may_read_replica,
             client: client.as_ref(),
@@ -223,13 +216,4 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         });
         Returned::Done(replies)
     })
-}
-
-/// Whether executing a write twice has the same effect and the same reply as once.
-fn is_idempotent_write(command: &DataCommand<'_>) -> bool {
-    match command {
-        DataCommand::Set(set) => set.condition == SetCondition::Always && set.reply == SetReply::Ok,
-        DataCommand::MSet { .. } | DataCommand::SetRange { .. } => true,
-        _ => false,
-    }
 }

@@ -1,7 +1,7 @@
 //! Decides which node executes a command: this one, another, or several. Some clients are redirected instead.
 
 use fulmar_cluster::{NodeId, Slot};
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope};
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 
 use crate::process::view::{Owner, View};
 
@@ -45,7 +45,7 @@ pub(crate) fn route_in_cluster(
 ) -> ClusterRoute {
     match spec.scope {
         Scope::Connection => ClusterRoute::Local,
-        Scope::AllShards if spec.id == CommandId::Scan && !mode.is_cluster_aware => {
+        Scope::AllShards if spec.id == CommandId::SCAN && !mode.is_cluster_aware => {
             ClusterRoute::Sequential
         }
         Scope::AllShards if mode.is_cluster_aware || is_alone(view) => ClusterRoute::Local,
@@ -116,17 +116,21 @@ fn has_several_ranges(spec: &CommandSpec, args: &[&[u8]]) -> bool {
 
 /// Whether a command can be divided by key, and its reply merged from the parts.
 fn can_be_split(id: CommandId) -> bool {
-    use CommandId as Id;
     matches!(
         id,
-        Id::MGet | Id::MSet | Id::Del | Id::Unlink | Id::Exists | Id::Touch
+        CommandId::MGET
+            | CommandId::MSET
+            | CommandId::DEL
+            | CommandId::UNLINK
+            | CommandId::EXISTS
+            | CommandId::TOUCH
     )
 }
 
 /// The same for a command in a transaction. MGET can't be divided there, because its values would have to be
 /// reordered.
 pub(crate) fn can_be_shared(id: CommandId) -> bool {
-    can_be_split(id) && id != CommandId::MGet
+    can_be_split(id) && id != CommandId::MGET
 }
 
 #[cfg(test)]
@@ -135,7 +139,7 @@ pub(crate) mod tests {
     use fulmar_cluster::{
         ClusterId, Copies, Epoch, Incarnation, Member, NodeId, Range, Slot, Topology, Zone,
     };
-    use fulmar_protocol::command::table::lookup;
+    use fulmar_commands::table::lookup;
 
     use super::{ClientMode, ClusterRoute, route_in_cluster};
     use crate::process::view::View;

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use fulmar_commands::table::{CommandId, lookup};
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::table::{CommandId, lookup};
 use fulmar_script::{Digest, DigestMap, declares_all_keys};
 
 use super::watchdog::Watchdog;
@@ -83,8 +83,8 @@ impl Scripts {
     /// `None` for other commands and for unknown scripts.
     pub(crate) fn spelled_out(&self, args: &[&[u8]]) -> Option<(&'static [u8], Arc<[u8]>)> {
         let name = match lookup(args).ok()?.id {
-            CommandId::EvalSha => &b"EVAL"[..],
-            CommandId::EvalShaRo => b"EVAL_RO",
+            CommandId::EVALSHA => &b"EVAL"[..],
+            CommandId::EVALSHA_RO => b"EVAL_RO",
             _ => return None,
         };
         Some((name, self.text(args[1])?))

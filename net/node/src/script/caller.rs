@@ -1,16 +1,18 @@
 //! Executes the commands that a script calls.
 
 use fulmar_cluster::ShardIndex;
-use fulmar_engine::Key;
-use fulmar_protocol::acl::Denied;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Scope, lookup};
-use fulmar_protocol::command::{
-    Argv, Command, ConnectionCommand, DataCommand, reply_command, reply_help,
+use fulmar_commands::acl::Denied;
+use fulmar_commands::execute;
+use fulmar_commands::server::ConnectionCommand;
+use fulmar_commands::table::{
+    CommandId, CommandSpec, Flags, Handler, Scope, lookup, reply_command, reply_help,
 };
+use fulmar_engine::Key;
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::Host;
-use fulmar_shard::{Access, Now, ShardSet, Single, ValueSink, execute};
+use fulmar_shard::{Now, ShardSet, Single, ValueSink};
 
 use super::watchdog::{KILLED, KillSwitch};
 use crate::admin::snapshot::snapshot;
@@ -57,7 +59,7 @@ impl Host for Caller<'_, '_, '_> {
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
         let spec = match lookup(args) {
             Ok(spec) => spec,
-            Err(CommandError::WrongArity(id)) => id.spec(),
+            Err(CommandError::WrongArity(name)) => CommandId::named(name).spec(),
             Err(_) => return None,
         };
         Some(
@@ -135,7 +137,7 @@ impl Caller<'_, '_, '_> {
             return Err(CommandError::KeyTooLong);
         }
         // Most commands have one key, which is hashed only once.
-        let only = spec.keys.is_only_the_first().then(|| args.get(1)).flatten();
+        let only = spec.has_one_key.then(|| args.get(1)).flatten();
         let only = only.map(|key| self.shards.place(key));
         let is_held = match only {
             Some((shard, _)) => self.shards.tokens.holds(shard),
@@ -147,31 +149,27 @@ impl Caller<'_, '_, '_> {
         if spec.is_write() && !self.switch.begin_write() {
             return refuse(KILLED);
         }
-        match Command::parse(spec, Argv { args, staged: &[] })? {
-            Command::Data(command) => {
-                if !self.execute(&command, (spec, args), only, reply) {
-                    return refuse(
-                        "ERR Script attempted to access a non local key in a cluster node",
-                    );
-                }
-                // As in Redis, this depends not on the keys that were read, but on those that the script
-                // declares.
-                if spec.flags.contains(Flags::READONLY) {
-                    let tracking = &self.shards.publisher.process.tracking;
-                    tracking.track_keys(self.shards.publisher.core, self.keys.iter().copied());
-                }
-                Ok(())
+        let Handler::Server(parse) = spec.handler else {
+            if !self.execute(spec, args, only, reply) {
+                return refuse("ERR Script attempted to access a non local key in a cluster node");
             }
-            Command::Connection(ConnectionCommand::Select { index }) => {
-                let database = self.shards.databases.find(index, spec.id)?;
+            // As in Redis, this depends not on the keys that were read, but on those that the script
+            // declares.
+            if spec.flags.contains(Flags::READONLY) {
+                let tracking = &self.shards.publisher.process.tracking;
+                tracking.track_keys(self.shards.publisher.core, self.keys.iter().copied());
+            }
+            return Ok(());
+        };
+        match parse(args)? {
+            ConnectionCommand::Select { index } => {
+                let database = self.shards.databases.find(index, "SELECT")?;
                 self.shards.select(database);
                 reply.ok();
                 Ok(())
             }
-            Command::Connection(ConnectionCommand::PubSub(command)) => {
-                self.shards.publisher.answer(&command, reply)
-            }
-            Command::Connection(ConnectionCommand::Info { sections }) => {
+            ConnectionCommand::PubSub(command) => self.shards.publisher.answer(&command, reply),
+            ConnectionCommand::Info { sections } => {
                 let tokens = &mut *self.shards.tokens;
                 for shard in tokens.held().collect::<Vec<_>>() {
                     process.cores[shard.index()].publish(tokens.shard(shard).stats(self.now));
@@ -179,34 +177,45 @@ impl Caller<'_, '_, '_> {
                 reply.verbatim(&render_info(sections, &snapshot(process, self.now)));
                 Ok(())
             }
-            Command::Connection(command) => answer(&command, &*process.host, reply),
+            command => answer(&command, &*process.host, reply),
         }
     }
 
     /// Executes a command on data. False if this node may not serve its keys.
     fn execute(
         &mut self,
-        command: &DataCommand<'_>,
-        (spec, args): (&CommandSpec, &[&[u8]]),
+        spec: &CommandSpec,
+        args: &[&[u8]],
         only: Option<(ShardIndex, Key<'_>)>,
         reply: &mut dyn ValueSink,
     ) -> bool {
         let Some((shard, key)) = only else {
             let may_execute = self.has_keys(spec, args);
             if may_execute {
-                execute(command, self.shards, &mut [], self.now, reply);
+                execute(
+                    spec,
+                    Argv { args, staged: &[] },
+                    &mut [],
+                    self.shards,
+                    self.now,
+                    reply,
+                );
             }
             return may_execute;
         };
-        let (placement, access) = (
-            self.shards.placement,
-            Access::of(spec, self.shards.allows_stale),
-        );
+        let (placement, access) = (self.shards.placement, spec.access(self.shards.allows_stale));
         let shard = self.shards.tokens.shard(shard);
         let may_execute = shard.can_serve(key.range(), access);
         if may_execute {
             let mut shard = Single::new(shard, Some(key), placement);
-            execute(command, &mut shard, &mut [], self.now, reply);
+            execute(
+                spec,
+                Argv { args, staged: &[] },
+                &mut [],
+                &mut shard,
+                self.now,
+                reply,
+            );
         }
         may_execute
     }
@@ -224,7 +233,7 @@ impl Caller<'_, '_, '_> {
 
     /// Whether this node may execute a command on these keys.
     fn has_keys(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let access = Access::of(spec, self.shards.allows_stale);
+        let access = spec.access(self.shards.allows_stale);
         spec.keys_in(args).all(|key| {
             let (shard, key) = self.shards.locate(key);
             shard.can_serve(key.range(), access)
@@ -245,9 +254,7 @@ fn answer(
         }
         | ConnectionCommand::Echo { message } => reply.bulk(message),
         ConnectionCommand::Command(ref command) => reply_command(command, reply),
-        ConnectionCommand::Help(id @ (CommandId::CommandHelp | CommandId::PubSubHelp)) => {
-            reply_help(id, reply);
-        }
+        ConnectionCommand::Help(name) => reply_help(name, reply),
         ConnectionCommand::Time => {
             // Unlike the time for deadlines, this continues while a script runs.
             let now = clocks.unix_time();

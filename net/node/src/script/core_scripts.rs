@@ -3,17 +3,20 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use fulmar_protocol::command::table::CommandSpec;
-use fulmar_protocol::command::{Argv, Command, DataCommand, Eval, ScriptCommand};
+use fulmar_commands::Route;
+use fulmar_commands::server::ScriptCommand;
+use fulmar_commands::table::CommandSpec;
+use fulmar_protocol::command::Eval;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::{Digest, declares_all_keys};
-use fulmar_shard::{Placement, Route, ShardMask};
+use fulmar_shard::{Placement, ShardMask};
 
 use super::cache::{Scripts, no_script};
 use super::history::History;
 use super::identity::{Identity, Recent};
 use super::interpreters::{Interpreters, Pooled};
 use crate::host::Host;
+use fulmar_commands::server::parse_eval;
 
 /// The most CPU time for compiling a script, while its core serves nobody. That is enough for megabytes, but Lua's
 /// parser takes quadratic time for some texts.
@@ -62,8 +65,7 @@ impl<'n> CoreScripts<'n> {
         spec: &'static CommandSpec,
         args: &[&[u8]],
     ) -> bool {
-        let command = Command::parse(spec, Argv { args, staged: &[] });
-        let Ok(Command::Data(DataCommand::Eval(eval))) = command else {
+        let Ok(eval) = parse_eval(spec, args) else {
             return false;
         };
         self.identify(&eval)

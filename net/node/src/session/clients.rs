@@ -5,12 +5,12 @@
 //! disconnects, changes its settings, or lists the others, but never per command.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use fulmar_commands::acl::User;
+use fulmar_commands::table::{COMMANDS, CommandId};
 use fulmar_engine::Time;
-use fulmar_protocol::acl::User;
-use fulmar_protocol::command::table::{COMMANDS, CommandId};
 use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::Now;
 
@@ -28,10 +28,6 @@ const REFUSED_MS_MIN: u64 = 1_000;
 const PAGES_MAX: usize = 16;
 /// RESP connections from this machine beyond `maxclients`, for an operator.
 const OPERATORS_MAX: usize = 1;
-/// Means that there was no command.
-const NO_COMMAND: u8 = u8::MAX;
-
-const _: () = assert!(CommandId::COUNT <= NO_COMMAND as usize);
 
 /// The register of clients.
 pub(crate) struct Clients {
@@ -59,7 +55,8 @@ pub(crate) struct Entry {
     /// The number of commands queued in its transaction, plus 1; 0: no transaction is open.
     queued: AtomicUsize,
     watched_keys: AtomicUsize,
-    last_command: AtomicU8,
+    /// An index into the command table, or beyond it.
+    last_command: AtomicUsize,
     /// Messages to this client from other connections.
     pub(crate) mailbox: Mailbox,
     /// Bytes received but not yet executed, and bytes of replies not yet sent.
@@ -210,7 +207,7 @@ impl Entry {
             last_active: AtomicU64::new(now.time.0),
             queued: AtomicUsize::new(0),
             watched_keys: AtomicUsize::new(0),
-            last_command: AtomicU8::new(NO_COMMAND),
+            last_command: AtomicUsize::new(usize::MAX),
             mailbox: Mailbox::default(),
             input_bytes: AtomicUsize::new(0),
             output_bytes: AtomicUsize::new(0),
@@ -227,7 +224,7 @@ impl Entry {
     pub(crate) fn mark_active(&self, now: Now, last_command: Option<CommandId>) {
         self.last_active.store(now.time.0, Ordering::Relaxed);
         if let Some(id) = last_command {
-            self.last_command.store(id as u8, Ordering::Relaxed);
+            self.last_command.store(id.index(), Ordering::Relaxed);
         }
     }
 
@@ -296,7 +293,7 @@ impl Entry {
     fn state(&self) -> ClientState {
         let mut state = lock(&self.state).clone();
         state.last_active = self.last_active();
-        let last_command = usize::from(self.last_command.load(Ordering::Relaxed));
+        let last_command = self.last_command.load(Ordering::Relaxed);
         state.last_command = COMMANDS.get(last_command).map(|spec| spec.id);
         self.describe_load(&mut state);
         state
@@ -307,8 +304,8 @@ impl Entry {
 pub(crate) mod tests {
     use std::sync::Arc;
 
+    use fulmar_commands::acl::Users;
     use fulmar_engine::Time;
-    use fulmar_protocol::acl::Users;
     use fulmar_shard::Now;
 
     use super::{Entry, Registration};

@@ -1,9 +1,8 @@
 //! An HTTP connection. Requests on keys are passed to `request`; pages are answered here.
 
+use fulmar_commands::table::lookup;
 use fulmar_engine::Time;
-use fulmar_protocol::Command;
-use fulmar_protocol::command::table::lookup;
-use fulmar_protocol::command::{Argv, Deadline, SetExpiry, Value};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::http::{
     CONTINUE, ContentType, Decoded, Decoder, Encoder, KeyCommand, Page, ReplyForm, Request,
     RequestError, Status,
@@ -27,6 +26,8 @@ pub(crate) struct HttpSession {
     decoder: Decoder,
     /// The version of the users that the decoder has.
     users_generation: Option<u64>,
+    /// The user whom its certificate names.
+    certified: Option<String>,
     /// A request that could not run yet, as a command's arguments.
     pending: Option<(Pending, ReplyForm)>,
     /// Clients may be paused.
@@ -43,6 +44,7 @@ impl HttpSession {
         Self {
             decoder: Decoder::new(dispatcher.process().tuning.http_config()),
             users_generation: None,
+            certified: None,
             pending: None,
             may_wait: false,
             is_for_pages,
@@ -55,7 +57,7 @@ impl HttpSession {
         let users = dispatcher.process().access.users();
         let user = users.get(name.as_bytes());
         let is_known = user.is_some_and(|user| user.is_on());
-        self.decoder.set_certified(name);
+        (self.certified, self.users_generation) = (Some(name), None);
         self.unproven_since.take_if(|_| is_known);
         is_known
     }
@@ -81,7 +83,12 @@ impl HttpSession {
         let access = &context.dispatcher.process().access;
         if self.users_generation != Some(access.generation()) {
             self.users_generation = Some(access.generation());
-            self.decoder.set_users(access.users());
+            let (users, certified) = (access.users(), self.certified.clone());
+            self.decoder
+                .set_gate(Box::new(fulmar_commands::acl::Credentials {
+                    users,
+                    certified,
+                }));
             self.may_wait = true;
         }
         let mut consumed = 0;
@@ -211,7 +218,6 @@ fn run(
     may_wait: &mut bool,
     context: &mut Context<'_, '_>,
 ) -> Outcome {
-    let argv = Argv { args, staged: &[] };
     let spec = lookup(args).expect("made by with_args");
     if *may_wait {
         let clients = &context.dispatcher.process().clients;
@@ -221,12 +227,8 @@ fn run(
             Some(_) => return Outcome::Later,
         }
     }
-    let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
-        unreachable!("made by with_args");
-    };
     let call = Call {
         spec,
-        command: &command,
         args,
         allows_stale: false,
         client: None,
@@ -239,17 +241,10 @@ fn with_args<R>(command: &KeyCommand<'_>, use_args: impl FnOnce(&[&[u8]]) -> R) 
     match command {
         KeyCommand::Get { key } => use_args(&[b"GET", key]),
         KeyCommand::Delete { key } => use_args(&[b"DEL", key]),
-        KeyCommand::Set(set) => {
-            let Value::Bytes(value) = set.value else {
-                unreachable!("HTTP streams no values");
-            };
-            match set.expiry {
-                SetExpiry::At(Deadline::In { ms }) => {
-                    use_args(&[b"SET", set.key, value, b"PX", ms.to_string().as_bytes()])
-                }
-                _ => use_args(&[b"SET", set.key, value]),
-            }
-        }
+        KeyCommand::Set { key, value, ttl_ms } => match ttl_ms {
+            Some(ms) => use_args(&[b"SET", key, value, b"PX", ms.to_string().as_bytes()]),
+            None => use_args(&[b"SET", key, value]),
+        },
     }
 }
 

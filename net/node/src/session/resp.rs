@@ -18,12 +18,14 @@ mod wait;
 use std::sync::Arc;
 
 use fulmar_cluster::{Range, ShardIndex};
+use fulmar_commands::server::ConnectionCommand;
+use fulmar_commands::table::{CommandSpec, Flags, Scope, long_argument, lookup};
+use fulmar_commands::{Leftovers, Route, SlicedCommand, Transaction, route};
 use fulmar_engine::{Database, Key, Rooms, Time};
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::table::{CommandSpec, Flags, Scope, lookup};
-use fulmar_protocol::command::{Argv, Command, CommandError, ConnectionCommand, DataCommand};
+use fulmar_protocol::command::{Argv, CommandError};
 use fulmar_protocol::resp::{Decoded, Decoder, Encoder, Slices, WireError};
-use fulmar_shard::{Leftovers, Now, Route, SlicedCommand, StagedChain, Transaction, route};
+use fulmar_shard::{Now, StagedChain};
 
 use super::clients::Registration;
 use super::lookahead::Lookahead;
@@ -37,7 +39,7 @@ use crate::process::view::{Owner, View};
 use crate::push::pushes::Mailbox;
 use crate::request::pending::Pending;
 use crate::request::writes::Writes;
-use crate::request::{Call, Context, route_data};
+use crate::request::{Call, Command, Context};
 use crate::shards::dispatch::{Cleanup, Dispatcher, Outcome};
 use crate::shards::message::ReplyForm;
 use streamed::Streamed;
@@ -105,7 +107,7 @@ impl RespSession {
         let is_operator = service == Service::Operator;
         Self {
             decoder: match client.is_authenticated {
-                true => Decoder::new(dispatcher.process().config.value_bytes_max),
+                true => Decoder::new(dispatcher.process().config.value_bytes_max, long_argument),
                 false => Decoder::guarded(),
             },
             // Commands may be paused when the client connects.
@@ -296,7 +298,7 @@ impl RespSession {
         let mut slices = Slices::new();
         let mut lookahead = Lookahead::new();
         // The frames borrow from the decoder while the other fields are used to execute them.
-        let mut decoder = std::mem::replace(&mut self.decoder, Decoder::new(0));
+        let mut decoder = std::mem::replace(&mut self.decoder, Decoder::guarded());
         let mut decoder_slices = (&mut decoder, &mut slices);
         let stop = self.decode_with(
             &mut decoder_slices,
@@ -325,7 +327,10 @@ impl RespSession {
                 return Stop::Again;
             }
             if decoder.is_guarded() && self.client.is_authenticated {
-                decoder.trust(context.dispatcher.process().config.value_bytes_max);
+                decoder.trust(
+                    context.dispatcher.process().config.value_bytes_max,
+                    long_argument,
+                );
             }
             match decoder.decode(&input[*consumed..], slices) {
                 Decoded::Need => return Stop::NeedInput,
@@ -523,30 +528,36 @@ impl RespSession {
                 return outcome;
             }
         }
-        if SlicedCommand::is_for(spec, argv) {
+        if let Some(sliced) = SlicedCommand::begin(spec, argv.args) {
             if context.output.pending_count() > 0 {
                 return Outcome::Wait;
             }
             if is_in_cluster && spec.is_write() {
                 self.record_writes(spec, argv.args, context);
             }
-            self.sliced = Some(Box::new(SlicedCommand::begin(spec.id, argv)));
+            self.sliced = Some(sliced);
             return Outcome::Done;
         }
         let mut route = match (known, &command) {
-            (Some((shard, key)), _) if spec.keys.is_only_the_first() => Route::One(shard, key),
-            (_, Command::Data(command)) => route_data(spec, command, argv, context.dispatcher),
-            _ => route(spec, argv, &context.dispatcher.placement()),
+            (Some((shard, key)), _) if spec.has_one_key => Route::One(shard, key),
+            (_, Command::Data) => Call {
+                spec,
+                args: argv.args,
+                allows_stale: false,
+                client: None,
+            }
+            .route(context.dispatcher),
+            _ => route(spec, argv.args, &context.dispatcher.placement()),
         };
         let mut is_simple = chains.is_empty() && !self.holds_shards;
         if self.client.database != Database::FIRST {
             route = route.in_database(self.client.database);
             is_simple &= matches!(route, Route::One(..));
         }
-        if let (Command::Data(command), true) = (&command, is_simple) {
+        if let (Command::Data, true) = (&command, is_simple) {
             if is_in_cluster && spec.is_write() {
                 match route {
-                    Route::One(_, key) if spec.keys.is_only_the_first() => {
+                    Route::One(_, key) if spec.has_one_key => {
                         let range = Range::from_index(key.range());
                         range
                             .into_iter()
@@ -556,24 +567,16 @@ impl RespSession {
                 }
             }
             let form = ReplyForm::Resp(self.client.version());
-            return self
-                .call(spec, command, argv.args)
-                .run(&route, form, context);
+            return self.call(spec, argv.args).run(&route, form, context);
         }
-        self.run_stateful(spec, (&command, argv.args), &route, chains, context)
+        self.run_stateful(spec, (&command, argv), &route, chains, context)
     }
 
     /// A command of this client.
     #[inline]
-    fn call<'a>(
-        &'a self,
-        spec: &'static CommandSpec,
-        command: &'a DataCommand<'a>,
-        args: &'a [&'a [u8]],
-    ) -> Call<'a> {
+    fn call<'a>(&'a self, spec: &'static CommandSpec, args: &'a [&'a [u8]]) -> Call<'a> {
         Call {
             spec,
-            command,
             args,
             allows_stale: self.client_mode().reads_replicas,
             client: self.limited_client(),

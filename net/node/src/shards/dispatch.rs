@@ -23,14 +23,14 @@ mod wakeups;
 use std::rc::Rc;
 
 use fulmar_cluster::{self as cluster, ShardIndex};
+use fulmar_commands::execute;
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_engine::{Database, Key};
-use fulmar_protocol::command::DataCommand;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope};
 use fulmar_protocol::node::Encoder as NodeEncoder;
 use fulmar_protocol::resp::Encoder;
 use fulmar_protocol::{CommandError, http};
 use fulmar_shard::{
-    Access, Now, Outcome as Executed, Placement, Shard, ShardMask, Single, ValueSink, execute,
+    Access, Now, Outcome as Executed, Placement, Shard, ShardMask, Single, ValueSink,
 };
 
 use self::batches::Outboxes;
@@ -83,11 +83,10 @@ pub(crate) enum Outcome {
 }
 
 /// A command whose keys are all in one shard, with that shard and its first key.
-pub(crate) struct Routed<'a, 'k> {
+pub(crate) struct Routed<'k> {
     pub(crate) id: CommandId,
     pub(crate) shard: ShardIndex,
     pub(crate) key: Key<'k>,
-    pub(crate) command: &'a DataCommand<'a>,
     pub(crate) access: Access,
     pub(crate) form: ReplyForm,
     pub(crate) connection: ConnectionId,
@@ -249,7 +248,7 @@ impl<'n> Dispatcher<'n> {
     #[inline]
     pub(crate) fn run(
         &mut self,
-        routed: &Routed<'_, '_>,
+        routed: &Routed<'_>,
         args: &[&[u8]],
         tokens: &mut Tokens<'n>,
         output: &mut Output,
@@ -286,7 +285,14 @@ impl<'n> Dispatcher<'n> {
             let form = self.with_keep(routed.form, || routed.key, shard);
             let mut shards = Single::new(shard, Some(routed.key), self.placement());
             let executed = with_sink(form, output.replies(), |sink| {
-                execute(routed.command, &mut shards, &mut [], self.now(), sink)
+                execute(
+                    routed.id.spec(),
+                    fulmar_protocol::command::Argv { args, staged: &[] },
+                    &mut [],
+                    &mut shards,
+                    self.now(),
+                    sink,
+                )
             });
             self.count(routed.id, executed);
             return Outcome::Done;
@@ -373,7 +379,7 @@ impl<'n> Dispatcher<'n> {
         if self.nodes.is_none() {
             return true;
         }
-        let access = Access::of(spec, allows_stale);
+        let access = spec.access(allows_stale);
         let placement = self.placement();
         for key in spec.keys_in(args) {
             let range = cluster::Range::of(key);
@@ -450,6 +456,7 @@ impl<'n> Dispatcher<'n> {
             publisher: self.publisher(),
             client,
             allows_stale: false,
+            scan_part: fulmar_shard::ScanPart::ALL,
             may_suspend: false,
             long_since_us: None,
             suspended: None,

@@ -3,11 +3,10 @@
 use std::rc::Rc;
 
 use fulmar_cluster::{HomeTable, ShardIndex};
+use fulmar_commands::QUEUE_BYTES_MAX;
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
-use fulmar_shard::{
-    Databases, Now, Outcome, Placement, QUEUE_BYTES_MAX, Shard, ShardSet, ValueSink,
-};
+use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet, ValueSink};
 
 use super::token::Tokens;
 use crate::admin::ClientState;
@@ -28,6 +27,7 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) client: Option<&'t ClientState>,
     /// Scripts may read the values of replicas.
     pub(crate) allows_stale: bool,
+    pub(crate) scan_part: ScanPart,
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
     pub(crate) suspended: Option<Box<Suspended>>,
@@ -59,6 +59,10 @@ impl ShardSet for HeldShards<'_, '_> {
     fn reply_bytes_max(&self) -> usize {
         let config = &self.publisher.process.config;
         config.client_buffer_bytes_max.max(QUEUE_BYTES_MAX)
+    }
+
+    fn scan_part(&self) -> ScanPart {
+        self.scan_part
     }
 
     fn has_suspended_script(&self) -> bool {

@@ -4,8 +4,8 @@
 //! its memory can be reused. A core has at most [`BATCHES_IN_FLIGHT_MAX`] batches at each other core, and
 //! every inbox has room for all of them, as requests and as replies. So sending never blocks and never fails.
 
+use fulmar_commands::table::CommandId;
 use fulmar_engine::Key;
-use fulmar_protocol::command::table::CommandId;
 use fulmar_protocol::http;
 use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::Access;
@@ -238,7 +238,7 @@ fn split_args<'b>(rest: &mut &'b [u8], count: usize, args: &mut Vec<&'b [u8]>) {
 
 #[cfg(test)]
 mod tests {
-    use fulmar_protocol::command::table::CommandId;
+    use fulmar_commands::table::CommandId;
     use fulmar_protocol::resp::RespVersion;
     use fulmar_shard::Access;
 
@@ -260,7 +260,7 @@ mod tests {
         for _ in 0..2 {
             for args in commands {
                 let request = Request {
-                    id: CommandId::Get,
+                    id: CommandId::named("get"),
                     connection: ConnectionId::new(0, 0),
                     reply_id: output.reserve(),
                     form: ReplyForm::Resp(RespVersion::Resp2),

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use fulmar_protocol::command::table::{CommandSpec, Flags};
+use fulmar_commands::table::{CommandSpec, Flags};
 
 use super::slow_log::SlowLog;
 use crate::process::locks::lock;
@@ -63,5 +63,5 @@ impl LatencyMonitor {
 /// Whether only some calls of a command are measured.
 #[inline]
 pub(crate) fn is_sampled(spec: &CommandSpec) -> bool {
-    spec.keys.is_only_the_first() || spec.flags.contains(Flags::FAST)
+    spec.has_one_key || spec.flags.contains(Flags::FAST)
 }

@@ -8,8 +8,8 @@ mod durations;
 
 use std::sync::atomic::AtomicU64;
 
+use fulmar_commands::table::COMMANDS;
 use fulmar_engine::{Database, Stats};
-use fulmar_protocol::command::table::COMMANDS;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;

@@ -1,5 +1,6 @@
 //! Measurements for operators: metrics, the times of commands, and the slow log.
 
+pub(crate) mod commands;
 pub(crate) mod latency_monitor;
 pub(crate) mod metrics;
 pub(crate) mod slow_log;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use fulmar_cluster::NodeId;
-use fulmar_protocol::acl::{FileError, Users};
-use fulmar_protocol::{CommandError, Password};
+use fulmar_commands::acl::{FileError, Password, Users};
+use fulmar_protocol::CommandError;
 
 use super::acl_log::AclLog;
 use super::records::UserRecords;

@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fulmar_cluster::NodeId;
-use fulmar_protocol::Password;
-use fulmar_protocol::acl::{User, Users};
+use fulmar_commands::acl::{Password, User, Users};
 
 /// The most deleted users that are remembered, so that an older record does not bring them back.
 const DELETED_MAX: usize = 10_000;
@@ -161,7 +160,7 @@ fn parse(line: &[u8]) -> Option<(&[u8], Record)> {
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::NodeId;
-    use fulmar_protocol::acl::Users;
+    use fulmar_commands::acl::Users;
 
     use super::{DELETED_MAX, UserRecords};
 

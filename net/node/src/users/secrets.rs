@@ -1,16 +1,16 @@
 //! Keeps passwords out of SLOWLOG and MONITOR.
 
-use fulmar_protocol::command::table::CommandId;
+use fulmar_commands::table::CommandId;
 
 const REDACTED: &[u8] = b"(redacted)";
 
 /// Removes passwords from the logged arguments of a command.
 pub(crate) fn hide_secrets(id: CommandId, args: &mut [&[u8]]) {
     let (word, count) = match id {
-        CommandId::Hello => (&b"AUTH"[..], 2),
-        CommandId::ConfigSet => (&b"requirepass"[..], 1),
-        CommandId::Auth => return args[1..].fill(REDACTED),
-        CommandId::AclSetUser => return args[2..].fill(REDACTED),
+        CommandId::HELLO => (&b"AUTH"[..], 2),
+        CommandId::CONFIG_SET => (&b"requirepass"[..], 1),
+        CommandId::AUTH => return args[1..].fill(REDACTED),
+        CommandId::ACL_SETUSER => return args[2..].fill(REDACTED),
         _ => return,
     };
     let mut hidden = 0;
@@ -26,7 +26,7 @@ pub(crate) fn hide_secrets(id: CommandId, args: &mut [&[u8]]) {
 
 #[cfg(test)]
 mod tests {
-    use fulmar_protocol::command::table::lookup;
+    use fulmar_commands::table::lookup;
 
     use super::hide_secrets;
 

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use fulmar_cluster::{
     ClusterId, Copies, Epoch, HomeTable, Incarnation, Member, NodeId, Range, Topology, Zone,
 };
+use fulmar_commands::server::ClusterMap;
+use fulmar_commands::table::lookup;
 use fulmar_engine::{Config, Expiry, KeyHasher, Time};
 use fulmar_node::admin::{
     ClientAddress, ClientState, ClusterStatus, ClusterView, ConfigChange, Endpoint, EndpointId,
     Failover, MemberPorts, MemberView, Node, NodeConfig, NodeFacts, NodeStats, NotChangeable,
     Operation, Progress, SLOT_KEYS_MAX, execute_connection, reply_version, visit_slot,
 };
-use fulmar_protocol::command::table::lookup;
-use fulmar_protocol::command::{Argv, ClusterMap, Command, CommandError};
+use fulmar_protocol::command::CommandError;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{FollowerLag, Now, Placement, RangeOf, Shard};
 
@@ -181,19 +182,15 @@ fn ask(node: &mut ClusterNode, client: &mut ClientState, line: &str) -> String {
     let args = words(line);
     let mut out = Vec::new();
     let spec = lookup(&args).expect("it is a command");
-    match Command::parse(
-        spec,
-        Argv {
-            args: &args,
-            staged: &[],
-        },
-    ) {
-        Ok(Command::Connection(command)) => {
+    let fulmar_commands::table::Handler::Server(parse) = spec.handler else {
+        panic!("{line} needs no node");
+    };
+    match parse(&args) {
+        Ok(command) => {
             let version = reply_version(&command, client);
             let mut reply = Encoder::new(&mut out, version);
             execute_connection(&command, client, node, NOW, &mut reply);
         }
-        Ok(Command::Data(_)) => panic!("{line} needs no node"),
         Err(error) => out = format!("-{error}\r\n").into(),
     }
     String::from_utf8(out).expect("replies here are text")

@@ -176,7 +176,7 @@ fn a_transaction_is_bounded() {
         queued += 1;
     };
     assert_eq!(refused, b"-ERR transaction is too large\r\n");
-    let most = fulmar_shard::QUEUE_BYTES_MAX / 16_000;
+    let most = fulmar_commands::QUEUE_BYTES_MAX / 16_000;
     assert!((most - 50..=most).contains(&queued), "{queued}");
     assert!(
         rig.run(&mut client, &words("EXEC"))
@@ -189,7 +189,7 @@ fn a_transaction_is_bounded() {
 fn watched_keys_are_bounded() {
     let mut rig = Rig::new(2);
     let mut client = rig.client();
-    for number in 0..fulmar_shard::WATCHES_MAX {
+    for number in 0..fulmar_commands::WATCHES_MAX {
         let reply = rig.run(&mut client, &words(&format!("WATCH key:{number}")));
         assert_eq!(reply, b"+OK\r\n");
     }

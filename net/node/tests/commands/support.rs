@@ -4,19 +4,21 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use fulmar_cluster::{HomeTable, RANGES_COUNT, Range};
+use fulmar_commands::acl::{User, Users};
+use fulmar_commands::server::ConnectionCommand;
+use fulmar_commands::table::{CommandId, CommandSpec, lookup};
+use fulmar_commands::{Replay, Route, Transaction, execute, route};
 use fulmar_engine::{Config, KeyHasher, Time};
 use fulmar_node::admin::{
     ClientAddress, ClientState, ConfigChange, Node, NodeConfig, NodeFacts, NodeStats,
     NotChangeable, execute_connection, is_queued, permit, reply_version,
 };
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::acl::{User, Users};
-use fulmar_protocol::command::table::{CommandId, CommandSpec, lookup};
-use fulmar_protocol::command::{Argv, Command, CommandError, ConnectionCommand};
+use fulmar_protocol::command::{Argv, CommandError};
 use fulmar_protocol::resp::{Decoded, Decoder, Encoder, Slices};
 use fulmar_shard::{
-    Databases, Now, Outcome, Placement, RangeOf, Replay, Route, Shard, ShardMask, ShardSet,
-    ShardStats, Single, StagedChain, Transaction, execute, route,
+    Databases, Now, Outcome, Placement, RangeOf, Shard, ShardMask, ShardSet, ShardStats, Single,
+    StagedChain,
 };
 
 use crate::held::Held;
@@ -74,7 +76,7 @@ impl Rig {
         Client {
             state: ClientState::new(1, address, anybody(), self.now),
             transaction: Transaction::default(),
-            decoder: Decoder::new(VALUE_BYTES_MAX),
+            decoder: Decoder::new(VALUE_BYTES_MAX, fulmar_commands::table::long_argument),
             kept: Vec::new(),
             staged: Vec::new(),
         }
@@ -109,7 +111,7 @@ impl Rig {
     pub(crate) fn feed(&mut self, client: &mut Client, input: &[u8], out: &mut Vec<u8>) {
         client.kept.extend_from_slice(input);
         let input = std::mem::take(&mut client.kept);
-        let mut decoder = std::mem::replace(&mut client.decoder, Decoder::new(0));
+        let mut decoder = std::mem::replace(&mut client.decoder, Decoder::guarded());
         let mut slices = Slices::new();
         let mut at = 0;
         loop {
@@ -186,27 +188,30 @@ impl Rig {
             self.free(client);
             return;
         }
-        let command = match Command::parse(spec, *argv) {
-            Ok(command) => command,
-            Err(error) => return self.refuse(client, &error, out),
+        let command = match spec.handler {
+            fulmar_commands::table::Handler::Server(parse) => match parse(argv.args) {
+                Ok(command) => Some(command),
+                Err(error) => return self.refuse(client, &error, out),
+            },
+            _ => None,
         };
         let database = client.state.database;
-        let route = route(spec, argv, &placement).in_database(database);
+        let route = route(spec, argv.args, &placement).in_database(database);
         match command {
-            Command::Data(command) => {
+            None => {
                 let mut staged = std::mem::take(&mut client.staged);
                 let mut reply = Encoder::new(out, client.state.version());
                 match route {
                     Route::One(index, key) => {
                         let shard = &mut self.shards[index.index()];
                         let mut shards = Single::new(shard, Some(key), placement);
-                        execute(&command, &mut shards, &mut staged, self.now, &mut reply);
+                        execute(spec, *argv, &mut staged, &mut shards, self.now, &mut reply);
                     }
                     route => {
                         let mask = self.mask_of(&route);
                         self.hold(&mask, |shards, now| {
                             shards.select(database);
-                            execute(&command, shards, &mut staged, now, &mut reply);
+                            execute(spec, *argv, &mut staged, shards, now, &mut reply);
                         });
                     }
                 }
@@ -215,7 +220,7 @@ impl Rig {
                     "a command uses up its chains"
                 );
             }
-            Command::Connection(command) => self.answer(client, &command, &route, out),
+            Some(command) => self.answer(client, &command, &route, out),
         }
     }
 

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::Value;
 use fulmar_protocol::http::{Config, Decoded, Decoder, Encoder, KeyCommand, Request, Status};
 use libfuzzer_sys::fuzz_target;
 
@@ -44,10 +43,7 @@ fn serve<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
                     match &request {
                         Request::Command(KeyCommand::Get { key }) => encoder.bulk(key),
                         Request::Command(KeyCommand::Delete { .. }) => encoder.integer(1),
-                        Request::Command(KeyCommand::Set(set)) => {
-                            let Value::Bytes(value) = set.value else {
-                                panic!("never staged")
-                            };
+                        Request::Command(KeyCommand::Set { value, .. }) => {
                             assert!(value.len() <= config.value_bytes_max);
                             encoder.ok();
                         }
@@ -66,7 +62,14 @@ fn serve<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
                         // A value in pieces is too long before its end is there, which may be wrong, too.
                         let status = refusal.error.status();
                         let is_either = status == Status::ContentTooLarge;
-                        format!("{:?}", if is_either { Status::BadRequest } else { status })
+                        format!(
+                            "{:?}",
+                            if is_either {
+                                Status::BadRequest
+                            } else {
+                                status
+                            }
+                        )
                     } else {
                         CLOSES.to_owned()
                     });

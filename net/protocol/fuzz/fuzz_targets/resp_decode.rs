@@ -10,7 +10,7 @@ const VALUE_BYTES_MAX: usize = 20_000;
 
 /// What the stream comes to, written so that it can be compared.
 fn decode(chunks: impl Iterator<Item = Vec<u8>>) -> Vec<String> {
-    let mut decoder = Decoder::new(VALUE_BYTES_MAX);
+    let mut decoder = Decoder::new(VALUE_BYTES_MAX, fulmar_commands::table::long_argument);
     let mut outcomes = Vec::new();
     let mut staged: Vec<Vec<u8>> = Vec::new();
     let mut input = Vec::new();

@@ -6,8 +6,16 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use super::table::CommandId;
-use crate::acl::Denied;
+/// Why a user may not do something. If several selectors refuse, the greatest of their reasons is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Denied {
+    /// The command is not allowed.
+    Command,
+    /// A key is not allowed: the argument at this position.
+    Key(usize),
+    /// A channel is not allowed.
+    Channel(usize),
+}
 
 /// A command's error reply.
 ///
@@ -32,10 +40,10 @@ pub enum CommandError {
     NotAFloat,
     #[error("ERR value is out of range, value must between -2147483648 and 2147483647")]
     NotAnI32,
-    #[error("{}wrong number of arguments for '{}' command", code(*.0, "ERR "), .0.spec().name)]
-    WrongArity(CommandId),
-    #[error("ERR invalid expire time in '{}' command", .0.spec().name)]
-    InvalidExpireTime(CommandId),
+    #[error("{}wrong number of arguments for '{}' command", code(.0, "ERR "), .0)]
+    WrongArity(&'static str),
+    #[error("ERR invalid expire time in '{}' command", .0)]
+    InvalidExpireTime(&'static str),
     #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]
     ExpireNxConflict,
     #[error("ERR GT and LT options at the same time are not compatible")]
@@ -86,8 +94,8 @@ pub enum CommandError {
     #[error("ERR invalid second DB index")]
     SecondDbIndex,
     /// A cluster has one database.
-    #[error("ERR {} is not allowed in cluster mode", use_of_databases(*.0))]
-    OneDatabase(CommandId),
+    #[error("ERR {0} is not allowed in cluster mode")]
+    OneDatabase(&'static str),
     #[error("ERR Protocol version is not an integer or out of range")]
     HelloVersionNotAnInteger,
     #[error("NOPROTO unsupported protocol version")]
@@ -150,15 +158,15 @@ pub enum CommandError {
         "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"
     )]
     HelloNeedsAuth,
-    #[error("{}NOPERM this user has no permissions to run the '{}' command", code(*.0, ""), .0.spec().name)]
-    NotPermitted(CommandId),
+    #[error("{}NOPERM this user has no permissions to run the '{}' command", code(.0, ""), .0)]
+    NotPermitted(&'static str),
     #[error("NOPERM this user has no permissions to access one of the keys used as arguments")]
     KeyNotPermitted,
     #[error("NOPERM this user has no permissions to access one of the channels used as arguments")]
     ChannelNotPermitted,
     /// The client has subscriptions and speaks RESP2.
-    #[error("{}Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context", code(*.0, "ERR "), .0.spec().name)]
-    NotForSubscribers(CommandId),
+    #[error("{}Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context", code(.0, "ERR "), .0)]
+    NotForSubscribers(&'static str),
     #[error("NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer allowed for the following reason: {}", reason(*.0))]
     NoLongerPermitted(Denied),
     /// RENAME.
@@ -276,19 +284,10 @@ pub enum CommandError {
 }
 
 /// An EXEC that is refused ends its transaction, and says so.
-fn code(id: CommandId, code: &'static str) -> &'static str {
-    match id {
-        CommandId::Exec => "EXECABORT Transaction discarded because of: ",
+fn code(name: &str, code: &'static str) -> &'static str {
+    match name {
+        "exec" => "EXECABORT Transaction discarded because of: ",
         _ => code,
-    }
-}
-
-fn use_of_databases(id: CommandId) -> &'static str {
-    match id {
-        CommandId::Copy => "Copying to another database",
-        CommandId::Move => "MOVE",
-        CommandId::SwapDb => "SWAPDB",
-        _ => "SELECT",
     }
 }
 
@@ -300,11 +299,11 @@ fn reason(denied: Denied) -> &'static str {
     }
 }
 
-impl From<(Denied, CommandId)> for CommandError {
+impl From<(Denied, &'static str)> for CommandError {
     /// The reply to a client whose user may not execute this command with its arguments.
-    fn from((denied, id): (Denied, CommandId)) -> Self {
+    fn from((denied, name): (Denied, &'static str)) -> Self {
         match denied {
-            Denied::Command => Self::NotPermitted(id),
+            Denied::Command => Self::NotPermitted(name),
             Denied::Key(_) => Self::KeyNotPermitted,
             Denied::Channel(_) => Self::ChannelNotPermitted,
         }
@@ -337,7 +336,8 @@ impl CommandError {
         Self::acl("Error in ACL SETUSER modifier '", rule, &reason)
     }
 
-    pub(crate) fn acl_parenthesis(rules: &[u8]) -> Self {
+    /// A selector that is not closed.
+    pub fn acl_parenthesis(rules: &[u8]) -> Self {
         Self::acl(
             "Unmatched parenthesis in acl selector starting at '",
             rules,
@@ -369,7 +369,8 @@ impl CommandError {
         Self::quoting("ERR Unknown node ", id, "")
     }
 
-    pub(super) fn unknown_command(args: &[&[u8]]) -> Self {
+    /// With its first arguments.
+    pub fn unknown_command(args: &[&[u8]]) -> Self {
         let mut text = b"ERR unknown command '".to_vec();
         quote_into(
             &mut text,
@@ -390,9 +391,10 @@ impl CommandError {
         Self::Text(text.into())
     }
 
-    pub(super) fn unknown_subcommand(container: CommandId, subcommand: &[u8]) -> Self {
+    /// It points to HELP.
+    pub fn unknown_subcommand(container: &str, subcommand: &[u8]) -> Self {
         let shown = &subcommand[..subcommand.len().min(QUOTED_BYTES_MAX)];
-        let help = container.spec().name.to_ascii_uppercase();
+        let help = container.to_ascii_uppercase();
         Self::quoting(
             "ERR unknown subcommand '",
             shown,
@@ -400,7 +402,8 @@ impl CommandError {
         )
     }
 
-    pub(super) fn unsupported_option(option: &[u8]) -> Self {
+    /// `ERR Unsupported option <option>`.
+    pub fn unsupported_option(option: &[u8]) -> Self {
         let mut option = option;
         while let [start @ .., b'\r' | b'\n'] = option {
             option = start;
@@ -408,20 +411,24 @@ impl CommandError {
         Self::quoting("ERR Unsupported option ", option, "")
     }
 
-    pub(super) fn hello_option(option: &[u8]) -> Self {
+    /// HELLO has no such option.
+    pub fn hello_option(option: &[u8]) -> Self {
         Self::quoting("ERR Syntax error in HELLO option '", option, "'")
     }
 
-    pub(super) fn client_attribute(attribute: &[u8]) -> Self {
+    /// CLIENT SETINFO has no such attribute.
+    pub fn client_attribute(attribute: &[u8]) -> Self {
         Self::quoting("ERR Unrecognized option '", attribute, "'")
     }
 
-    pub(super) fn client_attribute_value(attribute: &[u8]) -> Self {
+    /// The value of this attribute is not allowed.
+    pub fn client_attribute_value(attribute: &[u8]) -> Self {
         let after = " cannot contain spaces, newlines or special characters.";
         Self::quoting("ERR ", attribute, after)
     }
 
-    pub(super) fn client_type(name: &[u8]) -> Self {
+    /// CLIENT KILL and LIST know no such type.
+    pub fn client_type(name: &[u8]) -> Self {
         Self::quoting("ERR Unknown client type '", name, "'")
     }
 

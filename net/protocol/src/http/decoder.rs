@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use super::chunked::Step;
 use super::config::Config;
-use super::credentials::Credentials;
 use super::error::{Refusal, RequestError};
+use super::gate::{Gate, Open};
 use super::head::{BodyLength, Expectation, Head, HeadScan, Method};
 use super::parted::PartedBody;
 use super::reader::BodyReader;
 use super::request::{Page, Persistence, ReplyForm, ReplyKind, Request};
 use super::target::{KeySource, Route};
 use super::validate::{DRAIN_BYTES_MAX, is_worth_draining, key_command, validate};
-use crate::acl::Users;
 
 /// The bytes to send for [`Decoded::Continue`].
 pub const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
@@ -62,7 +61,7 @@ pub enum Decoded<'a> {
 #[derive(Debug)]
 pub struct Decoder {
     config: Arc<Config>,
-    credentials: Credentials,
+    gate: Box<dyn Gate>,
     is_proven: bool,
     state: State,
     key: Vec<u8>,
@@ -95,7 +94,7 @@ impl Decoder {
     pub fn new(config: Arc<Config>) -> Self {
         Self {
             config,
-            credentials: Credentials::default(),
+            gate: Box::new(Open),
             is_proven: false,
             state: State::Head(HeadScan::default()),
             key: Vec::new(),
@@ -109,14 +108,9 @@ impl Decoder {
         self.is_proven
     }
 
-    /// Sets the users and their rights; without this call everybody may do everything.
-    pub fn set_users(&mut self, users: Arc<Users>) {
-        self.credentials.users = users;
-    }
-
-    /// Has requests without an Authorization header come from the user of this name, if there is one.
-    pub fn set_certified(&mut self, name: String) {
-        self.credentials.certified = Some(name);
+    /// Sets who may do what; without this call everybody may do everything.
+    pub fn set_gate(&mut self, gate: Box<dyn Gate>) {
+        self.gate = gate;
     }
 
     /// Decodes the beginning of `input`, which starts with the first byte not consumed so far.
@@ -171,8 +165,8 @@ impl Decoder {
             Ok(head) => head,
             Err(refusal) => return self.close(refusal, input.len()),
         };
-        self.is_proven = self.is_proven || self.credentials.user(head.authorization).is_some();
-        let validated = validate(&head, &self.config, &self.credentials, &mut self.key);
+        self.is_proven = self.is_proven || self.gate.knows(head.authorization);
+        let validated = validate(&head, &self.config, &*self.gate, &mut self.key);
         let form = ReplyForm {
             kind: match (&validated, head.method) {
                 (Ok(Route::Key(_)), Method::Get) => ReplyKind::Get,

@@ -1,7 +1,5 @@
 //! Requests, and the form of their replies.
 
-use crate::command::Set;
-
 /// A decoded request; borrows from the input or from the decoder's buffers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
@@ -19,8 +17,15 @@ pub enum KeyCommand<'a> {
         /// The key, decoded.
         key: &'a [u8],
     },
-    /// `POST` and `PUT`. The value is [`Value::Bytes`](crate::command::Value::Bytes) at any length.
-    Set(Set<'a>),
+    /// `POST` and `PUT`.
+    Set {
+        /// The key, decoded.
+        key: &'a [u8],
+        /// The value, unescaped.
+        value: &'a [u8],
+        /// Its time to live, which is positive.
+        ttl_ms: Option<i64>,
+    },
     /// `DELETE`.
     Delete {
         /// The key, decoded.

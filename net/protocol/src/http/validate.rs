@@ -4,13 +4,11 @@ use std::borrow::Cow;
 
 use super::body::SetBody;
 use super::config::Config;
-use super::credentials::Credentials;
 use super::error::RequestError;
+use super::gate::Gate;
 use super::head::{BodyLength, Expectation, Head, Method};
 use super::request::{KeyCommand, Page, ReplyKind};
 use super::target::{KeySource, Route, Target};
-use crate::command::table::CommandId;
-use crate::command::{Deadline, Set, SetCondition, SetExpiry, SetReply, Value};
 
 /// The longest body of a refused request that is read to its end, so that the connection can stay open.
 ///
@@ -22,7 +20,7 @@ pub const DRAIN_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(super) fn validate<'a>(
     head: &Head<'a>,
     config: &Config,
-    credentials: &Credentials,
+    gate: &dyn Gate,
     decoded_key: &mut Vec<u8>,
 ) -> Result<Route<'a>, RequestError> {
     let target = Target::parse(head.target);
@@ -42,7 +40,7 @@ pub(super) fn validate<'a>(
         Err(_) if head.method == Method::Other => return Err(RequestError::KeyMethod),
         target => target?.route(decoded_key)?,
     };
-    authorize(&route, head, config, credentials, decoded_key)?;
+    authorize(&route, head, config, gate, decoded_key)?;
     match (route, head.method) {
         (Route::Key(_), Method::Other) => return Err(RequestError::KeyMethod),
         (Route::Page(_), Method::Set | Method::Delete | Method::Other) => {
@@ -73,7 +71,7 @@ fn authorize(
     route: &Route<'_>,
     head: &Head<'_>,
     config: &Config,
-    credentials: &Credentials,
+    gate: &dyn Gate,
     decoded_key: &[u8],
 ) -> Result<(), RequestError> {
     let is_open = match route {
@@ -84,23 +82,18 @@ fn authorize(
     if is_open {
         return Ok(());
     }
-    let user = credentials.user(head.authorization);
-    let user = user.ok_or(RequestError::Unauthorized)?;
-    if user.may_do_everything() {
-        return Ok(());
-    }
     let key = match route {
         Route::Key(KeySource::Input(key)) => *key,
         _ => decoded_key,
     };
-    let checked = match (route, head.method) {
+    let args: &[&[u8]] = match (route, head.method) {
         // They show what INFO and HOTKEYS show.
-        (Route::Page(_), _) => user.check(CommandId::Info.spec(), &[b"INFO"]),
-        (_, Method::Set) => user.check(CommandId::Set.spec(), &[b"SET", key, b""]),
-        (_, Method::Delete) => user.check(CommandId::Del.spec(), &[b"DEL", key]),
-        _ => user.check(CommandId::Get.spec(), &[b"GET", key]),
+        (Route::Page(_), _) => &[b"INFO"],
+        (_, Method::Set) => &[b"SET", key, b""],
+        (_, Method::Delete) => &[b"DEL", key],
+        _ => &[b"GET", key],
     };
-    checked.map_err(|_| RequestError::Forbidden)
+    gate.check(head.authorization, args)
 }
 
 /// Whether the body of a refused request is read, so that the connection can stay open.
@@ -141,11 +134,6 @@ pub(super) fn key_command<'a>(
             unescaped
         }
     };
-    Ok(KeyCommand::Set(Set {
-        key,
-        value: Value::Bytes(value.as_bytes()),
-        condition: SetCondition::Always,
-        expiry: ttl_ms.map_or(SetExpiry::Never, |ms| SetExpiry::At(Deadline::In { ms })),
-        reply: SetReply::Ok,
-    }))
+    let value = value.as_bytes();
+    Ok(KeyCommand::Set { key, value, ttl_ms })
 }

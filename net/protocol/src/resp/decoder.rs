@@ -1,11 +1,12 @@
 //! From input to commands. A command that is whole in the input is decoded at once, all others go through
 //! [`Partial`].
 
+use super::LongArguments;
 use super::frame::{Frame, Slices};
 use super::header::{NoLength, read_count, read_length};
+use super::partial::Limits;
 use super::partial::{LINE_END_BYTES, Partial, Step, is_cross_protocol};
 use super::{ARGUMENT_BYTES_MAX, INPUT_KEPT_MAX, WireError, inline};
-use crate::command::table::lookup;
 use crate::command::{CommandError, StagedArgument};
 
 /// Decodes a connection's input; one per connection.
@@ -17,7 +18,7 @@ use crate::command::{CommandError, StagedArgument};
 /// ```
 /// use fulmar_protocol::resp::{Decoded, Decoder, Slices};
 ///
-/// let mut decoder = Decoder::new(1024 * 1024);
+/// let mut decoder = Decoder::new(1024 * 1024, fulmar_commands::table::long_argument);
 /// let input = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\nPING\r\n*1\r\n$4\r\nPI";
 /// let mut commands = Vec::new();
 /// let mut at = 0;
@@ -29,7 +30,7 @@ use crate::command::{CommandError, StagedArgument};
 ///         Decoded::Skip { consumed } => at += consumed,
 ///         Decoded::Command { frame, consumed } => {
 ///             at += consumed;
-///             // table::lookup(frame.argv().args), Command::parse, execute, reply.
+///             // Look up frame.argv().args, execute, reply.
 ///             commands.push(frame.argv().args.len());
 ///         }
 ///         // A long value comes: find the shard of `key` and begin a chain there.
@@ -54,7 +55,7 @@ use crate::command::{CommandError, StagedArgument};
 /// `Need`, so that no memory is kept for a command that was returned already.
 #[derive(Debug)]
 pub struct Decoder {
-    value_bytes_max: usize,
+    limits: Limits,
     /// The result is `Need` again as long as the input is shorter than this.
     input_bytes_wanted: usize,
     partial: Option<Box<Partial>>,
@@ -111,9 +112,12 @@ pub enum Decoded<'d> {
 impl Decoder {
     /// A decoder that refuses staged values above `value_bytes_max` bytes. Shorter arguments are always
     /// accepted.
-    pub fn new(value_bytes_max: usize) -> Self {
+    pub fn new(value_bytes_max: usize, long_argument: LongArguments) -> Self {
         Self {
-            value_bytes_max,
+            limits: Limits {
+                value_bytes_max,
+                long_argument,
+            },
             input_bytes_wanted: 0,
             partial: None,
         }
@@ -122,18 +126,21 @@ impl Decoder {
     /// A decoder for a client that is not authenticated yet. It keeps at most [`GUARDED_ARGUMENTS_MAX`] short
     /// arguments of an incomplete command.
     pub fn guarded() -> Self {
-        Self::new(0)
+        Self::new(0, Limits::GUARDED.long_argument)
     }
 
     /// Whether it was made for a client that is not authenticated.
     #[inline]
     pub fn is_guarded(&self) -> bool {
-        self.value_bytes_max == 0
+        self.limits.value_bytes_max == 0
     }
 
     /// Accepts values of up to `value_bytes_max` bytes from now on: the client is authenticated.
-    pub fn trust(&mut self, value_bytes_max: usize) {
-        self.value_bytes_max = value_bytes_max;
+    pub fn trust(&mut self, value_bytes_max: usize, long_argument: LongArguments) {
+        self.limits = Limits {
+            value_bytes_max,
+            long_argument,
+        };
     }
 
     /// Heap memory that an incomplete command takes; 0 for a connection that sends short commands. At most
@@ -248,7 +255,7 @@ impl Decoder {
                     self.input_bytes_wanted = wanted;
                     return Decoded::Need;
                 }
-                let partial = Partial::new(args_count, completed, self.value_bytes_max);
+                let partial = Partial::new(args_count, completed, self.limits);
                 self.partial = Some(Box::new(partial));
                 self.resume(&input[argument_at..], argument_at)
             }
@@ -287,7 +294,7 @@ impl Decoder {
                 consumed: before + consumed,
             },
             Step::Begin {
-                spec,
+                key,
                 staged,
                 consumed,
             } => {
@@ -295,14 +302,8 @@ impl Decoder {
                     .partial
                     .as_ref()
                     .map_or_else(Vec::new, |partial| partial.args());
-                let known = args.len().saturating_sub(1);
-                let key_at = spec.keys.positions(known).last();
-                let key = key_at
-                    .and_then(|at| args.get(at))
-                    .copied()
-                    .unwrap_or_default();
                 Decoded::StagedBegin {
-                    key,
+                    key: args.get(key).copied().unwrap_or_default(),
                     staged,
                     consumed: before + consumed,
                 }
@@ -343,13 +344,13 @@ impl Decoder {
             for word in inline::plain_words(line) {
                 slices.push(word);
             }
-            return validate_inline(slices.as_slice(), Scan::Complete { consumed });
+            return validate_inline(slices.as_slice(), self.limits, Scan::Complete { consumed });
         }
         let partial = match unquote(line) {
             Ok(partial) => self.partial.insert(Box::new(partial)),
             Err(error) => return Scan::Wrong(error),
         };
-        validate_inline(&partial.args(), Scan::Unquoted { consumed })
+        validate_inline(&partial.args(), self.limits, Scan::Unquoted { consumed })
     }
 }
 
@@ -463,7 +464,7 @@ fn scan_multibulk<'i>(input: &'i [u8], slices: &mut Slices<'i>) -> Scan {
 }
 
 /// Checks the arguments of an inline command, which can be longer than those of an array.
-fn validate_inline(args: &[&[u8]], complete: Scan) -> Scan {
+fn validate_inline(args: &[&[u8]], limits: Limits, complete: Scan) -> Scan {
     let (Scan::Complete { consumed } | Scan::Unquoted { consumed }) = complete else {
         return complete;
     };
@@ -473,10 +474,11 @@ fn validate_inline(args: &[&[u8]], complete: Scan) -> Scan {
     if is_cross_protocol(name) {
         return Scan::Wrong(WireError::CrossProtocol);
     }
-    if args.iter().all(|arg| arg.len() <= ARGUMENT_BYTES_MAX) {
+    let Some(long) = args.iter().position(|arg| arg.len() > ARGUMENT_BYTES_MAX) else {
         return complete;
-    }
-    let error = lookup(args).err().unwrap_or(CommandError::ArgumentTooLong);
+    };
+    let refusal = (limits.long_argument)(&args[..long], args.len()).err();
+    let error = refusal.unwrap_or(CommandError::ArgumentTooLong);
     Scan::Refused { error, consumed }
 }
 

@@ -13,6 +13,8 @@ pub enum WireError {
     BulkLength,
     /// Too many arguments for a client that is not authenticated.
     UnauthenticatedMultibulk,
+    /// Too long an argument for such a client.
+    UnauthenticatedBulk,
     /// This byte is where a `$` should be.
     ExpectedDollar(u8),
     /// The line with the number of arguments does not end.
@@ -37,6 +39,7 @@ impl WireError {
             Self::MultibulkLength => b"invalid multibulk length",
             Self::BulkLength => b"invalid bulk length",
             Self::UnauthenticatedMultibulk => b"unauthenticated multibulk length",
+            Self::UnauthenticatedBulk => b"unauthenticated bulk length",
             Self::ExpectedDollar(_) => b"expected '$', got '",
             Self::MultibulkCountTooBig => b"too big mbulk count string",
             Self::BulkCountTooBig => b"too big bulk count string",

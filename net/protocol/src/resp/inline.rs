@@ -64,7 +64,7 @@ pub(super) fn next_word<'a>(
 }
 
 /// All words of a line; `None` if a quote is not closed.
-pub(crate) fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (mut words, mut rest) = (Vec::new(), line);
     loop {
         let mut word = Vec::new();

@@ -8,7 +8,7 @@ mod encoder;
 mod error;
 mod frame;
 mod header;
-pub(crate) mod inline;
+mod inline;
 mod partial;
 mod token;
 
@@ -17,7 +17,23 @@ pub use decoder::{Decoded, Decoder, peek};
 pub use encoder::{Encoder, RespVersion};
 pub use error::WireError;
 pub use frame::{Frame, Slices};
+pub use inline::words;
 pub use token::{Token, next_token, next_value};
+
+/// What an argument above [`ARGUMENT_BYTES_MAX`] is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LongArgument {
+    /// A value to store, which is streamed.
+    Value {
+        /// The position of its key.
+        key: usize,
+    },
+    /// A text, which is kept with the other arguments.
+    Text,
+}
+
+/// Tells what a long argument is, by the arguments before it and the number of all; or the reply to its command.
+pub type LongArguments = fn(&[&[u8]], usize) -> Result<LongArgument, crate::CommandError>;
 
 /// Longest argument that is returned as a slice, and longest key. A longer argument is staged or refused.
 pub const ARGUMENT_BYTES_MAX: usize = 16 * 1024 - 1;

@@ -12,7 +12,7 @@
 
 use super::header::{NoLength, read_length};
 use super::{ARGUMENT_BYTES_MAX, FRAME_BYTES_MAX, WireError};
-use crate::command::table::{CommandId, CommandSpec, Scope, resolve_partial};
+use super::{LongArgument, LongArguments};
 use crate::command::{CommandError, StagedArgument};
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(super) struct Partial {
     buffer: Vec<u8>,
     ends: Vec<u32>,
     staged: Vec<StagedArgument>,
-    value_bytes_max: usize,
+    limits: Limits,
     refused: Option<CommandError>,
     state: State,
 }
@@ -55,7 +55,8 @@ pub(super) enum Step {
     },
     /// A long value begins.
     Begin {
-        spec: &'static CommandSpec,
+        /// The position of its key.
+        key: usize,
         staged: StagedArgument,
         consumed: usize,
     },
@@ -67,14 +68,14 @@ pub(super) enum Step {
 
 impl Partial {
     /// Keeps a command of `args_count` arguments, of which `completed` have come.
-    pub(super) fn new(args_count: usize, completed: &[&[u8]], value_bytes_max: usize) -> Self {
+    pub(super) fn new(args_count: usize, completed: &[&[u8]], limits: Limits) -> Self {
         let mut partial = Self {
             args_count,
             completed_count: 0,
             buffer: Vec::new(),
             ends: Vec::new(),
             staged: Vec::new(),
-            value_bytes_max,
+            limits,
             refused: None,
             state: State::Header,
         };
@@ -92,7 +93,7 @@ impl Partial {
             ends,
             completed_count: args_count,
             state: State::Done,
-            ..Self::new(args_count, &[], 0)
+            ..Self::new(args_count, &[], Limits::GUARDED)
         }
     }
 
@@ -224,19 +225,24 @@ impl Partial {
             self.push(&input[start..end]);
             return Ok(end + LINE_END_BYTES);
         }
-        // A client that is not authenticated has tighter limits.
-        if self.refused.is_none() && self.value_bytes_max > 0 && self.is_unbounded() {
-            if self.buffered_bytes() + bytes_count <= FRAME_BYTES_MAX {
-                self.state = State::Long {
-                    bytes_left: bytes_count,
-                };
-                return Ok(start);
-            }
-            self.refuse(CommandError::CommandTooLarge);
-        }
         if self.refused.is_none() {
-            match self.validate_long(bytes_count) {
-                Ok(spec) => {
+            let args = self.args();
+            if args.first().is_some_and(|name| is_cross_protocol(name)) {
+                return Err(Step::Wrong(WireError::CrossProtocol));
+            }
+            if self.limits.value_bytes_max == 0 {
+                return Err(Step::Wrong(WireError::UnauthenticatedBulk));
+            }
+            match (self.limits.long_argument)(&args, self.args_count) {
+                Ok(LongArgument::Text)
+                    if self.buffered_bytes() + bytes_count <= FRAME_BYTES_MAX =>
+                {
+                    self.state = State::Long {
+                        bytes_left: bytes_count,
+                    };
+                    return Ok(start);
+                }
+                Ok(LongArgument::Value { key }) if bytes_count <= self.limits.value_bytes_max => {
                     let staged = StagedArgument {
                         position: self.completed_count,
                         bytes_count,
@@ -247,13 +253,14 @@ impl Partial {
                         bytes_left: bytes_count,
                     };
                     return Err(Step::Begin {
-                        spec,
+                        key,
                         staged,
                         consumed: start,
                     });
                 }
-                Err(Unfit::Refused(error)) => self.refuse(error),
-                Err(Unfit::Wrong(error)) => return Err(Step::Wrong(error)),
+                Ok(LongArgument::Text) => self.refuse(CommandError::CommandTooLarge),
+                Ok(LongArgument::Value { .. }) => self.refuse(CommandError::ValueTooLong),
+                Err(error) => self.refuse(error),
             }
         }
         self.completed_count += 1;
@@ -261,30 +268,6 @@ impl Partial {
             bytes_left: bytes_count + LINE_END_BYTES,
         };
         Ok(start)
-    }
-
-    /// Whether the next argument, of `bytes_count` bytes, can be staged.
-    fn validate_long(&self, bytes_count: usize) -> Result<&'static CommandSpec, Unfit> {
-        let position = self.completed_count;
-        let args = self.args();
-        if args.first().is_some_and(|name| is_cross_protocol(name)) {
-            return Err(Unfit::Wrong(WireError::CrossProtocol));
-        }
-        let spec = resolve_partial(&args, self.args_count).map_err(Unfit::Refused)?;
-        if spec
-            .keys
-            .positions(self.args_count)
-            .any(|key| key == position)
-        {
-            return Err(Unfit::Refused(CommandError::KeyTooLong));
-        }
-        if spec.key_of_value(position, self.args_count).is_none() {
-            return Err(Unfit::Refused(CommandError::ArgumentTooLong));
-        }
-        if bytes_count > self.value_bytes_max {
-            return Err(Unfit::Refused(CommandError::ValueTooLong));
-        }
-        Ok(spec)
     }
 
     /// Adds a complete argument, or refuses the command if that makes it too large.
@@ -310,19 +293,6 @@ impl Partial {
         self.ends.push(end);
     }
 
-    /// Whether its arguments can have any length, as scripts and messages do.
-    fn is_unbounded(&self) -> bool {
-        let spec = resolve_partial(&self.args(), self.args_count);
-        spec.is_ok_and(|spec| {
-            let ids = [
-                CommandId::ScriptLoad,
-                CommandId::Publish,
-                CommandId::SPublish,
-            ];
-            spec.scope == Scope::Script || ids.contains(&spec.id)
-        })
-    }
-
     /// Doubles the buffer's capacity, but not beyond the limit.
     fn make_room(&mut self, bytes_count: usize) {
         let wanted = self.buffer.len() + bytes_count;
@@ -340,10 +310,19 @@ impl Partial {
     }
 }
 
-/// Why a long argument can't be staged.
-enum Unfit {
-    Refused(CommandError),
-    Wrong(WireError),
+/// Which long arguments are accepted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// 0: none, since the client is not authenticated.
+    pub(super) value_bytes_max: usize,
+    pub(super) long_argument: LongArguments,
+}
+
+impl Limits {
+    pub(super) const GUARDED: Self = Self {
+        value_bytes_max: 0,
+        long_argument: |_, _| Err(CommandError::ArgumentTooLong),
+    };
 }
 
 /// CR LF behind an argument; like Redis, this checks neither byte.

@@ -1,5 +1,7 @@
 //! Decodes replies of another node, which are in RESP2.
 
+use crate::{CommandError, ReplySink};
+
 /// The next piece of a reply. An array is followed by its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token<'a> {
@@ -15,6 +17,20 @@ pub enum Token<'a> {
     Null,
     /// `*count`
     Array(usize),
+}
+
+impl Token<'_> {
+    /// Encodes it again.
+    pub fn write_to(self, sink: &mut dyn ReplySink) {
+        match self {
+            Self::Status(text) => sink.status(&String::from_utf8_lossy(text)),
+            Self::Error(text) => sink.error(&CommandError::script(text)),
+            Self::Integer(number) => sink.integer(number),
+            Self::Bulk(bytes) => sink.bulk(bytes),
+            Self::Null => sink.null(),
+            Self::Array(count) => sink.array(count),
+        }
+    }
 }
 
 /// Takes a token from the front of `bytes`; `None` if there is no complete one.

@@ -24,7 +24,7 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn new(value_bytes_max: usize) -> Self {
         Self {
-            decoder: Decoder::new(value_bytes_max),
+            decoder: Decoder::new(value_bytes_max, fulmar_commands::table::long_argument),
             outcomes: Vec::new(),
             staged: Vec::new(),
             kept: Vec::new(),

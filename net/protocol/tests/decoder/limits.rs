@@ -66,7 +66,7 @@ fn values_are_borrowed_staged_or_refused_by_length() {
 
 #[test]
 fn a_value_of_the_maximum_is_staged_and_no_other() {
-    let mut decoder = Decoder::new(VALUE_BYTES_MAX);
+    let mut decoder = Decoder::new(VALUE_BYTES_MAX, fulmar_commands::table::long_argument);
     let mut slices = Slices::new();
     let begin = |bytes_count: usize| {
         format!("*4\r\n$6\r\nPSETEX\r\n$3\r\nkey\r\n$2\r\n10\r\n${bytes_count}\r\n")
@@ -87,7 +87,7 @@ fn a_value_of_the_maximum_is_staged_and_no_other() {
     );
     assert_eq!(consumed, input.len());
 
-    let mut decoder = Decoder::new(VALUE_BYTES_MAX);
+    let mut decoder = Decoder::new(VALUE_BYTES_MAX, fulmar_commands::table::long_argument);
     let input = begin(ARGUMENT_BYTES_MAX);
     assert!(matches!(
         decoder.decode(input.as_bytes(), &mut slices),

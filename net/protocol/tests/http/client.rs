@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use fulmar_protocol::command::{Deadline, Set, SetExpiry, Value};
 use fulmar_protocol::http::{Config, Decoded, Decoder, KeyCommand, Page, Request};
 
 /// An owned copy of a decoder result.
@@ -106,24 +105,12 @@ fn event(request: &Request<'_>, keep: bool) -> Event {
             key: key.to_vec(),
             keep,
         },
-        Request::Command(KeyCommand::Set(Set {
-            key, value, expiry, ..
-        })) => {
-            let Value::Bytes(value) = value else {
-                panic!("{value:?}")
-            };
-            let ttl_ms = match expiry {
-                SetExpiry::Never => None,
-                SetExpiry::At(Deadline::In { ms }) => Some(*ms),
-                other => panic!("{other:?}"),
-            };
-            Event::Set {
-                key: key.to_vec(),
-                value: value.to_vec(),
-                ttl_ms,
-                keep,
-            }
-        }
+        Request::Command(KeyCommand::Set { key, value, ttl_ms }) => Event::Set {
+            key: key.to_vec(),
+            value: value.to_vec(),
+            ttl_ms: *ttl_ms,
+            keep,
+        },
         Request::Page(page) => Event::Page { page: *page, keep },
     }
 }

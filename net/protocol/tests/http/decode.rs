@@ -3,7 +3,6 @@
 use std::slice;
 use std::sync::Arc;
 
-use fulmar_protocol::command::{SetCondition, SetReply};
 use fulmar_protocol::http::{
     CONTINUE, Config, Decoded, Decoder, KeyCommand, KnownHosts, Page, Persistence, ReplyForm,
     ReplyKind, Request,
@@ -98,11 +97,9 @@ fn commands_are_those_that_shards_execute() {
             panic!("three commands")
         };
         match command {
-            KeyCommand::Get { key } | KeyCommand::Delete { key } => assert_eq!(key, b"k"),
-            KeyCommand::Set(set) => assert_eq!(
-                (set.key, set.condition, set.reply),
-                (&b"k"[..], SetCondition::Always, SetReply::Ok)
-            ),
+            KeyCommand::Get { key } | KeyCommand::Delete { key } | KeyCommand::Set { key, .. } => {
+                assert_eq!(key, b"k")
+            }
         }
         seen.push(form.kind);
         rest = &rest[consumed..];

@@ -22,25 +22,6 @@ impl Reply {
     pub(crate) fn bulk(text: &str) -> Self {
         Self::Bulk(text.as_bytes().to_vec())
     }
-
-    /// The value of `key` in a map.
-    pub(crate) fn get(&self, key: &str) -> &Self {
-        let Self::Map(pairs) = self else {
-            panic!("not a map: {self:?}")
-        };
-        let (_, value) = pairs
-            .iter()
-            .find(|(name, _)| *name == Self::bulk(key))
-            .expect(key);
-        value
-    }
-
-    pub(crate) fn items(&self) -> &[Self] {
-        match self {
-            Self::Array(items) | Self::Set(items) => items,
-            other => panic!("not an array: {other:?}"),
-        }
-    }
 }
 
 /// Parses the output of `send`, which must be exactly one reply.

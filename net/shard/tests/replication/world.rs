@@ -12,11 +12,12 @@ use fulmar_cluster::{
     ClusterId, Copies, Epoch, FormatLevel, HomeTable, Incarnation, Member, NodeId, RANGES_COUNT,
     Range, ShardIndex, Topology, Zone,
 };
+use fulmar_commands::execute;
+use fulmar_commands::table::lookup;
 use fulmar_engine::{Config, Key, KeyHasher, Time};
-use fulmar_protocol::command::table::lookup;
-use fulmar_protocol::command::{Argv, Command};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Encoder, RespVersion};
-use fulmar_shard::{Now, Placement, RangeOf, Shard, ShardStore, execute};
+use fulmar_shard::{Now, Placement, RangeOf, Shard, ShardStore};
 
 use crate::held::Held;
 use crate::wire::{Batch, Reply};
@@ -532,9 +533,6 @@ impl World {
         let node = &mut self.nodes[index];
         let spec = lookup(args).expect("the command exists");
         let argv = Argv { args, staged: &[] };
-        let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
-            panic!("it is a data command with the right arguments");
-        };
         let placement = Placement {
             homes: &node.homes,
             hasher: node.hasher,
@@ -544,7 +542,7 @@ impl World {
         let mut shards = Held::new(&mut held, placement);
         let mut out = Vec::new();
         let mut reply = Encoder::new(&mut out, RespVersion::Resp2);
-        execute(&command, &mut shards, &mut [], now, &mut reply);
+        execute(spec, argv, &mut [], &mut shards, now, &mut reply);
         out
     }
 

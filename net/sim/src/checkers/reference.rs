@@ -1,6 +1,6 @@
 //! While nothing is lost, a cluster answers commands on keys as one node with one shard does.
 
-use fulmar_protocol::command::table::{CommandSpec, lookup};
+use fulmar_commands::table::{CommandSpec, lookup};
 
 use super::{Verdict, require};
 use crate::clients::{Command, Reply, describe};

@@ -13,6 +13,7 @@ mod scene;
 mod slot_map;
 mod table;
 mod transactions;
+mod trial;
 
 use std::cell::RefMut;
 use std::future::poll_fn;

@@ -1,52 +1,20 @@
 //! Commands made from the command table, so that a new one is sent without anybody remembering it.
 //!
 //! A command gets keys and values where the table has them, and words from a list elsewhere. That is tried again until
-//! the server's parser accepts it, or a few times for the sake of the errors.
+//! the command accepts its arguments, or a few times for the sake of the errors.
 
+use fulmar_commands::table::{COMMANDS, CommandId, CommandSpec, Flags, Scope};
 use fulmar_node::Port;
-use fulmar_protocol::command::table::{COMMANDS, CommandId, CommandSpec, Flags, Scope};
-use fulmar_protocol::command::{Argv, Command as Parsed};
 
-use super::{Client, Command, command};
+use super::{Client, Command, command, trial};
 use crate::checkers::reference;
 use crate::plan::pick;
 use crate::world::REFERENCE;
 
 /// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
-const LEFT_OUT: [CommandId; 29] = {
-    use CommandId as Id;
-    [
-        Id::AclDelUser,
-        Id::AclSetUser,
-        Id::ClientKill,
-        Id::ClientPause,
-        Id::ClusterAdopt,
-        Id::ClusterDrain,
-        Id::ClusterFailover,
-        Id::ClusterRebalance,
-        Id::ConfigSet,
-        Id::Debug,
-        Id::Discard,
-        Id::Exec,
-        Id::FlushAll,
-        Id::FlushDb,
-        Id::Monitor,
-        Id::Multi,
-        Id::PSubscribe,
-        Id::PUnsubscribe,
-        Id::Quit,
-        Id::Reset,
-        Id::SSubscribe,
-        Id::SUnsubscribe,
-        Id::ScriptFlush,
-        Id::ScriptKill,
-        Id::Subscribe,
-        Id::SwapDb,
-        Id::Unsubscribe,
-        Id::Wait,
-        Id::Watch,
-    ]
-};
+const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause cluster|adopt cluster|drain cluster|failover \
+    cluster|rebalance config|set debug discard exec flushall flushdb monitor multi psubscribe punsubscribe \
+    quit reset ssubscribe sunsubscribe script|flush script|kill subscribe swapdb unsubscribe wait watch";
 
 /// As a time to live, none of these ends within a run.
 const NUMBERS: [&str; 6] = ["0", "-1", "-7", "100000", "250000", "9223372036854775807"];
@@ -60,7 +28,7 @@ const TRIES_MAX: usize = 200;
 /// Any command of the table on a connection's own keys, to a node and to the reference.
 pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
     // A cluster has no databases, and says so in its own words.
-    let specs = specs(|spec| spec.scope == Scope::Keys && spec.id != CommandId::Move);
+    let specs = specs(|spec| spec.scope == Scope::Keys && spec.id != CommandId::MOVE);
     let mut connection = client.connect(Port::Resp)?;
     let mut twin = client.connect_to(REFERENCE, Port::Resp)?;
     let hello = command!["HELLO", pick(&mut client.rng, &["2", "3"])];
@@ -92,7 +60,7 @@ pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
 
 /// All other commands. Only their replies' number and time are checked, and that no node panics.
 pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
-    let specs = specs(|spec| spec.scope != Scope::Keys || spec.id == CommandId::Move);
+    let specs = specs(|spec| spec.scope != Scope::Keys || spec.id == CommandId::MOVE);
     let port = pick(
         &mut client.rng,
         &[Port::Resp, Port::Resp, Port::ClusterClient, Port::Replica],
@@ -115,7 +83,9 @@ pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
 
 fn specs(is_wanted: impl Fn(&CommandSpec) -> bool) -> Vec<&'static CommandSpec> {
     let is_sent = |spec: &&CommandSpec| {
-        is_wanted(spec) && !spec.is_container() && !LEFT_OUT.contains(&spec.id)
+        is_wanted(spec)
+            && !spec.is_container()
+            && !LEFT_OUT.split(' ').any(|name| name == spec.name)
     };
     COMMANDS.iter().filter(is_sent).collect()
 }
@@ -169,15 +139,7 @@ fn generate(client: &mut Client, spec: &'static CommandSpec, keys: &[String]) ->
     for _ in 0..tries {
         command = any_arguments(client, spec, keys);
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        if Parsed::parse(
-            spec,
-            Argv {
-                args: &args,
-                staged: &[],
-            },
-        )
-        .is_ok()
-        {
+        if trial::accepts(spec, &args) {
             break;
         }
     }
@@ -202,12 +164,11 @@ fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Co
     };
     let (first, count) = (command.len(), usize::from(spec.arity.unsigned_abs()) + more);
     let mut has_times =
-        reference::is_timed(spec) || spec.name.contains("ex") || spec.id == CommandId::Restore;
+        reference::is_timed(spec) || spec.name.contains("ex") || spec.name.starts_with("restore");
+    let key_positions: Vec<_> = spec.key_positions(&vec![&b""[..]; count]).collect();
     for position in first..count {
         let word = match client.rng.u8(..3) {
-            _ if spec.keys.positions(count).any(|other| other == position) => {
-                &keys[client.rng.usize(..keys.len())]
-            }
+            _ if key_positions.contains(&position) => &keys[client.rng.usize(..keys.len())],
             _ if spec.values.positions(count).any(|other| other == position) => {
                 pick(&mut client.rng, &VALUES)
             }

@@ -3,8 +3,8 @@
 use std::fmt::{self, Write};
 
 use fulmar_cluster::NodeId;
+use fulmar_commands::server::ClusterMap;
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::ClusterMap;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 
 use super::view::Slots;

@@ -3,8 +3,8 @@
 use std::num::NonZeroU16;
 
 use fulmar_cluster::message::Moves;
+use fulmar_commands::server::ClusterCommand;
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::ClusterCommand;
 use fulmar_protocol::command::number::parse_i64;
 
 /// An operation that a command starts.

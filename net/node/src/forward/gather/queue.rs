@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use fulmar_cluster::{Range, Time};
+use fulmar_commands::table::lookup;
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::table::lookup;
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 
 use super::{Gather, MergedReply, Part, PartReply, Places, shares_by_owner};
@@ -36,7 +36,7 @@ impl QueuePart {
 
 impl Gather {
     pub(crate) fn is_queue_split(&self) -> bool {
-        self.id == super::CommandId::Exec && self.keys_count > 0
+        self.id == super::CommandId::EXEC && self.keys_count > 0
     }
 
     /// Splits the commands of a queue by node. Returns the parts, or `None` if one has too many arguments.
@@ -195,7 +195,7 @@ fn error(failure: Failure) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use fulmar_cluster::{NodeId, Time};
-    use fulmar_protocol::command::table::CommandId;
+    use fulmar_commands::table::CommandId;
 
     use crate::forward::forwards::{Failure, Reply};
     use crate::forward::gather::{Gather, MergedReply, QueuePart};
@@ -210,7 +210,7 @@ mod tests {
             .iter()
             .map(|line| line.split(' ').map(str::as_bytes).collect())
             .collect();
-        let mut gather = Gather::new(CommandId::Exec, Time(0));
+        let mut gather = Gather::new(CommandId::named("exec"), Time(0));
         let parts = gather.split_queue(&queue, &view(), Time(0));
         (gather, parts.expect("short"))
     }

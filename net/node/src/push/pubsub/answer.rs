@@ -1,7 +1,7 @@
 //! SUBSCRIBE, UNSUBSCRIBE and their variants.
 
+use fulmar_commands::server::ChannelKind;
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::ChannelKind;
 
 use super::{PubSub, lock};
 use crate::admin::{ClientState, Subscriptions};

@@ -24,8 +24,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use fulmar_cluster::Slot;
+use fulmar_commands::server::ChannelKind;
 use fulmar_engine::KeyHasher;
-use fulmar_protocol::command::{ChannelKind, Publication, glob};
+use fulmar_protocol::command::{Publication, glob};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, node};
 

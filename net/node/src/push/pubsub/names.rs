@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use fulmar_protocol::acl::User;
-use fulmar_protocol::command::ChannelKind;
+use fulmar_commands::acl::User;
+use fulmar_commands::server::ChannelKind;
 
 use crate::admin::Subscriptions;
 

@@ -1,6 +1,7 @@
 //! Publishes messages of one core: for clients, for scripts, and for events of keys.
 
-use fulmar_protocol::command::{PubSubCommand, Publication};
+use fulmar_commands::server::PubSubCommand;
+use fulmar_protocol::command::Publication;
 use fulmar_protocol::{CommandError, ReplySink};
 
 use crate::process::Process;

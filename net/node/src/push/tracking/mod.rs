@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use fulmar_cluster::{Range, ShardIndex};
+use fulmar_commands::table::{CommandSpec, Flags, Scope};
 use fulmar_engine::KeyHasher;
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::table::{CommandSpec, Flags, Scope};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{Change, ChangeListener, RangeOf, Shard, ShardMask};
 

@@ -5,15 +5,15 @@
 //! gets the reason and tries again.
 
 use fulmar_cluster::{Epoch, Range};
-use fulmar_protocol::command::table::{CommandSpec, Scope, lookup};
-use fulmar_protocol::command::{Argv, DataCommand};
+use fulmar_commands::table::{CommandId, CommandSpec, Scope, lookup};
+use fulmar_commands::{Route, Transaction};
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     AS_USER, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments, Part, ReplyForm,
     Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
-use fulmar_protocol::{Command, CommandError};
-use fulmar_shard::{Route, Transaction};
 
 use super::deferred::ranges_of;
 use super::{Context, InboundNodeSession, Phase, Stop};
@@ -25,7 +25,8 @@ use crate::host::Bug;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::process::cluster::Serving;
 use crate::request::{
-    Call, execute_queue, forwarded_client, is_scan_local, scan_local, start_queue, take_for_queue,
+    Call, Command, execute_queue, forwarded_client, is_scan_local, scan_local, start_queue,
+    take_for_queue,
 };
 use crate::shards::dispatch::{Outcome, with_sink};
 use crate::shards::message;
@@ -411,18 +412,19 @@ fn run_command(
         Ok(spec) => spec,
         Err(error) => return put_error(forwarded, &error, context),
     };
-    let command = match Command::parse(spec, argv) {
-        Ok(Command::Data(command)) => command,
+    match Command::parse(spec, argv) {
+        Ok(Command::Data) => {}
         // Nodes answer their own clients' commands that need no key.
         Ok(Command::Connection(_)) => return ForwardOutcome::Refused(ForwardStatus::Refused),
         Err(error) => return put_error(forwarded, &error, context),
-    };
+    }
     let options = forwarded.head.options;
-    if let DataCommand::Scan { cursor, .. } = command {
+    if spec.id == CommandId::SCAN {
+        let cursor = fulmar_commands::scan_cursor(args).unwrap_or(0);
         if !is_scan_local(cursor, context) {
             return ForwardOutcome::Refused(ForwardStatus::Moved);
         }
-        return scan_local(&command, forwarded.form(), context).into();
+        return scan_local(args, forwarded.form(), context).into();
     }
     if spec.scope == Scope::AllShards && !options.is_local {
         return ForwardOutcome::Refused(ForwardStatus::Refused);
@@ -431,18 +433,15 @@ fn run_command(
     if let Some(refusal) = refuse_keys(forwarded, spec, args, allows_stale, context) {
         return refusal;
     }
-    let form = match command {
+    let form = match spec.id {
         // Without a quorum the value could be outdated by any amount of time.
-        DataCommand::Get { .. }
-            if !allows_stale && serving(context) == Some(Serving::Everything) =>
-        {
+        CommandId::GET if !allows_stale && serving(context) == Some(Serving::Everything) => {
             forwarded.keepable_form()
         }
         _ => forwarded.form(),
     };
     let call = Call {
         spec,
-        command: &command,
         args,
         allows_stale,
         client,

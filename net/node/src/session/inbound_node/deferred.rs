@@ -6,10 +6,11 @@
 use std::collections::VecDeque;
 
 use fulmar_cluster::{Range, RangeSet, Time};
-use fulmar_protocol::command::table::{Scope, lookup};
-use fulmar_protocol::command::{Argv, Command, DataCommand};
+use fulmar_commands::Route;
+use fulmar_commands::server::parse_eval;
+use fulmar_commands::table::{Merge, Scope, lookup};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::AS_USER;
-use fulmar_shard::Route;
 
 use crate::forward::transaction_codec::{decode_transaction, take_command};
 use crate::request::pending::Pending;
@@ -111,15 +112,16 @@ fn add_ranges(args: &[&[u8]], dispatcher: &Dispatcher<'_>, ranges: &mut RangeSet
     let Ok(spec) = lookup(args) else {
         return;
     };
-    let has_any_key = match Command::parse(spec, Argv { args, staged: &[] }) {
-        Ok(Command::Data(DataCommand::Eval(eval))) => {
-            let scripts = &dispatcher.scripts;
-            matches!(scripts.route(&eval, &dispatcher.placement()), Route::All)
-        }
+    let has_any_key = match spec.scope {
+        Scope::Script => parse_eval(spec, args).is_ok_and(|eval| {
+            matches!(
+                dispatcher.scripts.route(&eval, &dispatcher.placement()),
+                Route::All
+            )
+        }),
         // With other reads of all keys, their client has nothing else on its way.
-        Ok(Command::Data(DataCommand::Scan { .. })) => true,
-        Ok(_) => spec.scope == Scope::AllShards && spec.is_write(),
-        Err(_) => return,
+        Scope::AllShards => spec.is_write() || spec.merge() == Some(Merge::Cursor),
+        Scope::Keys | Scope::Connection => false,
     };
     match has_any_key {
         true => *ranges = RangeSet::ALL,

@@ -1,10 +1,12 @@
 //! Commands on the connection itself and on its transaction.
 
+use fulmar_commands::Replay;
+use fulmar_commands::server::{ClusterCommand, ConnectionCommand, PubSubCommand};
+use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::table::{CommandId, CommandSpec};
-use fulmar_protocol::command::{ClusterCommand, CommandError, ConnectionCommand, PubSubCommand};
+use fulmar_protocol::command::CommandError;
 use fulmar_protocol::resp::Encoder;
-use fulmar_shard::{Outcome as Executed, Replay, ShardSet};
+use fulmar_shard::{Outcome as Executed, ShardSet};
 
 use super::{RespSession, current_view, has_password, release};
 use crate::admin::info_view::InfoView;
@@ -147,7 +149,7 @@ impl RespSession {
         // Only the last check was measured.
         context.dispatcher.take_measured();
         self.record_time(
-            CommandId::Debug,
+            CommandId::DEBUG,
             || args.to_vec(),
             slept_us,
             context.dispatcher,

@@ -1,7 +1,7 @@
 //! The time of this connection's commands.
 
+use fulmar_commands::table::{CommandId, Flags};
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::command::table::{CommandId, Flags};
 
 use super::{Context, Outcome, RespSession};
 use crate::shards::dispatch::{Dispatcher, Measured};

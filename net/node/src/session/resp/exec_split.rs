@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use fulmar_commands::Transaction;
+use fulmar_commands::acl::User;
+use fulmar_commands::table::{CommandId, lookup};
 use fulmar_protocol::CommandError;
-use fulmar_protocol::acl::User;
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::command::table::{CommandId, lookup};
 use fulmar_protocol::resp::{Encoder, RespVersion};
-use fulmar_shard::Transaction;
 
 use super::{Context, RespSession};
 use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Forward, Reply, Target};
@@ -30,13 +30,13 @@ impl RespSession {
         if !nodes.has_room(view.topology().members().len(), context.id) {
             return Some(Outcome::Wait);
         }
-        self.record_writes(CommandId::Exec.spec(), &[], context);
+        self.record_writes(CommandId::EXEC.spec(), &[], context);
         let now = context.dispatcher.now().cluster_time();
         let since = *self.exec_since.get_or_insert_with(|| context.waits_since());
         if now.ms_since(since) + LAST_TRY_MS > FORWARD_MS_MAX {
             return Some(self.refuse_queue(&CommandError::TryAgain, context));
         }
-        let mut gather = Gather::new(CommandId::Exec, since);
+        let mut gather = Gather::new(CommandId::EXEC, since);
         let split = |queue: &[Vec<&[u8]>]| gather.split_queue(queue, &view, now);
         let Some(parts) = self.with_portable_queue(context.dispatcher, split) else {
             return Some(self.refuse_queue(&CommandError::TransactionTooLarge, context));
@@ -109,7 +109,7 @@ fn send_parts(
         };
         let forward = Forward::new(
             destination,
-            CommandId::Exec,
+            CommandId::EXEC,
             encoded,
             false,
             node,

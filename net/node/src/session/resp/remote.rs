@@ -1,9 +1,10 @@
 //! Commands whose keys are not all on this node: they are forwarded, split, or redirected.
 
 use fulmar_cluster::Slot;
+use fulmar_commands::server::ConnectionCommand;
+use fulmar_commands::table::{CommandId, CommandSpec, lookup};
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, lookup};
-use fulmar_protocol::command::{Argv, Command, CommandError, ConnectionCommand, DataCommand};
+use fulmar_protocol::command::{Argv, CommandError};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{Outcome as Executed, ShardMask, StagedChain};
 
@@ -18,7 +19,7 @@ use crate::process::cluster::Serving;
 use crate::process::view::{Owner, View};
 use crate::request::pending::Pending;
 use crate::request::route::{ClientMode, ClusterRoute, route_in_cluster, route_keys_in_cluster};
-use crate::request::{Admission, Call, Context, admit, forward, refusal, scan_cluster};
+use crate::request::{Admission, Call, Command, Context, admit, forward, refusal, scan_cluster};
 use crate::shards::dispatch::Outcome;
 use crate::shards::message::ReplyForm;
 
@@ -33,8 +34,8 @@ impl RespSession {
         context: &mut Context<'_, '_>,
     ) -> Option<Outcome> {
         context.dispatcher.nodes()?;
-        let command = match command {
-            Command::Data(command) => command,
+        match command {
+            Command::Data => {}
             Command::Connection(ConnectionCommand::Exec) => {
                 if !self.transaction.is_open() || self.transaction.is_aborted() {
                     return None;
@@ -78,7 +79,7 @@ impl RespSession {
             }
             route => route,
         };
-        if let (DataCommand::Eval(_), ClusterRoute::Forward(_)) = (command, route)
+        if let ClusterRoute::Forward(_) = route
             && let Some((name, text)) = context.dispatcher.process().scripts.spelled_out(argv.args)
         {
             let args = [&[name, &text], &argv.args[2..]].concat();
@@ -112,15 +113,13 @@ impl RespSession {
             {
                 self.unstage_and_run(spec, argv, chains, context)
             }
-            ClusterRoute::Sequential => Some(scan_cluster(
-                &self.call(spec, command, argv.args),
-                form,
-                context,
-            )),
+            ClusterRoute::Sequential => {
+                Some(scan_cluster(&self.call(spec, argv.args), form, context))
+            }
             ClusterRoute::Forward(node) => {
                 self.record_writes(spec, argv.args, context);
                 let accepts_hot_copies = !mode.is_cluster_aware && !self.client.tracking.is_on;
-                let call = self.call(spec, command, argv.args);
+                let call = self.call(spec, argv.args);
                 Some(forward(&call, node, accepts_hot_copies, form, context))
             }
             ClusterRoute::Split | ClusterRoute::Broadcast => {
@@ -144,7 +143,7 @@ impl RespSession {
         let mut slots = channels.map(|position| Slot::of(args[position]));
         let first = slots.next()?;
         // Channels can be left at any node.
-        if !self.client_mode().is_cluster_aware || spec.id == CommandId::SUnsubscribe {
+        if !self.client_mode().is_cluster_aware || spec.id == CommandId::SUNSUBSCRIBE {
             return None;
         }
         if slots.any(|slot| slot != first) {
@@ -233,7 +232,7 @@ impl RespSession {
         context: &mut Context<'_, '_>,
     ) -> Option<Outcome> {
         let nodes = context.dispatcher.nodes()?;
-        let is_exec = spec.id == CommandId::Exec;
+        let is_exec = spec.id == CommandId::EXEC;
         let writes = spec.is_write() || (is_exec && self.queue_writes());
         let route = |view: &View| route_in_cluster(spec, args, view, self.client_mode());
         let error = match admit(nodes, writes, route) {
@@ -364,7 +363,7 @@ impl RespSession {
         };
         let out = context.output.writer();
         let start = out.len();
-        let is_random = gather.id() == CommandId::RandomKey;
+        let is_random = gather.id() == CommandId::RANDOMKEY;
         let random = if is_random {
             context.dispatcher.host().random()
         } else {
@@ -385,7 +384,7 @@ impl RespSession {
                 out.extend_from_slice(b"\r\n");
             }
             MergedReply::Failed(mut failure) => {
-                if gather.id() == CommandId::MSet
+                if gather.id() == CommandId::MSET
                     && context.dispatcher.has_bug(Bug::HidesPartialWrites)
                 {
                     failure = Failure::NotExecuted;
@@ -394,7 +393,7 @@ impl RespSession {
                 Encoder::new(out, self.client.version()).error(&failure.into());
             }
         }
-        if gather.id() == CommandId::Exec {
+        if gather.id() == CommandId::EXEC {
             self.end_queue(context);
             self.end_choice(None);
         }
@@ -428,7 +427,7 @@ impl RespSession {
             self.exec_parts_again(&view, context);
             return true;
         }
-        if gather.id() == CommandId::Exec {
+        if gather.id() == CommandId::EXEC {
             self.exec_again(&view);
             return true;
         }
@@ -478,7 +477,7 @@ fn send_parts(
             target: Target::Part(part.part),
             form: ReplyForm::Resp(RespVersion::Resp2),
         };
-        let is_idempotent = !spec.is_write() || spec.id == CommandId::MSet;
+        let is_idempotent = !spec.is_write() || spec.id == CommandId::MSET;
         let args = pending(&part.args);
         let forward = Forward::new(destination, spec.id, args, is_idempotent, node, None, now);
         nodes.forward(forward.due_by(gather.deadline()));
@@ -507,13 +506,8 @@ fn execute_part(
     args: &[&[u8]],
     context: &mut Context<'_, '_>,
 ) -> Result<Vec<u8>, (Outcome, Option<CommandError>)> {
-    let argv = Argv { args, staged: &[] };
-    let Ok(Command::Data(command)) = Command::parse(spec, argv) else {
-        unreachable!("a part of a command that was parsed");
-    };
     let call = Call {
         spec,
-        command: &command,
         args,
         allows_stale: false,
         client: None,

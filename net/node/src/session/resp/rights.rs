@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope, lookup};
 use fulmar_protocol::command::CommandError;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Group, Scope, lookup};
 
 use super::RespSession;
 use crate::admin::info_view::InfoView;
@@ -73,7 +73,7 @@ impl RespSession {
         // Else nobody could end the pause.
         let is_exempt = spec.name.starts_with("client") || spec.flags.contains(Flags::NO_AUTH);
         let is_write = |spec: &CommandSpec| spec.is_write() || spec.is_publish();
-        let writes = is_write(spec) || spec.id == CommandId::Exec && self.queues(is_write);
+        let writes = is_write(spec) || spec.id == CommandId::EXEC && self.queues(is_write);
         !is_exempt && (!only_writes || writes)
     }
 
@@ -94,12 +94,12 @@ impl RespSession {
         let now = context.dispatcher.now();
         let mut view = InfoView::new(context.dispatcher, None);
         permit(spec, args, &self.client, &mut view, now)
-            .map_err(|denied| CommandError::from((denied, spec.id)))?;
+            .map_err(|denied| CommandError::from((denied, spec.name)))?;
         self.check_mode(spec)?;
         // Other nodes don't check the rights of a forwarded queue, and these may have changed since it was
         // queued.
         let is_here = self.queue_owner == Some(Owner::Own) && !self.is_queue_split;
-        if spec.id == CommandId::Exec && context.dispatcher.nodes().is_some() && !is_here {
+        if spec.id == CommandId::EXEC && context.dispatcher.nodes().is_some() && !is_here {
             let mut checked = Ok(());
             self.transaction.visit_queue(|args| {
                 if let (Ok(spec), Ok(())) = (lookup(args), checked) {
@@ -118,7 +118,7 @@ impl RespSession {
     /// Checks the command of a subscriber or a monitor.
     pub(super) fn check_mode(&self, spec: &CommandSpec) -> Result<(), CommandError> {
         if self.client.is_only_subscriber() && !is_for_subscribers(spec) {
-            return Err(CommandError::NotForSubscribers(spec.id));
+            return Err(CommandError::NotForSubscribers(spec.name));
         }
         if self.client.is_monitor && (spec.scope != Scope::Connection || spec.is_publish()) {
             let text = "ERR Replica can't interact with the keyspace";
@@ -144,7 +144,7 @@ fn is_limited(client: &ClientState) -> bool {
 pub(super) fn is_about_the_server(spec: &CommandSpec) -> bool {
     match spec.group {
         Group::Server | Group::Cluster => true,
-        Group::Connection => !matches!(spec.id, CommandId::Ping | CommandId::Echo),
+        Group::Connection => !matches!(spec.id, CommandId::PING | CommandId::ECHO),
         Group::Generic
         | Group::String
         | Group::Bitmap
@@ -160,6 +160,6 @@ pub(super) fn is_for_subscribers(spec: &CommandSpec) -> bool {
     is_subscription
         || matches!(
             spec.id,
-            CommandId::Ping | CommandId::Quit | CommandId::Reset
+            CommandId::PING | CommandId::QUIT | CommandId::RESET
         )
 }

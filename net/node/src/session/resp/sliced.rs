@@ -19,15 +19,13 @@ impl RespSession {
         }
         // Keys that have moved since the last slice are not deleted here, since that would only remove a
         // copy.
-        let spec = sliced.id().spec();
+        let spec = sliced.spec();
         if spec.is_write() && dispatcher.nodes().is_some() {
             let mut nodes = dispatcher.nodes().into_iter();
             let is_here = nodes.all(|nodes| nodes.shared().serving().executes(true))
-                && sliced
-                    .keys()
-                    .all(|key| dispatcher.may_execute(spec, &[b"", key], false, context.tokens));
+                && dispatcher.may_execute(spec, &sliced.next_args(), false, context.tokens);
             if !is_here {
-                dispatcher.count(sliced.id(), Executed::Failed);
+                dispatcher.count(sliced.spec().id, Executed::Failed);
                 let error = match sliced.is_begun() {
                     true => CommandError::OutcomeUnknown,
                     false => CommandError::TryAgain,
@@ -41,7 +39,10 @@ impl RespSession {
         let tracking = &dispatcher.process().tracking;
         let executing = tracking.begin(&self.client, dispatcher.core(), &mask, context.tokens);
         let tracked: Vec<Vec<u8>> = match executing {
-            Some(_) => sliced.keys().map(<[u8]>::to_vec).collect(),
+            Some(_) => spec
+                .keys_in(&sliced.next_args())
+                .map(<[u8]>::to_vec)
+                .collect(),
             None => Vec::new(),
         };
         let mut shards = dispatcher.shards(context.tokens, None);
@@ -56,15 +57,15 @@ impl RespSession {
         if !is_over {
             return Some(Stop::Again);
         }
-        dispatcher.count(sliced.id(), Executed::Done);
+        dispatcher.count(sliced.spec().id, Executed::Done);
         if let Some(sliced) = self.sliced.take() {
             self.record_time(
-                sliced.id(),
+                sliced.spec().id,
                 || sliced.args(),
                 self.slices_us,
                 context.dispatcher,
             );
-            self.end_choice(Some(sliced.id().spec()));
+            self.end_choice(Some(sliced.spec()));
         }
         None
     }

@@ -2,16 +2,16 @@
 //! itself, and those on data with streamed values, tracking or NO-TOUCH.
 
 use fulmar_cluster::{Range, SLOTS_PER_RANGE};
+use fulmar_commands::server::{ClientCommand, ClusterCommand, ConnectionCommand};
+use fulmar_commands::table::{CommandId, CommandSpec};
+use fulmar_commands::{Route, execute};
+use fulmar_protocol::command::CommandError;
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_protocol::command::table::{CommandId, CommandSpec};
-use fulmar_protocol::command::{
-    ClientCommand, ClusterCommand, Command, CommandError, ConnectionCommand, DataCommand,
-};
-use fulmar_shard::{Route, ShardMask, ShardSet, StagedChain, execute};
+use fulmar_shard::{ShardMask, ShardSet, StagedChain};
 
 use super::RespSession;
 use crate::host::Bug;
-use crate::request::{Call, Context, refusal, take_for_queue, take_shards};
+use crate::request::{Call, Command, Context, refusal, take_for_queue, take_shards};
 use crate::shards::dispatch::Outcome;
 use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
@@ -21,13 +21,14 @@ impl RespSession {
     pub(super) fn run_stateful(
         &mut self,
         spec: &'static CommandSpec,
-        (command, args): (&Command<'_>, &[&[u8]]),
+        (command, argv): (&Command<'_>, &fulmar_protocol::command::Argv<'_>),
         route: &Route<'_>,
         chains: &mut Vec<Option<StagedChain>>,
         context: &mut Context<'_, '_>,
     ) -> Outcome {
+        let args = argv.args;
         let shards_count = context.tokens.shards_count();
-        let is_exec = spec.id == CommandId::Exec;
+        let is_exec = spec.id == CommandId::EXEC;
         let mut mask = match route {
             Route::Connection if is_exec => self.transaction.shards_needed(shards_count),
             Route::Connection => shards_for_connection(command, context),
@@ -67,8 +68,8 @@ impl RespSession {
             context.tokens,
         );
         match *command {
-            Command::Data(ref command) => {
-                let outcome = self.execute(&self.call(spec, command, args), &mask, chains, context);
+            Command::Data => {
+                let outcome = self.execute(&self.call(spec, args), *argv, &mask, chains, context);
                 if outcome != Outcome::Done {
                     return outcome;
                 }
@@ -101,11 +102,11 @@ impl RespSession {
         chains: &mut Vec<Option<StagedChain>>,
         context: &mut Context<'_, '_>,
     ) -> Outcome {
-        let is_exec = spec.id == CommandId::Exec;
+        let is_exec = spec.id == CommandId::EXEC;
         let error = match why {
             // A pipelined transaction would run unguarded after a refusal.
             Outcome::Busy
-                if spec.id == CommandId::Watch
+                if spec.id == CommandId::WATCH
                     && !context.dispatcher.has_bug(Bug::RefusesWatch) =>
             {
                 None
@@ -126,11 +127,12 @@ impl RespSession {
     fn execute(
         &self,
         call: &Call<'_>,
+        argv: fulmar_protocol::command::Argv<'_>,
         mask: &ShardMask,
         chains: &mut Vec<Option<StagedChain>>,
         context: &mut Context<'_, '_>,
     ) -> Outcome {
-        let is_untouched = self.client.is_no_touch && call.spec.id != CommandId::Touch;
+        let is_untouched = self.client.is_no_touch && call.spec.id != CommandId::TOUCH;
         let leave_untouched = |tokens: &mut Tokens<'_>, is_on| {
             // A long script takes its shards along.
             for shard in mask.iter().filter(|_| is_untouched) {
@@ -141,7 +143,7 @@ impl RespSession {
         };
         leave_untouched(context.tokens, true);
         let (version, database) = (self.client.version(), self.client.database);
-        let outcome = if let DataCommand::Eval(eval) = call.command {
+        let outcome = if let Some(eval) = &call.eval() {
             call.start_script(eval, (mask, database), ReplyForm::Resp(version), context)
         } else {
             let dispatcher = &mut *context.dispatcher;
@@ -149,9 +151,10 @@ impl RespSession {
             let mut shards = dispatcher.shards(context.tokens, call.client);
             shards.select(database);
             let executed = execute(
-                call.command,
-                &mut shards,
+                call.spec,
+                argv,
                 chains,
+                &mut shards,
                 dispatcher.now(),
                 &mut reply,
             );

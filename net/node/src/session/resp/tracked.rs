@@ -1,11 +1,11 @@
 //! The session's part in client-side caching; see `crate::push::tracking`.
 
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Flags, Scope, lookup};
-use fulmar_protocol::command::{Argv, Command};
+use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope, lookup};
+use fulmar_protocol::command::Argv;
 use fulmar_shard::StagedChain;
 
 use super::RespSession;
-use crate::request::Context;
+use crate::request::{Command, Context};
 use crate::shards::dispatch::Outcome;
 
 /// The most keys that were read at other nodes and have no reply yet; further commands wait.
@@ -47,7 +47,7 @@ impl RespSession {
             }
         };
         add(spec, argv.args);
-        if spec.id == CommandId::Exec {
+        if spec.id == CommandId::EXEC {
             self.transaction.visit_queue(|args| {
                 if let Ok(spec) = lookup(args) {
                     add(spec, args);

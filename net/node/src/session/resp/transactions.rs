@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use fulmar_cluster::{Range, Slot};
-use fulmar_protocol::acl::User;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope, lookup};
+use fulmar_commands::QUEUE_BYTES_MAX;
+use fulmar_commands::acl::User;
+use fulmar_commands::table::{CommandId, CommandSpec, Scope, lookup};
 use fulmar_protocol::command::{Argv, CommandError};
-use fulmar_shard::{QUEUE_BYTES_MAX, StagedChain};
+use fulmar_shard::StagedChain;
 
 use super::remote::with_values;
 use super::{Context, RespSession, release};
@@ -161,7 +162,7 @@ impl RespSession {
         let Some(Owner::Node(node)) = self.queue_owner else {
             return None;
         };
-        if self.queues(|spec| matches!(spec.id, CommandId::Auth | CommandId::Hello)) {
+        if self.queues(|spec| matches!(spec.id, CommandId::AUTH | CommandId::HELLO)) {
             let text = "ERR AUTH and HELLO can't be in a transaction on keys of another node";
             return Some(self.refuse_queue(&CommandError::script(text), context));
         }
@@ -180,17 +181,17 @@ impl RespSession {
         let Some(args) = self.with_portable_queue(context.dispatcher, encode_transaction) else {
             return Some(self.refuse_queue(&CommandError::TransactionTooLarge, context));
         };
-        self.record_writes(CommandId::Exec.spec(), &[], context);
+        self.record_writes(CommandId::EXEC.spec(), &[], context);
         let nodes = context.dispatcher.nodes_mut()?;
         let view = nodes.view()?;
-        let mut gather = Gather::new(CommandId::Exec, since);
+        let mut gather = Gather::new(CommandId::EXEC, since);
         let part = gather.assign_to_one(view, now);
         let destination = Destination {
             connection: context.id,
             target: Target::Part(part),
             form: ReplyForm::Resp(self.client.version()),
         };
-        let forward = Forward::new(destination, CommandId::Exec, args, false, node, None, now);
+        let forward = Forward::new(destination, CommandId::EXEC, args, false, node, None, now);
         nodes.forward(
             forward
                 .by_user(self.script_user())
@@ -238,7 +239,7 @@ impl RespSession {
     ) -> Outcome {
         self.end_queue(context);
         self.reject(
-            Some(CommandId::Exec.spec()),
+            Some(CommandId::EXEC.spec()),
             error,
             &mut Vec::new(),
             context,

@@ -8,9 +8,10 @@
 //! acknowledgements: the primary of a write has died, or there is no majority.
 
 use fulmar_cluster::{Epoch, NodeId, RangeSet, Time};
+use fulmar_commands::table;
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::table::{CommandId, CommandSpec, Scope};
-use fulmar_protocol::command::{Argv, table};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{RespVersion, Token, next_token};
 use fulmar_shard::Outcome as Executed;
 
@@ -112,7 +113,7 @@ impl RespSession {
         self.client.replicas_acknowledged = u32::try_from(count).unwrap_or(u32::MAX);
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         self.encoder(context.output).integer(count);
-        context.dispatcher.count(CommandId::Wait, Executed::Done);
+        context.dispatcher.count(CommandId::WAIT, Executed::Done);
         None
     }
 
@@ -193,7 +194,7 @@ impl RespSession {
         };
         let is_cluster_aware = self.client.is_cluster_client;
         let scripts = &context.dispatcher.scripts;
-        if spec.id == CommandId::Exec {
+        if spec.id == CommandId::EXEC {
             let (writes, transaction) = (&mut self.writes, &self.transaction);
             transaction.visit_queue(|args| {
                 if let Ok(spec) = table::lookup(args)
@@ -333,7 +334,7 @@ impl Waiting {
             let args = Pending::new(&argv, Vec::new());
             nodes.forward(Forward::new(
                 destination,
-                CommandId::Wait,
+                CommandId::WAIT,
                 args,
                 true,
                 request.node,

@@ -7,11 +7,12 @@
 use std::collections::VecDeque;
 
 use fulmar_cluster::{Range, ShardIndex};
+use fulmar_commands::execute;
 use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::{Argv, Command};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
-use fulmar_shard::{Access, PREFETCH_KEYS_MAX, Single, execute};
+use fulmar_shard::{Access, PREFETCH_KEYS_MAX, Single};
 
 use super::{BLOCKED_BYTES_MAX, Dispatcher, Outcome, PENDING_REPLIES_MAX, Routed, with_sink};
 use crate::config::Dispatch;
@@ -116,7 +117,7 @@ impl<'n> Dispatcher<'n> {
     /// Adds a command to the batch for another core's shard.
     pub(super) fn add_to_batch(
         &mut self,
-        routed: &Routed<'_, '_>,
+        routed: &Routed<'_>,
         args: &[&[u8]],
         output: &mut Output,
     ) -> Outcome {
@@ -228,10 +229,6 @@ impl<'n> Dispatcher<'n> {
         let (access, form) = (request.access, request.form);
         let argv = Argv { args, staged: &[] };
         let spec = request.id.spec();
-        let command = Command::parse(spec, argv).expect("parsed before it was sent");
-        let Command::Data(command) = command else {
-            unreachable!("only commands on keys are sent");
-        };
         // The command is not executed if its keys have moved to another node meanwhile.
         if !self.may_execute(spec, args, access == Access::ReadStale, tokens) {
             let shard = tokens.shard(home);
@@ -261,13 +258,13 @@ impl<'n> Dispatcher<'n> {
         let placement = self.placement();
         let shard = tokens.shard(home);
         let form = self.with_keep(form, || request.key(args[1]), shard);
-        let first = match spec.keys.is_only_the_first() {
+        let first = match spec.has_one_key {
             true => args[1],
             false => spec.keys_in(args).next().unwrap_or_default(),
         };
         let mut shards = Single::new(shard, Some(request.key(first)), placement);
         let executed = with_sink(form, replies, |sink| {
-            execute(&command, &mut shards, &mut [], self.now(), sink)
+            execute(spec, argv, &mut [], &mut shards, self.now(), sink)
         });
         self.count(spec.id, executed);
         Attempt::Done

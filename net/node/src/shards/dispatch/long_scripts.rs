@@ -5,9 +5,9 @@
 
 use std::collections::VecDeque;
 
+use fulmar_commands::Transaction;
+use fulmar_commands::table::CommandId;
 use fulmar_engine::Database;
-use fulmar_protocol::command::table::CommandId;
-use fulmar_shard::Transaction;
 
 use crate::admin::ClientState;
 use crate::connection::output::ReplyId;

@@ -1,6 +1,6 @@
 //! Counts a core's commands, and measures how long some of them take.
 
-use fulmar_protocol::command::table::{CommandId, CommandSpec};
+use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_shard::Outcome as Executed;
 
 use super::Dispatcher;

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use fulmar_protocol::command::table::{COMMANDS, CommandId};
-use fulmar_shard::{DURATIONS_COUNT, Durations};
+use crate::stats::commands::{DURATIONS_COUNT, Durations};
+use fulmar_commands::table::{COMMANDS, CommandId};
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
@@ -66,7 +66,7 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
 
 #[cfg(test)]
 mod tests {
-    use fulmar_shard::Durations;
+    use crate::stats::commands::Durations;
 
     use super::buckets;
 

@@ -4,15 +4,16 @@ use fulmar_cluster::message::Moves;
 use fulmar_cluster::replication::{Limits, Replication};
 use fulmar_cluster::topology::Branch;
 use fulmar_cluster::{ShardIndex, Topology};
+use fulmar_commands::table::CommandId;
+use fulmar_commands::{SlicedCommand, execute};
 use fulmar_node::admin::{ClusterStatus, ClusterView, NodeLag, Operation, Progress};
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::command::table::CommandId;
 use fulmar_protocol::resp::{Encoder, RespVersion};
-use fulmar_shard::{RangeOf, ShardMask, SlicedCommand, execute};
+use fulmar_shard::{RangeOf, ShardMask};
 
 use super::{
-    Arc, Command, Config, Copies, Epoch, HomeTable, Incarnation, KeyHasher, Member, NOW, NodeId,
-    Placement, Range, Shard, Zone, ask, client, lookup, member, node_with, topology, view, words,
+    Arc, Config, Copies, Epoch, HomeTable, Incarnation, KeyHasher, Member, NOW, NodeId, Placement,
+    Range, Shard, Zone, ask, client, lookup, member, node_with, topology, view, words,
 };
 use crate::held::Held;
 
@@ -172,9 +173,8 @@ fn run(shards: &mut [Shard], hasher: KeyHasher, lines: &[String]) -> (String, us
         };
         let spec = lookup(&args).expect("a command");
         let mut reply = Encoder::new(&mut out, RespVersion::Resp2);
-        if SlicedCommand::is_for(spec, &argv) {
-            assert_eq!(spec.id, CommandId::ClusterDigest);
-            let mut sliced = SlicedCommand::begin(spec.id, &argv);
+        if let Some(mut sliced) = SlicedCommand::begin(spec, &args) {
+            assert_eq!(spec.id, CommandId::named("cluster|digest"));
             let mut is_over = false;
             while !is_over {
                 let needed: ShardMask = sliced.shards_needed(&placement);
@@ -182,8 +182,8 @@ fn run(shards: &mut [Shard], hasher: KeyHasher, lines: &[String]) -> (String, us
                 is_over = sliced.step(&mut held, NOW, &mut reply);
                 slices += 1;
             }
-        } else if let Ok(Command::Data(command)) = Command::parse(spec, argv) {
-            execute(&command, &mut held, &mut [], NOW, &mut reply);
+        } else if spec.is_on_data() {
+            execute(spec, argv, &mut [], &mut held, NOW, &mut reply);
         }
     }
     (String::from_utf8(out).expect("text"), slices)

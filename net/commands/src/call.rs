@@ -1,0 +1,121 @@
+//! Executes a command on data.
+
+use std::borrow::Cow;
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::{Argv, Value};
+use fulmar_shard::{Content, Keyspace, Now, Outcome, ShardSet, StagedChain, ValueSink};
+
+use crate::server::parse_eval;
+use crate::table::{CommandSpec, Handler};
+
+/// A handler either writes exactly one reply, or returns the error to reply and has written nothing. It checks all
+/// conditions before it changes anything.
+pub(crate) type Replied = Result<(), CommandError>;
+
+/// What a handler works with.
+pub struct Call<'c> {
+    /// The command's name in the table.
+    pub(crate) name: &'static str,
+    /// Their number has been checked. A staged value is empty here: see [`value`](Self::value).
+    pub(crate) args: &'c [&'c [u8]],
+    pub(crate) values: Values<'c>,
+    pub(crate) keys: Keyspace<'c>,
+    pub(crate) reply: &'c mut dyn ValueSink,
+}
+
+/// The arguments that may be long.
+pub(crate) struct Values<'c> {
+    pub(crate) argv: Argv<'c>,
+    staged: &'c mut [Option<StagedChain>],
+}
+
+/// Executes a command on data or a script, and writes its reply.
+///
+/// The caller holds all `shards` that [`route`](crate::route()) names for it. `staged` has the chain of each
+/// staged argument, in order; `None` where memory ran out while the value arrived. When it returns, all of
+/// them are stored or freed.
+///
+/// # Panics
+/// If it is a command on the connection or the node.
+#[inline]
+pub fn execute(
+    spec: &CommandSpec,
+    argv: Argv<'_>,
+    staged: &mut [Option<StagedChain>],
+    shards: &mut dyn ShardSet,
+    now: Now,
+    reply: &mut dyn ValueSink,
+) -> Outcome {
+    let result = match spec.handler {
+        Handler::Data(handler) => handler(&mut Call {
+            name: spec.name,
+            args: argv.args,
+            values: Values {
+                argv,
+                staged: &mut *staged,
+            },
+            keys: Keyspace::new(shards, now),
+            reply: &mut *reply,
+        })
+        .map(|()| Outcome::Done),
+        Handler::Script => {
+            parse_eval(spec, argv.args).map(|eval| shards.run_script(&eval, now, reply))
+        }
+        Handler::Server(_) => unreachable!("the node answers {}", spec.name),
+    };
+    for unused in staged.iter_mut().filter_map(Option::take) {
+        shards.at(unused.shard.index()).free_staged(unused);
+    }
+    result.unwrap_or_else(|error| {
+        reply.error(&error);
+        Outcome::Failed
+    })
+}
+
+impl<'c> Values<'c> {
+    /// The argument at `position`, in a form that can be stored.
+    #[inline]
+    pub(crate) fn take(&mut self, position: usize) -> Result<Content<'c>, CommandError> {
+        match self.argv.value(position).ok_or(CommandError::Syntax)? {
+            Value::Bytes(bytes) => Ok(Content::Bytes(bytes)),
+            Value::Staged(index) => { self.staged.get_mut(index).and_then(Option::take) }
+                .map(Content::Chain)
+                .ok_or(CommandError::OutOfMemory),
+        }
+    }
+
+    /// Whether memory ran out while one of them arrived.
+    pub(crate) fn is_one_missing(&self) -> bool {
+        self.staged.iter().any(Option::is_none)
+    }
+}
+
+impl<'c> Call<'c> {
+    /// The bytes of the argument at `position`, staged or not.
+    pub(crate) fn value(&mut self, position: usize) -> Result<Cow<'c, [u8]>, CommandError> {
+        Ok(match self.values.take(position)? {
+            Content::Bytes(bytes) => Cow::Borrowed(bytes),
+            Content::Chain(staged) => Cow::Owned(self.keys.unstage(staged)),
+        })
+    }
+
+    pub(crate) fn reply_ok(&mut self) -> Replied {
+        self.reply.ok();
+        Ok(())
+    }
+
+    pub(crate) fn reply_integer(&mut self, number: impl Into<i64>) -> Replied {
+        self.reply.integer(number.into());
+        Ok(())
+    }
+
+    pub(crate) fn reply_count(&mut self, count: usize) -> Replied {
+        self.reply_integer(length(count))
+    }
+}
+
+/// A length or a count as an integer reply.
+pub(crate) fn length(count: usize) -> i64 {
+    i64::try_from(count).expect("bounded by memory")
+}

@@ -1,0 +1,301 @@
+//! Commands on single bits of strings. Bit 0 is the highest of the first byte.
+
+mod fields;
+
+use std::ops::Range;
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number;
+use fulmar_protocol::resp::BULK_BYTES_MAX;
+use fulmar_shard::{Content, Expiry, KeyEvent, StringValue};
+
+use self::fields::{bit_field, bit_field_access};
+use super::strings::{cut_range, resolve_range};
+use crate::arguments::{integer, is};
+use crate::call::length;
+use crate::table::declare::*;
+
+const BITOP_KEYS: &[KeySpec] = &[
+    KeySpec::at(2, &["OW", "update"]),
+    KeySpec::range(3, -1, 1, &["RO", "access"]),
+];
+const BITFIELD_KEY: KeySpec =
+    KeySpec::at(1, &["RW", "access", "update", "variable_flags"]).access_by(bit_field_access);
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("setbit", 4), Group::Bitmap, STORES, Repeat::Never, Keys::first(&["RW", "access", "update"]), set_bit)
+        .docs("2.2.0", "O(1)", "Sets or clears the bit at offset in the string value stored at key"),
+    read(("getbit", 3), Group::Bitmap, FAST, Keys::first(&["RO", "access"]), get_bit)
+        .docs("2.2.0", "O(1)", "Returns the bit value at offset in the string value stored at key"),
+    read(("bitcount", -2), Group::Bitmap, SLOW, Keys::first(&["RO", "access"]), bit_count)
+        .docs("2.6.0", "O(N)", "Count set bits in a string"),
+    read(("bitpos", -3), Group::Bitmap, SLOW, Keys::first(&["RO", "access"]), bit_pos)
+        .docs("2.8.7", "O(N)", "Find first bit set or clear in a string"),
+    write(("bitop", -4), Group::Bitmap, STORES, Repeat::Never, Keys::Together(BITOP_KEYS), bit_op)
+        .docs("2.6.0", "O(N)", "Perform bitwise operations between strings"),
+    write(("bitfield", -2), Group::Bitmap, STORES, Repeat::Never, Keys::One(BITFIELD_KEY), |call| bit_field(call, true))
+        .docs(
+            "3.2.0",
+            "O(1) for each subcommand specified",
+            "Perform arbitrary bitfield integer operations on strings",
+        ),
+    read(("bitfield_ro", -2), Group::Bitmap, FAST, Keys::first(&["RO", "access"]), |call| bit_field(call, false))
+        .docs(
+            "6.0.0",
+            "O(1) for each subcommand specified",
+            "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD",
+        ),
+];
+
+/// What BITOP does with values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BitOperation {
+    And,
+    Or,
+    Xor,
+    Not,
+}
+
+/// The part of a value in which bits are counted or searched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct BitRange {
+    /// The first; negative: from the end.
+    start: i64,
+    /// The last one, inclusive; `None`: the end of the value, behind which a search finds zeros.
+    end: Option<i64>,
+    /// `start` and `end` are bits, not bytes.
+    counts_bits: bool,
+}
+
+fn set_bit(call: &mut Call<'_>) -> Replied {
+    let offset = bit_offset(call.args[2], None)?;
+    let is_set = match call.args[3] {
+        b"0" => false,
+        b"1" => true,
+        _ => return Err(CommandError::BitValue),
+    };
+    let (mut entry, at) = (call.keys.entry(call.args[1]), offset / 8);
+    if at >= entry.value_bytes_max() {
+        return Err(CommandError::BitOffset);
+    }
+    let old = entry.use_string().and_then(|value| byte_at(&value, at));
+    let byte = old.unwrap_or(0);
+    let new = match is_set {
+        true => byte | bit(offset),
+        false => byte & !bit(offset),
+    };
+    if old != Some(new) {
+        entry.write_at(at, &[new], KeyEvent::SetBit)?;
+    }
+    call.reply_integer(byte & bit(offset) != 0)
+}
+
+fn get_bit(call: &mut Call<'_>) -> Replied {
+    let offset = bit_offset(call.args[2], None)?;
+    let byte = call
+        .keys
+        .entry(call.args[1])
+        .read_string(|value| byte_at(value, offset / 8));
+    call.reply_integer(byte.flatten().is_some_and(|byte| byte & bit(offset) != 0))
+}
+
+/// As in Redis, the range is read only if the key exists.
+fn bit_count(call: &mut Call<'_>) -> Replied {
+    let count = call.keys.entry(call.args[1]).read_string(|value| {
+        let range = BitRange::to_count(&call.args[2..])?;
+        let all = 0..value.len() * 8;
+        let bits = range.map_or(all, |range| bits_in(range, value, resolve_range));
+        Parsed::Ok(count_ones(value, &bits))
+    });
+    call.reply_count(count.transpose()?.unwrap_or(0))
+}
+
+fn bit_pos(call: &mut Call<'_>) -> Replied {
+    let is_set = match integer(call.args[2])? {
+        0 => false,
+        1 => true,
+        _ => return Err(CommandError::BitWanted),
+    };
+    let found = call.keys.entry(call.args[1]).read_string(|value| {
+        let range = BitRange::to_search(&call.args[3..])?;
+        let bits = bits_in(range, value, cut_range);
+        let behind = (!is_set && range.end.is_none() && !bits.is_empty()).then_some(bits.end);
+        Parsed::Ok(find_bit(value, &bits, is_set).or(behind).map_or(-1, length))
+    });
+    // A missing key is a value of zeros.
+    call.reply_integer(found.transpose()?.unwrap_or(-i64::from(is_set)))
+}
+
+fn bit_op(call: &mut Call<'_>) -> Replied {
+    let (name, keys) = (call.args[1], &call.args[3..]);
+    let operation = match name {
+        _ if is(name, b"AND") => BitOperation::And,
+        _ if is(name, b"OR") => BitOperation::Or,
+        _ if is(name, b"XOR") => BitOperation::Xor,
+        _ if is(name, b"NOT") && keys.len() > 1 => return Err(CommandError::BitNotKeys),
+        _ if is(name, b"NOT") => BitOperation::Not,
+        _ => return Err(CommandError::Syntax),
+    };
+    let mut result = Vec::new();
+    for (number, key) in keys.iter().enumerate() {
+        // The first value is copied.
+        let operation = match operation {
+            BitOperation::And | BitOperation::Xor if number == 0 => BitOperation::Or,
+            operation => operation,
+        };
+        let bytes_count = call.keys.entry(key).read_string(|value| {
+            result.resize(result.len().max(value.len()), 0);
+            let mut rest = &mut result[..];
+            for part in value.parts() {
+                let (into, behind) = rest.split_at_mut(part.len());
+                merge(operation, into, part);
+                rest = behind;
+            }
+            value.len()
+        });
+        if operation == BitOperation::And {
+            result[bytes_count.unwrap_or(0)..].fill(0);
+        }
+    }
+    let mut target = call.keys.entry(call.args[2]);
+    if result.is_empty() {
+        target.delete();
+    } else {
+        target.store_string(Content::Bytes(&result), Expiry::Never, Some(KeyEvent::Set))?;
+    }
+    call.reply_count(result.len())
+}
+
+impl BitRange {
+    /// Reads the range of BITCOUNT; `None`: the whole value.
+    fn to_count(options: &[&[u8]]) -> Parsed<Option<Self>> {
+        let (start, end, unit) = match *options {
+            [] => return Ok(None),
+            [start, end] => (start, end, None),
+            [start, end, unit] => (start, end, Some(unit)),
+            _ => return Err(CommandError::Syntax),
+        };
+        Ok(Some(Self {
+            start: integer(start)?,
+            end: Some(integer(end)?),
+            counts_bits: unit.map_or(Ok(false), counts_bits)?,
+        }))
+    }
+
+    /// Reads the range of BITPOS.
+    fn to_search(options: &[&[u8]]) -> Parsed<Self> {
+        let (start, end, unit) = match *options {
+            [] => (&b"0"[..], None, None),
+            [start] => (start, None, None),
+            [start, end] => (start, Some(end), None),
+            [start, end, unit] => (start, Some(end), Some(unit)),
+            _ => return Err(CommandError::Syntax),
+        };
+        let start = integer(start)?;
+        let counts_bits = unit.map_or(Ok(false), counts_bits)?;
+        Ok(Self {
+            start,
+            end: end.map(integer).transpose()?,
+            counts_bits,
+        })
+    }
+}
+
+fn counts_bits(unit: &[u8]) -> Parsed<bool> {
+    match unit {
+        _ if is(unit, b"BIT") => Ok(true),
+        _ if is(unit, b"BYTE") => Ok(false),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+/// The offset of a bit inside the longest value. For a field of this many `bits` it may also count fields:
+/// `#1`.
+fn bit_offset(text: &[u8], bits: Option<u8>) -> Parsed<usize> {
+    let (number, unit) = match (text, bits) {
+        ([b'#', number @ ..], Some(bits)) => (number, usize::from(bits)),
+        _ => (text, 1),
+    };
+    let number = number::parse_i64(number).and_then(|number| usize::try_from(number).ok());
+    { number.and_then(|number| number.checked_mul(unit)) }
+        .filter(|offset| offset / 8 < BULK_BYTES_MAX)
+        .ok_or(CommandError::BitOffset)
+}
+
+/// The mask of a bit in its byte.
+fn bit(offset: usize) -> u8 {
+    0x80 >> (offset % 8)
+}
+
+fn byte_at(value: &StringValue<'_>, at: usize) -> Option<u8> {
+    value.parts_in(at..at + 1).flatten().next().copied()
+}
+
+/// The bits of a value that a range selects.
+fn bits_in(
+    range: BitRange,
+    value: &StringValue<'_>,
+    resolve: fn(i64, i64, usize) -> Range<usize>,
+) -> Range<usize> {
+    let unit = if range.counts_bits { 1 } else { 8 };
+    let units = resolve(range.start, range.end.unwrap_or(-1), value.len() * 8 / unit);
+    units.start * unit..units.end * unit
+}
+
+fn count_ones(value: &StringValue<'_>, bits: &Range<usize>) -> usize {
+    let parts = value.parts_in(bits.start / 8..bits.end.div_ceil(8));
+    let ones = parts.map(|part| {
+        let (words, rest) = part.as_chunks::<8>();
+        let words = words
+            .iter()
+            .map(|word| u64::from_le_bytes(*word).count_ones());
+        let rest = rest.iter().map(|byte| byte.count_ones());
+        words.chain(rest).map(|count| count as usize).sum::<usize>()
+    });
+    // The bits of the first and the last byte that are outside the range.
+    let outside = |at: usize, mask: u8| {
+        let byte = byte_at(value, at / 8).unwrap_or(0);
+        (byte & mask).count_ones() as usize
+    };
+    let before = outside(bits.start, !(0xff >> (bits.start % 8)));
+    let behind = match bits.end % 8 {
+        0 => 0,
+        used => outside(bits.end, 0xff >> used),
+    };
+    ones.sum::<usize>() - before - behind
+}
+
+/// The first bit in a range that has the value `is_set`.
+fn find_bit(value: &StringValue<'_>, bits: &Range<usize>, is_set: bool) -> Option<usize> {
+    // After this, the wanted bit is always a one.
+    let flip = if is_set { 0 } else { 0xff };
+    let mut at = bits.start / 8 * 8;
+    let mut mask = 0xff >> (bits.start % 8);
+    for part in value.parts_in(bits.start / 8..bits.end.div_ceil(8)) {
+        let mut rest = part;
+        while let Some((&byte, behind)) = rest.split_first() {
+            let wanted = (byte ^ flip) & mask;
+            if wanted != 0 {
+                let found = at + wanted.leading_zeros() as usize;
+                return (found < bits.end).then_some(found);
+            }
+            mask = 0xff;
+            let words = behind.as_chunks::<8>().0.iter();
+            let skipped = words.take_while(|word| **word == [flip; 8]).count() * 8;
+            at += 8 + skipped * 8;
+            rest = &behind[skipped..];
+        }
+    }
+    None
+}
+
+fn merge(operation: BitOperation, into: &mut [u8], from: &[u8]) {
+    let pairs = into.iter_mut().zip(from);
+    match operation {
+        BitOperation::And => pairs.for_each(|(into, from)| *into &= from),
+        BitOperation::Or => pairs.for_each(|(into, from)| *into |= from),
+        BitOperation::Xor => pairs.for_each(|(into, from)| *into ^= from),
+        BitOperation::Not => pairs.for_each(|(into, from)| *into = !from),
+    }
+}

@@ -1,0 +1,145 @@
+//! Commands on whole databases.
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::{glob, number};
+
+use crate::arguments::{database, integer, is};
+use crate::table::declare::*;
+
+/// SCAN's COUNT by default.
+const SCAN_COUNT: usize = 10;
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    read(("dbsize", 1), Group::Server, FAST, Keys::All(Merge::Sum), db_size)
+        .only_categories(&[Category::Keyspace])
+        .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
+        .docs("1.0.0", "O(1)", "Return the number of keys in the selected database"),
+    read(("randomkey", 1), Group::Generic, SLOW, Keys::All(Merge::Any), random_key)
+        .tips(&["request_policy:all_shards", "nondeterministic_output"])
+        .docs("1.0.0", "O(1)", "Return a random key from the keyspace"),
+    read(("keys", 2), Group::Generic, SLOW, Keys::All(Merge::Join), keys)
+        .only_categories(&[Category::Keyspace, Category::Dangerous])
+        .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
+        .docs(
+            "1.0.0",
+            "O(N) where N is the total number of keys",
+            "Find all keys matching the given pattern",
+        ),
+    read(("scan", -2), Group::Generic, SLOW, Keys::All(Merge::Cursor), scan)
+        .tips(&["nondeterministic_output", "request_policy:special"])
+        .docs(
+            "2.8.0",
+            "O(1) for every call, O(N) for a complete iteration where N is the number of keys",
+            "Incrementally iterate the keys space",
+        ),
+    write(("flushall", -1), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush_all)
+        .only_categories(&[Category::Keyspace, Category::Dangerous])
+        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .docs(
+            "1.0.0",
+            "O(N) where N is the total number of keys",
+            "Remove all keys from all databases",
+        ),
+    write(("flushdb", -1), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush_db)
+        .only_categories(&[Category::Keyspace, Category::Dangerous])
+        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .docs(
+            "1.0.0",
+            "O(N) where N is the total number of keys",
+            "Remove all keys from the current database",
+        ),
+    write(("swapdb", 3), Group::Server, FAST, Repeat::Never, Keys::All(Merge::Ok), swap_db)
+        .only_categories(&[Category::Keyspace, Category::Dangerous])
+        .docs(
+            "4.0.0",
+            "O(N) where N is the count of clients watching or blocking on keys from both databases.",
+            "Swaps two Redis databases",
+        ),
+];
+
+fn db_size(call: &mut Call<'_>) -> Replied {
+    let count = call.keys.count();
+    call.reply_count(count)
+}
+
+fn random_key(call: &mut Call<'_>) -> Replied {
+    match call.keys.random_key() {
+        Some(key) => call.reply.bulk(&key),
+        None => call.reply.null(),
+    }
+    Ok(())
+}
+
+/// Walks all keys twice, the first time to count: nothing can change in between, and no key is copied.
+fn keys(call: &mut Call<'_>) -> Replied {
+    let (is_wanted, mut count) = (|key: &[u8]| glob::is_match(call.args[1], key), 0);
+    call.keys
+        .for_each_key(&mut |key| count += usize::from(is_wanted(key)));
+    call.reply.array(count);
+    call.keys.for_each_key(&mut |key| {
+        if is_wanted(key) {
+            call.reply.bulk(key);
+        }
+    });
+    Ok(())
+}
+
+/// The cursor of a SCAN with these arguments; `None` if it is invalid.
+pub fn scan_cursor(args: &[&[u8]]) -> Option<u64> {
+    number::parse_cursor(args.get(1)?)
+}
+
+fn scan(call: &mut Call<'_>) -> Replied {
+    let cursor = scan_cursor(call.args).ok_or(CommandError::InvalidCursor)?;
+    let (mut pattern, mut count, mut is_of_strings) = (None, SCAN_COUNT, true);
+    for option in call.args[2..].chunks(2) {
+        match *option {
+            [name, value] if is(name, b"COUNT") => {
+                let given = usize::try_from(integer(value)?)
+                    .ok()
+                    .filter(|&count| count > 0);
+                count = given.ok_or(CommandError::Syntax)?;
+            }
+            [name, value] if is(name, b"MATCH") => pattern = Some(value),
+            [name, value] if is(name, b"TYPE") => is_of_strings = is(value, b"STRING"),
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let is_wanted =
+        |key: &[u8]| is_of_strings && pattern.is_none_or(|pattern| glob::is_match(pattern, key));
+    let (next, found) = call.keys.scan(cursor, count, &is_wanted);
+    call.reply.array(2);
+    call.reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+    call.reply.array(found.count());
+    found.iter().for_each(|key| call.reply.bulk(key));
+    Ok(())
+}
+
+fn flush_all(call: &mut Call<'_>) -> Replied {
+    check_mode(&call.args[1..])?;
+    call.keys.flush_all();
+    call.reply_ok()
+}
+
+fn flush_db(call: &mut Call<'_>) -> Replied {
+    check_mode(&call.args[1..])?;
+    call.keys.flush_database();
+    call.reply_ok()
+}
+
+/// SYNC and ASYNC are the same here.
+fn check_mode(options: &[&[u8]]) -> Parsed<()> {
+    match options {
+        [] => Ok(()),
+        [mode] if is(mode, b"SYNC") || is(mode, b"ASYNC") => Ok(()),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+fn swap_db(call: &mut Call<'_>) -> Replied {
+    let one = database(call.args[1]).map_err(|_| CommandError::FirstDbIndex)?;
+    let other = database(call.args[2]).map_err(|_| CommandError::SecondDbIndex)?;
+    call.keys.swap_databases([one, other])?;
+    call.reply_ok()
+}

@@ -1,0 +1,148 @@
+//! Commands on the deadlines of keys.
+
+use fulmar_protocol::CommandError;
+use fulmar_shard::Expiry;
+
+use crate::arguments::{Clock, Unit, deadline, is};
+use crate::table::declare::*;
+
+/// TTL's reply for a key that does not exist.
+const NO_KEY: i64 = -2;
+/// TTL's reply for a key that does not expire.
+const NO_DEADLINE: i64 = -1;
+
+const READ: Keys = Keys::first(&["RO", "access"]);
+const CHANGED: Keys = Keys::first(&["RW", "update"]);
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("expire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+        |call| expire(call, Unit::Seconds, Clock::FromNow))
+        .docs("1.0.0", "O(1)", "Set a key's time to live in seconds"),
+    write(("pexpire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+        |call| expire(call, Unit::Milliseconds, Clock::FromNow))
+        .docs("2.6.0", "O(1)", "Set a key's time to live in milliseconds"),
+    write(("expireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+        |call| expire(call, Unit::Seconds, Clock::Unix))
+        .docs("1.2.0", "O(1)", "Set the expiration for a key as a UNIX timestamp"),
+    write(("pexpireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
+        |call| expire(call, Unit::Milliseconds, Clock::Unix))
+        .docs(
+            "2.6.0",
+            "O(1)",
+            "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
+        ),
+    read(("ttl", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::FromNow))
+        .tips(&["nondeterministic_output"])
+        .docs("1.0.0", "O(1)", "Get the time to live for a key in seconds"),
+    read(("pttl", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::FromNow))
+        .tips(&["nondeterministic_output"])
+        .docs("2.6.0", "O(1)", "Get the time to live for a key in milliseconds"),
+    read(("expiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::Unix))
+        .docs("7.0.0", "O(1)", "Get the expiration Unix timestamp for a key"),
+    read(("pexpiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::Unix))
+        .docs("7.0.0", "O(1)", "Get the expiration Unix timestamp for a key in milliseconds"),
+    write(("persist", 2), Group::Generic, FAST, Repeat::Never, CHANGED, persist)
+        .docs("2.2.0", "O(1)", "Remove the expiration from a key"),
+];
+
+/// NX, XX, GT and LT of EXPIRE: flags, since XX goes together with GT or LT.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ExpireCondition {
+    /// NX: only if the key has no TTL.
+    if_none: bool,
+    /// XX: only if the key has a TTL.
+    if_some: bool,
+    /// GT: only if the new deadline is later; no TTL counts as infinitely late.
+    if_later: bool,
+    /// LT: only if the new deadline is earlier.
+    if_earlier: bool,
+}
+
+/// Options are checked before the time.
+fn expire(call: &mut Call<'_>, unit: Unit, clock: Clock) -> Replied {
+    let condition = expire_condition(&call.args[3..])?;
+    let (at, now) = (
+        deadline(call.name, call.args[2], unit, clock)?,
+        call.keys.now(),
+    );
+    let mut entry = call.keys.entry(call.args[1]);
+    let is_due =
+        (entry.ms_left()).is_some_and(|ms_left| holds(condition, ms_left, now.ms_until(at)));
+    if is_due && now.ms_until(at) <= 0 {
+        entry.delete();
+    } else if is_due {
+        entry.set_expiry(Expiry::At(now.time_of(at)))?;
+    }
+    call.reply_integer(is_due)
+}
+
+fn ttl(call: &mut Call<'_>, unit: Unit, clock: Clock) -> Replied {
+    let since_ms = match clock {
+        Clock::FromNow => 0,
+        Clock::Unix => call.keys.now().unix_ms,
+    };
+    let entry = call.keys.entry(call.args[1]);
+    let reply = match (entry.look_up().then(|| entry.ms_left()).flatten(), unit) {
+        (None, _) => NO_KEY,
+        (Some(None), _) => NO_DEADLINE,
+        (Some(Some(ms)), Unit::Milliseconds) => since_ms.saturating_add(ms),
+        (Some(Some(ms)), Unit::Seconds) => since_ms.saturating_add(ms).saturating_add(500) / 1_000,
+    };
+    call.reply_integer(reply)
+}
+
+fn persist(call: &mut Call<'_>) -> Replied {
+    let mut entry = call.keys.entry(call.args[1]);
+    let expires = entry.ms_left().flatten().is_some();
+    if expires {
+        entry.set_expiry(Expiry::Never)?;
+    }
+    call.reply_integer(expires)
+}
+
+fn expire_condition(options: &[&[u8]]) -> Parsed<ExpireCondition> {
+    let mut condition = ExpireCondition::default();
+    for option in options {
+        let flag = if is(option, b"NX") {
+            &mut condition.if_none
+        } else if is(option, b"XX") {
+            &mut condition.if_some
+        } else if is(option, b"GT") {
+            &mut condition.if_later
+        } else if is(option, b"LT") {
+            &mut condition.if_earlier
+        } else {
+            return Err(CommandError::unsupported_option(option));
+        };
+        *flag = true;
+    }
+    let ExpireCondition {
+        if_none,
+        if_some,
+        if_later,
+        if_earlier,
+    } = condition;
+    if if_none && (if_some || if_later || if_earlier) {
+        return Err(CommandError::ExpireNxConflict);
+    }
+    if if_later && if_earlier {
+        return Err(CommandError::ExpireGtLtConflict);
+    }
+    Ok(condition)
+}
+
+/// Whether the condition of EXPIRE allows a deadline in `ms_until` milliseconds to replace one in `ms_left`,
+/// or none.
+fn holds(condition: ExpireCondition, ms_left: Option<i64>, ms_until: i64) -> bool {
+    if condition.if_none && ms_left.is_some() {
+        return false;
+    }
+    if condition.if_some && ms_left.is_none() {
+        return false;
+    }
+    if condition.if_later && ms_left.is_none_or(|left| ms_until <= left) {
+        return false;
+    }
+    !(condition.if_earlier && ms_left.is_some_and(|left| ms_until >= left))
+}

@@ -1,0 +1,202 @@
+//! Commands on keys of any type: deletion, existence, new names.
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::{Database, Entry, KeyEvent, StringValue};
+
+use crate::arguments::{database, integer, is};
+use crate::server::help;
+use crate::table::declare::*;
+
+const DELETED: Keys = Keys::Apart(KeySpec::range(1, -1, 1, &["RM", "delete"]), Merge::Sum);
+const COUNTED: Keys = Keys::Apart(KeySpec::range(1, -1, 1, &["RO"]), Merge::Sum);
+const RENAMED: KeySpec = KeySpec::at(1, &["RW", "access", "delete"]);
+const REPLACED: KeySpec = KeySpec::at(2, &["OW", "update"]);
+const INSPECTED: Keys = Keys::One(KeySpec::at(2, &["RO"]));
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("del", -2), Group::Generic, SLOW, Repeat::Never, DELETED, |call| count(call, |entry| entry.delete()))
+        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .docs("1.0.0", "O(N) where N is the number of keys that will be removed", "Delete a key"),
+    write(("unlink", -2), Group::Generic, FAST, Repeat::Never, DELETED, |call| count(call, |entry| entry.delete()))
+        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .docs(
+            "4.0.0",
+            "O(N) where N is the number of keys that will be removed",
+            "Delete a key; the same as DEL",
+        ),
+    read(("exists", -2), Group::Generic, FAST, COUNTED, |call| count(call, |entry| entry.look_up()))
+        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .docs("1.0.0", "O(N) where N is the number of keys to check.", "Determine if a key exists"),
+    read(("touch", -2), Group::Generic, FAST, COUNTED, |call| count(call, |entry| entry.touch()))
+        .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
+        .docs(
+            "3.2.1",
+            "O(N) where N is the number of keys that will be touched.",
+            "Alters the last access time of keys. Returns the number of existing keys specified.",
+        ),
+    read(("type", 2), Group::Generic, FAST, Keys::first(&["RO"]), type_of)
+        .docs("1.0.0", "O(1)", "Determine the type stored at key"),
+    write(("rename", 3), Group::Generic, SLOW, Repeat::Never, Keys::Together(&[RENAMED, REPLACED]), rename)
+        .docs("1.0.0", "O(1)", "Rename a key"),
+    write(("renamenx", 3), Group::Generic, FAST, Repeat::Never,
+        Keys::Together(&[RENAMED, KeySpec::at(2, &["OW", "insert"])]), rename_nx)
+        .docs("1.0.0", "O(1)", "Rename a key, only if the new key does not exist"),
+    write(("copy", -3), Group::Generic, STORES, Repeat::Never,
+        Keys::Together(&[KeySpec::at(1, &["RO", "access"]), REPLACED]), copy)
+        .docs("6.2.0", "O(N) where N is the length of the value", "Copy a key"),
+    write(("move", 3), Group::Generic, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
+        .docs("1.0.0", "O(1)", "Move a key to another database"),
+    container("object", Group::Generic)
+        .only_categories(&[])
+        .docs("2.2.3", "Depends on subcommand.", "A container for object introspection commands"),
+    read(("object|encoding", 3), Group::Generic, SLOW, INSPECTED, object_encoding)
+        .tips(&["nondeterministic_output"])
+        .docs("2.2.3", "O(1)", "Inspect the internal encoding of a Redis object"),
+    read(("object|freq", 3), Group::Generic, SLOW, INSPECTED,
+        |call| inspect(call, |_| Err(CommandError::FrequencyNotTracked)))
+        .tips(&["nondeterministic_output"])
+        .docs("4.0.0", "O(1)", "Get the logarithmic access frequency counter of a Redis object"),
+    read(("object|idletime", 3), Group::Generic, SLOW, INSPECTED,
+        |call| inspect(call, |_| Err(CommandError::IdleTimeNotTracked)))
+        .tips(&["nondeterministic_output"])
+        .docs("2.2.3", "O(1)", "Get the time since a Redis object was last accessed"),
+    read(("object|refcount", 3), Group::Generic, SLOW, INSPECTED, |call| inspect(call, |_| Ok(1)))
+        .tips(&["nondeterministic_output"])
+        .docs("2.2.3", "O(1)", "Get the number of references to the value of the key"),
+    server(("object|help", 2), Group::Generic, ALWAYS, help)
+        .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),
+];
+
+/// Replies with the number of keys for which `act` is true.
+fn count(call: &mut Call<'_>, act: impl Fn(&mut Entry<'_, '_>) -> bool) -> Replied {
+    let mut count = 0;
+    call.keys
+        .try_for_each(call.args[1..].iter().copied(), |mut entry| {
+            count += usize::from(act(&mut entry));
+            Ok(())
+        })?;
+    call.reply_count(count)
+}
+
+fn type_of(call: &mut Call<'_>) -> Replied {
+    let exists = call.keys.entry(call.args[1]).look_up();
+    call.reply.status(if exists { "string" } else { "none" });
+    Ok(())
+}
+
+fn rename(call: &mut Call<'_>) -> Replied {
+    rename_if(call, true)?;
+    call.reply_ok()
+}
+
+fn rename_nx(call: &mut Call<'_>) -> Replied {
+    let is_renamed = rename_if(call, false)?;
+    call.reply_integer(is_renamed)
+}
+
+fn rename_if(call: &mut Call<'_>, replaces: bool) -> Parsed<bool> {
+    if !call.keys.entry(call.args[1]).exists() {
+        return Err(CommandError::NoSuchKey);
+    }
+    let (to, events) = (
+        (call.keys.database(), call.args[2]),
+        (Some(KeyEvent::RenameFrom), KeyEvent::RenameTo),
+    );
+    Ok(call.args[1] != call.args[2] && call.keys.transfer(call.args[1], to, replaces, events)?)
+}
+
+fn copy(call: &mut Call<'_>) -> Replied {
+    let (mut replaces, mut index) = (false, None);
+    let mut options = call.args[3..].iter();
+    while let Some(option) = options.next() {
+        if is(option, b"REPLACE") {
+            replaces = true;
+        } else if is(option, b"DB") {
+            index = Some(database(options.next().ok_or(CommandError::Syntax)?)?);
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    let databases = call.keys.entry(call.args[1]).databases();
+    let target = match index {
+        Some(index) => databases.find(index, "Copying to another database")?,
+        None => call.keys.database(),
+    };
+    transfer(
+        call,
+        (target, call.args[2]),
+        replaces,
+        (None, KeyEvent::CopyTo),
+    )
+}
+
+fn move_key(call: &mut Call<'_>) -> Replied {
+    let index = database(call.args[2])?;
+    let target = call
+        .keys
+        .entry(call.args[1])
+        .databases()
+        .find_other(index, "MOVE")?;
+    transfer(
+        call,
+        (target, call.args[1]),
+        false,
+        (Some(KeyEvent::MoveFrom), KeyEvent::MoveTo),
+    )
+}
+
+fn transfer(
+    call: &mut Call<'_>,
+    to: (Database, &[u8]),
+    replaces: bool,
+    events: (Option<KeyEvent>, KeyEvent),
+) -> Replied {
+    if to == (call.keys.database(), call.args[1]) {
+        return Err(CommandError::SameKey);
+    }
+    let is_done = call.keys.transfer(call.args[1], to, replaces, events)?;
+    call.reply_integer(is_done)
+}
+
+fn object_encoding(call: &mut Call<'_>) -> Replied {
+    match call.keys.entry(call.args[2]).peek_string() {
+        Some(value) => call.reply.bulk(encoding(&value).as_bytes()),
+        None => call.reply.null(),
+    }
+    Ok(())
+}
+
+/// MEMORY USAGE. Its option `SAMPLES` is for collections, of which there are none.
+pub(crate) fn memory_usage(call: &mut Call<'_>) -> Replied {
+    match call.args[3..] {
+        [] => {}
+        [option, count] if is(option, b"SAMPLES") && integer(count)? >= 0 => {}
+        _ => return Err(CommandError::Syntax),
+    }
+    inspect(call, |entry| Ok(entry.footprint()))
+}
+
+/// Replies with a number about the key behind the subcommand, or null if it does not exist.
+fn inspect(call: &mut Call<'_>, number: fn(&Entry<'_, '_>) -> Parsed<usize>) -> Replied {
+    let entry = call.keys.entry(call.args[2]);
+    if !entry.exists() {
+        call.reply.null();
+        return Ok(());
+    }
+    let number = number(&entry)?;
+    call.reply_count(number)
+}
+
+/// The encoding that Redis would report for a value.
+fn encoding(value: &StringValue<'_>) -> &'static str {
+    /// The longest string that Redis embeds in the object.
+    const EMBEDDED_BYTES_MAX: usize = 44;
+    let number = value.as_slice().and_then(parse_i64);
+    match number {
+        Some(_) => "int",
+        None if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        None => "raw",
+    }
+}

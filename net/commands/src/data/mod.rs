@@ -1,0 +1,15 @@
+//! Commands on keys, one file a family.
+#![allow(clippy::wildcard_imports, reason = "`declare` is made for it")]
+
+pub(crate) mod bitmaps;
+pub(crate) mod databases;
+pub(crate) mod dump;
+pub(crate) mod expiry;
+mod f80;
+pub(crate) mod keys;
+pub(crate) mod lcs;
+pub(crate) mod numbers;
+pub(crate) mod set;
+pub(crate) mod strings;
+
+pub use databases::scan_cursor;

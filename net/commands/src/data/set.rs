@@ -1,0 +1,219 @@
+//! Commands that store whole strings: SET and its variants, MSET, MSETNX.
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
+use fulmar_shard::{Expiry, KeyEvent};
+
+use crate::arguments::{Clock, Unit, is, positive_deadline, time_option};
+use crate::table::declare::*;
+
+const SET_KEY: KeySpec =
+    KeySpec::at(1, &["RW", "access", "update", "variable_flags"]).access_by(set_access);
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("set", -3), Group::String, STORES, Repeat::If(is_unconditional), Keys::One(SET_KEY), set)
+        // IFEQ's argument is a value, too, and may stand anywhere behind it.
+        .values(Span::from(2, 1))
+        .docs("1.0.0", "O(1)", "Set the string value of a key"),
+    write(("getset", 3), Group::String, STORES.and(FAST), Repeat::Never,
+        Keys::first(&["RW", "access", "update"]), get_set)
+        .values(Span::one(2))
+        .deprecated("6.2.0", "`SET` with the `!GET` argument")
+        .docs("1.0.0", "O(1)", "Set the string value of a key and return its old value"),
+    write(("setnx", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["OW", "insert"]), set_nx)
+        .values(Span::one(2))
+        .docs("1.0.0", "O(1)", "Set the value of a key, only if the key does not exist"),
+    write(("setex", 4), Group::String, STORES, Repeat::Always,
+        Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Seconds))
+        .values(Span::one(3))
+        .docs("2.0.0", "O(1)", "Set the value and expiration of a key"),
+    write(("psetex", 4), Group::String, STORES, Repeat::Always,
+        Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Milliseconds))
+        .values(Span::one(3))
+        .docs("2.6.0", "O(1)", "Set the value and expiration in milliseconds of a key"),
+    write(("mset", -3), Group::String, STORES, Repeat::Always,
+        Keys::Apart(KeySpec::range(1, -1, 2, &["OW", "update"]), Merge::Ok), mset)
+        .values(Span::from(2, 2))
+        .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
+        .docs(
+            "1.0.1",
+            "O(N) where N is the number of keys to set.",
+            "Set multiple keys to multiple values",
+        ),
+    write(("msetnx", -3), Group::String, STORES, Repeat::Never,
+        Keys::One(KeySpec::range(1, -1, 2, &["OW", "insert"])), mset_nx)
+        .values(Span::from(2, 2))
+        .tips(&["request_policy:multi_shard", "response_policy:agg_min"])
+        .docs(
+            "1.0.1",
+            "O(N) where N is the number of keys to set.",
+            "Set multiple keys to multiple values, only if none of the keys exist",
+        ),
+];
+
+/// When SET stores at all.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Always,
+    IfAbsent,
+    IfPresent,
+    /// If the key has the value of the argument at this position.
+    IfEqual(usize),
+}
+
+fn set_access(args: &[&[u8]]) -> &'static [&'static str] {
+    match (args.iter().skip(3)).any(|one| is(one, b"GET") || is(one, b"IFEQ")) {
+        true => &["RW", "access", "update"],
+        false => &["OW", "update"],
+    }
+}
+
+fn is_unconditional(args: &[&[u8]]) -> bool {
+    let reads =
+        |one: &&[u8]| is(one, b"NX") || is(one, b"XX") || is(one, b"GET") || is(one, b"IFEQ");
+    !args.iter().skip(3).any(reads)
+}
+
+fn set(call: &mut Call<'_>) -> Replied {
+    if call.args.len() > 3 {
+        return set_with_options(call);
+    }
+    store(call, 2, Expiry::Never)?;
+    call.reply_ok()
+}
+
+/// Each option may be repeated, but options of the same kind exclude each other.
+fn set_with_options(call: &mut Call<'_>) -> Replied {
+    let (mut condition, mut wants_old, mut keeps, mut time) =
+        (Condition::Always, false, false, None);
+    let mut options = call.args[3..].iter();
+    while let Some(option) = options.next() {
+        let only = |other| condition == Condition::Always || condition == other;
+        if is(option, b"NX") && only(Condition::IfAbsent) {
+            condition = Condition::IfAbsent;
+        } else if is(option, b"XX") && only(Condition::IfPresent) {
+            condition = Condition::IfPresent;
+        } else if is(option, b"IFEQ") && condition == Condition::Always {
+            condition = Condition::IfEqual(call.args.len() - options.len());
+            options.next().ok_or(CommandError::Syntax)?;
+        } else if is(option, b"GET") {
+            wants_old = true;
+        } else if is(option, b"KEEPTTL") && time.is_none() {
+            keeps = true;
+        } else if !keeps {
+            time = Some(time_option(option, time, &mut options)?);
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    let expiry = match time {
+        Some(time) => call.keys.expiry_at(time.deadline(call.name)?),
+        None if keeps => Expiry::Keep,
+        None => Expiry::Never,
+    };
+    let is_due = match condition {
+        Condition::Always => true,
+        Condition::IfAbsent => !call.keys.entry(call.args[1]).exists(),
+        Condition::IfPresent => call.keys.entry(call.args[1]).exists(),
+        Condition::IfEqual(position) => {
+            let value = call.value(position)?;
+            call.keys.entry(call.args[1]).has_string(&value)
+        }
+    };
+    match (wants_old, is_due) {
+        (true, _) => return swap(call, is_due.then_some(expiry)),
+        (false, true) => store(call, 2, expiry).map(|()| call.reply.ok())?,
+        (false, false) => call.reply.null(),
+    }
+    Ok(())
+}
+
+fn get_set(call: &mut Call<'_>) -> Replied {
+    swap(call, Some(Expiry::Never))
+}
+
+/// Replies with the old value, and stores the new one if there is an `expiry` for it.
+fn swap(call: &mut Call<'_>, expiry: Option<Expiry>) -> Replied {
+    let old = call
+        .keys
+        .entry(call.args[1])
+        .read_string(|value| value.to_vec());
+    if let Some(expiry) = expiry {
+        store(call, 2, expiry)?;
+    }
+    match old {
+        Some(old) => call.reply.bulk(&old),
+        None => call.reply.null(),
+    }
+    Ok(())
+}
+
+fn set_nx(call: &mut Call<'_>) -> Replied {
+    let is_due = !call.keys.entry(call.args[1]).exists();
+    if is_due {
+        store(call, 2, Expiry::Never)?;
+    }
+    call.reply_integer(is_due)
+}
+
+fn set_for(call: &mut Call<'_>, unit: Unit) -> Replied {
+    let deadline = positive_deadline(call.name, call.args[2], unit, Clock::FromNow)?;
+    store(call, 3, call.keys.expiry_at(deadline))?;
+    call.reply_ok()
+}
+
+/// Gives the first key the value at `position`.
+#[inline]
+fn store(call: &mut Call<'_>, position: usize, expiry: Expiry) -> Replied {
+    let content = call.values.take(position)?;
+    (call.keys.entry(call.args[1])).store_string(content, expiry, Some(KeyEvent::Set))
+}
+
+fn mset(call: &mut Call<'_>) -> Replied {
+    check_pairs(call)?;
+    store_pairs(call)?;
+    call.reply_ok()
+}
+
+fn mset_nx(call: &mut Call<'_>) -> Replied {
+    check_pairs(call)?;
+    let is_due = !keys_of_pairs(call.args).any(|key| call.keys.entry(key).exists());
+    if is_due {
+        store_pairs(call)?;
+    }
+    call.reply_integer(is_due)
+}
+
+/// Before the first pair is stored, checks for what no shard would accept.
+fn check_pairs(call: &mut Call<'_>) -> Replied {
+    let value_bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
+    if call.args.len().is_multiple_of(2) {
+        Err(CommandError::WrongArity(call.name))
+    } else if keys_of_pairs(call.args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
+        Err(CommandError::KeyTooLong)
+    } else if (call.args.iter().skip(2).step_by(2)).any(|value| value.len() > value_bytes_max) {
+        Err(CommandError::ValueTooLong)
+    } else if call.values.is_one_missing() {
+        Err(CommandError::OutOfMemory)
+    } else {
+        Ok(())
+    }
+}
+
+fn store_pairs(call: &mut Call<'_>) -> Replied {
+    let mut position = 0;
+    call.keys
+        .try_for_each(keys_of_pairs(call.args), |mut entry| {
+            position += 2;
+            entry.store_string(
+                call.values.take(position)?,
+                Expiry::Never,
+                Some(KeyEvent::Set),
+            )
+        })
+}
+
+fn keys_of_pairs<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+    args.iter().copied().skip(1).step_by(2)
+}

@@ -1,0 +1,218 @@
+//! Reads of strings, and writes to parts of them.
+
+use std::ops::Range;
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::resp::BULK_BYTES_MAX;
+use fulmar_shard::{Expiry, KeyEvent};
+
+use crate::arguments::{integer, is, time_option};
+use crate::call::length;
+use crate::table::declare::*;
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    read(("get", 2), Group::String, FAST, Keys::first(&["RO", "access"]), get)
+        .docs("1.0.0", "O(1)", "Get the value of a key"),
+    read(("mget", -2), Group::String, FAST,
+        Keys::Apart(KeySpec::range(1, -1, 1, &["RO", "access"]), Merge::ByKey), mget)
+        .tips(&["request_policy:multi_shard"])
+        .docs(
+            "1.0.0",
+            "O(N) where N is the number of keys to retrieve.",
+            "Get the values of all the given keys",
+        ),
+    write(("getdel", 2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), get_del)
+        .docs("6.2.0", "O(1)", "Get the value of a key and delete the key"),
+    write(("delifeq", 3), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if_equal)
+        .values(Span::one(2))
+        .ruled_like("getdel")
+        .docs("9.0.0", "O(1)", "Delete key if value matches string."),
+    write(("getex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), get_ex)
+        .docs("6.2.0", "O(1)", "Get the value of a key and optionally set its expiration"),
+    read(("strlen", 2), Group::String, FAST, Keys::first(&["RO"]), str_len)
+        .docs("2.2.0", "O(1)", "Get the length of the value stored in a key"),
+    read(("getrange", 4), Group::String, SLOW, Keys::first(&["RO", "access"]), get_range)
+        .docs(
+            "2.4.0",
+            "O(N) where N is the length of the returned string",
+            "Get a substring of the string stored at a key",
+        ),
+    read(("substr", 4), Group::String, SLOW, Keys::first(&["RO", "access"]), get_range)
+        .deprecated("2.0.0", "`GETRANGE`")
+        .docs(
+            "1.0.0",
+            "O(N) where N is the length of the returned string",
+            "Get a substring of the string stored at a key",
+        ),
+    write(("append", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["RW", "insert"]), append)
+        .values(Span::one(2))
+        .docs(
+            "2.0.0",
+            "O(N) where N is the length of the resulting string",
+            "Append a value to a key",
+        ),
+    write(("setrange", 4), Group::String, STORES, Repeat::Always, Keys::first(&["RW", "update"]), set_range)
+        .values(Span::one(3))
+        .docs(
+            "2.2.0",
+            "O(N) where N is the length of the resulting string",
+            "Overwrite part of a string at key starting at the specified offset",
+        ),
+];
+
+fn get(call: &mut Call<'_>) -> Replied {
+    call.keys.entry(call.args[1]).reply_string(call.reply);
+    Ok(())
+}
+
+fn mget(call: &mut Call<'_>) -> Replied {
+    let (keys, bytes_max) = (&call.args[1..], call.keys.reply_bytes_max());
+    call.reply.array(keys.len());
+    call.keys.try_for_each(keys.iter().copied(), |mut entry| {
+        match call.reply.copied_bytes() > bytes_max {
+            true => call.reply.error(&CommandError::ReplyTooLong),
+            false => entry.reply_string(call.reply),
+        }
+        Ok(())
+    })
+}
+
+fn get_del(call: &mut Call<'_>) -> Replied {
+    let mut entry = call.keys.entry(call.args[1]);
+    entry.reply_string(call.reply);
+    entry.delete();
+    Ok(())
+}
+
+fn del_if_equal(call: &mut Call<'_>) -> Replied {
+    let value = call.value(2)?;
+    let mut entry = call.keys.entry(call.args[1]);
+    let is_deleted = entry.has_string(&value) && entry.delete();
+    call.reply_integer(is_deleted)
+}
+
+fn get_ex(call: &mut Call<'_>) -> Replied {
+    let (mut persists, mut time) = (false, None);
+    let mut options = call.args[2..].iter();
+    while let Some(option) = options.next() {
+        if is(option, b"PERSIST") && time.is_none() {
+            persists = true;
+        } else if !persists {
+            time = Some(time_option(option, time, &mut options)?);
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    let now = call.keys.now();
+    let mut entry = call.keys.entry(call.args[1]);
+    let mut is_past = false;
+    // This comes before the reply, since it may fail for lack of memory, and must not find the value leased.
+    match (entry.ms_left(), time) {
+        (Some(_), Some(time)) => {
+            let deadline = time.deadline(call.name)?;
+            is_past = now.ms_until(deadline) <= 0;
+            if !is_past {
+                entry.set_expiry(Expiry::At(now.time_of(deadline)))?;
+            }
+        }
+        (Some(Some(_)), None) if persists => entry.set_expiry(Expiry::Never)?,
+        _ => {}
+    }
+    entry.reply_string(call.reply);
+    if is_past {
+        entry.delete();
+    }
+    Ok(())
+}
+
+fn str_len(call: &mut Call<'_>) -> Replied {
+    let bytes_count = call
+        .keys
+        .entry(call.args[1])
+        .read_string(|value| value.len());
+    call.reply_count(bytes_count.unwrap_or(0))
+}
+
+fn get_range(call: &mut Call<'_>) -> Replied {
+    let (start, end) = (integer(call.args[2])?, integer(call.args[3])?);
+    let range = |bytes_count| resolve_range(start, end, bytes_count);
+    if !call.keys.entry(call.args[1]).reply_part(range, call.reply) {
+        call.reply.bulk(b"");
+    }
+    Ok(())
+}
+
+fn append(call: &mut Call<'_>) -> Replied {
+    let suffix = call.values.take(2)?;
+    let bytes_count = call.keys.entry(call.args[1]).append(suffix)?;
+    call.reply_count(bytes_count)
+}
+
+/// An empty value writes nothing, so no offset is too large for it.
+fn set_range(call: &mut Call<'_>) -> Replied {
+    let offset =
+        usize::try_from(integer(call.args[2])?).map_err(|_| CommandError::OffsetOutOfRange)?;
+    let bytes = call.value(3)?;
+    let mut entry = call.keys.entry(call.args[1]);
+    let bytes_count = match offset.saturating_add(bytes.len()) {
+        _ if bytes.is_empty() => entry.peek_string().map_or(0, |value| value.len()),
+        end if end > BULK_BYTES_MAX.min(entry.value_bytes_max()) => {
+            return Err(CommandError::StringTooLong);
+        }
+        _ => entry.write_at(offset, &bytes, KeyEvent::SetRange)?,
+    };
+    call.reply_count(bytes_count)
+}
+
+/// The range of a value from `start` to `end`, both inclusive; negative ones count from its end.
+pub(super) fn resolve_range(start: i64, end: i64, bytes_count: usize) -> Range<usize> {
+    if start < 0 && end < 0 && start > end {
+        return 0..0;
+    }
+    cut_range(start, end, bytes_count)
+}
+
+/// The same, except that two ends before the value mean its first byte, whatever their order.
+pub(super) fn cut_range(start: i64, end: i64, bytes_count: usize) -> Range<usize> {
+    let count = length(bytes_count);
+    let from_end = |at: i64| {
+        if at < 0 {
+            at.saturating_add(count).max(0)
+        } else {
+            at
+        }
+    };
+    let (start, end) = (from_end(start), from_end(end).min(count - 1));
+    match (usize::try_from(start), usize::try_from(end)) {
+        (Ok(start), Ok(end)) if start <= end => start..end + 1,
+        _ => 0..0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::resolve_range;
+
+    #[test]
+    fn ranges_are_resolved_as_in_redis() {
+        for (start, end, bytes_count, expected) in [
+            (0, -1, 5, 0..5),
+            (0, 0, 5, 0..1),
+            (-3, -1, 5, 2..5),
+            (-1, -3, 5, 0..0),
+            (3, 1, 5, 0..0),
+            (-100, 100, 5, 0..5),
+            (-100, -50, 5, 0..1),
+            (5, 9, 5, 0..0),
+            (0, -1, 0, 0..0),
+            (i64::MIN, i64::MAX, 5, 0..5),
+        ] {
+            assert_eq!(
+                resolve_range(start, end, bytes_count),
+                expected,
+                "{start} {end}"
+            );
+        }
+    }
+}

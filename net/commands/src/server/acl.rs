@@ -1,0 +1,119 @@
+//! ACL and its subcommands.
+
+use fulmar_protocol::CommandError;
+
+use super::ConnectionCommand as Command;
+use super::{AclCommand, help};
+use crate::arguments::{integer, is};
+use crate::table::declare::*;
+
+/// The number of entries that ACL LOG shows by default.
+const LOG_COUNT: usize = 10;
+/// The default and the greatest number of bits of ACL GENPASS's password.
+const PASSWORD_BITS: usize = 256;
+const PASSWORD_BITS_MAX: usize = 4_096;
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    container("acl", Group::Server)
+        .docs("6.0.0", "Depends on subcommand.", "A container for Access List Control commands "),
+    server(("acl|cat", -2), Group::Server, SESSION,
+        |args| Ok(Command::Acl(AclCommand::Cat { category: option(args)? })))
+        .docs(
+            "6.0.0",
+            "O(1) since the categories and commands are a fixed set.",
+            "List the ACL categories or the commands inside a category",
+        ),
+    server(("acl|deluser", -3), Group::Server, OPERATOR,
+        |args| Ok(Command::Acl(AclCommand::DelUser { names: &args[2..] })))
+        .docs(
+            "6.0.0",
+            "O(1) amortized time considering the typical user.",
+            "Remove the specified ACL users and the associated rules",
+        ),
+    server(("acl|dryrun", -4), Group::Server, OPERATOR,
+        |args| Ok(Command::Acl(AclCommand::DryRun { name: args[2], args: &args[3..] })))
+        .docs(
+            "7.0.0",
+            "O(1).",
+            "Returns whether the user can execute the given command without executing the command.",
+        ),
+    server(("acl|genpass", -2), Group::Server, SESSION, gen_pass)
+        .docs("6.0.0", "O(1)", "Generate a pseudorandom secure password to use for ACL users"),
+    server(("acl|getuser", 3), Group::Server, OPERATOR, |args| Ok(Command::Acl(AclCommand::GetUser { name: args[2] })))
+        .docs(
+            "6.0.0",
+            "O(N). Where N is the number of password, command and pattern rules that the user has.",
+            "Get the rules for a specific ACL user",
+        ),
+    server(("acl|help", 2), Group::Server, ALWAYS, help)
+        .docs("6.0.0", "O(1)", "Show helpful text about the different subcommands"),
+    server(("acl|list", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::List)))
+        .docs(
+            "6.0.0",
+            "O(N). Where N is the number of configured users.",
+            "List the current ACL rules in ACL config file format",
+        ),
+    server(("acl|load", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Load)))
+        .docs(
+            "6.0.0",
+            "O(N). Where N is the number of configured users.",
+            "Reload the ACLs from the configured ACL file",
+        ),
+    server(("acl|log", -2), Group::Server, OPERATOR, log)
+        .docs(
+            "6.0.0",
+            "O(N) with N being the number of entries shown.",
+            "List latest events denied because of ACLs in place",
+        ),
+    server(("acl|save", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Save)))
+        .docs(
+            "6.0.0",
+            "O(N). Where N is the number of configured users.",
+            "Save the current ACL rules in the configured ACL file",
+        ),
+    server(("acl|setuser", -3), Group::Server, OPERATOR,
+        |args| Ok(Command::Acl(AclCommand::SetUser { name: args[2], rules: &args[3..] })))
+        .docs(
+            "6.0.0",
+            "O(N). Where N is the number of rules provided.",
+            "Modify or create the rules for a specific ACL user",
+        ),
+    server(("acl|users", 2), Group::Server, OPERATOR, |_| Ok(Command::Acl(AclCommand::Users)))
+        .docs(
+            "6.0.0",
+            "O(N). Where N is the number of configured users.",
+            "List the username of all the configured ACL rules",
+        ),
+    server(("acl|whoami", 2), Group::Server, SESSION, |_| Ok(Command::Acl(AclCommand::WhoAmI)))
+        .docs("6.0.0", "O(1)", "Return the name of the user associated to the current connection"),
+];
+
+/// The one argument that a subcommand may have.
+fn option<'a>(args: &[&'a [u8]]) -> Parsed<Option<&'a [u8]>> {
+    match args.len() {
+        ..=3 => Ok(args.get(2).copied()),
+        _ => Err(CommandError::arity_of(args[1], "ACL HELP")),
+    }
+}
+
+fn gen_pass<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    let bits = match option(args)? {
+        None => PASSWORD_BITS,
+        Some(text) => usize::try_from(integer(text)?).unwrap_or(0),
+    };
+    match bits {
+        1..=PASSWORD_BITS_MAX => Ok(Command::Acl(AclCommand::GenPass { bits })),
+        _ => Err(CommandError::AclPasswordBits),
+    }
+}
+
+fn log<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    Ok(Command::Acl(match option(args)? {
+        None => AclCommand::Log { count: LOG_COUNT },
+        Some(word) if is(word, b"RESET") => AclCommand::LogReset,
+        Some(text) => AclCommand::Log {
+            count: usize::try_from(integer(text)?).unwrap_or(0),
+        },
+    }))
+}

@@ -1,0 +1,160 @@
+//! Commands of a cluster's clients and operators.
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number;
+
+use super::ConnectionCommand as Command;
+use super::{ClusterCommand, ClusterMap, help};
+use crate::arguments::integer;
+use crate::table::declare::*;
+
+const CLUSTER_OPERATOR: Flags = Flags::ADMIN.and(Flags::STALE);
+const CLUSTER_CHANGE: Flags = CLUSTER_OPERATOR.and(Flags::NO_ASYNC_LOADING);
+/// The `since` of commands that Redis does not have.
+const FULMAR: &str = "";
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    container("cluster", Group::Cluster)
+        .docs("3.0.0", "Depends on subcommand.", "A container for cluster commands"),
+    server(("cluster|count-failure-reports", 3), Group::Cluster, CLUSTER_OPERATOR,
+        |args| Ok(Command::Cluster(ClusterCommand::CountFailureReports { id: args[2] })))
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "3.0.0",
+            "O(N) where N is the number of failure reports",
+            "Return the number of failure reports active for a given node",
+        ),
+    server(("cluster|countkeysinslot", 3), Group::Cluster, Flags::STALE,
+        |args| Ok(Command::Cluster(ClusterCommand::CountKeysInSlot { slot: args[2] })))
+        .with_all_shards()
+        .docs("3.0.0", "O(1)", "Return the number of local keys in the specified hash slot"),
+    server(("cluster|failover", -2), Group::Cluster, CLUSTER_CHANGE,
+        |args| Ok(Command::Cluster(ClusterCommand::Failover { argv: args })))
+        .docs("3.0.0", "O(1)", "Forces a replica to perform a manual failover of its master."),
+    server(("cluster|getkeysinslot", 4), Group::Cluster, Flags::STALE,
+        |args| Ok(Command::Cluster(ClusterCommand::GetKeysInSlot { slot: args[2], count: args[3] })))
+        .with_all_shards()
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "3.0.0",
+            "O(log(N)) where N is the number of requested keys",
+            "Return local key names in the specified hash slot",
+        ),
+    server(("cluster|info", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::Info)))
+        .tips(&["nondeterministic_output"])
+        .docs("3.0.0", "O(1)", "Provides info about Redis Cluster node state"),
+    server(("cluster|keyslot", 3), Group::Cluster, Flags::STALE,
+        |args| Ok(Command::Cluster(ClusterCommand::KeySlot { key: args[2] })))
+        .docs(
+            "3.0.0",
+            "O(N) where N is the number of bytes in the key",
+            "Returns the hash slot of the specified key",
+        ),
+    server(("cluster|myid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyId)))
+        .docs("3.0.0", "O(1)", "Return the node id"),
+    server(("cluster|nodes", 2), Group::Cluster, Flags::STALE,
+        |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Nodes))))
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "3.0.0",
+            "O(N) where N is the total number of Cluster nodes",
+            "Get Cluster config for the node",
+        ),
+    server(("cluster|replicas", 3), Group::Cluster, CLUSTER_OPERATOR,
+        |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
+        .tips(&["nondeterministic_output"])
+        .docs("5.0.0", "O(1)", "List replica nodes of the specified master node"),
+    server(("cluster|shards", 2), Group::Cluster, Flags::STALE,
+        |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Shards))))
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "7.0.0",
+            "O(N) where N is the total number of cluster nodes",
+            "Get array of cluster slots to node mappings",
+        ),
+    server(("cluster|slaves", 3), Group::Cluster, CLUSTER_OPERATOR,
+        |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
+        .tips(&["nondeterministic_output"])
+        .deprecated("5.0.0", "`CLUSTER REPLICAS`")
+        .docs("3.0.0", "O(1)", "List replica nodes of the specified master node"),
+    server(("cluster|slots", 2), Group::Cluster, Flags::STALE,
+        |_| Ok(Command::Cluster(ClusterCommand::Map(ClusterMap::Slots))))
+        .tips(&["nondeterministic_output"])
+        .deprecated("7.0.0", "`CLUSTER SHARDS`")
+        .docs(
+            "3.0.0",
+            "O(N) where N is the total number of Cluster nodes",
+            "Get array of Cluster slot to node mappings",
+        ),
+    server(("cluster|help", 2), Group::Cluster, ALWAYS, help)
+        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+    server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
+        .ruled_like("cluster|failover")
+        .docs(FULMAR, "O(1)", "Makes the branch of a side without a quorum a cluster of its own"),
+    server(("cluster|digest", -3), Group::Cluster, CLUSTER_OPERATOR,
+        |args| Ok(Command::Cluster(ClusterCommand::Digest { ranges: &args[2..] })))
+        .with_all_shards()
+        .ruled_like("cluster|replicas")
+        .tips(&["nondeterministic_output"])
+        .docs(
+            FULMAR,
+            "O(N) where N is the number of items in the ranges, in slices between other commands",
+            "Returns digests of the copies of ranges that this node has",
+        ),
+    server(("cluster|drain", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Drain)))
+        .ruled_like("cluster|failover")
+        .docs(FULMAR, "O(1)", "Hands over all that this node has, and stops it"),
+    server(("cluster|plain", 2), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::Cluster(ClusterCommand::Plain)))
+        .ruled_like("cluster|keyslot")
+        .docs(FULMAR, "O(1)", "Lets this connection use any key at this node"),
+    server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
+        |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
+        .ruled_like("cluster|failover")
+        .docs(FULMAR, "O(1)", "Begins, slows down or cancels the moves of ranges"),
+    server(("cluster|status", 2), Group::Cluster, CLUSTER_OPERATOR, |_| Ok(Command::Cluster(ClusterCommand::Status)))
+        .with_all_shards()
+        .ruled_like("cluster|replicas")
+        .tips(&["nondeterministic_output"])
+        .docs(
+            FULMAR,
+            "O(N) where N is the number of ranges and copies",
+            "Returns the state of the cluster as JSON",
+        ),
+    server(("readonly", 1), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::ReadOnly))
+        .only_categories(&[Category::Connection])
+        .docs(
+            "3.0.0",
+            "O(1)",
+            "Enables read queries for a connection to a cluster replica node",
+        ),
+    server(("readwrite", 1), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::ReadWrite))
+        .only_categories(&[Category::Connection])
+        .docs(
+            "3.0.0",
+            "O(1)",
+            "Disables read queries for a connection to a cluster replica node",
+        ),
+    server(("asking", 1), Group::Cluster, Flags::FAST, |_| Ok(Command::Asking))
+        .only_categories(&[Category::Connection])
+        .docs("3.0.0", "O(1)", "Sent by cluster clients after an -ASK redirect"),
+    server(("wait", 3), Group::Generic, Flags::NO_SCRIPT, wait)
+        .only_categories(&[Category::Connection])
+        .tips(&["request_policy:all_shards", "response_policy:agg_min"])
+        .docs(
+            "3.0.0",
+            "O(1)",
+            "Wait for the synchronous replication of all the write commands sent in the context of \
+             the current connection",
+        ),
+];
+
+/// Redis takes any number of replicas, and no negative timeout.
+fn wait<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    let replicas = integer(args[1])?;
+    let timeout_ms = number::parse_i64(args[2]).ok_or(CommandError::TimeoutNotAnInteger)?;
+    Ok(Command::Wait {
+        replicas,
+        timeout_ms: u64::try_from(timeout_ms).map_err(|_| CommandError::TimeoutNegative)?,
+    })
+}

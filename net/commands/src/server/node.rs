@@ -1,0 +1,232 @@
+//! Commands on the node: its commands, settings and statistics.
+
+use std::time::Duration;
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number;
+
+use super::ConnectionCommand as Command;
+use super::{CommandCommand, CommandFilter, LatencyCommand, SlowlogCommand, help};
+use crate::arguments::is;
+use crate::data::keys::memory_usage;
+use crate::table::declare::*;
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    server(("command", -1), Group::Server, ALWAYS, |_| Ok(Command::Command(CommandCommand::All)))
+        .only_categories(&[Category::Connection])
+        .tips(&["nondeterministic_output_order"])
+        .docs(
+            "2.8.13",
+            "O(N) where N is the total number of Redis commands",
+            "Get array of Redis command details",
+        ),
+    server(("command|count", 2), Group::Server, ALWAYS, |_| Ok(Command::Command(CommandCommand::Count)))
+        .only_categories(&[Category::Connection])
+        .docs("2.8.13", "O(1)", "Get total number of Redis commands"),
+    server(("command|docs", -2), Group::Server, ALWAYS,
+        |args| Ok(Command::Command(CommandCommand::Docs { names: &args[2..] })))
+        .only_categories(&[Category::Connection])
+        .tips(&["nondeterministic_output_order"])
+        .docs(
+            "7.0.0",
+            "O(N) where N is the number of commands to look up",
+            "Get array of specific Redis command documentation",
+        ),
+    server(("command|info", -2), Group::Server, ALWAYS,
+        |args| Ok(Command::Command(CommandCommand::Info { names: &args[2..] })))
+        .only_categories(&[Category::Connection])
+        .tips(&["nondeterministic_output_order"])
+        .docs(
+            "2.8.13",
+            "O(N) where N is the number of commands to look up",
+            "Get array of specific Redis command details, or all when no argument is given.",
+        ),
+    server(("command|list", -2), Group::Server, ALWAYS, |args| command_list(&args[2..]))
+        .only_categories(&[Category::Connection])
+        .tips(&["nondeterministic_output_order"])
+        .docs(
+            "7.0.0",
+            "O(N) where N is the total number of Redis commands",
+            "Get an array of Redis command names",
+        ),
+    server(("command|getkeys", -4), Group::Server, ALWAYS,
+        |args| Ok(Command::Command(CommandCommand::GetKeys { argv: &args[2..], with_flags: false })))
+        .only_categories(&[Category::Connection])
+        .docs(
+            "2.8.13",
+            "O(N) where N is the number of arguments to the command",
+            "Extract keys given a full Redis command",
+        ),
+    server(("command|getkeysandflags", -4), Group::Server, ALWAYS,
+        |args| Ok(Command::Command(CommandCommand::GetKeys { argv: &args[2..], with_flags: true })))
+        .only_categories(&[Category::Connection])
+        .docs(
+            "7.0.0",
+            "O(N) where N is the number of arguments to the command",
+            "Extract keys and access flags given a full Redis command",
+        ),
+    server(("command|help", 2), Group::Server, ALWAYS, help)
+        .only_categories(&[Category::Connection])
+        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+    container("config", Group::Server)
+        .docs("2.0.0", "Depends on subcommand.", "A container for server configuration commands"),
+    server(("config|get", -3), Group::Server, OPERATOR, |args| Ok(Command::ConfigGet { patterns: &args[2..] }))
+        .docs(
+            "2.0.0",
+            "O(N) when N is the number of configuration parameters provided",
+            "Get the values of configuration parameters",
+        ),
+    server(("config|set", -4), Group::Server, OPERATOR, |args| config_set(&args[2..]))
+        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .docs(
+            "2.0.0",
+            "O(N) when N is the number of configuration parameters provided",
+            "Set configuration parameters to the given values",
+        ),
+    server(("config|resetstat", 2), Group::Server, OPERATOR, |_| Ok(Command::ConfigResetStat))
+        .with_all_shards()
+        .docs("2.0.0", "O(1)", "Reset the stats returned by INFO"),
+    server(("config|help", 2), Group::Server, ALWAYS, help)
+        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+    container("hotkeys", Group::Server)
+        .ruled_like("latency")
+        .docs("8.6.0", "Depends on subcommand.", "A container for commands on hot keys"),
+    server(("hotkeys|get", 2), Group::Server, OPERATOR, |_| Ok(Command::HotKeysGet))
+        .with_all_shards()
+        .ruled_like("latency|latest")
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "8.6.0",
+            "O(N) where N is the number of hot keys",
+            "Returns the keys of this node that are hot now, with their rates",
+        ),
+    server(("hotkeys|help", 2), Group::Server, ALWAYS, help)
+        .ruled_like("latency|help")
+        .docs("8.6.0", "O(1)", "Show helpful text about the different subcommands"),
+    container("latency", Group::Server)
+        .docs("2.8.13", "Depends on subcommand.", "A container for latency diagnostics commands"),
+    server(("latency|histogram", -2), Group::Server, OPERATOR,
+        |args| Ok(Command::Latency(LatencyCommand::Histogram { names: &args[2..] })))
+        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .docs(
+            "7.0.0",
+            "O(N) where N is the number of commands with latency information being retrieved.",
+            "Return the cumulative distribution of latencies of a subset of commands or all.",
+        ),
+    server(("latency|history", 3), Group::Server, OPERATOR,
+        |args| Ok(Command::Latency(LatencyCommand::History { event: args[2] })))
+        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .docs("2.8.13", "O(1)", "Return timestamp-latency samples for the event."),
+    server(("latency|latest", 2), Group::Server, OPERATOR, |_| Ok(Command::Latency(LatencyCommand::Latest)))
+        .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
+        .docs("2.8.13", "O(1)", "Return the latest latency samples for all events."),
+    server(("latency|reset", -2), Group::Server, OPERATOR,
+        |args| Ok(Command::Latency(LatencyCommand::Reset { events: &args[2..] })))
+        .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
+        .docs("2.8.13", "O(1)", "Reset latency data for one or more events."),
+    server(("latency|help", 2), Group::Server, ALWAYS, help)
+        .docs("2.8.13", "O(1)", "Show helpful text about the different subcommands."),
+    container("memory", Group::Server)
+        .docs("4.0.0", "Depends on subcommand.", "A container for memory diagnostics commands"),
+    server(("memory|stats", 2), Group::Server, Flags::NONE, |_| Ok(Command::MemoryStats))
+        .with_all_shards()
+        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .docs("4.0.0", "O(1)", "Show memory usage details"),
+    read(("memory|usage", -3), Group::Server, SLOW, Keys::One(KeySpec::at(2, &["RO"])), memory_usage)
+        .docs(
+            "4.0.0",
+            "O(N) where N is the length of the value",
+            "Estimate the memory usage of a key",
+        ),
+    server(("memory|help", 2), Group::Server, ALWAYS, help)
+        .docs("4.0.0", "O(1)", "Show helpful text about the different subcommands"),
+    container("slowlog", Group::Server)
+        .docs("2.2.12", "Depends on subcommand.", "A container for slow log commands"),
+    server(("slowlog|get", -2), Group::Server, OPERATOR, |args| slowlog_get(&args[2..]))
+        .tips(&["request_policy:all_nodes", "nondeterministic_output"])
+        .docs(
+            "2.2.12",
+            "O(N) where N is the number of entries returned",
+            "Get the slow log's entries",
+        ),
+    server(("slowlog|len", 2), Group::Server, OPERATOR, |_| Ok(Command::Slowlog(SlowlogCommand::Len)))
+        .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
+        .docs("2.2.12", "O(1)", "Get the slow log's length"),
+    server(("slowlog|reset", 2), Group::Server, OPERATOR, |_| Ok(Command::Slowlog(SlowlogCommand::Reset)))
+        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .docs(
+            "2.2.12",
+            "O(N) where N is the number of entries in the slowlog",
+            "Clear all entries from the slow log",
+        ),
+    server(("slowlog|help", 2), Group::Server, ALWAYS, help)
+        .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),
+    server(("info", -1), Group::Server, ALWAYS, |args| Ok(Command::Info { sections: &args[1..] }))
+        .with_all_shards()
+        .only_categories(&[Category::Dangerous])
+        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .docs("1.0.0", "O(1)", "Get information and statistics about the server"),
+    server(("debug", -2), Group::Server, OPERATOR, |args| debug(&args[1..]))
+        .docs("1.0.0", "Depends on subcommand.", "A container for debugging commands"),
+    server(("time", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::Time))
+        .tips(&["nondeterministic_output"])
+        .docs("2.6.0", "O(1)", "Return the current server time"),
+    server(("monitor", 1), Group::Server, OPERATOR, |_| Ok(Command::Monitor))
+        .docs("1.0.0", "O(1)", "Listen for all requests received by the server in real time"),
+];
+
+/// SLOWLOG GET: the number of entries is 10 by default, and -1 means all.
+fn slowlog_get<'a>(args: &[&[u8]]) -> Parsed<Command<'a>> {
+    let count = match args {
+        [] => Some(10),
+        [text] => match number::parse_i64(text) {
+            Some(-1) => None,
+            Some(count @ 0..) => Some(usize::try_from(count).unwrap_or(usize::MAX)),
+            _ => return Err(CommandError::SlowlogCount),
+        },
+        _ => return Err(CommandError::WrongArity("slowlog|get")),
+    };
+    Ok(Command::Slowlog(SlowlogCommand::Get { count }))
+}
+
+/// DEBUG: only the subcommand that programs are tested with.
+fn debug<'a>(args: &[&[u8]]) -> Parsed<Command<'a>> {
+    match args {
+        [subcommand, seconds] if is(subcommand, b"SLEEP") => {
+            let seconds = number::parse_float(seconds).ok_or(CommandError::NotAFloat)?;
+            let time = Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX);
+            Ok(Command::Sleep {
+                us: u64::try_from(time.as_micros()).unwrap_or(u64::MAX),
+            })
+        }
+        [subcommand] if is(subcommand, b"HELP") => Ok(Command::Help(b"debug")),
+        [subcommand, ..] => Err(CommandError::arity_of(subcommand, "DEBUG HELP")),
+        [] => Err(CommandError::WrongArity("debug")),
+    }
+}
+
+fn command_list<'a>(options: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    let filter = match options {
+        [] => None,
+        [option, kind, value] if is(option, b"FILTERBY") => Some(if is(kind, b"MODULE") {
+            CommandFilter::Module
+        } else if is(kind, b"ACLCAT") {
+            CommandFilter::Category(value)
+        } else if is(kind, b"PATTERN") {
+            CommandFilter::Pattern(value)
+        } else {
+            return Err(CommandError::Syntax);
+        }),
+        _ => return Err(CommandError::Syntax),
+    };
+    Ok(Command::Command(CommandCommand::List { filter }))
+}
+
+fn config_set<'a>(pairs: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    if pairs.len().is_multiple_of(2) {
+        Ok(Command::ConfigSet { pairs })
+    } else {
+        Err(CommandError::Syntax)
+    }
+}

@@ -1,0 +1,88 @@
+//! Commands that run and manage scripts.
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Eval;
+
+use super::ConnectionCommand as Command;
+use super::{ScriptCommand, help};
+use crate::arguments::{integer, is};
+use crate::table::declare::*;
+
+const SCRIPT: Flags = Flags::NO_SCRIPT.and(Flags::STALE);
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    script(("eval", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
+        .docs("2.6.0", "Depends on the script that is executed.", "Execute a Lua script server side"),
+    script(("eval_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
+        .docs("7.0.0", "Depends on the script that is executed.", "Execute a read-only Lua script server side"),
+    script(("evalsha", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
+        .docs("2.6.0", "Depends on the script that is executed.", "Execute a Lua script server side"),
+    script(("evalsha_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
+        .docs("7.0.0", "Depends on the script that is executed.", "Execute a read-only Lua script server side"),
+    container("script", Group::Scripting)
+        .only_categories(&[])
+        .docs("2.6.0", "Depends on subcommand.", "A container for Lua scripts management commands"),
+    server(("script|exists", -3), Group::Scripting, Flags::NO_SCRIPT,
+        |args| Ok(Command::Script(ScriptCommand::Exists { digests: &args[2..] })))
+        .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
+        .docs(
+            "2.6.0",
+            "O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).",
+            "Check existence of scripts in the script cache.",
+        ),
+    server(("script|flush", -2), Group::Scripting, Flags::NO_SCRIPT, flush)
+        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .docs(
+            "2.6.0",
+            "O(N) with N being the number of scripts in cache",
+            "Remove all the scripts from the script cache.",
+        ),
+    server(("script|help", 2), Group::Scripting, ALWAYS, help)
+        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+    server(("script|kill", 2), Group::Scripting, Flags::NO_SCRIPT.and(Flags::ALLOW_BUSY),
+        |_| Ok(Command::Script(ScriptCommand::Kill)))
+        .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
+        .docs("2.6.0", "O(1)", "Kill the script currently in execution."),
+    server(("script|load", 3), Group::Scripting, SCRIPT,
+        |args| Ok(Command::Script(ScriptCommand::Load { text: args[2] })))
+        .texts()
+        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .docs(
+            "2.6.0",
+            "O(N) with N being the length in bytes of the script body.",
+            "Load the specified Lua script into the script cache.",
+        ),
+];
+
+/// Reads EVAL and its forms. The script is followed by the number of keys, the keys, and the other arguments.
+///
+/// # Errors
+/// The reply to a wrong number of keys.
+pub fn parse_eval<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> Result<Eval<'a>, CommandError> {
+    let count = usize::try_from(integer(args[2])?)
+        .map_err(|_| CommandError::script("ERR Number of keys can't be negative"))?;
+    let (keys, others) = args[3..].split_at_checked(count).ok_or_else(|| {
+        CommandError::script("ERR Number of keys can't be greater than number of args")
+    })?;
+    Ok(Eval {
+        script: args[1],
+        is_digest: spec.name.starts_with("evalsha"),
+        keys,
+        args: others,
+        may_write: spec.is_write(),
+    })
+}
+
+fn flush<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    match args[2..] {
+        [] => {}
+        [when] if is(when, b"ASYNC") || is(when, b"SYNC") => {}
+        _ => {
+            return Err(CommandError::script(
+                "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
+            ));
+        }
+    }
+    Ok(Command::Script(ScriptCommand::Flush))
+}

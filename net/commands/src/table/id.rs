@@ -1,0 +1,97 @@
+//! The dense identities of commands.
+
+use std::fmt;
+
+use super::{COMMANDS, COUNT, CommandSpec};
+
+/// A command or subcommand, numbered from 0, so that it can be an index for arrays of counters. It is valid only
+/// within one build.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct CommandId(u16);
+
+/// The commands that other code has to tell from the rest.
+#[expect(missing_docs, reason = "each is named like its command")]
+impl CommandId {
+    pub const ACL_SETUSER: Self = Self::named("acl|setuser");
+    pub const AUTH: Self = Self::named("auth");
+    pub const CLUSTER_DIGEST: Self = Self::named("cluster|digest");
+    pub const CONFIG_SET: Self = Self::named("config|set");
+    pub const DEBUG: Self = Self::named("debug");
+    pub const DEL: Self = Self::named("del");
+    pub const DISCARD: Self = Self::named("discard");
+    pub const ECHO: Self = Self::named("echo");
+    pub const EVALSHA: Self = Self::named("evalsha");
+    pub const EVALSHA_RO: Self = Self::named("evalsha_ro");
+    pub const EXEC: Self = Self::named("exec");
+    pub const EXISTS: Self = Self::named("exists");
+    pub const FLUSHALL: Self = Self::named("flushall");
+    pub const FLUSHDB: Self = Self::named("flushdb");
+    pub const GET: Self = Self::named("get");
+    pub const HELLO: Self = Self::named("hello");
+    pub const KEYS: Self = Self::named("keys");
+    pub const MGET: Self = Self::named("mget");
+    pub const MONITOR: Self = Self::named("monitor");
+    pub const MOVE: Self = Self::named("move");
+    pub const MSET: Self = Self::named("mset");
+    pub const MULTI: Self = Self::named("multi");
+    pub const PING: Self = Self::named("ping");
+    pub const PSUBSCRIBE: Self = Self::named("psubscribe");
+    pub const PUBLISH: Self = Self::named("publish");
+    pub const QUIT: Self = Self::named("quit");
+    pub const RANDOMKEY: Self = Self::named("randomkey");
+    pub const RESET: Self = Self::named("reset");
+    pub const SCAN: Self = Self::named("scan");
+    pub const SPUBLISH: Self = Self::named("spublish");
+    pub const SSUBSCRIBE: Self = Self::named("ssubscribe");
+    pub const SUBSCRIBE: Self = Self::named("subscribe");
+    pub const SUNSUBSCRIBE: Self = Self::named("sunsubscribe");
+    pub const TIME: Self = Self::named("time");
+    pub const TOUCH: Self = Self::named("touch");
+    pub const UNLINK: Self = Self::named("unlink");
+    pub const WAIT: Self = Self::named("wait");
+    pub const WATCH: Self = Self::named("watch");
+}
+
+impl CommandId {
+    /// The number of commands and subcommands.
+    pub const COUNT: usize = COUNT;
+
+    #[expect(clippy::cast_possible_truncation, reason = "asserted")]
+    pub(super) const fn at(index: usize) -> Self {
+        assert!(index < u16::MAX as usize);
+        Self(index as u16)
+    }
+
+    /// The command with this name in the table.
+    ///
+    /// # Panics
+    /// If there is none; in a constant, while compiling.
+    #[must_use]
+    pub const fn named(name: &str) -> Self {
+        let mut index = 0;
+        while !(COMMANDS[index].name.as_bytes()).eq_ignore_ascii_case(name.as_bytes()) {
+            index += 1;
+        }
+        Self::at(index)
+    }
+
+    /// Its index, below [`COUNT`](Self::COUNT).
+    #[must_use]
+    #[inline]
+    pub const fn index(self) -> usize {
+        self.0 as usize
+    }
+
+    /// Its row of the command table.
+    #[must_use]
+    #[inline]
+    pub fn spec(self) -> &'static CommandSpec {
+        &COMMANDS[self.index()]
+    }
+}
+
+impl fmt::Debug for CommandId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.spec().name)
+    }
+}

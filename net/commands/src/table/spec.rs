@@ -1,0 +1,227 @@
+//! One row of the command table.
+
+use fulmar_protocol::CommandError;
+use fulmar_shard::Access;
+
+use super::{COMMANDS, Category, CommandId, Flags, Group, Keys, Merge, Span, keys};
+use crate::call::Call;
+use crate::server::ConnectionCommand;
+
+/// One command or subcommand.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandSpec {
+    /// Name in lower case; a subcommand's is `container|subcommand`.
+    pub name: &'static str,
+    /// Its place in the table.
+    pub id: CommandId,
+    /// Number of arguments, name(s) included; negative: at least this many.
+    pub arity: i8,
+    /// What the command does and where it may run.
+    pub flags: Flags,
+    /// What executes it.
+    pub handler: Handler,
+    /// Its keys.
+    pub keys: Keys,
+    /// Whether it may be sent again if its reply is lost.
+    pub(super) repeat: Repeat,
+    /// Positions of the values that may be streamed.
+    pub values: Span,
+    /// All its arguments may be long, and are kept as they are.
+    pub(super) has_texts: bool,
+    /// Positions of channels or of patterns of them.
+    pub channels: Span,
+    /// Which shards it needs.
+    pub scope: Scope,
+    /// What it is about.
+    pub group: Group,
+    /// Bits of [`Category`] that do not follow from `flags`.
+    pub(super) categories: u32,
+    /// If Redis does not have it: the command whose access rules apply to it, unless a rule names it. So rules mean
+    /// the same in both, and Redis can read a user file that is written here.
+    pub(crate) ruled_like: Option<&'static str>,
+    /// The first version of Redis that had it.
+    pub since: &'static str,
+    /// What the command costs.
+    pub complexity: &'static str,
+    /// What it does, in one line.
+    pub summary: &'static str,
+    /// Hints for clients, in Redis's words.
+    pub tips: &'static [&'static str],
+    /// For a deprecated command: the version since which it is, and the replacement.
+    pub deprecated: Option<(&'static str, &'static str)>,
+    pub(super) subcommands_count: u8,
+    /// The first argument is the only key.
+    pub has_one_key: bool,
+}
+
+/// Reads the arguments of a command on the connection or the node, whose number has been checked.
+pub(crate) type Parser = for<'a> fn(&'a [&'a [u8]]) -> Result<ConnectionCommand<'a>, CommandError>;
+
+/// What executes a command.
+#[derive(Clone, Copy, Debug)]
+pub enum Handler {
+    /// This function, on the shards of its keys.
+    Data(fn(&mut Call<'_>) -> Result<(), CommandError>),
+    /// An interpreter.
+    Script,
+    /// The node, after this function has read the arguments.
+    Server(Parser),
+}
+
+/// Whether executing a command twice has the same effect and the same reply as once.
+#[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "they answer the question")]
+pub enum Repeat {
+    Always,
+    Never,
+    If(fn(&[&[u8]]) -> bool),
+}
+
+/// Which shards a command needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// None by itself: the connection or the node answers. EXEC needs the shards of its commands, and UNWATCH
+    /// and DISCARD those of watched keys.
+    Connection,
+    /// The shards of its keys.
+    Keys,
+    /// All shards of the node.
+    AllShards,
+    /// All shards of the node that has its keys, since a script may use other keys.
+    Script,
+}
+
+impl CommandSpec {
+    /// The subcommands of a container, else none.
+    pub fn subcommands(&self) -> &'static [Self] {
+        let start = self.id.index() + 1;
+        &COMMANDS[start..start + usize::from(self.subcommands_count)]
+    }
+
+    /// Whether this is a command with subcommands.
+    pub fn is_container(&self) -> bool {
+        self.subcommands_count > 0
+    }
+
+    /// Whether this is a subcommand.
+    pub const fn is_subcommand(&self) -> bool {
+        let mut rest = self.name.as_bytes();
+        while let [first, behind @ ..] = rest {
+            if *first == b'|' {
+                return true;
+            }
+            rest = behind;
+        }
+        false
+    }
+
+    /// Whether it takes `args_count` arguments, name(s) included.
+    #[inline]
+    pub fn takes(&self, args_count: usize) -> bool {
+        let wanted = usize::from(self.arity.unsigned_abs());
+        if self.arity >= 0 {
+            args_count == wanted
+        } else {
+            args_count >= wanted
+        }
+    }
+
+    /// Whether it reads or writes keys, by itself or by a script.
+    #[inline]
+    pub fn is_on_data(&self) -> bool {
+        !matches!(self.handler, Handler::Server(_))
+    }
+
+    /// Whether it has arguments that are keys.
+    pub fn has_keys(&self) -> bool {
+        !self.keys.specs().is_empty()
+    }
+
+    /// The positions of the keys in `args`.
+    #[inline]
+    pub fn key_positions(&self, args: &[&[u8]]) -> impl Iterator<Item = usize> {
+        (self.keys.specs().iter()).flat_map(|spec| spec.positions(args, args.len()))
+    }
+
+    /// The keys in `args`.
+    #[inline]
+    pub fn keys_in<'a>(&self, args: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+        self.key_positions(args).map(|position| args[position])
+    }
+
+    /// The position of each key in `args`, and how it is used.
+    pub fn key_uses(&self, args: &[&[u8]]) -> impl Iterator<Item = (usize, keys::Access)> {
+        self.keys.specs().iter().flat_map(|spec| {
+            let access = spec.access_by.map_or(spec.access, |access| access(args));
+            (spec.positions(args, args.len())).map(move |position| (position, access))
+        })
+    }
+
+    /// How the replies of its parts are merged; `None` if it can't be divided.
+    pub fn merge(&self) -> Option<Merge> {
+        match self.keys {
+            Keys::Apart(_, merge) | Keys::All(merge) => Some(merge),
+            Keys::None | Keys::One(_) | Keys::Together(_) => None,
+        }
+    }
+
+    /// Whether executing it twice has the same effect and the same reply as once.
+    pub fn may_repeat(&self, args: &[&[u8]]) -> bool {
+        match self.repeat {
+            Repeat::Always => true,
+            Repeat::Never => false,
+            Repeat::If(holds) => holds(args),
+        }
+    }
+
+    /// How it uses its shards. `allows_stale`: its client accepts the values of replicas.
+    #[inline]
+    pub fn access(&self, allows_stale: bool) -> Access {
+        match (self.is_write(), allows_stale) {
+            (true, _) => Access::Write,
+            (false, true) => Access::ReadStale,
+            (false, false) => Access::Read,
+        }
+    }
+
+    /// Whether its channels belong to slots, as keys do.
+    pub fn has_shard_channels(&self) -> bool {
+        matches!(
+            self.id,
+            CommandId::SSUBSCRIBE | CommandId::SUNSUBSCRIBE | CommandId::SPUBLISH
+        )
+    }
+
+    /// Whether it publishes. That counts as a write where writes are paused.
+    pub fn is_publish(&self) -> bool {
+        matches!(self.id, CommandId::PUBLISH | CommandId::SPUBLISH)
+    }
+
+    /// Whether it changes data.
+    #[inline]
+    pub fn is_write(&self) -> bool {
+        // A script may write whatever it likes.
+        self.flags.contains(Flags::WRITE)
+            || matches!(self.scope, Scope::Script) && !self.flags.contains(Flags::READONLY)
+    }
+
+    /// The access-control categories, in Redis's order.
+    pub fn categories(&self) -> impl Iterator<Item = Category> {
+        Category::ALL
+            .into_iter()
+            .map(|(category, _)| category)
+            .filter(|&category| {
+                let has = |flags| self.flags.contains(flags);
+                let is_implied = match category {
+                    Category::Write => has(Flags::WRITE),
+                    Category::Read => has(Flags::READONLY) && self.group != Group::Scripting,
+                    Category::PubSub => has(Flags::PUBSUB),
+                    Category::Fast => has(Flags::FAST),
+                    Category::Slow => !has(Flags::FAST),
+                    Category::Admin | Category::Dangerous => has(Flags::ADMIN),
+                    _ => false,
+                };
+                is_implied || self.categories & category.bit() != 0
+            })
+    }
+}

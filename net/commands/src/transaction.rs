@@ -1,0 +1,558 @@
+//! Transactions: the queue of MULTI, the keys of WATCH, and their execution by EXEC.
+//!
+//! ```text
+//! WATCH* -> MULTI -> queue* ---> EXEC:    hold shards_needed(), execute()
+//!                     | abort    DISCARD: discard() -> Leftovers, given back when held
+//!                     +------->  close:   abandon() -> Leftovers
+//! ```
+//!
+//! Pure: the connection decides when to execute, takes the tokens, and replies `QUEUED`. The arguments of
+//! queued commands are kept in one buffer, and parsed again when they are executed.
+//!
+//! Invariants:
+//! 1. Chains and watch tokens belong to shards. They leave a transaction when it is executed, or as
+//!    [`Leftovers`] that the connection gives back; none are lost when a client disconnects.
+//! 2. `shards_needed` includes the shards of all queued keys, chains and watched keys.
+//! 3. The queue is bounded by [`QUEUE_BYTES_MAX`] and [`QUEUE_COMMANDS_MAX`], the watched keys by
+//!    [`WATCHES_MAX`].
+
+use std::ops::Range;
+
+use fulmar_protocol::command::{Argv, StagedArgument};
+use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token};
+use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::{
+    Database, Now, Outcome, Placement, ShardMask, ShardSet, StagedChain, ValueSink, WatchToken,
+};
+
+use crate::server::ConnectionCommand;
+use crate::table::{CommandId, CommandSpec, Flags, Handler, Scope};
+use crate::{Route, execute, route};
+
+/// The most bytes for the queued commands of one transaction: arguments, streamed values, and their
+/// descriptions.
+pub const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Most commands that one transaction queues.
+pub const QUEUE_COMMANDS_MAX: usize = 1024 * 1024;
+/// Most keys that one client watches.
+pub const WATCHES_MAX: usize = 4_096;
+/// The most bytes of buffers that are kept after a transaction for the next one.
+const IDLE_BYTES_MAX: usize = 16 * 1024;
+
+/// A string of this length takes no more room in a reply than the error in its place.
+const SHORT_BYTES_MAX: usize = 32;
+
+/// What EXEC needs from the connection.
+pub trait Replay {
+    /// Checks whether the client may still execute a queued command.
+    ///
+    /// # Errors
+    /// The reply.
+    fn permit(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError>;
+
+    /// Answers a queued command that needs no shard, such as PING, ECHO, TIME and INFO.
+    fn answer(&mut self, command: &ConnectionCommand<'_>, reply: &mut dyn ReplySink) -> Outcome;
+
+    /// Is called after a queued command on data was executed, while its shards are still held.
+    fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
+        let _ = (spec, args);
+    }
+
+    /// Counts a queued command that was executed.
+    fn count(&mut self, id: CommandId, outcome: Outcome);
+}
+
+/// One client's transaction: open between MULTI and EXEC or DISCARD.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    is_open: bool,
+    is_aborted: bool,
+    needs_all: bool,
+    needed: Option<Box<ShardMask>>,
+    queue: Queue,
+    /// The number of commands that EXEC has begun.
+    executed_count: usize,
+    chains: Vec<Option<StagedChain>>,
+    tokens: Vec<WatchToken>,
+}
+
+/// The queued commands, each of which is a run of arguments.
+#[derive(Debug, Default)]
+struct Queue {
+    bytes: Vec<u8>,
+    /// The end of each argument in `bytes`, where the next one begins.
+    ends: Vec<usize>,
+    staged: Vec<StagedArgument>,
+    commands: Vec<Queued>,
+    /// Bytes of streamed values.
+    staged_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Queued {
+    spec: &'static CommandSpec,
+    /// The numbers of arguments and staged arguments up to the end of this command.
+    args_end: usize,
+    staged_end: usize,
+}
+
+/// What an ended transaction still has in shards.
+///
+/// It must be given back, by [`release`](Self::release) or piece by piece.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct Leftovers {
+    /// Streamed values that were not stored: each must be freed in its shard's engine.
+    pub chains: Vec<StagedChain>,
+    /// Keys that were watched: each token must be given to its shard's `unwatch`.
+    pub tokens: Vec<WatchToken>,
+}
+
+impl Transaction {
+    /// Whether it is between MULTI and EXEC or DISCARD.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Number of commands queued.
+    pub fn commands_count(&self) -> usize {
+        self.queue.commands.len()
+    }
+
+    /// Number of keys watched.
+    pub fn watches_count(&self) -> usize {
+        self.tokens.len()
+    }
+
+    /// Whether it has nothing in shards, so that another node can execute it.
+    pub fn is_portable(&self) -> bool {
+        self.tokens.is_empty() && self.chains.is_empty()
+    }
+
+    /// Calls `visit` with the arguments of each queued command.
+    pub fn visit_queue<'q>(&'q self, mut visit: impl FnMut(&[&'q [u8]])) {
+        let (mut args, mut start) = (Vec::new(), 0);
+        for queued in &self.queue.commands {
+            args.clear();
+            self.queue.collect_args(start..queued.args_end, &mut args);
+            visit(&args);
+            start = queued.args_end;
+        }
+    }
+
+    /// The arguments of each queued command.
+    pub fn commands(&self) -> Vec<Vec<&[u8]>> {
+        let mut commands = Vec::with_capacity(self.commands_count());
+        self.visit_queue(|args| commands.push(args.to_vec()));
+        commands
+    }
+
+    /// Whether it has a script, and can be finished without its connection from there on.
+    pub fn can_be_suspended(&self) -> bool {
+        let specs = self.queue.commands.iter().map(|queued| queued.spec);
+        let mut rest = specs.skip_while(|spec| spec.scope != Scope::Script);
+        let is_stateless = |spec: &CommandSpec| {
+            spec.scope != Scope::Connection
+                || matches!(
+                    spec.id,
+                    CommandId::ECHO | CommandId::PING | CommandId::PUBLISH | CommandId::TIME
+                )
+        };
+        self.needs_all && rest.next().is_some() && rest.all(is_stateless)
+    }
+
+    /// Whether a command was refused, so that EXEC will fail.
+    pub fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
+    /// Bytes of memory that the queue takes outside of the shards.
+    pub fn heap_bytes(&self) -> usize {
+        self.queue.bytes.capacity()
+            + size_of_val(self.queue.ends.as_slice())
+            + size_of_val(self.queue.commands.as_slice())
+            + size_of_val(self.tokens.as_slice())
+    }
+
+    /// MULTI.
+    ///
+    /// # Errors
+    /// [`CommandError::NestedMulti`]; the open transaction continues.
+    pub fn begin(&mut self) -> Result<(), CommandError> {
+        if self.is_open {
+            return Err(CommandError::NestedMulti);
+        }
+        self.is_open = true;
+        Ok(())
+    }
+
+    /// Notes that a command could not be queued, so that EXEC will answer EXECABORT. Does nothing without an
+    /// open transaction.
+    pub fn abort(&mut self) {
+        self.is_aborted = self.is_open;
+    }
+
+    /// Notes that a command was answered with `error` before it could be queued or executed.
+    ///
+    /// EXEC will answer EXECABORT. If the refused command is EXEC itself, this ends the transaction and
+    /// returns what it had in shards.
+    pub fn reject(&mut self, error: &CommandError) -> Leftovers {
+        let is_of_exec = matches!(
+            error,
+            CommandError::WrongArity("exec")
+                | CommandError::NotPermitted("exec")
+                | CommandError::NoLongerPermitted(_)
+        );
+        if is_of_exec {
+            return self.abandon();
+        }
+        self.abort();
+        Leftovers::default()
+    }
+
+    /// Queues a command whose number of arguments was checked; the connection replies `QUEUED`.
+    ///
+    /// `staged` has the chains of its staged arguments, which belong to the transaction unless an error is
+    /// returned.
+    ///
+    /// # Errors
+    /// [`CommandError::TransactionTooLarge`]; the transaction is then aborted.
+    pub fn queue(
+        &mut self,
+        spec: &'static CommandSpec,
+        argv: &Argv<'_>,
+        staged: &mut [Option<StagedChain>],
+        placement: &Placement<'_>,
+    ) -> Result<(), CommandError> {
+        debug_assert!(self.is_open);
+        debug_assert_eq!(argv.staged.len(), staged.len());
+        if self.is_aborted {
+            // It will not be executed, so it is not kept. The caller frees its streamed values.
+            return Ok(());
+        }
+        if !self.queue.has_room(argv) {
+            self.abort();
+            return Err(CommandError::TransactionTooLarge);
+        }
+        match route(spec, argv.args, placement) {
+            Route::Connection => {}
+            Route::One(shard, _) => self.needed.get_or_insert_default().insert(shard),
+            Route::Many(mask) => self.needed.get_or_insert_default().extend(&mask),
+            Route::All => self.needs_all = true,
+        }
+        self.queue.push(spec, argv);
+        self.chains.extend(staged.iter_mut().map(Option::take));
+        Ok(())
+    }
+
+    /// WATCH: remembers the state of `keys`, whose shards must be held. Writes no reply.
+    ///
+    /// # Errors
+    /// [`CommandError::WatchInsideMulti`], [`CommandError::TransactionTooLarge`]; keys before the one that
+    /// exceeded the limit stay watched.
+    pub fn watch(
+        &mut self,
+        keys: &[&[u8]],
+        shards: &mut dyn ShardSet,
+        now: Now,
+    ) -> Result<(), CommandError> {
+        if self.is_open {
+            return Err(CommandError::WatchInsideMulti);
+        }
+        for key in keys {
+            if self.tokens.len() >= WATCHES_MAX {
+                return Err(CommandError::TransactionTooLarge);
+            }
+            let (shard, key) = shards.locate(key);
+            let token = shard
+                .watch(&key, now)
+                .map_err(|_full| CommandError::TransactionTooLarge)?;
+            if self.tokens.iter().any(|earlier| earlier.covers(&token)) {
+                shard.unwatch(token);
+            } else {
+                self.tokens.push(token);
+            }
+        }
+        Ok(())
+    }
+
+    /// UNWATCH: forgets the watched keys. Inside MULTI it is queued like any command.
+    pub fn unwatch(&mut self) -> Leftovers {
+        Leftovers {
+            chains: Vec::new(),
+            tokens: std::mem::take(&mut self.tokens),
+        }
+    }
+
+    /// DISCARD.
+    ///
+    /// # Errors
+    /// [`CommandError::DiscardWithoutMulti`].
+    pub fn discard(&mut self) -> Result<Leftovers, CommandError> {
+        if self.is_open {
+            Ok(self.abandon())
+        } else {
+            Err(CommandError::DiscardWithoutMulti)
+        }
+    }
+
+    /// Ends the transaction and all watches, because the client has disconnected.
+    pub fn abandon(&mut self) -> Leftovers {
+        let chains = std::mem::take(&mut self.chains)
+            .into_iter()
+            .flatten()
+            .collect();
+        let tokens = std::mem::take(&mut self.tokens);
+        self.close();
+        Leftovers { chains, tokens }
+    }
+
+    /// The shards that [`execute`](Self::execute) needs, of `shards_count` in all.
+    pub fn shards_needed(&self, shards_count: usize) -> ShardMask {
+        if self.needs_all {
+            return ShardMask::first(shards_count);
+        }
+        let mut mask = self.needed.as_deref().copied().unwrap_or(ShardMask::EMPTY);
+        self.chains
+            .iter()
+            .flatten()
+            .for_each(|staged| mask.insert(staged.shard));
+        self.tokens
+            .iter()
+            .for_each(|token| mask.insert(token.shard()));
+        mask
+    }
+
+    /// EXEC: checks, executes the queue, replies, and closes the transaction.
+    ///
+    /// `shards` must have all shards of [`shards_needed`](Self::shards_needed). If it suspends a script, the
+    /// transaction stays open. Once that script has replied, another call executes the rest.
+    pub fn execute(
+        &mut self,
+        shards: &mut dyn ShardSet,
+        now: Now,
+        replay: &mut dyn Replay,
+        reply: &mut dyn ValueSink,
+    ) -> Outcome {
+        if !self.is_open {
+            reply.error(&CommandError::ExecWithoutMulti);
+            return Outcome::Failed;
+        }
+        let outcome = if self.is_aborted {
+            reply.error(&CommandError::ExecAbort);
+            Outcome::Failed
+        } else if self.executed_count == 0 && self.is_dirty(shards, now) {
+            reply.null_array();
+            Outcome::Done
+        } else {
+            self.replay(shards, now, replay, reply);
+            Outcome::Done
+        };
+        if !shards.has_suspended_script() {
+            self.abandon().release(shards);
+        }
+        outcome
+    }
+
+    /// The command of the script at which [`execute`](Self::execute) has stopped. The caller counts it when it ends.
+    pub fn suspended_id(&self) -> CommandId {
+        self.queue.commands[self.executed_count - 1].spec.id
+    }
+
+    fn is_dirty(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
+        self.tokens
+            .iter()
+            .any(|token| shards.at(token.shard().index()).is_dirty(token, now))
+    }
+
+    fn replay(
+        &mut self,
+        shards: &mut dyn ShardSet,
+        now: Now,
+        replay: &mut dyn Replay,
+        reply: &mut dyn ValueSink,
+    ) {
+        let (executed, rest) = self.queue.commands.split_at(self.executed_count);
+        if executed.is_empty() {
+            reply.array(rest.len());
+        }
+        let (mut args, bytes_max) = (Vec::new(), shards.reply_bytes_max());
+        let last = executed.last();
+        let (mut args_start, mut staged_start) =
+            last.map_or((0, 0), |last| (last.args_end, last.staged_end));
+        for queued in rest {
+            if shards.has_suspended_script() {
+                return;
+            }
+            self.executed_count += 1;
+            args.clear();
+            self.queue
+                .collect_args(args_start..queued.args_end, &mut args);
+            let staged = staged_start..queued.staged_end;
+            let argv = Argv {
+                args: &args,
+                staged: &self.queue.staged[staged.clone()],
+            };
+            let chains = &mut self.chains[staged];
+            let is_full = reply.copied_bytes() > bytes_max;
+            let permitted = match is_full && may_reply_much(queued.spec) {
+                true => Err(CommandError::ReplyTooLong),
+                false => replay.permit(queued.spec, &args),
+            };
+            let outcome = match (permitted, queued.spec.handler) {
+                (Err(error), _) => fail(&error, reply),
+                (Ok(()), Handler::Server(parse)) => match parse(&args) {
+                    Ok(command) => {
+                        let outcome = replay.answer(&command, reply);
+                        if let ConnectionCommand::Select { index } = command
+                            && let (Ok(index), Outcome::Done) = (u8::try_from(index), outcome)
+                        {
+                            shards.select(Database(index));
+                        }
+                        outcome
+                    }
+                    Err(error) => fail(&error, reply),
+                },
+                (Ok(()), _) if is_full => {
+                    let mut own = Vec::new();
+                    let sink = &mut Encoder::new(&mut own, RespVersion::Resp2);
+                    let outcome = execute(queued.spec, argv, chains, shards, now, sink);
+                    pass_on_short(&own, outcome, reply)
+                }
+                (Ok(()), _) => {
+                    let outcome = execute(queued.spec, argv, chains, shards, now, reply);
+                    replay.note_executed(queued.spec, &args);
+                    outcome
+                }
+            };
+            if !shards.has_suspended_script() {
+                replay.count(queued.spec.id, outcome);
+            }
+            (args_start, staged_start) = (queued.args_end, queued.staged_end);
+        }
+    }
+
+    fn close(&mut self) {
+        self.is_open = false;
+        self.is_aborted = false;
+        self.needs_all = false;
+        self.needed = None;
+        self.executed_count = 0;
+        self.queue.clear();
+    }
+}
+
+/// Whether a command is left out once the reply is too long: a script, or one that changes nothing.
+fn may_reply_much(spec: &CommandSpec) -> bool {
+    match spec.scope {
+        // Those that scripts can't call change the connection or the server.
+        Scope::Connection => {
+            !spec.flags.contains(Flags::FAST) && !spec.flags.contains(Flags::NO_SCRIPT)
+        }
+        Scope::Script => true,
+        _ => !spec.is_write(),
+    }
+}
+
+/// Passes on the reply of a write when the whole reply is too long already, unless it has a value.
+fn pass_on_short(mut own: &[u8], outcome: Outcome, reply: &mut dyn ValueSink) -> Outcome {
+    let tokens: Vec<_> = std::iter::from_fn(|| next_token(&mut own)).collect();
+    if tokens
+        .iter()
+        .any(|token| matches!(token, Token::Bulk(bytes) if bytes.len() > SHORT_BYTES_MAX))
+    {
+        return fail(&CommandError::ReplyTooLong, reply);
+    }
+    tokens.into_iter().for_each(|token| token.write_to(reply));
+    outcome
+}
+
+fn fail(error: &CommandError, reply: &mut dyn ValueSink) -> Outcome {
+    reply.error(error);
+    Outcome::Failed
+}
+
+impl Queue {
+    /// Whether another command stays within the limits.
+    fn has_room(&self, argv: &Argv<'_>) -> bool {
+        let bytes: usize = argv.args.iter().map(|arg| arg.len()).sum();
+        let staged_bytes: usize = argv.staged.iter().map(|staged| staged.bytes_count).sum();
+        let args_count = self.ends.len() + argv.args.len();
+        let commands_count = self.commands.len() + 1;
+        let total = self.bytes.len()
+            + bytes
+            + self.staged_bytes
+            + staged_bytes
+            + args_count * size_of::<usize>()
+            + commands_count * size_of::<Queued>();
+        total <= QUEUE_BYTES_MAX && commands_count <= QUEUE_COMMANDS_MAX
+    }
+
+    fn push(&mut self, spec: &'static CommandSpec, argv: &Argv<'_>) {
+        for arg in argv.args {
+            self.bytes.extend_from_slice(arg);
+            self.ends.push(self.bytes.len());
+        }
+        self.staged.extend_from_slice(argv.staged);
+        self.staged_bytes += argv
+            .staged
+            .iter()
+            .map(|staged| staged.bytes_count)
+            .sum::<usize>();
+        let (args_end, staged_end) = (self.ends.len(), self.staged.len());
+        self.commands.push(Queued {
+            spec,
+            args_end,
+            staged_end,
+        });
+    }
+
+    /// Appends the arguments at these positions of the whole queue to `args`.
+    fn collect_args<'a>(&'a self, positions: Range<usize>, args: &mut Vec<&'a [u8]>) {
+        let mut start = match positions.start {
+            0 => 0,
+            first => self.ends[first - 1],
+        };
+        for &end in &self.ends[positions] {
+            args.push(&self.bytes[start..end]);
+            start = end;
+        }
+    }
+
+    fn clear(&mut self) {
+        if self.bytes.capacity() + size_of_val(self.ends.as_slice()) > IDLE_BYTES_MAX {
+            *self = Self::default();
+            return;
+        }
+        self.bytes.clear();
+        self.ends.clear();
+        self.staged.clear();
+        self.commands.clear();
+        self.staged_bytes = 0;
+    }
+}
+
+impl Leftovers {
+    /// The shards that [`release`](Self::release) needs.
+    pub fn shards(&self) -> ShardMask {
+        let mut mask = ShardMask::EMPTY;
+        self.chains
+            .iter()
+            .for_each(|staged| mask.insert(staged.shard));
+        self.tokens
+            .iter()
+            .for_each(|token| mask.insert(token.shard()));
+        mask
+    }
+
+    /// Gives everything back to the shards, which must be held.
+    pub fn release(self, shards: &mut dyn ShardSet) {
+        for staged in self.chains {
+            shards.at(staged.shard.index()).free_staged(staged);
+        }
+        for token in self.tokens {
+            shards.at(token.shard().index()).unwatch(token);
+        }
+    }
+}

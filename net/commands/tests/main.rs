@@ -1,0 +1,9 @@
+//! Commands by themselves. `net/node/tests/commands` has them with several shards and clients.
+
+mod acl;
+mod describe;
+mod errors;
+#[path = "../../protocol/tests/replies/parser.rs"]
+mod parser;
+mod parsing;
+mod support;

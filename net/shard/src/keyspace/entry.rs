@@ -1,0 +1,251 @@
+//! One key, and what commands can do with it.
+#![allow(
+    clippy::missing_errors_doc,
+    reason = "a write fails without memory or beyond a limit, and changes nothing"
+)]
+
+use std::ops::Range;
+
+use fulmar_engine::{Expiry, ItemValue, Key};
+use fulmar_protocol::CommandError;
+
+use super::failure;
+use crate::value_sink::LEASED_QUARTERS_MAX;
+use crate::{
+    Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now, Shard, ValueSink,
+};
+
+/// A key, which may not exist.
+///
+/// There are three ways to get its value. *Peeking* leaves no trace. *Using* it counts as a hit or a miss, and for
+/// eviction. *Reading* is a use for a client: it also counts towards a hot key, and a miss is an event.
+pub struct Entry<'s, 'k> {
+    shard: &'s mut Shard,
+    key: Key<'k>,
+    now: Now,
+}
+
+impl<'s, 'k> Entry<'s, 'k> {
+    #[inline]
+    pub(crate) fn new(shard: &'s mut Shard, key: Key<'k>, now: Now) -> Self {
+        Self { shard, key, now }
+    }
+
+    /// The longest value that can be stored.
+    pub fn value_bytes_max(&self) -> usize {
+        self.shard.value_bytes_max()
+    }
+
+    /// The databases that clients can name.
+    pub fn databases(&self) -> Databases {
+        self.shard.databases()
+    }
+
+    // --- keys of any type ---
+
+    /// Peeks whether it exists.
+    pub fn exists(&self) -> bool {
+        self.shard.cache.peek(&self.key, self.now.time).is_some()
+    }
+
+    /// The same, but a miss is an event.
+    pub fn look_up(&self) -> bool {
+        let exists = self.exists();
+        if !exists {
+            self.report(KeyEvent::KeyMiss);
+        }
+        exists
+    }
+
+    /// Reads it without looking at its value; false if it is missing.
+    pub fn touch(&mut self) -> bool {
+        let exists = self.shard.cache.touch(&self.key, self.now.time);
+        self.end_read(exists)
+    }
+
+    /// `None` if it is missing, `Some(None)` if it does not expire.
+    #[expect(clippy::option_option, reason = "the key, and its deadline")]
+    pub fn ms_left(&self) -> Option<Option<i64>> {
+        let item = self.shard.cache.peek(&self.key, self.now.time)?;
+        Some(item.deadline().map(|deadline| self.now.ms_left(deadline)))
+    }
+
+    /// The bytes that it takes; 0 if it is missing.
+    pub fn footprint(&self) -> usize {
+        self.shard
+            .cache
+            .footprint(&self.key, self.now.time)
+            .unwrap_or(0)
+    }
+
+    /// Sets its deadline, if it exists.
+    pub fn set_expiry(&mut self, expiry: Expiry) -> Result<(), CommandError> {
+        let event = match expiry {
+            Expiry::At(_) => KeyEvent::Expire,
+            _ => KeyEvent::Persist,
+        };
+        self.edit(event, Extent::of(&[]), |edit| edit.set_expiry(expiry))
+    }
+
+    /// True if it existed.
+    pub fn delete(&mut self) -> bool {
+        self.shard.delete(&self.key, self.now)
+    }
+
+    /// Tells the subscribers of keyspace events.
+    #[inline]
+    pub fn report(&self, event: KeyEvent) {
+        self.shard.report(event, &self.key);
+    }
+
+    // --- strings ---
+
+    /// Peeks at its value.
+    pub fn peek_string(&self) -> Option<ItemValue<'_>> {
+        Some(self.shard.cache.peek(&self.key, self.now.time)?.value())
+    }
+
+    /// Peeks whether it exists and has this value.
+    pub fn has_string(&self, mut bytes: &[u8]) -> bool {
+        self.peek_string().is_some_and(|value| {
+            value.len() == bytes.len()
+                && value
+                    .parts()
+                    .all(|part| bytes.split_off(..part.len()) == Some(part))
+        })
+    }
+
+    /// Uses its value.
+    #[inline]
+    pub fn use_string(&mut self) -> Option<ItemValue<'_>> {
+        Some(self.shard.cache.get(&self.key, self.now.time)?.value())
+    }
+
+    /// Reads its value.
+    #[inline]
+    pub fn read_string<R>(&mut self, read: impl FnOnce(&ItemValue<'_>) -> R) -> Option<R> {
+        let result = self.use_string().map(|value| read(&value));
+        self.end_read(result.is_some());
+        result
+    }
+
+    /// Reads its value into a reply, which is null if it is missing.
+    #[inline]
+    pub fn reply_string(&mut self, reply: &mut dyn ValueSink) {
+        if !self.reply_part(|bytes_count| 0..bytes_count, reply) {
+            reply.null();
+        }
+    }
+
+    /// Reads the part that `range` chooses by the value's length into a reply; false if it is missing.
+    #[inline]
+    pub fn reply_part(
+        &mut self,
+        range: impl FnOnce(usize) -> Range<usize>,
+        reply: &mut dyn ValueSink,
+    ) -> bool {
+        let Some(value) = self.use_string() else {
+            return self.end_read(false);
+        };
+        if let Some(bytes) = value.as_slice() {
+            reply.bulk(&bytes[range(bytes.len())]);
+        } else {
+            let range = range(value.len());
+            self.reply_long(range, reply);
+        }
+        self.end_read(true)
+    }
+
+    /// Replaces its value. Without an `event` the key counts as new, and the caller reports one.
+    #[inline]
+    pub fn store_string(
+        &mut self,
+        content: Content<'_>,
+        expiry: Expiry,
+        event: Option<KeyEvent>,
+    ) -> Result<(), CommandError> {
+        (self
+            .shard
+            .store(event, &self.key, content, expiry, self.now))
+        .map_err(failure::store)
+    }
+
+    /// Adds `delta` to its integer, and returns the sum.
+    pub fn increment(&mut self, delta: i64) -> Result<i64, CommandError> {
+        self.shard
+            .incr(&self.key, delta, self.now)
+            .map_err(failure::incr)
+    }
+
+    /// Appends to its value, and returns the new length.
+    pub fn append(&mut self, suffix: Content<'_>) -> Result<usize, CommandError> {
+        match suffix {
+            Content::Bytes(suffix) => self.edit(KeyEvent::Append, Extent::of(suffix), |edit| {
+                edit.append(suffix)
+            }),
+            Content::Chain(staged) if self.exists() => {
+                let suffix = self.shard.unstage(staged);
+                self.append(Content::Bytes(&suffix))
+            }
+            Content::Chain(staged) => {
+                let bytes_count = staged.chain.len();
+                self.store_string(
+                    Content::Chain(staged),
+                    Expiry::Never,
+                    Some(KeyEvent::Append),
+                )?;
+                Ok(bytes_count)
+            }
+        }
+    }
+
+    /// Overwrites a part of its value, and returns the new length.
+    pub fn write_at(
+        &mut self,
+        offset: usize,
+        bytes: &[u8],
+        event: KeyEvent,
+    ) -> Result<usize, CommandError> {
+        self.edit(event, Extent::of(bytes), |edit| edit.write(offset, bytes))
+    }
+
+    /// Lets `act` change its value. If it does, even if it fails later, that counts as one write with this event.
+    pub fn edit<R>(
+        &mut self,
+        event: KeyEvent,
+        extent: Extent,
+        act: impl FnOnce(&mut Edit<'_>) -> R,
+    ) -> R {
+        self.shard.edit(&self.key, event, extent, self.now, act)
+    }
+
+    #[inline]
+    fn end_read(&mut self, exists: bool) -> bool {
+        match exists {
+            true => self.shard.note_read(&self.key),
+            false => self.report(KeyEvent::KeyMiss),
+        }
+        exists
+    }
+
+    /// Replies with a part of a value in several segments: as a lease, or as a copy if it is short or too much is leased.
+    #[cold]
+    fn reply_long(&mut self, range: Range<usize>, reply: &mut dyn ValueSink) {
+        let cache = &mut self.shard.cache;
+        let may_lease = || {
+            let stats = cache.stats();
+            stats.leased_bytes < stats.memory_bytes_max / 4 * LEASED_QUARTERS_MAX
+        };
+        if range.len() >= LEASED_BYTES_MIN && reply.takes_leases() && may_lease() {
+            let mut lease = cache
+                .lease(&self.key, self.now.time)
+                .expect("the key is live");
+            lease.narrow(range);
+            let shard = self.shard.index();
+            reply.bulk_leased(Leased { shard, lease });
+        } else {
+            let value = self.peek_string().expect("the key is live");
+            reply.bulk_parts(range.len(), &mut value.parts_in(range));
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Typed access to keys: all that the handlers of commands see of the shards.
+//!
+//! Whatever is read or written here is counted, reported to watchers and listeners, and logged for the replicas.
+
+mod entry;
+pub(crate) mod failure;
+mod walk;
+
+use fulmar_engine::{Database, Expiry, Key};
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Deadline;
+
+pub use entry::Entry;
+pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
+
+use crate::{Content, KeyEvent, Now, PREFETCH_KEYS_MAX, PrefetchBatch, ShardSet, StagedChain};
+
+/// The keys of the shards that are held, in their selected database and at one time.
+pub struct Keyspace<'s> {
+    shards: &'s mut dyn ShardSet,
+    now: Now,
+}
+
+impl<'s> Keyspace<'s> {
+    /// The keys of `shards`.
+    #[inline]
+    pub fn new(shards: &'s mut dyn ShardSet, now: Now) -> Self {
+        Self { shards, now }
+    }
+
+    /// The time of the command.
+    pub fn now(&self) -> Now {
+        self.now
+    }
+
+    /// The selected database.
+    pub fn database(&self) -> Database {
+        self.shards.database()
+    }
+
+    /// A client's deadline as that of a value.
+    pub fn expiry_at(&self, deadline: Deadline) -> Expiry {
+        Expiry::At(self.now.time_of(deadline))
+    }
+
+    /// Beyond this many copied bytes in its reply, a command reads no more values.
+    pub fn reply_bytes_max(&self) -> usize {
+        self.shards.reply_bytes_max()
+    }
+
+    /// A key, which may not exist. Its shard must be held.
+    #[inline]
+    pub fn entry<'k>(&mut self, key: &'k [u8]) -> Entry<'_, 'k> {
+        let (shard, key) = self.shards.locate(key);
+        Entry::new(shard, key, self.now)
+    }
+
+    /// Visits keys in their order. Their waits for memory overlap.
+    ///
+    /// # Errors
+    /// The first of `visit`.
+    pub fn try_for_each<'k>(
+        &mut self,
+        mut keys: impl Iterator<Item = &'k [u8]>,
+        mut visit: impl FnMut(Entry<'_, 'k>) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        loop {
+            let mut placed = PrefetchBatch::new();
+            for key in keys.by_ref().take(PREFETCH_KEYS_MAX) {
+                placed.push(Some(self.shards.place(key)));
+            }
+            if placed.count() > 1 {
+                placed.for_each_shard(|shard| {
+                    self.shards
+                        .at(shard.index())
+                        .cache
+                        .prefetch(placed.of(shard));
+                });
+            }
+            for &(shard, key) in placed.keys() {
+                visit(Entry::new(self.shards.at(shard.index()), key, self.now))?;
+            }
+            if placed.count() < PREFETCH_KEYS_MAX {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Copies a staged value and frees it.
+    pub fn unstage(&mut self, staged: StagedChain) -> Vec<u8> {
+        self.shards.at(staged.shard.index()).unstage(staged)
+    }
+
+    /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.
+    /// False if `from` is missing, or if the other exists and is not to be replaced.
+    ///
+    /// # Errors
+    /// There is no memory; nothing has changed.
+    pub fn transfer(
+        &mut self,
+        from: &[u8],
+        (database, to): (Database, &[u8]),
+        replaces: bool,
+        (left, came): (Option<KeyEvent>, KeyEvent),
+    ) -> Result<bool, CommandError> {
+        let (shard, key) = self.shards.locate(from);
+        let Some(item) = shard.cache.get(&key, self.now.time) else {
+            if left.is_none() {
+                shard.report(KeyEvent::KeyMiss, &key);
+            }
+            return Ok(false);
+        };
+        let expiry = item.deadline().map_or(Expiry::Never, Expiry::At);
+        let value = item.value().to_vec();
+        let mut target = self.entry_in(database, to);
+        if !replaces && target.exists() {
+            return Ok(false);
+        }
+        target.store_string(Content::Bytes(&value), expiry, None)?;
+        if let Some(left) = left {
+            let (shard, key) = self.shards.locate(from);
+            shard.delete_silently(&key, self.now);
+            shard.report(left, &key);
+        }
+        self.entry_in(database, to).report(came);
+        Ok(true)
+    }
+
+    fn entry_in<'k>(&mut self, database: Database, key: &'k [u8]) -> Entry<'_, 'k> {
+        let (shard, key): (_, Key<'k>) = self.shards.locate(key);
+        Entry::new(shard, key.in_database(database), self.now)
+    }
+}

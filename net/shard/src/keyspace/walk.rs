@@ -1,0 +1,261 @@
+//! Access to whole databases. All shards must be held.
+
+use fulmar_cluster::{MEMBERS_MAX, Range, ShardIndex};
+use fulmar_engine::{Item, cursor_of_range, range_of_cursor};
+use fulmar_protocol::CommandError;
+
+use super::Keyspace;
+
+/// The number of items that a walk reads from the engine at a time.
+const WALK_ITEMS: usize = 1_024;
+
+/// The most items that one SCAN looks at, whatever its COUNT is.
+pub const SCAN_COUNT_MAX: usize = 10_000;
+
+/// The bits of a cursor that name a member of a cluster.
+const MEMBER_BITS: u32 = 8;
+
+const _: () = assert!(MEMBERS_MAX <= 1 << MEMBER_BITS);
+
+/// The part of a SCAN that one node executes.
+///
+/// ```text
+///                                                 one node: b = 0, cluster: b = 8
+///  63      b+42 b+41                 b b-1      0
+/// +------------+----------------------+----------+
+/// | 0          | cursor of the shard  | member   |   0: the start of member 0, and the end of all
+/// +------------+----------------------+----------+
+/// ```
+/// The shard is the home of the range in its cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScanPart {
+    bits: u32,
+    member: u64,
+    members_count: u64,
+}
+
+impl ScanPart {
+    /// A single node executes all of it.
+    pub const ALL: Self = Self {
+        bits: 0,
+        member: 0,
+        members_count: 1,
+    };
+
+    /// The part of the member with this index.
+    pub fn of_member(member: usize, members_count: usize) -> Self {
+        Self {
+            bits: MEMBER_BITS,
+            member: member as u64,
+            members_count: members_count as u64,
+        }
+    }
+
+    /// The index of the member whose part a cursor is in.
+    pub fn member_of(cursor: u64) -> usize {
+        usize::try_from(cursor & ((1 << MEMBER_BITS) - 1)).expect("a few bits")
+    }
+}
+
+/// A list of keys in one buffer.
+#[derive(Debug, Default)]
+pub struct KeyList {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl KeyList {
+    /// Appends a copy.
+    pub fn push(&mut self, key: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.ends.push(self.bytes.len());
+    }
+
+    /// All, in their order.
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let begins = std::iter::once(0).chain(self.ends.iter().copied());
+        begins
+            .zip(&self.ends)
+            .map(|(begin, &end)| &self.bytes[begin..end])
+    }
+
+    /// Their number.
+    pub fn count(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// The one with this number, from 0.
+    pub fn get(&self, number: usize) -> &[u8] {
+        let start = number.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.bytes[start..self.ends[number]]
+    }
+
+    /// The memory that it takes.
+    pub fn heap_bytes(&self) -> usize {
+        self.bytes.capacity() + self.ends.capacity() * size_of::<usize>()
+    }
+}
+
+impl Keyspace<'_> {
+    /// The number of keys.
+    pub fn count(&mut self) -> usize {
+        let database = self.shards.database();
+        let shards = 0..self.shards.count();
+        let counts = shards.map(|index| self.shards.at(index).primary_len(database));
+        counts.sum()
+    }
+
+    /// A random key; `None` if there is none.
+    pub fn random_key(&mut self) -> Option<Vec<u8>> {
+        let (shards_count, database) = (self.shards.count(), self.database());
+        let random = self.shards.at(0).next_random();
+        // Weighted by size: the shard that has the nth of all items.
+        let mut nth = usize::try_from(random.checked_rem(self.count() as u64)?).ok()?;
+        let mut first = 0;
+        while let Some(rest) = nth.checked_sub(self.shards.at(first).primary_len(database)) {
+            (nth, first) = (rest, first + 1);
+        }
+        // If the shard has only expired items, the next one answers.
+        (first..shards_count).chain(0..first).find_map(|index| {
+            let item = self.shards.at(index).random_primary(database, self.now)?;
+            Some(item.key().to_vec())
+        })
+    }
+
+    /// Visits all keys, in the same order as long as nothing changes.
+    pub fn for_each_key(&mut self, visit: &mut dyn FnMut(&[u8])) {
+        let mut position = Some((ShardIndex(0), 0));
+        while let Some(at) = position {
+            position = self.walk(at, visit);
+        }
+    }
+
+    /// Visits the next keys of a walk that begins at cursor 0 of shard 0, and returns where it goes on. Only that
+    /// shard must be held.
+    pub fn walk(
+        &mut self,
+        (index, cursor): (ShardIndex, u64),
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> Option<(ShardIndex, u64)> {
+        let (shards_count, database) = (self.shards.count(), self.database());
+        let shard = &*self.shards.at(index.index());
+        let mut visit_item = |item: Item<'_>| {
+            if shard.is_primary_key(item.key()) {
+                visit(item.key());
+            }
+        };
+        match (shard.cache).walk(database, cursor, WALK_ITEMS, self.now.time, &mut visit_item) {
+            0 => (index.index() + 1 < shards_count).then_some((ShardIndex(index.0 + 1), 0)),
+            next => Some((index, next)),
+        }
+    }
+
+    /// Looks at about `count` keys from SCAN's cursor on. Returns the next cursor, and the keys that are wanted.
+    pub fn scan(
+        &mut self,
+        cursor: u64,
+        count: usize,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> (u64, KeyList) {
+        let (part, limit) = (self.shards.scan_part(), count.clamp(1, SCAN_COUNT_MAX));
+        let (shards_count, database) = (self.shards.count(), self.shards.database());
+        let mut found = KeyList::default();
+        let mut engine_cursor = cursor >> part.bits;
+        let range = Range::from_index(range_of_cursor(engine_cursor));
+        // A cursor that was made up can point to any place.
+        let mut index = range.map_or(shards_count, |range| {
+            self.shards.homes().home(range).index()
+        });
+        let mut examined = 0;
+        while index < shards_count && examined < limit {
+            let shard = &*self.shards.at(index);
+            let mut visited = 0;
+            let rest = limit - examined;
+            let time = self.now.time;
+            let mut visit = |item: Item<'_>| {
+                visited += 1;
+                if is_wanted(item.key()) && shard.is_primary_key(item.key()) {
+                    found.push(item.key());
+                }
+            };
+            engine_cursor = shard
+                .cache
+                .scan(database, engine_cursor, rest, time, &mut visit);
+            engine_cursor = self.own_cursor(index, engine_cursor);
+            if engine_cursor == 0 {
+                index += 1;
+            }
+            // A shard without items counts, too, so that the number of shards per call is bounded.
+            examined += visited.max(1);
+        }
+        if engine_cursor == 0 && index < shards_count {
+            engine_cursor = self.own_cursor(index, cursor_of_range(1));
+        }
+        let next = match part.member + 1 {
+            _ if index < shards_count => engine_cursor << part.bits | part.member,
+            next if next < part.members_count => next,
+            _ => 0,
+        };
+        (next, found)
+    }
+
+    /// The cursor that continues a shard's scan. It is moved to the next range whose home is this shard, so
+    /// that the cursor names the shard. 0 behind the last range.
+    fn own_cursor(&self, index: usize, cursor: u64) -> u64 {
+        let homes = self.shards.homes();
+        let is_own = |range: &Range| homes.home(*range).index() == index;
+        let reached = Range::from_index(range_of_cursor(cursor));
+        match reached {
+            _ if cursor == 0 => 0,
+            Some(range) if is_own(&range) => cursor,
+            _ => {
+                let rest = Range::all().skip(range_of_cursor(cursor).into());
+                let next = { rest }.find(is_own);
+                next.map_or(0, |range| cursor_of_range(range.index()))
+            }
+        }
+    }
+
+    /// Deletes the keys of the selected database.
+    pub fn flush_database(&mut self) {
+        let database = self.database();
+        for index in 0..self.shards.count() {
+            self.shards.at(index).flush_database(database, self.now);
+        }
+        self.invalidate_all();
+    }
+
+    /// Deletes the keys of all databases.
+    pub fn flush_all(&mut self) {
+        for index in 0..self.shards.count() {
+            self.shards.at(index).flush(self.now);
+        }
+        self.invalidate_all();
+    }
+
+    /// Swaps the keys of two databases.
+    ///
+    /// # Errors
+    /// One of them does not exist.
+    pub fn swap_databases(&mut self, [one, other]: [i32; 2]) -> Result<(), CommandError> {
+        let databases = self.shards.at(0).databases();
+        let both = [
+            databases.find_other(one, "SWAPDB")?,
+            databases.find_other(other, "SWAPDB")?,
+        ];
+        for index in 0..self.shards.count() {
+            self.shards.at(index).swap_databases(both, self.now);
+        }
+        self.invalidate_all();
+        Ok(())
+    }
+
+    /// Tells the clients that cache values that any key may have changed.
+    fn invalidate_all(&mut self) {
+        // One report is enough. A shard that was in use when a client began to track keys may not have a listener yet.
+        let mut indexes = 0..self.shards.count();
+        if let Some(index) = indexes.find(|&index| self.shards.at(index).has_change_listener()) {
+            self.shards.at(index).note_all_changed();
+        }
+    }
+}

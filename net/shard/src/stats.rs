@@ -1,0 +1,102 @@
+//! The statistics of a shard or a node.
+
+use fulmar_engine::Stats;
+
+use crate::{HotKey, ReplicationStats};
+
+/// The number of keys of a database, for INFO.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyCounts {
+    /// Keys of ranges whose primary is this node.
+    pub keys: u64,
+    /// The keys among them that have a deadline.
+    pub with_deadline: u64,
+}
+
+/// The statistics of a shard, or their sum over several shards.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardStats {
+    /// The engine's counts and sizes.
+    pub engine: Stats,
+    /// The keys of each database.
+    pub databases: Vec<KeyCounts>,
+    /// Keys watched right now.
+    pub watched_keys: u64,
+    /// Its replication's statistics.
+    pub replication: ReplicationStats,
+    /// Its hot keys, in no order.
+    pub hot_keys: Vec<HotKey>,
+}
+
+impl ShardStats {
+    /// The number of keys in all databases.
+    pub fn keys_count(&self) -> u64 {
+        self.databases.iter().map(|counts| counts.keys).sum()
+    }
+
+    /// Adds the statistics of another shard.
+    pub fn add(&mut self, other: &Self) {
+        add_engine(&mut self.engine, &other.engine);
+        let databases_count = self.databases.len().max(other.databases.len());
+        self.databases.resize(databases_count, KeyCounts::default());
+        for (sum, more) in self.databases.iter_mut().zip(&other.databases) {
+            sum.keys += more.keys;
+            sum.with_deadline += more.with_deadline;
+        }
+        self.watched_keys += other.watched_keys;
+        self.replication.add(&other.replication);
+        self.hot_keys.extend_from_slice(&other.hot_keys);
+    }
+}
+
+fn add_engine(sum: &mut Stats, other: &Stats) {
+    // All fields are named, so that a new one cannot be forgotten.
+    let Stats {
+        hits,
+        misses,
+        sets,
+        evicted,
+        evicted_early,
+        expired,
+        deleted,
+        replaced,
+        flushed,
+        pages_given_up,
+        items,
+        items_with_ttl,
+        key_bytes,
+        value_bytes,
+        pages_in_use,
+        pages_resident,
+        pages_total,
+        index_bytes,
+        reserved_bytes,
+        leased_bytes,
+        uncommitted_bytes,
+        zombies,
+        memory_bytes_max,
+    } = *other;
+    sum.hits += hits;
+    sum.misses += misses;
+    sum.sets += sets;
+    sum.evicted += evicted;
+    sum.evicted_early += evicted_early;
+    sum.expired += expired;
+    sum.deleted += deleted;
+    sum.replaced += replaced;
+    sum.flushed += flushed;
+    sum.pages_given_up += pages_given_up;
+    sum.items += items;
+    sum.items_with_ttl += items_with_ttl;
+    sum.key_bytes += key_bytes;
+    sum.value_bytes += value_bytes;
+    sum.pages_in_use += pages_in_use;
+    sum.pages_resident += pages_resident;
+    sum.pages_total += pages_total;
+    sum.index_bytes += index_bytes;
+    sum.reserved_bytes += reserved_bytes;
+    sum.leased_bytes += leased_bytes;
+    sum.uncommitted_bytes += uncommitted_bytes;
+    sum.zombies += zombies;
+    sum.memory_bytes_max += memory_bytes_max;
+}
