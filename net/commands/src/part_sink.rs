@@ -70,8 +70,8 @@ impl ReplySink for PartSink<'_> {
 }
 
 impl ValueSink for PartSink<'_> {
-    fn copied_bytes(&self) -> usize {
-        self.rest.copied_bytes()
+    fn written(&self) -> &[u8] {
+        self.rest.written()
     }
 
     fn takes_leases(&self) -> bool {

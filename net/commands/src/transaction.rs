@@ -26,7 +26,7 @@ use fulmar_shard::{
 };
 
 use crate::server::ConnectionCommand;
-use crate::table::{CommandId, CommandSpec, Flags, Handler, Scope};
+use crate::table::{CommandId, CommandSpec, Flags, Handler, Scope, lookup};
 use crate::{Route, execute, route};
 
 /// The most bytes for the queued commands of one transaction: arguments, streamed values, and their
@@ -58,8 +58,8 @@ pub trait Replay {
         let _ = (spec, args);
     }
 
-    /// Counts a queued command that was executed.
-    fn count(&mut self, id: CommandId, outcome: Outcome);
+    /// Counts a queued command that was executed. Its reply is the last in `reply`.
+    fn count(&mut self, id: CommandId, outcome: Outcome, reply: &dyn ValueSink);
 }
 
 /// One client's transaction: open between MULTI and EXEC or DISCARD.
@@ -125,27 +125,88 @@ impl Transaction {
         self.tokens.len()
     }
 
-    /// Whether it has nothing in shards, so that another node can execute it.
-    pub fn is_portable(&self) -> bool {
-        self.tokens.is_empty() && self.chains.is_empty()
-    }
-
-    /// Calls `visit` with the arguments of each queued command.
-    pub fn visit_queue<'q>(&'q self, mut visit: impl FnMut(&[&'q [u8]])) {
-        let (mut args, mut start) = (Vec::new(), 0);
-        for queued in &self.queue.commands {
-            args.clear();
-            self.queue.collect_args(start..queued.args_end, &mut args);
-            visit(&args);
-            start = queued.args_end;
+    /// An open one with these commands, none of which has a staged value.
+    ///
+    /// # Errors
+    /// One of them is unknown, or they are too many.
+    pub fn of<'a>(
+        commands: impl Iterator<Item = &'a [&'a [u8]]>,
+        placement: &Placement<'_>,
+    ) -> Result<Self, CommandError> {
+        let mut transaction = Self::default();
+        transaction.begin()?;
+        for args in commands {
+            transaction.queue(
+                lookup(args)?,
+                &Argv { args, staged: &[] },
+                &mut [],
+                placement,
+            )?;
         }
+        Ok(transaction)
     }
 
-    /// The arguments of each queued command.
-    pub fn commands(&self) -> Vec<Vec<&[u8]>> {
-        let mut commands = Vec::with_capacity(self.commands_count());
-        self.visit_queue(|args| commands.push(args.to_vec()));
-        commands
+    /// The queued commands. A staged value is empty in them.
+    pub fn commands(&self) -> impl Iterator<Item = (&'static CommandSpec, Vec<&[u8]>)> {
+        let mut start = 0;
+        self.queue.commands.iter().map(move |queued| {
+            let mut args = Vec::new();
+            let positions = std::mem::replace(&mut start, queued.args_end)..queued.args_end;
+            self.queue.collect_args(positions, &mut args);
+            (queued.spec, args)
+        })
+    }
+
+    /// Whether any queued command matches.
+    pub fn any_queued(&self, is_such: impl Fn(&CommandSpec, &[&[u8]]) -> bool) -> bool {
+        self.commands().any(|(spec, args)| is_such(spec, &args))
+    }
+
+    /// Whether a queued command may change data.
+    pub fn writes(&self) -> bool {
+        self.queue
+            .commands
+            .iter()
+            .any(|queued| queued.spec.is_write())
+    }
+
+    /// The shards that have its staged values.
+    pub fn shards_of_values(&self) -> ShardMask {
+        self.chains
+            .iter()
+            .flatten()
+            .map(|staged| staged.shard)
+            .collect()
+    }
+
+    /// Makes its staged values ordinary arguments, so that another node can execute it. Their shards must be held.
+    ///
+    /// # Errors
+    /// Memory ran out while one of them arrived. All others are freed.
+    pub fn unstage(&mut self, shards: &mut dyn ShardSet) -> Result<(), CommandError> {
+        let chains = std::mem::take(&mut self.chains).into_iter();
+        let values: Vec<_> = chains
+            .map(|one| one.map(|one| shards.at(one.shard.index()).unstage(one)))
+            .collect();
+        if values.is_empty() {
+            return Ok(());
+        }
+        let (mut queue, mut start) = (Queue::default(), 0);
+        for ((spec, mut args), queued) in self.commands().zip(&self.queue.commands) {
+            for index in std::mem::replace(&mut start, queued.staged_end)..queued.staged_end {
+                args[self.queue.staged[index].position] =
+                    values[index].as_ref().ok_or(CommandError::OutOfMemory)?;
+            }
+            queue.push(
+                spec,
+                &Argv {
+                    args: &args,
+                    staged: &[],
+                },
+            );
+        }
+        self.queue = queue;
+        Ok(())
     }
 
     /// Whether it has a script, and can be finished without its connection from there on.
@@ -191,24 +252,6 @@ impl Transaction {
     /// open transaction.
     pub fn abort(&mut self) {
         self.is_aborted = self.is_open;
-    }
-
-    /// Notes that a command was answered with `error` before it could be queued or executed.
-    ///
-    /// EXEC will answer EXECABORT. If the refused command is EXEC itself, this ends the transaction and
-    /// returns what it had in shards.
-    pub fn reject(&mut self, error: &CommandError) -> Leftovers {
-        let is_of_exec = matches!(
-            error,
-            CommandError::WrongArity("exec")
-                | CommandError::NotPermitted("exec")
-                | CommandError::NoLongerPermitted(_)
-        );
-        if is_of_exec {
-            return self.abandon();
-        }
-        self.abort();
-        Leftovers::default()
     }
 
     /// Queues a command whose number of arguments was checked; the connection replies `QUEUED`.
@@ -313,11 +356,8 @@ impl Transaction {
         if self.needs_all {
             return ShardMask::first(shards_count);
         }
-        let mut mask = self.needed.as_deref().copied().unwrap_or(ShardMask::EMPTY);
-        self.chains
-            .iter()
-            .flatten()
-            .for_each(|staged| mask.insert(staged.shard));
+        let mut mask = self.shards_of_values();
+        self.needed.iter().for_each(|needed| mask.extend(needed));
         self.tokens
             .iter()
             .for_each(|token| mask.insert(token.shard()));
@@ -395,7 +435,7 @@ impl Transaction {
                 staged: &self.queue.staged[staged.clone()],
             };
             let chains = &mut self.chains[staged];
-            let is_full = reply.copied_bytes() > bytes_max;
+            let is_full = reply.written().len() > bytes_max;
             let permitted = match is_full && may_reply_much(queued.spec) {
                 true => Err(CommandError::ReplyTooLong),
                 false => replay.permit(queued.spec, &args),
@@ -427,7 +467,7 @@ impl Transaction {
                 }
             };
             if !shards.has_suspended_script() {
-                replay.count(queued.spec.id, outcome);
+                replay.count(queued.spec.id, outcome, reply);
             }
             (args_start, staged_start) = (queued.args_end, queued.staged_end);
         }

@@ -38,3 +38,4 @@ pub use declared::declares_all_keys;
 pub use digest::{Digest, DigestMap};
 pub use host::{Host, Script};
 pub use interpreter::Interpreter;
+pub use shebang::has_no_writes_flag;

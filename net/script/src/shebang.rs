@@ -42,3 +42,8 @@ pub(crate) fn read_shebang(text: &[u8]) -> Result<(&[u8], Option<bool>), Command
     // The line break stays, so that Lua counts lines from the first one.
     Ok((&rest[end..], Some(writes)))
 }
+
+/// Whether a script says in its first line that it writes nothing.
+pub fn has_no_writes_flag(text: &[u8]) -> bool {
+    matches!(read_shebang(text), Ok((_, Some(false))))
+}

@@ -35,6 +35,12 @@ impl Now {
         Time(self.time.0.saturating_add_signed(self.ms_until(deadline)))
     }
 
+    /// The Unix time of an earlier `time`, in milliseconds.
+    pub fn unix_ms_at(self, time: Time) -> i64 {
+        self.unix_ms
+            .saturating_sub_unsigned(self.time.0.saturating_sub(time.0))
+    }
+
     /// Milliseconds left until `time`; 0 if it is past.
     pub(crate) fn ms_left(self, time: Time) -> i64 {
         i64::try_from(time.0.saturating_sub(self.time.0)).unwrap_or(i64::MAX)

@@ -8,6 +8,9 @@ use fulmar_engine::{Database, Item};
 
 use crate::{KeyCounts, Now, Shard};
 
+/// The average TTL is that of the first items in the index, which are as good as random.
+const TTL_SAMPLE_ITEMS: usize = 64;
+
 impl Shard {
     /// Whether this node is the primary of a key.
     #[inline]
@@ -29,7 +32,7 @@ impl Shard {
     }
 
     /// The counts of a database for INFO.
-    pub(crate) fn count_keys(&self, database: Database) -> KeyCounts {
+    pub(crate) fn count_keys(&self, database: Database, now: Now) -> KeyCounts {
         let (keys, deadlines) = (
             self.primary_len(database),
             self.cache.database_deadlines(database),
@@ -40,7 +43,25 @@ impl Shard {
             // elsewhere.
             Some(_) => deadlines * keys / self.cache.len().max(1),
         };
+        let (mut sum, mut count) = (0_u64, 0);
+        if deadlines > 0 {
+            self.cache.walk(
+                database,
+                0,
+                TTL_SAMPLE_ITEMS,
+                now.time,
+                &mut |item: Item<'_>| {
+                    if let Some(deadline) = item.deadline() {
+                        (sum, count) = (
+                            sum.saturating_add(deadline.0.saturating_sub(now.time.0)),
+                            count + 1,
+                        );
+                    }
+                },
+            );
+        }
         KeyCounts {
+            ttl_ms_sum: (sum / count.max(1)).saturating_mul(with_deadline as u64),
             keys: keys as u64,
             with_deadline: with_deadline as u64,
         }

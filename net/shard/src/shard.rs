@@ -163,7 +163,7 @@ impl Shard {
         ShardStats {
             engine: self.cache.stats(),
             databases: { 0..self.cache.databases_count() }
-                .map(|number| self.count_keys(Database(number)))
+                .map(|number| self.count_keys(Database(number), now))
                 .collect(),
             watched_keys: self.watches.keys_count() as u64,
             replication: self.replication_stats(now),
@@ -440,13 +440,17 @@ impl Shard {
 
     /// Copies a staged value and frees it, for the rare commands that cannot use a chain.
     pub fn unstage(&mut self, staged: StagedChain) -> Vec<u8> {
-        debug_assert_eq!(staged.shard, self.index);
         let mut bytes = Vec::with_capacity(staged.chain.len());
-        for part in self.cache.chain_parts(&staged.chain) {
-            bytes.extend_from_slice(part);
-        }
-        self.cache.chain_free(staged.chain);
+        self.unstage_to(staged, &mut bytes);
         bytes
+    }
+
+    /// The same, to the end of `out`.
+    pub fn unstage_to(&mut self, staged: StagedChain, out: &mut Vec<u8>) {
+        for part in self.cache.chain_parts(&staged.chain) {
+            out.extend_from_slice(part);
+        }
+        self.free_staged(staged);
     }
 
     /// Frees a staged value that was not stored.

@@ -11,6 +11,8 @@ pub struct KeyCounts {
     pub keys: u64,
     /// The keys among them that have a deadline.
     pub with_deadline: u64,
+    /// The sum of their times to live, estimated from a sample.
+    pub ttl_ms_sum: u64,
 }
 
 /// The statistics of a shard, or their sum over several shards.
@@ -41,6 +43,7 @@ impl ShardStats {
         self.databases.resize(databases_count, KeyCounts::default());
         for (sum, more) in self.databases.iter_mut().zip(&other.databases) {
             sum.keys += more.keys;
+            sum.ttl_ms_sum = sum.ttl_ms_sum.saturating_add(more.ttl_ms_sum);
             sum.with_deadline += more.with_deadline;
         }
         self.watched_keys += other.watched_keys;

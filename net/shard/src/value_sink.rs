@@ -22,9 +22,9 @@ pub struct Leased {
 
 /// A sink that can send long values without a copy.
 pub trait ValueSink: ReplySink {
-    /// The bytes of all replies in its buffer; 0 if it limits them itself.
-    fn copied_bytes(&self) -> usize {
-        0
+    /// Its buffer, with all replies but their leased values; empty if it is not in RESP.
+    fn written(&self) -> &[u8] {
+        &[]
     }
 
     /// Whether [`bulk_leased`](Self::bulk_leased) may be called.
@@ -43,8 +43,8 @@ pub trait ValueSink: ReplySink {
 
 /// This copies all values.
 impl ValueSink for resp::Encoder<'_> {
-    fn copied_bytes(&self) -> usize {
-        self.position()
+    fn written(&self) -> &[u8] {
+        self.buffer()
     }
 }
 

@@ -35,6 +35,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "O(N) where N is the length of the value",
             "Create a key using the provided serialized value, previously obtained using DUMP.",
         ),
+    write(("restore-asking", -4), Group::Server, STORES.and(Flags::ASKING), Repeat::Never,
+        Keys::first(&["OW", "update"]), restore)
+        .values(Span::one(3))
+        .only_categories(&[Category::Keyspace, Category::Dangerous])
+        .docs("3.0.0", "O(N) where N is the length of the value", "RESTORE, as MIGRATE sends it to a cluster"),
 ];
 
 const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);

@@ -70,7 +70,7 @@ fn mget(call: &mut Call<'_>) -> Replied {
     let (keys, bytes_max) = (&call.args[1..], call.keys.reply_bytes_max());
     call.reply.array(keys.len());
     call.keys.try_for_each(keys.iter().copied(), |mut entry| {
-        match call.reply.copied_bytes() > bytes_max {
+        match call.reply.written().len() > bytes_max {
             true => call.reply.error(&CommandError::ReplyTooLong),
             false => entry.reply_string(call.reply),
         }

@@ -4,7 +4,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number;
 
 use super::ConnectionCommand as Command;
-use super::{ClientAttribute, ClientCommand, ClientFilter, ClientKind, help};
+use super::{ClientAttribute, ClientCommand, ClientFilter, ClientKind, Replying, help};
 use crate::arguments::is;
 use crate::table::declare::*;
 
@@ -57,6 +57,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("client|pause", -3), Group::Connection, OPERATOR, |args| client_pause(&args[2..]))
         .docs("2.9.50", "O(1)", "Stop processing commands from clients for some time"),
+    server(("client|reply", 3), Group::Connection, SESSION, |args| client_reply(args[2]))
+        .docs("3.2.0", "O(1)", "Instruct the server whether to reply to commands"),
     server(("client|tracking", -3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::Tracking { mode: args[2], options: &args[3..] })))
         .docs(
@@ -199,4 +201,13 @@ fn client_pause<'a>(args: &[&[u8]]) -> Parsed<Command<'a>> {
     let ms = number::parse_i64(text).ok_or(CommandError::TimeoutNotAnInteger)?;
     let ms = u64::try_from(ms).map_err(|_| CommandError::TimeoutNegative)?;
     Ok(Command::Client(ClientCommand::Pause { ms, only_writes }))
+}
+
+fn client_reply<'a>(mode: &[u8]) -> Parsed<Command<'a>> {
+    Ok(Command::Client(ClientCommand::Reply(match mode {
+        _ if is(mode, b"ON") => Replying::On,
+        _ if is(mode, b"OFF") => Replying::Off,
+        _ if is(mode, b"SKIP") => Replying::Skip,
+        _ => return Err(CommandError::Syntax),
+    })))
 }

@@ -172,6 +172,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("time", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::Time))
         .tips(&["nondeterministic_output"])
         .docs("2.6.0", "O(1)", "Return the current server time"),
+    server(("role", 1), Group::Server, SESSION.and(FAST), |_| Ok(Command::Role))
+        .only_categories(&[Category::Admin, Category::Dangerous])
+        .docs("2.8.12", "O(1)", "Return the role of the instance in the context of replication"),
+    server(("shutdown", -1), Group::Server, OPERATOR.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY), shutdown)
+        .docs("1.0.0", "O(N) where N is the number of keys that are handed over", "Stop the server"),
+    container("module", Group::Server)
+        .docs("4.0.0", "Depends on subcommand.", "A container for module commands"),
+    server(("module|list", 2), Group::Server, Flags::ADMIN.and(Flags::NO_SCRIPT), |_| Ok(Command::Modules))
+        .tips(&["nondeterministic_output_order"])
+        .docs("4.0.0", "O(N) where N is the number of loaded modules.", "List all modules loaded by the server"),
+    server(("module|help", 2), Group::Server, ALWAYS, help)
+        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
     server(("monitor", 1), Group::Server, OPERATOR, |_| Ok(Command::Monitor))
         .docs("1.0.0", "O(1)", "Listen for all requests received by the server in real time"),
 ];
@@ -228,5 +240,27 @@ fn config_set<'a>(pairs: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
         Ok(Command::ConfigSet { pairs })
     } else {
         Err(CommandError::Syntax)
+    }
+}
+
+/// Nothing can be saved, so SAVE fails unless it is forced.
+fn shutdown<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    const WORDS: [&[u8]; 5] = [b"SAVE", b"NOSAVE", b"NOW", b"FORCE", b"ABORT"];
+    let is_known = |arg: &&[u8]| WORDS.iter().any(|word| arg.eq_ignore_ascii_case(word));
+    let [saves, skips, is_now, is_forced, aborts] =
+        WORDS.map(|word| args[1..].iter().any(|arg| arg.eq_ignore_ascii_case(word)));
+    if !args[1..].iter().all(is_known)
+        || saves && skips
+        || aborts && (saves || skips || is_now || is_forced)
+    {
+        Err(CommandError::Syntax)
+    } else if aborts {
+        Err(CommandError::script("ERR No shutdown in progress."))
+    } else if saves && !is_forced {
+        Err(CommandError::script(
+            "ERR Errors trying to SHUTDOWN: Fulmar does not save its keys. Use NOSAVE.",
+        ))
+    } else {
+        Ok(Command::Shutdown { is_now })
     }
 }

@@ -57,6 +57,12 @@ pub enum ConnectionCommand<'a> {
     Acl(AclCommand<'a>),
     /// INFO \[section ...\]
     Info { sections: &'a [&'a [u8]] },
+    /// ROLE
+    Role,
+    /// MODULE LIST
+    Modules,
+    /// SHUTDOWN; `is_now`: without handing anything over.
+    Shutdown { is_now: bool },
     /// TIME
     Time,
     /// DEBUG SLEEP seconds
@@ -241,6 +247,19 @@ pub enum ClientCommand<'a> {
     TrackingInfo,
     /// CLIENT UNPAUSE
     Unpause,
+    /// CLIENT REPLY ON|OFF|SKIP
+    Reply(Replying),
+}
+
+/// Which commands of a client are answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replying {
+    /// All.
+    On,
+    /// None.
+    Off,
+    /// All but the next.
+    Skip,
 }
 
 /// SCRIPT and its subcommands.

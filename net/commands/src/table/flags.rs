@@ -33,9 +33,13 @@ impl Flags {
     pub const NO_ASYNC_LOADING: Self = Self(1 << 11);
     /// About channels.
     pub const PUBSUB: Self = Self(1 << 12);
+    /// Not allowed in a transaction.
+    pub const NO_MULTI: Self = Self(1 << 13);
+    /// It is executed as if ASKING came before it.
+    pub const ASKING: Self = Self(1 << 14);
 
     /// Each flag with Redis's name for it, in Redis's order.
-    const NAMES: [(Self, &'static str); 13] = [
+    const NAMES: [(Self, &'static str); 15] = [
         (Self::WRITE, "write"),
         (Self::READONLY, "readonly"),
         (Self::DENY_OOM, "denyoom"),
@@ -45,9 +49,11 @@ impl Flags {
         (Self::LOADING, "loading"),
         (Self::STALE, "stale"),
         (Self::SKIP_SLOWLOG, "skip_slowlog"),
+        (Self::ASKING, "asking"),
         (Self::FAST, "fast"),
         (Self::NO_AUTH, "no_auth"),
         (Self::NO_ASYNC_LOADING, "no_async_loading"),
+        (Self::NO_MULTI, "no_multi"),
         (Self::ALLOW_BUSY, "allow_busy"),
     ];
 

@@ -29,7 +29,7 @@ pub(super) fn authenticate(
         return Err(CommandError::WrongPassword);
     };
     client.user = Arc::clone(user);
-    client.is_authenticated = true;
+    (client.is_authenticated, client.has_proven) = (true, true);
     Ok(())
 }
 
@@ -45,7 +45,7 @@ pub fn authenticate_by_certificate(
     match node.users().get(name).filter(|user| user.is_on()) {
         Some(user) => {
             client.user = Arc::clone(user);
-            client.is_authenticated = true;
+            (client.is_authenticated, client.has_proven) = (true, true);
             true
         }
         None => {
@@ -59,7 +59,7 @@ pub fn authenticate_by_certificate(
 /// Makes a client the default user again, as a new connection is.
 pub(super) fn forget_user(client: &mut ClientState, node: &dyn Node) {
     let user = Arc::clone(node.users().default_user());
-    client.is_authenticated = user.is_open();
+    (client.is_authenticated, client.has_proven) = (user.is_open(), false);
     client.user = user;
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use fulmar_commands::acl::User;
-use fulmar_commands::server::{ClientFilter, ClientKind};
+use fulmar_commands::server::{ClientFilter, ClientKind, Replying};
 use fulmar_commands::table::CommandId;
 use fulmar_engine::{Database, Time};
 use fulmar_protocol::command::number::parse_i64;
@@ -76,6 +76,10 @@ pub struct ClientState {
     pub user: Arc<User>,
     /// It has authenticated itself, or need not.
     pub is_authenticated: bool,
+    /// It has done so with a password or a certificate.
+    pub has_proven: bool,
+    /// CLIENT REPLY.
+    pub replying: Replying,
     /// It speaks TLS.
     pub is_encrypted: bool,
     /// CLIENT NO-EVICT ON. It has no effect, since clients are not evicted.
@@ -127,6 +131,8 @@ impl ClientState {
             last_command: None,
             is_authenticated: user.is_open(),
             user,
+            has_proven: false,
+            replying: Replying::On,
             is_encrypted: false,
             is_no_evict: false,
             is_no_touch: false,
@@ -186,6 +192,7 @@ impl ClientState {
         self.name = Box::default();
         self.is_no_evict = false;
         self.is_no_touch = false;
+        self.replying = Replying::On;
         self.is_monitor = false;
         self.is_readonly = false;
         self.database = Database::FIRST;

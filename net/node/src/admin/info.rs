@@ -32,7 +32,7 @@ type Section = (
     fn(&Snapshot, &mut String) -> fmt::Result,
 );
 
-const SECTIONS: [Section; 11] = [
+const SECTIONS: [Section; 13] = [
     ("Server", true, write_server),
     ("Clients", true, write_clients),
     ("Memory", true, write_memory),
@@ -41,6 +41,8 @@ const SECTIONS: [Section; 11] = [
     ("Replication", true, write_replication),
     ("CPU", true, write_cpu),
     ("Commandstats", false, write_command_stats),
+    ("Errorstats", true, write_error_stats),
+    ("Latencystats", false, write_latency_stats),
     ("Hotkeys", false, write_hot_keys),
     ("Cluster", true, write_cluster),
     ("Keyspace", true, write_keyspace),
@@ -114,7 +116,7 @@ fn write_clients(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
     field(out, "connected_clients", snapshot.stats.clients)?;
     field(out, "maxclients", snapshot.config.clients_max)?;
     field(out, "tracking_clients", snapshot.stats.tracking.clients)?;
-    field(out, "blocked_clients", 0)?;
+    field(out, "blocked_clients", snapshot.stats.blocked_clients)?;
     field(out, "watched_keys", snapshot.stats.shards.watched_keys)
 }
 
@@ -201,7 +203,11 @@ fn write_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
     field(out, "tracking_total_keys", stats.tracking.keys)?;
     field(out, "tracking_total_items", stats.tracking.items)?;
     field(out, "tracking_total_prefixes", stats.tracking.prefixes)?;
-    field(out, "total_error_replies", stats.commands.errors())
+    field(
+        out,
+        "total_error_replies",
+        stats.errors.iter().map(|(_, count)| count).sum::<u64>(),
+    )
 }
 
 fn write_replication(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
@@ -225,6 +231,21 @@ fn write_command_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
         write!(out, ",usec={},usec_per_call={us_per_call:.2}", counts.us)?;
         write!(out, ",rejected_calls={}", counts.rejected)?;
         write!(out, ",failed_calls={}\r\n", counts.failed)?;
+    }
+    Ok(())
+}
+
+fn write_error_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    let mut errors = snapshot.stats.errors.iter();
+    errors.try_for_each(|(code, count)| write!(out, "errorstat_{code}:count={count}\r\n"))
+}
+
+/// Each percentile is the upper bound of its step in the histogram.
+fn write_latency_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    for (id, durations) in &snapshot.stats.durations {
+        let [p50, p99, p999] = [500, 990, 999].map(|per_mille| durations.percentile_us(per_mille));
+        write!(out, "latency_percentiles_usec_{}:", id.spec().name)?;
+        write!(out, "p50={p50}.000,p99={p99}.000,p99.9={p999}.000\r\n")?;
     }
     Ok(())
 }
@@ -258,7 +279,12 @@ fn write_keyspace(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
     let databases = snapshot.stats.shards.databases.iter().enumerate();
     for (number, counts) in databases.filter(|(_, counts)| counts.keys > 0) {
         write!(out, "db{number}:keys={}", counts.keys)?;
-        write!(out, ",expires={}\r\n", counts.with_deadline)?;
+        write!(
+            out,
+            ",expires={},avg_ttl={}\r\n",
+            counts.with_deadline,
+            counts.ttl_ms_sum / counts.with_deadline.max(1)
+        )?;
     }
     Ok(())
 }

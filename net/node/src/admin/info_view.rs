@@ -47,7 +47,7 @@ impl<'v, 'n> InfoView<'v, 'n> {
     }
 
     /// Calls `change` with each shard. One that is in use all the time must follow at its core's next tick.
-    fn change_shards(&mut self, change: impl Fn(&mut Shard)) {
+    pub(crate) fn change_shards(&mut self, change: impl Fn(&mut Shard)) {
         let process = self.dispatcher.process();
         for shard in (0..process.config.shards).map(ShardIndex) {
             let mut other = Tokens::new(&process.shards);
@@ -68,6 +68,13 @@ impl<'v, 'n> InfoView<'v, 'n> {
 }
 
 impl Node for InfoView<'_, '_> {
+    fn shut_down(&mut self, is_now: bool) {
+        match is_now {
+            true => self.dispatcher.process().stop(),
+            false => self.dispatcher.process().leave(),
+        }
+    }
+
     fn facts(&self) -> NodeFacts {
         node_facts(self.dispatcher.process(), self.dispatcher.now())
     }
@@ -145,7 +152,10 @@ impl Node for InfoView<'_, '_> {
                     .pubsub
                     .answer_unsubscribe(client, kind, names, reply);
             }
-            _ => self.dispatcher.publisher().answer(command, reply)?,
+            _ => self
+                .dispatcher
+                .publisher()
+                .answer(command, client.endpoint, reply)?,
         }
         Ok(())
     }

@@ -20,7 +20,9 @@ pub(crate) mod snapshot;
 mod tracking;
 pub(crate) mod tuner;
 
-use fulmar_commands::server::{ClientAttribute, ClientCommand, ClientFilter, ConnectionCommand};
+use fulmar_commands::server::{
+    ClientAttribute, ClientCommand, ClientFilter, ConnectionCommand, Replying,
+};
 use fulmar_commands::table::{CommandId, reply_command, reply_help};
 use fulmar_engine::Time;
 use fulmar_protocol::resp::RespVersion;
@@ -198,6 +200,14 @@ fn answer(
             };
             reply.verbatim(&render_info(sections, &snapshot));
         }
+        ConnectionCommand::Role => reply_role(client, reply),
+        ConnectionCommand::Modules => reply.array(0),
+        // As in Redis, the end of the connection is the reply.
+        ConnectionCommand::Shutdown { is_now } => {
+            tracing::info!(client = %client.address, "stopping: a client has sent SHUTDOWN");
+            node.shut_down(is_now);
+            client.is_closing = true;
+        }
         ConnectionCommand::Time => reply_time(now, reply),
         // The connection has already slept if it could. Inside MULTI a pause would delay other clients.
         ConnectionCommand::Sleep { .. } => reply.ok(),
@@ -290,6 +300,12 @@ fn answer_client(
             node.pause_clients(Some((Time(now.time.0.saturating_add(ms)), only_writes)));
             reply.ok();
         }
+        ClientCommand::Reply(replying) => {
+            if (client.replying, replying) != (Replying::Off, Replying::Skip) {
+                client.replying = replying;
+            }
+            reply.ok();
+        }
         ClientCommand::Unpause => {
             node.pause_clients(None);
             reply.ok();
@@ -353,6 +369,21 @@ fn reply_hello(client: &ClientState, is_cluster: bool, reply: &mut dyn ReplySink
     reply_text_pair("role", role, reply);
     reply.bulk(b"modules");
     reply.array(0);
+}
+
+/// Replication is by range, so there is no offset, and no one primary or list of replicas.
+fn reply_role(client: &ClientState, reply: &mut dyn ReplySink) {
+    if client.endpoint == Endpoint::Primary {
+        reply.array(3);
+        reply.bulk(b"master");
+        reply.integer(0);
+        return reply.array(0);
+    }
+    reply.array(5);
+    reply_text_pair("slave", "", reply);
+    reply.integer(0);
+    reply.bulk(b"connected");
+    reply.integer(0);
 }
 
 fn reply_text_pair(name: &str, value: &str, reply: &mut dyn ReplySink) {

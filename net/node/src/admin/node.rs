@@ -22,6 +22,9 @@ use crate::users::acl_log::AclLog;
 /// Its methods are called only for commands like HELLO, INFO, CONFIG, CLUSTER and CLIENT LIST, not for each
 /// request. Their results may be slightly outdated.
 pub trait Node {
+    /// Stops the process as SIGTERM does, or without handing over its ranges.
+    fn shut_down(&mut self, _is_now: bool) {}
+
     /// Properties of the process.
     fn facts(&self) -> NodeFacts;
 
@@ -290,6 +293,12 @@ pub struct NodeConfig {
 pub struct NodeStats {
     /// Commands executed.
     pub commands: super::Counters,
+    /// The times of those that were measured.
+    pub durations: Vec<(CommandId, Durations)>,
+    /// Error replies by their first word.
+    pub errors: Vec<(Box<str>, u64)>,
+    /// Clients that wait for replicas, or for the end of a pause.
+    pub blocked_clients: u64,
     /// The sum over all shards. Its command counts include commands that no shard executed.
     pub shards: ShardStats,
     /// Clients connected now.

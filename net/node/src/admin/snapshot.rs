@@ -113,7 +113,13 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
             commands.add_to(spec.id, core.commands.of(spec.id));
         }
     }
+    let durations = commands.iter().map(|(id, _)| (id, process.durations(id).0));
     NodeStats {
+        durations: durations
+            .filter(|(_, durations)| durations.count() > 0)
+            .collect(),
+        errors: process.errors.all(),
+        blocked_clients: process.clients.blocked_count(),
         commands,
         shards,
         clients: process.clients.count() as u64,

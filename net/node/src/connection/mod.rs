@@ -27,7 +27,7 @@ use self::service::Service;
 use crate::forward::forwards::{Failure, Redirection, Reply};
 use crate::host::{ConnectionId, Descriptor, Socket};
 use crate::session::{Served, Session, Stop};
-use crate::shards::dispatch::{Dispatcher, Origin, with_sink};
+use crate::shards::dispatch::{Dispatcher, with_sink};
 use crate::shards::message::ReplyForm;
 use long_values::LongValues;
 
@@ -303,8 +303,8 @@ impl Connection {
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> Served {
-        if self.has_remote_closed {
-            self.session.end_input();
+        if let (true, Some(client)) = (self.has_remote_closed, self.session.client_mut()) {
+            client.is_input_over = true;
         }
         self.output.lend(pool);
         let served = self
@@ -393,7 +393,8 @@ impl Connection {
     }
 
     fn is_full(&self) -> bool {
-        self.unsent_bytes() >= OUTPUT_BYTES_MAX + self.more_bytes() || self.output.is_delayed()
+        let is_long = self.unsent_bytes() >= OUTPUT_BYTES_MAX + self.more_bytes();
+        (is_long || self.output.is_delayed()) && !self.output.is_held
     }
 
     /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
@@ -451,6 +452,7 @@ impl Connection {
         if self.phase != Phase::Open {
             return;
         }
+        self.renew_user(dispatcher);
         if self.unsent_bytes() == 0 {
             self.output.forget_pushed();
         }
@@ -531,7 +533,7 @@ impl Connection {
 
     /// Closes the connection if its client's user was deleted.
     pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) {
-        if !self.session.renew_user(dispatcher) {
+        if (self.session.client_mut()).is_some_and(|client| !client.renew(dispatcher)) {
             self.abort();
         }
     }
@@ -581,9 +583,13 @@ impl Connection {
         reply_id: ReplyId,
         form: ReplyForm,
         reply: Result<Vec<u8>, Failure>,
+        dispatcher: &Dispatcher<'_>,
     ) -> Progress {
         let mut replies = Replies::default();
         translate(reply, form, &mut replies);
+        if replies.bytes.starts_with(b"-") && matches!(form, ReplyForm::Resp(_)) {
+            dispatcher.count_error(&replies.bytes);
+        }
         // It contains no leases of this node.
         let _ = self.output.fill(reply_id, &replies.bytes, Vec::new());
         self.resume_after_reply()
@@ -604,24 +610,18 @@ impl Connection {
 
     /// How its client is redirected; `None` if its commands are forwarded.
     pub(crate) fn redirection(&self) -> Option<Redirection> {
-        match &self.session {
-            Session::Resp(session) => session.redirection(),
-            _ => None,
-        }
+        self.session.client()?.redirection()
     }
 
-    /// Records the time that a long script took.
-    pub(crate) fn record_time(&self, origin: &Origin, us: u64, dispatcher: &Dispatcher<'_>) {
-        if let Session::Resp(session) = &self.session {
-            origin.args.with_argv(|argv| {
-                session.record_time(origin.id, || argv.args.to_vec(), us, dispatcher);
-            });
-        }
+    pub(crate) fn client_state(&self) -> Option<&crate::admin::ClientState> {
+        Some(&self.session.client()?.state)
     }
 
     /// Handles the reply to one part of a command that several nodes execute.
     pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) -> Progress {
-        self.session.fill_part(part, reply);
+        if let Some(client) = self.session.client_mut() {
+            client.fill_part(part, reply);
+        }
         self.resume_after_reply()
     }
 
@@ -714,7 +714,10 @@ impl Connection {
     /// then, so that it can tell when its last commands can't be executed any more.
     pub(crate) fn has_work_in_flight(&self) -> bool {
         let has_commands = self.service.is_for_clients() && self.output.pending_count() > 0;
-        let has_parts = matches!(&self.session, Session::Resp(one) if one.has_parts_in_flight());
+        let has_parts = self
+            .session
+            .client()
+            .is_some_and(crate::request::Client::has_parts_in_flight);
         self.receiving || self.is_sending() || has_commands || has_parts
     }
 
@@ -755,7 +758,8 @@ impl Connection {
 /// Converts another node's reply to the form that the client expects.
 fn translate(reply: Result<Vec<u8>, Failure>, form: ReplyForm, replies: &mut Replies) {
     match (reply, form) {
-        (Ok(bytes), ReplyForm::Resp(_)) => replies.bytes = bytes,
+        (Ok(bytes), ReplyForm::Resp(_) | ReplyForm::Part(_)) => replies.bytes = bytes,
+        (Ok(_), ReplyForm::Silent) => {}
         (Ok(bytes), ReplyForm::Node { request, .. }) => {
             NodeEncoder::new(&mut replies.bytes).whole_reply(request, &bytes);
         }

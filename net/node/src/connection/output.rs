@@ -56,6 +56,8 @@ pub(crate) struct Output {
     /// The most bytes among the unsent ones that are messages and not replies.
     pushed_bytes: usize,
     is_unordered: bool,
+    /// Nothing is sent for now.
+    pub(crate) is_held: bool,
 }
 
 impl Output {
@@ -209,12 +211,16 @@ impl Output {
 
     /// Whether there is something to send.
     pub(crate) fn is_ready(&self) -> bool {
+        self.has_bytes() && !self.is_held
+    }
+
+    fn has_bytes(&self) -> bool {
         !self.ready.is_empty() || self.chunks_bytes > 0
     }
 
     /// Whether nothing is unsent or pending.
     pub(crate) fn is_empty(&self) -> bool {
-        !self.is_ready() && self.pieces.is_empty()
+        !self.has_bytes() && self.pieces.is_empty()
     }
 
     /// Provides a buffer to write to, and one for blocked replies if a reply was ever pending.
@@ -241,6 +247,9 @@ impl Output {
 
     /// The next replies to send.
     pub(crate) fn take_ready(&mut self) -> Replies {
+        if self.is_held {
+            return Replies::default();
+        }
         let Some(chunk) = self.chunks.pop_front() else {
             return std::mem::take(&mut self.ready);
         };

@@ -76,6 +76,10 @@ impl Replies {
         taken
     }
 
+    pub(crate) fn append_all(&mut self, other: Self) {
+        self.append(&other.bytes, other.values);
+    }
+
     pub(crate) fn append(&mut self, reply: &[u8], values: Vec<LeasedSegment>) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(reply);
@@ -229,8 +233,8 @@ impl ReplySink for RespSink<'_> {
 }
 
 impl ValueSink for RespSink<'_> {
-    fn copied_bytes(&self) -> usize {
-        self.encoder.position()
+    fn written(&self) -> &[u8] {
+        self.encoder.buffer()
     }
 
     fn takes_leases(&self) -> bool {

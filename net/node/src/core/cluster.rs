@@ -109,12 +109,18 @@ impl<B: Backend> Core<'_, B> {
             };
             let progress = match (destination.target, filled.reply) {
                 (Target::Part(part), reply) => connection.fill_part(part, reply),
-                (Target::Reply(reply_id), Reply::Bytes(bytes)) => {
-                    connection.fill_from_node(reply_id, destination.form, Ok(bytes))
-                }
-                (Target::Reply(reply_id), Reply::Failed(failure)) => {
-                    connection.fill_from_node(reply_id, destination.form, Err(failure))
-                }
+                (Target::Reply(reply_id), Reply::Bytes(bytes)) => connection.fill_from_node(
+                    reply_id,
+                    destination.form,
+                    Ok(bytes),
+                    &self.dispatcher,
+                ),
+                (Target::Reply(reply_id), Reply::Failed(failure)) => connection.fill_from_node(
+                    reply_id,
+                    destination.form,
+                    Err(failure),
+                    &self.dispatcher,
+                ),
                 (Target::Reply(reply_id), Reply::Returned(forward)) => {
                     let outcome = if waiting.contains(&destination.connection) {
                         Returned::NotNow
@@ -122,6 +128,10 @@ impl<B: Backend> Core<'_, B> {
                         execute_returned(&forward, &mut self.dispatcher)
                     };
                     match outcome {
+                        Returned::Detached => {
+                            waiting.push(destination.connection);
+                            continue;
+                        }
                         Returned::Done(replies) => {
                             let unwanted = connection.fill_from_shards(reply_id, replies);
                             self.dispatcher.cleanups.release(unwanted);
@@ -129,7 +139,12 @@ impl<B: Backend> Core<'_, B> {
                         }
                         Returned::Split => {
                             let failed = Err(Failure::NotExecuted);
-                            connection.fill_from_node(reply_id, destination.form, failed)
+                            connection.fill_from_node(
+                                reply_id,
+                                destination.form,
+                                failed,
+                                &self.dispatcher,
+                            )
                         }
                         Returned::NotNow => {
                             waiting.push(destination.connection);
@@ -166,7 +181,10 @@ impl<B: Backend> Core<'_, B> {
         if !published.is_empty()
             && let Some(nodes) = self.dispatcher.nodes_mut()
         {
-            nodes.publish(&published);
+            nodes.publish(&published, |_| true);
+        }
+        if self.process.key_events.has_outgoing() {
+            self.send_key_events();
         }
         self.connect_links();
         self.flush_links();
@@ -175,6 +193,15 @@ impl<B: Backend> Core<'_, B> {
         let nodes = self.dispatcher.nodes_mut();
         if let Some(at) = nodes.and_then(|nodes| nodes.timer_wanted()) {
             self.network.timer(Operation::Retry, at.0);
+        }
+    }
+
+    fn send_key_events(&mut self) {
+        if let (0, Some(nodes)) = (self.index, self.dispatcher.nodes_mut()) {
+            let (frames, listeners) = self.process.key_events.take_outgoing();
+            nodes.publish(&frames, |node| listeners.contains(&node));
+        } else if self.process.cores[0].notify() {
+            self.doorbells.push(0);
         }
     }
 

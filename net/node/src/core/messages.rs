@@ -57,11 +57,11 @@ impl<B: Backend> Core<'_, B> {
             let id = request.connection;
             let (reply, values) = match answer {
                 Answer::Reply(reply, values) => (reply, values),
-                Answer::NotExecuted(args, access) => {
+                Answer::NotExecuted(args) => {
                     if let Some(connection) = self.connections.get_mut(id) {
                         connection.output.mark_delayed(request.reply_id);
                         let redirection = connection.redirection();
-                        try_again(request, args, access, redirection, &mut self.dispatcher);
+                        try_again(request, args, redirection, &mut self.dispatcher);
                     }
                     return;
                 }

@@ -34,6 +34,7 @@ use crate::connection::pool::Pool;
 use crate::connection::service::{Port, Service};
 use crate::connection::{Connection, Progress};
 use crate::control::{Control, Parts as ControlParts};
+use crate::forward::forwards::{Destination, Reply, Target};
 use crate::host::{Backend, Completion, ConnectionId, ListeningSocket, Operation, failure};
 use crate::process::{CoreHandle, Process};
 use crate::request::{Ended, resume_script};
@@ -467,13 +468,30 @@ impl<'n, B: Backend> Core<'n, B> {
         let Some(Ended { origin, reply, us }) = resume_script(&mut self.dispatcher, load) else {
             return;
         };
-        if let Some(connection) = self.connections.get_mut(origin.connection) {
-            connection.record_time(&origin, us, &self.dispatcher);
-            let unwanted = connection.fill_from_shards(origin.reply_id, reply);
-            self.dispatcher.cleanups.release(unwanted);
-            let progress = connection.resume_after_reply();
-            self.follow(origin.connection, progress);
-        }
+        let Destination {
+            connection: id,
+            target,
+            ..
+        } = origin.destination;
+        let Some(connection) = self.connections.get_mut(id) else {
+            return self.dispatcher.cleanups.release({ reply }.take_leases());
+        };
+        (self.dispatcher).record_time(
+            origin.id,
+            &origin.args.args(),
+            us,
+            connection.client_state(),
+        );
+        let progress = match target {
+            Target::Part(part) => connection.fill_part(part, Reply::Bytes(reply.bytes)),
+            Target::Reply(reply_id) => {
+                self.dispatcher
+                    .cleanups
+                    .release(connection.fill_from_shards(reply_id, reply));
+                connection.resume_after_reply()
+            }
+        };
+        self.follow(id, progress);
     }
 
     /// Receives again for connections that had no buffer, since all buffers were returned in this turn.

@@ -26,6 +26,13 @@ impl<B: Backend> Core<'_, B> {
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);
+            let (epoch, now) = (
+                self.dispatcher.epoch(),
+                self.dispatcher.now().cluster_time(),
+            );
+            if cluster.is_some() && self.process.key_events.tick(epoch, now) {
+                crate::request::news::repeat_listening(&mut self.dispatcher);
+            }
             if let Some(tls) = &self.process.tls {
                 tls.check_files(&*self.process.host, self.dispatcher.now().time);
             }

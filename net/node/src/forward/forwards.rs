@@ -238,12 +238,6 @@ impl Forward {
         }
     }
 
-    /// The same command, whose scripts run as this user.
-    pub(crate) fn by_user(mut self, user: Option<Arc<User>>) -> Self {
-        self.user = user;
-        self
-    }
-
     /// The same command with an earlier deadline.
     pub(crate) fn due_by(mut self, deadline: Time) -> Self {
         self.deadline = self.deadline.min(deadline);

@@ -21,7 +21,7 @@ use fulmar_commands::table::{Scope, lookup};
 use fulmar_engine::KeyHasher;
 use fulmar_protocol::resp::{Token, next_token};
 
-use super::transaction_codec::{decode_transaction, take_command};
+use super::transaction_codec::decode_transaction;
 use crate::host::ConnectionId;
 
 /// The most copies of one core.
@@ -194,12 +194,10 @@ impl HotCopies {
     /// Handles a command that is sent to another node. Copies of the keys that it writes are spent, and
     /// replies to reads that were sent before it are not kept.
     pub(crate) fn handle_command(&mut self, args: &[&[u8]], now: Time) {
-        let Some(mut queue) = decode_transaction(args) else {
-            return self.record_writes(args, now);
-        };
-        while let Some(args) = take_command(&mut queue) {
-            self.record_writes(args, now);
-        }
+        let commands = decode_transaction(args).unwrap_or_else(|| vec![args]);
+        commands
+            .into_iter()
+            .for_each(|args| self.record_writes(args, now));
     }
 
     fn record_writes(&mut self, args: &[&[u8]], now: Time) {

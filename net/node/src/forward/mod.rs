@@ -16,5 +16,4 @@ mod hot_copies;
 pub(crate) mod lateness;
 mod patience;
 pub(crate) mod remote_nodes;
-pub(crate) mod scan;
 pub(crate) mod transaction_codec;

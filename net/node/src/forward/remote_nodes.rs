@@ -29,7 +29,6 @@ use crate::link::relays::Relays;
 use crate::link::replicate::{Broken, replicate};
 use crate::process::cluster::Shared;
 use crate::process::view::{CachedView, Owner, View};
-use crate::shards::message;
 
 /// The other nodes, as one core sees them.
 pub(crate) struct RemoteNodes<'n> {
@@ -316,6 +315,10 @@ impl<'n> RemoteNodes<'n> {
         has_room
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        !self.forwards.has_room(1)
+    }
+
     /// Sends a command to another node, now or as soon as that can be reached.
     pub(crate) fn forward(&mut self, forward: Forward) {
         let client = forward.destination.connection;
@@ -424,12 +427,8 @@ impl<'n> RemoteNodes<'n> {
             return Some(forward);
         };
         forward.relay = relay;
-        let version = match forward.destination.form {
-            message::ReplyForm::Resp(version) | message::ReplyForm::Node { version, .. } => version,
-            message::ReplyForm::Http(_) => RespVersion::Resp2,
-        };
         let options = ForwardOptions {
-            form: match version {
+            form: match forward.destination.form.version() {
                 RespVersion::Resp2 => ReplyForm::Resp2,
                 RespVersion::Resp3 => ReplyForm::Resp3,
             },
@@ -500,13 +499,14 @@ impl<'n> RemoteNodes<'n> {
         left.is_more
     }
 
-    /// Sends a published message to all other members. It is lost for those that can't be reached now.
-    pub(crate) fn publish(&mut self, frames: &[u8]) {
+    /// Sends a published message to the other members that `is_meant` names. It is lost for those that can't be
+    /// reached now.
+    pub(crate) fn publish(&mut self, frames: &[u8], is_meant: impl Fn(NodeId) -> bool) {
         let Some(view) = self.view.get() else {
             return;
         };
         let members = view.topology().members().iter();
-        for member in members.filter(|member| member.id != self.shared.own) {
+        for member in members.filter(|member| member.id != self.shared.own && is_meant(member.id)) {
             let name = Remote::Node(member.id).link_for(Purpose::Forward);
             if let Some(out) = self.links.writer_for_channels(name, self.now) {
                 out.extend_from_slice(frames);
@@ -698,7 +698,7 @@ mod tests {
     use crate::link::links::{LinkName, Remote};
     use crate::process::cluster::Shared;
     use crate::request::pending::Pending;
-    use crate::request::route::tests::view;
+    use crate::request::place::route::tests::view;
     use crate::shards::message::ReplyForm;
 
     const OTHER: NodeId = NodeId(2);

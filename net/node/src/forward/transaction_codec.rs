@@ -1,7 +1,6 @@
 //! Encodes a transaction's queue as the arguments of one command to another node: EXEC, then for each queued
 //! command the number of its arguments (4 bytes, little-endian) and the arguments. Pure.
 
-use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::ARGUMENTS_MAX;
 
 use crate::request::pending::Pending;
@@ -17,24 +16,17 @@ pub(crate) fn encode_transaction(queue: &[Vec<&[u8]>]) -> Option<Pending> {
         encoded.push(count);
         encoded.extend(args);
     }
-    let argv = Argv {
-        args: &encoded,
-        staged: &[],
-    };
-    (encoded.len() <= ARGUMENTS_MAX).then(|| Pending::new(&argv, Vec::new()))
+    (encoded.len() <= ARGUMENTS_MAX).then(|| Pending::of(&encoded))
 }
 
-/// The queue in a command's arguments, if it is one.
-pub(crate) fn decode_transaction<'a, 'b>(args: &'a [&'b [u8]]) -> Option<&'a [&'b [u8]]> {
-    let (&name, rest) = args.split_first()?;
-    (name == NAME).then_some(rest)
-}
-
-/// Takes the first command off a queue; `None` if it is invalid.
-pub(crate) fn take_command<'a, 'b>(encoded: &mut &'a [&'b [u8]]) -> Option<&'a [&'b [u8]]> {
-    let (count, rest) = encoded.split_first()?;
-    let count = u32::from_le_bytes((*count).try_into().ok()?);
-    let (args, rest) = rest.split_at_checked(count as usize)?;
-    *encoded = rest;
-    Some(args)
+/// The commands of the queue in a command's arguments; `None` if it is no queue, or an invalid one.
+pub(crate) fn decode_transaction<'a, 'b>(args: &'a [&'b [u8]]) -> Option<Vec<&'a [&'b [u8]]>> {
+    let (mut rest, mut commands) = (args.strip_prefix(&[NAME])?, Vec::new());
+    while let Some((count, behind)) = rest.split_first() {
+        let count = u32::from_le_bytes((*count).try_into().ok()?);
+        let (command, behind) = behind.split_at_checked(count as usize)?;
+        commands.push(command);
+        rest = behind;
+    }
+    Some(commands)
 }

@@ -19,6 +19,9 @@ pub struct ConnectionId {
 }
 
 impl ConnectionId {
+    /// That of no connection.
+    pub(crate) const NOBODY: Self = Self::new(u32::MAX, 0);
+
     /// The id with this index and generation.
     pub const fn new(index: u32, generation: u32) -> Self {
         Self {

@@ -65,6 +65,7 @@ pub(crate) struct Process {
     pub(crate) run_id: String,
     pub(crate) tuning: Tuning,
     pub(crate) latency_monitor: LatencyMonitor,
+    pub(crate) errors: crate::stats::errors::Errors,
     /// The shared state of the cluster, if this is a node of one.
     pub(crate) cluster: Option<Shared>,
     /// The number of cores that serve clients. These are the first ones.
@@ -209,6 +210,7 @@ impl Process {
             started: parts.started,
             tuning: Tuning::new(&parts.config, &*parts.host),
             latency_monitor: LatencyMonitor::default(),
+            errors: crate::stats::errors::Errors::default(),
             cluster: parts.cluster,
             serving: AtomicUsize::new(if moves_clients(&parts.config) {
                 1
@@ -309,6 +311,7 @@ impl Process {
 
     /// Resets the counts of events, except for those of the shards.
     pub(crate) fn reset_stats(&self) {
+        self.errors.reset();
         for core in &self.cores {
             core.counters.reset();
             core.commands.reset();
@@ -489,16 +492,19 @@ impl CommandCounters {
         }
     }
 
-    /// Whether the next call of a command must be measured.
+    /// How many calls the next one stands for in the statistics; 0 if it is no sample.
     #[inline]
-    pub(crate) fn is_measured(&self, spec: &CommandSpec) -> bool {
-        let calls = self.0[spec.id.index()].calls.get();
-        !is_sampled(spec) || calls.is_multiple_of(SAMPLED)
+    pub(crate) fn sample_weight(&self, spec: &CommandSpec) -> u64 {
+        match is_sampled(spec) {
+            true => {
+                u64::from(self.0[spec.id.index()].calls.get().is_multiple_of(SAMPLED)) * SAMPLED
+            }
+            false => 1,
+        }
     }
 
-    /// Adds the time of a measured call.
-    pub(crate) fn record_duration(&self, id: CommandId, us: u64) {
-        let calls = if is_sampled(id.spec()) { SAMPLED } else { 1 };
+    /// Adds the time of a measured call, which stands for `calls`.
+    pub(crate) fn record_duration(&self, id: CommandId, us: u64, calls: u64) {
         let counter = &self.0[id.index()];
         counter.us.add(us * calls);
         counter.durations[Durations::place(us)].add(calls);

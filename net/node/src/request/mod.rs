@@ -1,58 +1,143 @@
-//! Executes all commands: from clients that use RESP or HTTP, from other nodes, and from transactions.
+//! The one path of all commands: from clients that use RESP or HTTP, and from other nodes.
 //!
 //! ```text
-//! admission   may this node execute it now?
-//! route       by this node, another one, or several?
-//! remote      by another node: forward it, wait for the reply
-//! local       here: find the shards, take them, execute, reply
+//! admit     may this client send it now?
+//! queue     is it kept for EXEC?
+//! place     here, on another node (`forward`), or on several (`gather`)?
+//! execute   take its shards, check that they are this node's, run it, reply
 //! ```
 //!
-//! Sessions decode commands and choose the form of the reply. They also keep what belongs to one connection:
-//! its transaction, its watched keys, and what it is waiting for.
+//! A session decodes a command and gives it to its [`Client`]. There it is done, or it [halts](Halt): it is refused, or
+//! waits for one [`Event`]. Until it is done, that client's later commands are not looked at.
 
 pub(crate) mod acknowledgements;
-mod admission;
-mod call;
-mod local;
+mod admit;
+mod answer;
+mod client;
+mod context;
+mod execute;
+mod forward;
+mod gather;
+pub(crate) mod news;
 pub(crate) mod pending;
+pub(crate) mod place;
 mod queue;
-mod remote;
-pub(crate) mod route;
 mod script;
+mod slices;
+mod tracked;
+mod wait;
+mod waiting;
 pub(crate) mod writes;
 
-use self::route::{ClientMode, ClusterRoute, route_in_cluster};
-use crate::process::view::View;
-use crate::shards::dispatch::{Outcome, with_sink};
+use fulmar_cluster::ShardIndex;
+use fulmar_commands::SlicedCommand;
+use fulmar_commands::table::{CommandId, CommandSpec, Handler};
+use fulmar_engine::Key;
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::node::ForwardStatus;
+use fulmar_shard::StagedChain;
+
+pub(crate) use self::client::{Client, Origin};
+pub(crate) use self::context::Context;
+pub(crate) use self::forward::{Returned, execute_returned, try_again};
+use self::place::Place;
+pub(crate) use self::queue::Rights;
+pub(crate) use self::script::{Ended, resume_script};
+use self::waiting::Work;
+use crate::admin::is_queued;
 use crate::shards::message::ReplyForm;
 
-pub(crate) use admission::{Admission, admit};
-pub(crate) use call::{Call, Command, Context};
-pub(crate) use local::{refusal, take_shards};
-pub(crate) use queue::{
-    detach_queue, execute_queue, forwarded_client, permit_queued, start_queue, take_for_queue,
-};
-pub(crate) use remote::{
-    Returned, execute_returned, forward, is_scan_local, scan_cluster, scan_local, try_again,
-};
-pub(crate) use script::{Ended, resume_script};
+/// A command on its way.
+pub(crate) struct Request<'a, 'c> {
+    pub(crate) spec: &'static CommandSpec,
+    pub(crate) argv: Argv<'a>,
+    /// The values that were streamed into shards, one for each staged argument.
+    pub(crate) chains: &'c mut Vec<Option<StagedChain>>,
+    /// Its first argument with its shard and hash, if these are known.
+    pub(crate) first: Option<(ShardIndex, Key<'a>)>,
+    pub(crate) form: ReplyForm,
+}
 
-/// Executes a command on one key, for a client that may use any node.
-pub(crate) fn run(call: &Call<'_>, form: ReplyForm, context: &mut Context<'_, '_>) -> Outcome {
-    if let Some(nodes) = context.dispatcher.nodes() {
-        let route =
-            |view: &View| route_in_cluster(call.spec, call.args, view, ClientMode::default());
-        match admit(nodes, call.spec.is_write(), route) {
-            Admission::Now => {}
-            Admission::Later => return Outcome::Park,
-            Admission::Refused(error) => {
-                with_sink(form, context.output.replies(), |sink| sink.error(&error));
-                return Outcome::Done;
+/// What a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// The next turn, in which a token may be free. A long script ends the wait with BUSY.
+    Turn,
+    /// A reply of another core or node, which has its own deadline, or a replica's acknowledgement.
+    Reply,
+    /// The next tick, until a pause or a sleep is over.
+    Tick,
+    /// A change in the cluster, as long as the client's patience lasts.
+    Cluster,
+}
+
+/// Why a request is not done.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    Wait(Event),
+    /// It is not executed, and this is its reply.
+    Refuse(CommandError),
+    /// It goes back to the node that has sent it.
+    Return(ForwardStatus),
+}
+
+pub(crate) type Attempt<T = ()> = Result<T, Halt>;
+
+impl From<Event> for Halt {
+    fn from(event: Event) -> Self {
+        Self::Wait(event)
+    }
+}
+
+impl From<CommandError> for Halt {
+    fn from(error: CommandError) -> Self {
+        Self::Refuse(error)
+    }
+}
+
+impl Client {
+    /// Takes a request as far as it can go now. If it halts, nothing of it was executed. One that takes several steps
+    /// has only begun, and is this client's [`Work`].
+    #[inline]
+    pub(crate) fn attempt(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, args) = (request.spec, request.argv.args);
+        if self.is_restricted {
+            self.admit(spec, args, context)?;
+        }
+        if self.transaction.is_open() && is_queued(spec.id) {
+            return self.queue(request, context);
+        }
+        let command = match spec.handler {
+            Handler::Server(parse) => Some(parse(args)?),
+            Handler::Data(_) | Handler::Script => None,
+        };
+        if spec.has_one_key && request.first.is_none() {
+            request.first = Some(context.dispatcher.placement().place(args[1]));
+        }
+        if context.dispatcher.nodes().is_some() {
+            let place = self.place(request, context.dispatcher)?;
+            if spec.is_write() || spec.id == CommandId::EXEC {
+                self.record_writes(request, context.dispatcher);
+            }
+            match place {
+                Place::Here => {}
+                Place::Node(node) => return self.forward(request, node, context),
+                Place::Several => return self.gather(request, context),
             }
         }
-        if let Some(ClusterRoute::Forward(node)) = nodes.view().map(|view| route(view)) {
-            return forward(call, node, true, form, context);
+        if !spec.has_one_key
+            && self.origin.can_wait()
+            && let Some(sliced) = SlicedCommand::begin(spec, args)
+        {
+            context.require_no_pending()?;
+            self.begin(Work::Slices(sliced, 0), request.form);
+            return Ok(());
         }
+        self.execute(request, command.as_ref(), context)
     }
-    call.run(&call.route(context.dispatcher), form, context)
 }

@@ -1,18 +1,18 @@
-//! Starts a script and, if it takes long, continues it in the core's later turns.
+//! Continues a long script in the core's later turns.
 
 use std::time::Duration;
 
-use fulmar_engine::Database;
-use fulmar_protocol::command::Eval;
-use fulmar_protocol::node::Encoder as NodeEncoder;
-use fulmar_protocol::resp::Encoder;
-use fulmar_shard::{ShardMask, ValueSink};
+use fulmar_commands::table::CommandId;
+use fulmar_shard::ShardMask;
 
-use super::call::{Call, Context};
+use super::Context;
+use super::pending::Pending;
 use super::queue::continue_queue;
+use crate::admin::ClientState;
 use crate::connection::replies::Replies;
-use crate::script::Started;
-use crate::shards::dispatch::{Dispatcher, LongScript, Origin, Outcome, with_sink};
+use crate::forward::forwards::{Destination, Target};
+use crate::script::Suspended;
+use crate::shards::dispatch::{Dispatcher, LongScript, ScriptOrigin, with_sink};
 use crate::shards::message::ReplyForm;
 
 /// A step that Lua can't interrupt, such as growing a large table, delays the core's clients. After one of this length a
@@ -20,46 +20,45 @@ use crate::shards::message::ReplyForm;
 const LONG_STEP: Duration = Duration::from_micros(100);
 const REST_PER_STEP: u32 = 300;
 
-impl Call<'_> {
-    /// Starts the script on `shards`, which must be held.
-    pub(crate) fn start_script(
-        &self,
-        eval: &Eval<'_>,
-        (shards, database): (&ShardMask, Database),
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Outcome {
-        let dispatcher = &mut *context.dispatcher;
-        let host = dispatcher.host();
-        let must_yield = !shards.is_empty() && dispatcher.scripts.must_yield(eval);
-        if must_yield || !dispatcher.long_scripts.have_room() {
-            return Outcome::Busy;
-        }
-        let mut held = dispatcher.shards(context.tokens, self.client);
-        (held.database, held.allows_stale) = (database, self.allows_stale);
-        let replied = context.output.writer().len();
-        let started = with_sink(form, context.output.replies(), |sink| {
-            dispatcher
-                .scripts
-                .start(eval, &mut held, dispatcher.now(), sink)
+impl<'n> Context<'_, 'n> {
+    /// Gives a suspended script its shards, and the place of its command's reply. `client` limits its rights.
+    pub(super) fn detach(
+        &mut self,
+        script: Box<Suspended>,
+        shards: &ShardMask,
+        client: Option<ClientState>,
+        (id, args, form): (CommandId, &[&[u8]], ReplyForm),
+    ) -> &mut LongScript<'n> {
+        let target = self.aside.unwrap_or_else(|| {
+            let reply_id = self.output.reserve();
+            self.output.mark_delayed(reply_id);
+            Target::Reply(reply_id)
         });
-        match started {
-            Started::Ended(executed) => dispatcher.count(self.spec.id, executed),
-            Started::Suspended(script) => {
-                // The reply to another node has a frame even if it is empty.
-                context.output.writer().truncate(replied);
-                let long =
-                    context.detach(script, shards, self.client, (self.spec.id, self.args, form));
-                context.dispatcher.long_scripts.push(long, host);
-            }
-        }
-        Outcome::Done
+        let long = LongScript {
+            script,
+            tokens: self.tokens.split_off(shards.iter()),
+            client,
+            origin: ScriptOrigin {
+                id,
+                args: Pending::of(args),
+                destination: Destination {
+                    connection: self.id,
+                    target,
+                    form,
+                },
+            },
+            reply: Replies::default(),
+            rest: None,
+            rests_until_us: 0,
+        };
+        let host = self.dispatcher.host();
+        self.dispatcher.long_scripts.push(long, host)
     }
 }
 
 /// The command of a long script, when it has ended.
 pub(crate) struct Ended {
-    pub(crate) origin: Origin,
+    pub(crate) origin: ScriptOrigin,
     pub(crate) reply: Replies,
     /// The time since its first long script began.
     pub(crate) us: u64,
@@ -86,12 +85,11 @@ fn run_slice<'n>(
     let may_rest = long.tokens.held().next().is_none();
     let due = may_rest.then(|| host.cpu_time() + Duration::from_micros(slice_us));
     let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
-    // Values are leased, but not for another node, whose frame needs all bytes.
-    let sink: &mut dyn ValueSink = match long.origin.form {
-        ReplyForm::Resp(version) => &mut long.reply.sink(version),
-        form => &mut Encoder::new(&mut long.reply.bytes, form.version()),
-    };
-    let Some(executed) = long.script.resume(slice_us, &mut shards, sink) else {
+    let form = long.origin.destination.form;
+    let resumed = with_sink(form.unframed(), &mut long.reply, |sink| {
+        long.script.resume(slice_us, &mut shards, sink)
+    });
+    let Some(executed) = resumed else {
         let step = due.map(|due| host.cpu_time().saturating_sub(due));
         if let Some(step) = step.filter(|&step| step > LONG_STEP) {
             let rest_us = u64::try_from((step * REST_PER_STEP).as_micros());
@@ -103,15 +101,19 @@ fn run_slice<'n>(
     let (now, us) = (long.script.now, long.script.elapsed_us(process));
     shards.long_since_us = Some(long.script.since_us);
     long.script.finish(&dispatcher.scripts);
-    match &mut long.rest {
-        None => dispatcher.count(long.origin.id, executed),
-        Some(rest) => {
-            dispatcher.count(rest.transaction.suspended_id(), executed);
-            if let Some(script) = continue_queue(rest, &mut shards, now, dispatcher, sink) {
-                long.script = script;
-                dispatcher.long_scripts.push(long, host);
-                return None;
-            }
+    let id = (long.rest.as_ref()).map_or(long.origin.id, |rest| rest.transaction.suspended_id());
+    dispatcher.count(id, executed);
+    if let (fulmar_shard::Outcome::Failed, ReplyForm::Resp(_)) = (executed, form) {
+        dispatcher.count_error(&long.reply.bytes);
+    }
+    if let Some(rest) = &mut long.rest {
+        with_sink(form.unframed(), &mut long.reply, |sink| {
+            continue_queue(rest, &mut shards, (now, form), dispatcher, sink)
+        });
+        if let Some(script) = shards.suspended.take() {
+            long.script = script;
+            dispatcher.long_scripts.push(long, host);
+            return None;
         }
     }
     for shard in long.tokens.held().collect::<Vec<_>>() {
@@ -121,10 +123,6 @@ fn run_slice<'n>(
             dispatcher.note_written(shard);
         }
     }
-    let (origin, mut reply) = (long.origin, long.reply);
-    if let ReplyForm::Node { request, .. } = origin.form {
-        let payload = std::mem::take(&mut reply.bytes);
-        NodeEncoder::new(&mut reply.bytes).whole_reply(request, &payload);
-    }
+    let (origin, reply) = (long.origin, form.frame(long.reply));
     Some(Ended { origin, reply, us })
 }

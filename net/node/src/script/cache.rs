@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fulmar_commands::table::{CommandId, lookup};
 use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, DigestMap, declares_all_keys};
 
@@ -35,7 +34,8 @@ pub(crate) struct Scripts {
 #[derive(Default)]
 struct Known {
     texts: DigestMap<Text>,
-    order: VecDeque<Digest>,
+    /// From old to new: those that came with EVAL, which are dropped first, and those of SCRIPT LOAD.
+    order: [VecDeque<Digest>; 2],
     bytes: usize,
 }
 
@@ -45,6 +45,8 @@ struct Text {
     bytes: Arc<[u8]>,
     /// It uses only the keys that it declares.
     declares_all_keys: bool,
+    /// It came with SCRIPT LOAD.
+    is_loaded: bool,
 }
 
 impl Text {
@@ -79,17 +81,6 @@ impl Scripts {
         known.texts.get(&digest).map(|text| Arc::clone(&text.bytes))
     }
 
-    /// The name and the first argument with which EVALSHA is sent to another node, which may not know the script.
-    /// `None` for other commands and for unknown scripts.
-    pub(crate) fn spelled_out(&self, args: &[&[u8]]) -> Option<(&'static [u8], Arc<[u8]>)> {
-        let name = match lookup(args).ok()?.id {
-            CommandId::EVALSHA => &b"EVAL"[..],
-            CommandId::EVALSHA_RO => b"EVAL_RO",
-            _ => return None,
-        };
-        Some((name, self.text(args[1])?))
-    }
-
     /// Whether a script uses only the keys that it declares; `None` if it is not cached.
     pub(super) fn declares_all_keys(&self, digest: Digest) -> Option<bool> {
         let known = lock(&self.known);
@@ -101,21 +92,26 @@ impl Scripts {
         self.flushes.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn note(&self, digest: Digest, text: &[u8]) {
+    pub(super) fn note(&self, digest: Digest, text: &[u8], is_loaded: bool) {
         // Other cores need not wait for this.
         let text = Text {
             bytes: text.into(),
             declares_all_keys: declares_all_keys(text),
+            is_loaded,
         };
         let mut known = lock(&self.known);
-        if known.texts.contains_key(&digest) {
-            return;
+        match known.texts.get(&digest).map(|other| other.is_loaded) {
+            None => known.bytes += text.counted_bytes(),
+            Some(false) if is_loaded => {
+                let place = known.order[0].iter().rposition(|&other| other == digest);
+                place.and_then(|place| known.order[0].remove(place));
+            }
+            Some(_) => return,
         }
-        known.bytes += text.counted_bytes();
-        known.order.push_back(digest);
+        known.order[usize::from(is_loaded)].push_back(digest);
         known.texts.insert(digest, text);
         while known.bytes > TEXTS_BYTES_MAX {
-            let oldest = known.order.pop_front();
+            let oldest = known.order.iter_mut().find_map(VecDeque::pop_front);
             let Some(text) = oldest.and_then(|digest| known.texts.remove(&digest)) else {
                 break;
             };

@@ -18,7 +18,7 @@ use super::watchdog::{KILLED, KillSwitch};
 use crate::admin::snapshot::snapshot;
 use crate::admin::{refusal, render_info};
 use crate::host::Clocks;
-use crate::shards::held_shards::HeldShards;
+use crate::shards::held_shards::{HeldShards, serves};
 use crate::users::acl_log::{Refusal, RefusedIn};
 
 /// The shortest time slice: less than a sleeping core needs to wake up.
@@ -168,7 +168,11 @@ impl Caller<'_, '_, '_> {
                 reply.ok();
                 Ok(())
             }
-            ConnectionCommand::PubSub(command) => self.shards.publisher.answer(&command, reply),
+            ConnectionCommand::PubSub(command) => {
+                self.shards
+                    .publisher
+                    .answer(&command, crate::admin::Endpoint::Primary, reply)
+            }
             ConnectionCommand::Info { sections } => {
                 let tokens = &mut *self.shards.tokens;
                 for shard in tokens.held().collect::<Vec<_>>() {
@@ -189,35 +193,32 @@ impl Caller<'_, '_, '_> {
         only: Option<(ShardIndex, Key<'_>)>,
         reply: &mut dyn ValueSink,
     ) -> bool {
-        let Some((shard, key)) = only else {
-            let may_execute = self.has_keys(spec, args);
-            if may_execute {
-                execute(
-                    spec,
-                    Argv { args, staged: &[] },
-                    &mut [],
-                    self.shards,
-                    self.now,
-                    reply,
-                );
-            }
-            return may_execute;
-        };
         let (placement, access) = (self.shards.placement, spec.access(self.shards.allows_stale));
-        let shard = self.shards.tokens.shard(shard);
-        let may_execute = shard.can_serve(key.range(), access);
-        if may_execute {
-            let mut shard = Single::new(shard, Some(key), placement);
-            execute(
-                spec,
-                Argv { args, staged: &[] },
-                &mut [],
-                &mut shard,
-                self.now,
-                reply,
-            );
+        let first = only.map(|(shard, key)| (shard, key.range()));
+        if !serves(
+            self.shards.tokens,
+            &placement,
+            (spec, args, first),
+            access,
+            |_| {},
+        ) {
+            return false;
         }
-        may_execute
+        let shards: &mut dyn ShardSet = match only {
+            Some((shard, key)) => {
+                &mut Single::new(self.shards.tokens.shard(shard), Some(key), placement)
+            }
+            None => self.shards,
+        };
+        execute(
+            spec,
+            Argv { args, staged: &[] },
+            &mut [],
+            shards,
+            self.now,
+            reply,
+        );
+        true
     }
 
     /// Whether the shards for a command are held. These are all shards, unless it was proven that the script
@@ -229,15 +230,6 @@ impl Caller<'_, '_, '_> {
                 .all(|shard| held(ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX)))),
             _ => spec.keys_in(args).all(|key| held(self.shards.place(key).0)),
         }
-    }
-
-    /// Whether this node may execute a command on these keys.
-    fn has_keys(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let access = spec.access(self.shards.allows_stale);
-        spec.keys_in(args).all(|key| {
-            let (shard, key) = self.shards.locate(key);
-            shard.can_serve(key.range(), access)
-        })
     }
 }
 

@@ -16,6 +16,7 @@ use super::history::History;
 use super::identity::{Identity, Recent};
 use super::interpreters::{Interpreters, Pooled};
 use crate::host::Host;
+use crate::request::pending::Pending;
 use fulmar_commands::server::parse_eval;
 
 /// The most CPU time for compiling a script, while its core serves nobody. That is enough for megabytes, but Lua's
@@ -72,6 +73,42 @@ impl<'n> CoreScripts<'n> {
             .is_some_and(|one| one.declares_all_keys)
     }
 
+    /// Whether the script of this command may write, as far as is known here.
+    pub(crate) fn may_write(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        let text = self.shared.text(args[1]);
+        spec.is_write() && !fulmar_script::has_no_writes_flag(text.as_deref().unwrap_or(args[1]))
+    }
+
+    /// Copies a command that runs a script, for another node, which may not know it: EVALSHA gets the text. The text of
+    /// EVAL is cached here, since the client's next EVALSHA may be for any node.
+    pub(crate) fn portable(&self, spec: &CommandSpec, args: &[&[u8]]) -> Pending {
+        let Ok(eval) = parse_eval(spec, args) else {
+            return Pending::of(args);
+        };
+        if let Some(text) = eval
+            .is_digest
+            .then(|| self.shared.text(eval.script))
+            .flatten()
+        {
+            let name: &[u8] = if eval.may_write { b"EVAL" } else { b"EVAL_RO" };
+            return Pending::of(&[&[name, &text], &args[2..]].concat());
+        }
+        if let Some(Identity { digest, .. }) = self.identify(&eval).filter(|_| !eval.is_digest)
+            && self.shared.declares_all_keys(digest).is_none()
+        {
+            // The other node reports a text that does not compile.
+            let _ = self.load(digest, eval.script, false);
+        }
+        Pending::of(args)
+    }
+
+    fn load(&self, digest: Digest, text: &[u8], is_kept: bool) -> Result<(), CommandError> {
+        self.interpreters
+            .give_back(self.compiled(digest, || Some(text))?);
+        self.shared.note(digest, text, is_kept);
+        Ok(())
+    }
+
     /// The shards that a script needs: those of its keys, if it is known to use only these.
     pub(crate) fn route(&self, eval: &Eval<'_>, placement: &Placement<'_>) -> Route<'static> {
         if placement.homes.shards_count() == 1 && !eval.keys.is_empty() {
@@ -105,12 +142,8 @@ impl<'n> CoreScripts<'n> {
             }
             ScriptCommand::Load { text } => {
                 let digest = Digest::of(text);
-                match self.compiled(digest, || Some(text)) {
-                    Ok(interpreter) => {
-                        self.interpreters.give_back(interpreter);
-                        self.shared.note(digest, text);
-                        reply.bulk(digest.to_string().as_bytes());
-                    }
+                match self.load(digest, text, true) {
+                    Ok(()) => reply.bulk(digest.to_string().as_bytes()),
                     Err(error) => reply.error(&error),
                 }
             }
@@ -139,7 +172,7 @@ impl<'n> CoreScripts<'n> {
             let since = self.host.cpu_time();
             let mut continues = || self.host.cpu_time() - since < COMPILE_TIME_MAX;
             interpreter.compile(text.as_ref(), digest, &mut continues)?;
-            self.shared.note(digest, text.as_ref());
+            self.shared.note(digest, text.as_ref(), false);
             Ok(())
         });
         if let Err(error) = result {

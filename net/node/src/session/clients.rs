@@ -14,7 +14,7 @@ use fulmar_engine::Time;
 use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::Now;
 
-use crate::admin::{ClientAddress, ClientState};
+use crate::admin::{ClientAddress, ClientState, Endpoint};
 use crate::config::Config;
 use crate::connection::service::Service;
 use crate::process::locks::lock;
@@ -38,6 +38,7 @@ pub(crate) struct Clients {
     count_max: AtomicU32,
     timeout_seconds: AtomicU32,
     next_id: AtomicU64,
+    blocked: AtomicU64,
     /// When a wrong password was last logged.
     refused_ms: AtomicU64,
     entries: Mutex<BTreeMap<u64, Registration>>,
@@ -66,6 +67,9 @@ pub(crate) struct Entry {
     is_redirect_broken: AtomicBool,
     /// Its connection must be closed.
     is_killed: AtomicBool,
+    /// It is no cluster client.
+    is_plain: AtomicBool,
+    is_at_replica: AtomicBool,
     /// The client's id.
     pub(crate) id: u64,
     state: Mutex<ClientState>,
@@ -83,6 +87,7 @@ impl Clients {
             count_max: AtomicU32::new(count_max),
             timeout_seconds: AtomicU32::new(0),
             next_id: AtomicU64::new(1),
+            blocked: AtomicU64::new(0),
             refused_ms: AtomicU64::new(0),
             entries: Mutex::default(),
             pause: Mutex::default(),
@@ -118,6 +123,18 @@ impl Clients {
         let counts = [&self.count, &self.pages, &self.operators];
         let counts = counts.map(|count| count.load(Ordering::Relaxed));
         counts.iter().sum()
+    }
+
+    /// A client begins or ceases to wait for replicas, or for the end of a pause.
+    pub(crate) fn set_blocked(&self, is_blocked: bool) {
+        match is_blocked {
+            true => self.blocked.fetch_add(1, Ordering::Relaxed),
+            false => self.blocked.fetch_sub(1, Ordering::Relaxed),
+        };
+    }
+
+    pub(crate) fn blocked_count(&self) -> u64 {
+        self.blocked.load(Ordering::Relaxed)
     }
 
     pub(crate) fn count_max(&self) -> u32 {
@@ -202,7 +219,7 @@ impl Clients {
 }
 
 impl Entry {
-    fn new(state: ClientState, now: Now) -> Self {
+    pub(crate) fn new(state: ClientState, now: Now) -> Self {
         Self {
             last_active: AtomicU64::new(now.time.0),
             queued: AtomicUsize::new(0),
@@ -213,6 +230,8 @@ impl Entry {
             output_bytes: AtomicUsize::new(0),
             is_redirect_broken: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
+            is_plain: AtomicBool::new(true),
+            is_at_replica: AtomicBool::new(false),
             id: state.id,
             state: Mutex::new(state),
             names: Mutex::default(),
@@ -274,7 +293,21 @@ impl Entry {
 
     /// Updates the copy of the client's settings.
     pub(crate) fn publish_client(&self, state: &ClientState) {
+        let is_at_replica = state.endpoint == Endpoint::Replica;
+        self.is_at_replica.store(is_at_replica, Ordering::Relaxed);
+        self.is_plain.store(
+            !is_at_replica && !state.is_cluster_client,
+            Ordering::Relaxed,
+        );
         *lock(&self.state) = state.clone();
+    }
+
+    pub(crate) fn is_plain(&self) -> bool {
+        self.is_plain.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_at(&self, endpoint: Endpoint) -> bool {
+        self.is_at_replica.load(Ordering::Relaxed) == (endpoint == Endpoint::Replica)
     }
 
     pub(crate) fn last_active(&self) -> Time {

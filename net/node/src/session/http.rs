@@ -1,6 +1,5 @@
-//! An HTTP connection. Requests on keys are passed to `request`; pages are answered here.
+//! An HTTP connection. Requests on keys become commands; pages are answered here.
 
-use fulmar_commands::table::lookup;
 use fulmar_engine::Time;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::http::{
@@ -11,10 +10,8 @@ use fulmar_protocol::http::{
 use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
 use crate::process::Process;
 use crate::process::cluster::Serving;
-use crate::request;
-use crate::request::pending::Pending;
-use crate::request::{Call, Context};
-use crate::shards::dispatch::{Dispatcher, Outcome};
+use crate::request::{Client, Context, Origin};
+use crate::shards::dispatch::Dispatcher;
 use crate::shards::message;
 use crate::stats::metrics;
 
@@ -28,10 +25,9 @@ pub(crate) struct HttpSession {
     users_generation: Option<u64>,
     /// The user whom its certificate names.
     certified: Option<String>,
-    /// A request that could not run yet, as a command's arguments.
-    pending: Option<(Pending, ReplyForm)>,
-    /// Clients may be paused.
-    may_wait: bool,
+    pub(super) client: Client,
+    /// The request that it has got last is the last of the connection.
+    is_closing: bool,
     /// There are too many clients: it gets one page.
     is_for_pages: bool,
     /// Until its client has authenticated itself: when it connected, or last asked for an open page.
@@ -45,8 +41,8 @@ impl HttpSession {
             decoder: Decoder::new(dispatcher.process().tuning.http_config()),
             users_generation: None,
             certified: None,
-            pending: None,
-            may_wait: false,
+            client: Client::unlisted(Origin::Http, dispatcher),
+            is_closing: false,
             is_for_pages,
             unproven_since: (!is_open).then_some(dispatcher.now().time),
         }
@@ -67,16 +63,8 @@ impl HttpSession {
             .is_some_and(|since| now.0 > since.0 + ms)
     }
 
-    pub(crate) fn has_pending(&self) -> bool {
-        self.pending.is_some()
-    }
-
     pub(crate) fn buffered_bytes(&self) -> usize {
-        let pending = self
-            .pending
-            .as_ref()
-            .map_or(0, |(pending, _)| pending.heap_bytes());
-        self.decoder.buffered_bytes() + pending
+        self.decoder.buffered_bytes() + self.client.heap_bytes()
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
@@ -89,12 +77,13 @@ impl HttpSession {
                     users,
                     certified,
                 }));
-            self.may_wait = true;
+            self.client.renew(context.dispatcher);
         }
         let mut consumed = 0;
-        let stop = match self.run_pending(context) {
-            Some(stop) => stop,
-            None => self.decode(input, &mut consumed, context),
+        let stop = match self.client.resume(context) {
+            Err(event) => stop_for(event, context),
+            Ok(()) if self.is_closing => Stop::Close,
+            Ok(()) => self.decode(input, &mut consumed, context),
         };
         self.unproven_since.take_if(|_| self.decoder.is_proven());
         let is_long = self.decoder.buffered_bytes() > BODY_BYTES_FREE;
@@ -102,17 +91,6 @@ impl HttpSession {
             self.decoder.refuse_body(RequestError::NoMemory);
         }
         Served { consumed, stop }
-    }
-
-    /// Runs the waiting request; `None` if there is none any more.
-    fn run_pending(&mut self, context: &mut Context<'_, '_>) -> Option<Stop> {
-        let (pending, form) = self.pending.take()?;
-        let outcome = pending.with_argv(|argv| run(argv.args, form, &mut self.may_wait, context));
-        let stop = after(outcome, form, context);
-        if outcome != Outcome::Done {
-            self.pending = Some((pending, form));
-        }
-        stop
     }
 
     fn decode(
@@ -153,7 +131,7 @@ impl HttpSession {
                     *consumed += used;
                     refusal.form = refusal.form.at(unix_seconds);
                     refusal.encode(context.output.writer());
-                    after(Outcome::Done, refusal.form, context)
+                    after(refusal.form)
                 }
                 Decoded::Request {
                     request: Request::Page(page),
@@ -165,7 +143,7 @@ impl HttpSession {
                     self.unproven_since =
                         self.unproven_since.map(|_| context.dispatcher.now().time);
                     answer_page(page, form, context);
-                    after(Outcome::Done, form, context)
+                    after(form)
                 }
                 Decoded::Request {
                     form,
@@ -184,14 +162,14 @@ impl HttpSession {
                 } => {
                     *consumed += used;
                     let form = form.at(unix_seconds);
-                    let may_wait = &mut self.may_wait;
-                    let outcome = with_args(&command, |args| run(args, form, may_wait, context));
-                    if outcome != Outcome::Done {
-                        let keep =
-                            |args: &[&[u8]]| Pending::new(&Argv { args, staged: &[] }, Vec::new());
-                        self.pending = Some((with_args(&command, keep), form));
-                    }
-                    after(outcome, form, context)
+                    self.is_closing = !form.keep_alive();
+                    let submitted = with_args(&command, |args| {
+                        let (argv, form) =
+                            (Argv { args, staged: &[] }, message::ReplyForm::Http(form));
+                        self.client
+                            .submit((argv, &mut Vec::new()), None, form, context)
+                    });
+                    submitted.map_or_else(|event| Some(stop_for(event, context)), |()| after(form))
                 }
             };
             if let Some(stop) = stop {
@@ -205,35 +183,9 @@ impl HttpSession {
     }
 }
 
-/// Whether to stop after a request, and why.
-fn after(outcome: Outcome, form: ReplyForm, context: &mut Context<'_, '_>) -> Option<Stop> {
-    let is_last = outcome == Outcome::Done && !form.keep_alive();
-    stop_for(outcome, context).or_else(|| is_last.then_some(Stop::Close))
-}
-
-/// Runs a request as the command with these arguments, unless CLIENT PAUSE applies to it.
-fn run(
-    args: &[&[u8]],
-    form: ReplyForm,
-    may_wait: &mut bool,
-    context: &mut Context<'_, '_>,
-) -> Outcome {
-    let spec = lookup(args).expect("made by with_args");
-    if *may_wait {
-        let clients = &context.dispatcher.process().clients;
-        match clients.paused(context.dispatcher.now()) {
-            None => *may_wait = false,
-            Some((_, only_writes)) if only_writes && !spec.is_write() => {}
-            Some(_) => return Outcome::Later,
-        }
-    }
-    let call = Call {
-        spec,
-        args,
-        allows_stale: false,
-        client: None,
-    };
-    request::run(&call, message::ReplyForm::Http(form), context)
+/// Whether to stop after a request that is done.
+fn after(form: ReplyForm) -> Option<Stop> {
+    (!form.keep_alive()).then_some(Stop::Close)
 }
 
 /// The request as a command's arguments.

@@ -63,6 +63,8 @@ pub(crate) struct InboundNodeSession {
     lateness: Lateness,
     /// Since when the other node has had a newer topology than this one.
     ahead_since: Option<Time>,
+    /// Stands in for each of its clients in turn.
+    client: crate::request::Client,
     /// WAITs of its clients.
     waits: InboundWaits,
     /// Commands that come in several frames.
@@ -81,8 +83,9 @@ pub(crate) struct InboundNodeSession {
 }
 
 impl InboundNodeSession {
-    pub(crate) fn new(address: Option<SocketAddr>, now: Time) -> Self {
+    pub(crate) fn new(address: Option<SocketAddr>, now: Time, dispatcher: &Dispatcher<'_>) -> Self {
         Self {
+            client: crate::request::Client::unlisted(crate::request::Origin::Returned, dispatcher),
             address,
             began: now,
             heard_at: now,
@@ -293,7 +296,9 @@ impl InboundNodeSession {
         };
         let process = context.dispatcher.process();
         if (self.generation.as_ref()).is_some_and(ConnectionGeneration::accept_published) {
-            process.pubsub.publish_here(&process.pushes, &message);
+            process
+                .pubsub
+                .publish_here(&process.pushes, &message, Publication::is_event(whole));
         }
         None
     }

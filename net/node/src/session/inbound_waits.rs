@@ -5,9 +5,9 @@
 
 use fulmar_cluster::{Epoch, RangeSet, Time};
 
-use crate::request::Context;
 use crate::request::acknowledgements::Acknowledgements;
-use crate::shards::dispatch::{Outcome, with_sink};
+use crate::request::{Attempt, Context, Event};
+use crate::shards::dispatch::with_sink;
 use crate::shards::message::ReplyForm;
 
 /// The most open requests of one connection; further ones wait until one is answered.
@@ -31,7 +31,7 @@ impl InboundWaits {
         form: ReplyForm,
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
-    ) -> Option<Outcome> {
+    ) -> Option<Attempt> {
         let &[needed, ms, epoch, ranges] = args else {
             return None;
         };
@@ -40,10 +40,10 @@ impl InboundWaits {
         let (ms, epoch) = (number(ms)?, Epoch(number(epoch)?));
         let ranges = RangeSet::decode(ranges)?;
         if context.output.pending_count() > 0 {
-            return Some(Outcome::Wait);
+            return Some(Err(Event::Reply.into()));
         }
         if self.0.len() >= WAITS_MAX {
-            return Some(Outcome::Wait);
+            return Some(Err(Event::Reply.into()));
         }
         let now = context.dispatcher.now().cluster_time();
         let mut wait = InboundWait {
@@ -52,13 +52,13 @@ impl InboundWaits {
             acknowledgements: Acknowledgements::new(&ranges, epoch, needed),
         };
         if !wait.check(context) {
-            return Some(Outcome::Busy);
+            return Some(Err(Event::Turn.into()));
         }
         if !wait.answer(now, context) {
             self.0.push(wait);
             context.dispatcher.wakeups.waiting.push(context.id);
         }
-        Some(Outcome::Done)
+        Some(Ok(()))
     }
 
     /// Answers the requests that are complete; false if a token was taken.

@@ -1,4 +1,4 @@
-//! The protocol of a connection: turns its bytes into commands and passes them to the dispatcher.
+//! The protocol of a connection: turns its bytes into commands and passes them to `request`.
 
 pub(crate) mod clients;
 mod http;
@@ -16,10 +16,9 @@ use fulmar_shard::Now;
 
 use crate::connection::output::Output;
 use crate::connection::service::Service;
-use crate::forward::forwards::Reply;
 use crate::host::{ConnectionId, Socket};
 use crate::push::pushes::Mailbox;
-use crate::request::Context;
+use crate::request::{Client, Context};
 use crate::shards::dispatch::Dispatcher;
 use crate::shards::token::Tokens;
 use http::HttpSession;
@@ -47,13 +46,15 @@ impl Session {
     pub(crate) fn new(service: Service, socket: &dyn Socket, dispatcher: &Dispatcher<'_>) -> Self {
         match service {
             Service::Resp | Service::ClusterClient | Service::Operator | Service::Replica => {
-                Self::Resp(RespSession::new(socket, service, dispatcher))
+                Self::Resp(RespSession::new(Client::connected(
+                    socket, service, dispatcher,
+                )))
             }
             Service::InboundNode => {
                 // It is only logged.
                 let address = socket.remote_address();
                 let now = dispatcher.now().cluster_time();
-                Self::InboundNode(Box::new(InboundNodeSession::new(address, now)))
+                Self::InboundNode(Box::new(InboundNodeSession::new(address, now, dispatcher)))
             }
             Service::OutboundNode(name) => {
                 Self::OutboundNode(Box::new(OutboundNodeSession::new(name, dispatcher.host())))
@@ -79,6 +80,7 @@ impl Session {
             tokens: &mut tokens,
             output,
             dispatcher,
+            aside: None,
         };
         match self {
             Self::Resp(session) => session.serve(input, context),
@@ -121,51 +123,68 @@ impl Session {
                 tokens: &mut tokens,
                 output,
                 dispatcher,
+                aside: None,
             };
             session.fill_value(context, fill);
         }
     }
 
+    /// Its client, unless another node is at the other end.
+    pub(crate) fn client(&self) -> Option<&Client> {
+        match self {
+            Self::Resp(session) => Some(&session.client),
+            Self::Http(session) => Some(&session.client),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn client_mut(&mut self) -> Option<&mut Client> {
+        match self {
+            Self::Resp(session) => Some(&mut session.client),
+            Self::Http(session) => Some(&mut session.client),
+            _ => None,
+        }
+    }
+
+    /// Its entry in the register, if it speaks RESP.
+    fn registration(&self) -> Option<&clients::Registration> {
+        match self {
+            Self::Resp(session) => Some(&session.client.registration),
+            _ => None,
+        }
+    }
+
     /// From now on this core serves the client, as this connection.
     pub(crate) fn set_place(&self, id: ConnectionId, dispatcher: &Dispatcher<'_>) {
-        if let Self::Resp(session) = self {
-            session.set_place(id, dispatcher);
+        if let Some(mailbox) = self.mailbox() {
+            dispatcher
+                .process()
+                .pushes
+                .place(mailbox, dispatcher.core(), id);
         }
     }
 
     /// Appends messages for its client to the replies.
     pub(crate) fn take_pushes(&self, output: &mut Output) {
-        if let Self::Resp(session) = self {
-            session.take_pushes(output);
-        }
+        self.client().inspect(|client| client.take_pushes(output));
     }
 
     /// The messages for its client that are not in the output yet.
     pub(crate) fn mailbox(&self) -> Option<&Mailbox> {
-        match self {
-            Self::Resp(session) => Some(session.mailbox()),
-            _ => None,
-        }
-    }
-
-    /// Its client has closed its sending side.
-    pub(crate) fn end_input(&mut self) {
-        if let Self::Resp(session) = self {
-            session.is_input_over = true;
-        }
+        Some(&self.registration()?.mailbox)
     }
 
     /// The connection uses TLS.
     pub(crate) fn set_encrypted(&mut self) {
-        if let Self::Resp(session) = self {
-            session.set_encrypted();
+        if let Some(client) = self.client_mut() {
+            client.state.is_encrypted = true;
         }
     }
 
     /// Its client's certificate names a user; false if there is none for it.
     pub(crate) fn take_certified(&mut self, name: String, dispatcher: &Dispatcher<'_>) -> bool {
         match self {
-            Self::Resp(session) => session.take_certified(&name, dispatcher),
+            Self::Resp(session) => session.client.take_certified(&name, dispatcher),
             Self::Http(session) => session.take_certified(name, dispatcher),
             Self::InboundNode(_) | Self::OutboundNode(_) | Self::Relay(_) => true,
         }
@@ -173,9 +192,8 @@ impl Session {
 
     /// The client has read something.
     pub(crate) fn mark_active(&self, now: Now) {
-        if let Self::Resp(session) = self {
-            session.mark_active(now);
-        }
+        self.registration()
+            .inspect(|entry| entry.mark_active(now, None));
     }
 
     /// When a RESP client last sent or read something.
@@ -195,24 +213,16 @@ impl Session {
         }
     }
 
-    /// Applies changes of its client's user; false if the user was deleted.
-    pub(crate) fn renew_user(&mut self, dispatcher: &Dispatcher<'_>) -> bool {
-        match self {
-            Self::Resp(session) => session.renew_user(dispatcher),
-            _ => true,
-        }
-    }
-
     /// Whether a RESP client has not sent a command yet.
     pub(crate) fn is_silent(&self) -> bool {
-        matches!(self, Self::Resp(session) if session.is_silent())
+        matches!(self, Self::Resp(session) if session.client.state.last_command.is_none())
     }
 
     /// Whether a command is waiting whose input has been consumed.
     pub(crate) fn has_pending(&self) -> bool {
         match self {
             Self::Resp(session) => session.has_pending(),
-            Self::Http(session) => session.has_pending(),
+            Self::Http(session) => session.client.has_pending(),
             Self::InboundNode(session) => session.has_pending(),
             Self::OutboundNode(_) | Self::Relay(_) => false,
         }
@@ -231,9 +241,7 @@ impl Session {
 
     /// Updates the size of its client's buffers.
     pub(crate) fn set_buffered_bytes(&self, input_bytes: usize, output_bytes: usize) {
-        if let Self::Resp(session) = self {
-            session.set_buffered_bytes(input_bytes, output_bytes);
-        }
+        (self.registration()).inspect(|entry| entry.set_buffered_bytes(input_bytes, output_bytes));
     }
 
     /// Releases what it has in shards.
@@ -306,16 +314,9 @@ impl Session {
     /// When it must be served without an event; `None` unless it waits for acknowledgements.
     pub(crate) fn wakes_at(&self) -> Option<fulmar_cluster::Time> {
         match self {
-            Self::Resp(session) => session.wakes_at(),
+            Self::Resp(session) => session.client.wakes_at(),
             Self::InboundNode(session) => session.wakes_at(),
             Self::Http(_) | Self::OutboundNode(_) | Self::Relay(_) => None,
-        }
-    }
-
-    /// Handles the reply to one part of a command that several nodes execute.
-    pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) {
-        if let Self::Resp(session) = self {
-            session.fill_part(part, reply);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! When and why a session stops serving its input.
 
-use crate::request::Context;
-use crate::shards::dispatch::Outcome;
+use crate::request::{Context, Event};
 
 /// The most commands of a connection that are executed in one turn.
 pub(super) const COMMANDS_PER_TURN: u32 = 128;
@@ -31,19 +30,16 @@ pub(crate) struct Served {
     pub(crate) stop: Stop,
 }
 
-/// Whether a client's session must stop after a command with this outcome, and why.
-pub(super) fn stop_for(outcome: Outcome, context: &mut Context<'_, '_>) -> Option<Stop> {
-    match outcome {
-        Outcome::Done => None,
-        Outcome::Busy => Some(Stop::Again),
-        Outcome::Wait => Some(Stop::Wait),
-        Outcome::Later => Some(Stop::Later),
-        Outcome::Park => {
-            let Some(nodes) = context.dispatcher.nodes_mut() else {
-                return Some(Stop::Again);
-            };
+/// Stops a session until an event.
+#[cold]
+pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
+    match (event, context.dispatcher.nodes_mut()) {
+        (Event::Turn, _) | (Event::Cluster, None) => Stop::Again,
+        (Event::Reply, _) => Stop::Wait,
+        (Event::Tick, _) => Stop::Later,
+        (Event::Cluster, Some(nodes)) => {
             nodes.park(context.id);
-            Some(Stop::Wait)
+            Stop::Wait
         }
     }
 }

@@ -30,18 +30,18 @@ use fulmar_protocol::node::Encoder as NodeEncoder;
 use fulmar_protocol::resp::Encoder;
 use fulmar_protocol::{CommandError, http};
 use fulmar_shard::{
-    Access, Now, Outcome as Executed, Placement, Shard, ShardMask, Single, ValueSink,
+    Access, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single, StagedChain,
+    ValueSink,
 };
 
 use self::batches::Outboxes;
-pub(crate) use self::cleanups::{Cleanup, Cleanups};
-pub(crate) use self::long_scripts::{LongScript, LongScripts, Origin, RestOfQueue};
+pub(crate) use self::cleanups::Cleanups;
+pub(crate) use self::long_scripts::{LongScript, LongScripts, RestOfQueue, ScriptOrigin};
 pub(crate) use self::memory::Memory;
-pub(crate) use self::stats::Measured;
-use self::stats::Stopwatch;
+use self::stats::SLOW_REPLY_BYTES;
 use self::upkeep::{AppliedSettings, shard_bytes};
 pub(crate) use self::wakeups::Wakeups;
-use super::held_shards::HeldShards;
+use super::held_shards::{HeldShards, serves};
 use super::message::{Keep, ReplyForm};
 use super::token::Tokens;
 use crate::admin::ClientState;
@@ -54,10 +54,11 @@ use crate::host::Bug;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
 use crate::process::cluster::ControlMessage;
-use crate::process::view::Owner;
 use crate::process::{Counters, Process};
 use crate::push::pubsub::publisher::Publisher;
+use crate::request::{Attempt, Event};
 use crate::script::CoreScripts;
+use fulmar_protocol::command::Argv;
 
 /// The most pending replies of one connection.
 pub(crate) const PENDING_REPLIES_MAX: usize = 128;
@@ -67,29 +68,15 @@ pub(crate) const BLOCKED_BYTES_MAX: usize = 64 * 1_024;
 /// The most steps of TLS handshakes in a turn; each takes up to a millisecond.
 const HANDSHAKES_PER_TURN: u32 = 2;
 
-/// The result of trying to execute a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    /// It was answered, or sent to another core.
-    Done,
-    /// A token is taken: try again next turn.
-    Busy,
-    /// Too many commands are waiting for other cores: try again after a reply.
-    Wait,
-    /// Clients are paused: try again at the next tick.
-    Later,
-    /// The state of the cluster does not allow it now: try again when that has changed, or after a while.
-    Park,
-}
-
-/// A command whose keys are all in one shard, with that shard and its first key.
-pub(crate) struct Routed<'k> {
-    pub(crate) id: CommandId,
-    pub(crate) shard: ShardIndex,
-    pub(crate) key: Key<'k>,
+/// A command on data, as the core that executes it needs it.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) spec: &'static CommandSpec,
+    pub(crate) argv: Argv<'a>,
     pub(crate) access: Access,
     pub(crate) form: ReplyForm,
-    pub(crate) connection: ConnectionId,
+    /// For the slow log; `None` if another core has it.
+    pub(crate) client: Option<&'a ClientState>,
 }
 
 /// A core's access to all shards.
@@ -106,7 +93,6 @@ pub(crate) struct Dispatcher<'n> {
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
     applied: AppliedSettings,
-    stopwatch: Stopwatch,
     /// Only this core serves clients, so no other needs its shard.
     is_only_one: bool,
     /// The steps of TLS handshakes that are left in this turn.
@@ -136,7 +122,6 @@ impl<'n> Dispatcher<'n> {
                 Box::new(nodes)
             }),
             applied: AppliedSettings::new(config),
-            stopwatch: Stopwatch::default(),
             is_only_one: false,
             handshakes_left: 0,
             has_unsent_writes: false,
@@ -244,88 +229,101 @@ impl<'n> Dispatcher<'n> {
         shard == self.own || output.pending_count() == 0 && self.may_use(shard)
     }
 
-    /// Executes a command on one shard, or sends it to the shard's core.
+    /// Executes a command on one shard, or sends it to the shard's core. `key` is its first.
     #[inline]
-    pub(crate) fn run(
+    pub(crate) fn run_on_one(
         &mut self,
-        routed: &Routed<'_>,
-        args: &[&[u8]],
+        call: &Call<'_>,
+        (shard, key): (ShardIndex, Key<'_>),
+        connection: ConnectionId,
         tokens: &mut Tokens<'n>,
         output: &mut Output,
-    ) -> Outcome {
-        let is_own = routed.shard == self.own;
-        let in_place = self.runs_in_place(routed.shard, output);
-        if in_place && tokens.try_take(routed.shard) {
+    ) -> Attempt {
+        let (is_own, in_place) = (shard == self.own, self.runs_in_place(shard, output));
+        if in_place && tokens.try_take(shard) {
             if !is_own {
                 self.counters().borrows.add(1);
             }
-            let shard = tokens.shard(routed.shard);
-            if self.nodes.is_some() {
-                let can_serve = |range| shard.can_serve(range, routed.access);
-                let mut others = routed.id.spec().keys_in(args).skip(1);
-                if !can_serve(routed.key.range())
-                    || !others.all(|key| can_serve(cluster::Range::of(key).index()))
-                {
-                    if shard.writes_paused_ms(self.now()) < FORWARD_MS_MAX {
-                        return Outcome::Park;
-                    }
-                    self.refuse(
-                        routed.id,
-                        &CommandError::TryAgain,
-                        routed.form,
-                        output.replies(),
-                    );
-                    return Outcome::Done;
-                }
-                if !is_own && routed.access == Access::Write {
-                    self.note_written(routed.shard);
-                }
-            }
-            let shard = tokens.shard(routed.shard);
-            let form = self.with_keep(routed.form, || routed.key, shard);
-            let mut shards = Single::new(shard, Some(routed.key), self.placement());
-            let executed = with_sink(form, output.replies(), |sink| {
-                execute(
-                    routed.id.spec(),
-                    fulmar_protocol::command::Argv { args, staged: &[] },
-                    &mut [],
-                    &mut shards,
-                    self.now(),
-                    sink,
-                )
-            });
-            self.count(routed.id, executed);
-            return Outcome::Done;
-        }
-        if is_own && tokens.is_blocked(self.own) {
-            self.refuse(
-                routed.id,
-                &CommandError::Busy,
-                routed.form,
-                output.replies(),
-            );
-            return Outcome::Done;
+            return self.execute_on_one(call, (shard, key), tokens, output.replies());
         }
         if is_own {
-            return Outcome::Busy;
+            return Err(match tokens.is_blocked(shard) {
+                true => CommandError::Busy.into(),
+                false => Event::Turn.into(),
+            });
         }
         if in_place {
             self.counters().borrows_failed.add(1);
         }
-        self.add_to_batch(routed, args, output)
+        Ok(self.add_to_batch(call, (shard, key), connection, output)?)
+    }
+
+    /// Executes such a command, whose shard is held, if this node may.
+    #[inline]
+    fn execute_on_one(
+        &mut self,
+        call: &Call<'_>,
+        (shard, key): (ShardIndex, Key<'_>),
+        tokens: &mut Tokens<'n>,
+        out: &mut Replies,
+    ) -> Attempt {
+        if self.nodes.is_some() {
+            self.check_ownership(
+                call.spec,
+                call.argv.args,
+                call.access,
+                Some((shard, key.range())),
+                tokens,
+            )?;
+        }
+        let shard = tokens.shard(shard);
+        let form = self.with_keep(call.form, || key, shard);
+        let shards = &mut Single::new(shard, Some(key), self.placement());
+        self.execute(&Call { form, ..*call }, &mut [], shards, out);
+        Ok(())
+    }
+
+    /// Executes a command on shards that are held and serve its keys, and counts it unless it is a long script.
+    #[inline]
+    pub(crate) fn execute(
+        &mut self,
+        call: &Call<'_>,
+        chains: &mut [Option<StagedChain>],
+        shards: &mut dyn ShardSet,
+        out: &mut Replies,
+    ) {
+        let (timing, start, now) = (self.start_timing(call), out.bytes.len(), self.now());
+        let outcome = with_sink(call.form, out, |sink| {
+            execute(call.spec, call.argv, chains, shards, now, sink)
+        });
+        if call.spec.scope == Scope::Script && shards.has_suspended_script() {
+            return;
+        }
+        if timing.is_some()
+            || outcome == Outcome::Failed
+            || out.bytes.len() - start > SLOW_REPLY_BYTES
+        {
+            self.record(call, timing, outcome, &out.bytes[start..]);
+        }
+        self.count(call.spec.id, outcome);
     }
 
     /// Answers a command with an error instead of executing it.
     #[cold]
     pub(crate) fn refuse(
-        &mut self,
-        id: CommandId,
+        &self,
+        id: Option<CommandId>,
         error: &CommandError,
         form: ReplyForm,
         out: &mut Replies,
     ) {
         with_sink(form, out, |sink| sink.error(error));
-        self.count(id, Executed::Failed);
+        if let ReplyForm::Resp(_) = form {
+            self.count_error(&out.bytes);
+        }
+        if let Some(id) = id {
+            self.commands().record_rejected(id);
+        }
     }
 
     /// The form of a reply. If another node asks whether it may reuse the reply, `shard` decides it.
@@ -354,66 +352,48 @@ impl<'n> Dispatcher<'n> {
         }
     }
 
-    // --- several shards ---
+    // --- ownership ---
 
-    /// Whether this node has all of these keys, as far as it knows.
-    pub(crate) fn owns_all(&self, spec: &CommandSpec, args: &[&[u8]], allows_stale: bool) -> bool {
-        let Some(view) = self.nodes().and_then(RemoteNodes::view) else {
-            return false;
-        };
-        spec.keys_in(args).all(|key| {
-            let range = cluster::Range::of(key);
-            view.owner(range) == Owner::Own || allows_stale && view.is_replica(range)
-        })
-    }
-
-    /// Whether the shards of these keys, whose tokens are held, allow a command on them. Notes which shards
-    /// it writes to.
-    pub(crate) fn may_execute(
+    /// Checks that held shards serve the keys of a command now, and notes which it writes to. `first` is the shard and
+    /// the range of its first key, if they are known.
+    pub(crate) fn check_ownership(
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
-        allows_stale: bool,
+        access: Access,
+        first: Option<(ShardIndex, u16)>,
         tokens: &mut Tokens<'n>,
-    ) -> bool {
-        if self.nodes.is_none() {
-            return true;
-        }
-        let access = spec.access(allows_stale);
-        let placement = self.placement();
-        for key in spec.keys_in(args) {
-            let range = cluster::Range::of(key);
-            let home = placement.homes.home(range);
-            if !tokens.shard(home).can_serve(range.index(), access) {
-                return false;
-            }
-            if access == Access::Write {
-                self.note_written(home);
-            }
-        }
-        if spec.is_write() && matches!(spec.scope, Scope::AllShards | Scope::Script) {
-            for shard in (0..self.process.config.shards).map(ShardIndex) {
-                // A script may need only some of the shards.
-                if !tokens.holds(shard) {
-                    continue;
+    ) -> Attempt {
+        let is_write = access == Access::Write;
+        let mut is_served = serves(
+            tokens,
+            &self.placement(),
+            (spec, args, first),
+            access,
+            |shard| {
+                if is_write {
+                    self.note_written(shard);
                 }
-                if !tokens.shard(shard).can_write_all() {
-                    return false;
-                }
+            },
+        );
+        let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
+        if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
+            for shard in held(tokens) {
+                is_served &= tokens.shard(shard).can_write_all();
                 self.note_written(shard);
             }
         }
-        true
-    }
-
-    /// Whether writes have been paused for so long that clients must be told to try again. The pause
-    /// continues.
-    pub(crate) fn are_writes_paused_too_long(&self, tokens: &mut Tokens<'n>) -> bool {
-        let mut shards = (0..self.process.config.shards).map(ShardIndex);
-        shards.any(|shard| {
-            tokens.holds(shard)
-                && tokens.shard(shard).writes_paused_ms(self.now()) >= FORWARD_MS_MAX
-        })
+        if is_served {
+            return Ok(());
+        }
+        // A pause that has lasted this long will not end for this command either.
+        let mut shards = held(tokens).into_iter();
+        match shards.any(|shard| tokens.shard(shard).writes_paused_ms(self.now()) >= FORWARD_MS_MAX)
+            && is_write
+        {
+            true => Err(CommandError::TryAgain.into()),
+            false => Err(Event::Cluster.into()),
+        }
     }
 
     /// Sends the writes of this core's shard to their copies on other nodes.
@@ -456,7 +436,7 @@ impl<'n> Dispatcher<'n> {
             publisher: self.publisher(),
             client,
             allows_stale: false,
-            scan_part: fulmar_shard::ScanPart::ALL,
+            scan_part: ScanPart::ALL,
             may_suspend: false,
             long_since_us: None,
             suspended: None,
@@ -486,6 +466,8 @@ pub(crate) fn with_sink<R>(
 ) -> R {
     match form {
         ReplyForm::Resp(version) => reply(&mut out.sink(version)),
+        ReplyForm::Part(version) => reply(&mut Encoder::new(&mut out.bytes, version)),
+        ReplyForm::Silent => reply(&mut Encoder::new(&mut Vec::new(), form.version())),
         ReplyForm::Http(form) => reply(&mut http::Encoder::new(form, &mut out.bytes)),
         ReplyForm::Node {
             request,

@@ -4,8 +4,10 @@ use std::rc::Rc;
 
 use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_commands::QUEUE_BYTES_MAX;
+use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
+use fulmar_shard::Access;
 use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet, ValueSink};
 
 use super::token::Tokens;
@@ -93,5 +95,28 @@ impl ShardSet for HeldShards<'_, '_> {
     fn at(&mut self, index: usize) -> &mut Shard {
         let index = u16::try_from(index).expect("at most 1,024 shards");
         self.tokens.shard(ShardIndex(index))
+    }
+}
+
+/// Whether this node may serve all keys of a command in this way now. Their shards must be held, and `visit` gets each.
+/// `first` is the shard and the range of the first key, if they are known.
+#[inline]
+pub(crate) fn serves(
+    tokens: &mut Tokens<'_>,
+    placement: &Placement<'_>,
+    (spec, args, first): (&CommandSpec, &[&[u8]], Option<(ShardIndex, u16)>),
+    access: Access,
+    mut visit: impl FnMut(ShardIndex),
+) -> bool {
+    let mut is_served = |(shard, range)| {
+        visit(shard);
+        tokens.shard(shard).can_serve(range, access)
+    };
+    match first {
+        Some(only) if spec.has_one_key => is_served(only),
+        _ => spec.keys_in(args).all(|key| {
+            let range = placement.range_of.range(key);
+            is_served((placement.homes.home(range), range.index()))
+        }),
     }
 }

@@ -31,6 +31,10 @@ pub(crate) enum Message {
 pub(crate) enum ReplyForm {
     /// RESP2 or RESP3.
     Resp(RespVersion),
+    /// The same with all its bytes, for a reply that becomes a part of another.
+    Part(RespVersion),
+    /// None: the client has turned replies off.
+    Silent,
     /// One HTTP response.
     Http(http::ReplyForm),
     /// A reply for another node.
@@ -48,9 +52,26 @@ impl ReplyForm {
     /// The version of RESP in which a reply is kept before it gets this form.
     pub(crate) fn version(self) -> RespVersion {
         match self {
-            Self::Resp(version) | Self::Node { version, .. } => version,
-            Self::Http(_) => RespVersion::Resp2,
+            Self::Resp(version) | Self::Part(version) | Self::Node { version, .. } => version,
+            Self::Http(_) | Self::Silent => RespVersion::Resp2,
         }
+    }
+
+    /// The form of a reply that is written in several steps. Another node's frame needs all its bytes.
+    pub(crate) fn unframed(self) -> Self {
+        match self {
+            Self::Node { version, .. } => Self::Part(version),
+            form => form,
+        }
+    }
+
+    /// Gives such a reply this form.
+    pub(crate) fn frame(self, mut reply: Replies) -> Replies {
+        if let Self::Node { request, .. } = self {
+            let payload = std::mem::take(&mut reply.bytes);
+            fulmar_protocol::node::Encoder::new(&mut reply.bytes).whole_reply(request, &payload);
+        }
+        reply
     }
 }
 
@@ -127,7 +148,7 @@ pub(crate) enum Answer<'b> {
     /// Its reply, and the long values in it.
     Reply(&'b [u8], Vec<LeasedSegment>),
     /// It was not executed because its keys were moving. These are its arguments.
-    NotExecuted(&'b [&'b [u8]], Access),
+    NotExecuted(&'b [&'b [u8]]),
 }
 
 impl Batch {
@@ -201,7 +222,7 @@ impl Batch {
             let Some(end) = end else {
                 split_args(&mut rest, std::mem::take(&mut passed), &mut args);
                 split_args(&mut rest, request.args_count, &mut args);
-                take(request, Answer::NotExecuted(&args, request.access));
+                take(request, Answer::NotExecuted(&args));
                 continue;
             };
             let values = self.replies.take_values(&(start..end));
@@ -291,10 +312,7 @@ mod tests {
             batch.drain_replies(|_, answer| {
                 came.push(match answer {
                     Answer::Reply(reply, _) => vec![reply.to_vec()],
-                    Answer::NotExecuted(args, access) => {
-                        assert_eq!(access, Access::Write);
-                        args.iter().map(|arg| arg.to_vec()).collect()
-                    }
+                    Answer::NotExecuted(args) => args.iter().map(|arg| arg.to_vec()).collect(),
                 });
             });
             let expected: [&[&[u8]]; 4] = [&[b"a"], commands[1], commands[2], &[b"d"]];

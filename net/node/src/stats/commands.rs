@@ -9,7 +9,7 @@ pub struct CommandCounts {
     pub calls: u64,
     /// Executed commands whose reply was an error.
     pub failed: u64,
-    /// Commands refused before execution, for a wrong number of arguments or bad options.
+    /// Commands refused before execution, such as for a wrong number of arguments.
     pub rejected: u64,
     /// The time of all calls, in microseconds.
     pub us: u64,
@@ -32,6 +32,14 @@ impl Durations {
     /// The number of all calls.
     pub fn count(&self) -> u64 {
         self.0.iter().sum()
+    }
+
+    /// The time that this many of a thousand calls did not exceed.
+    pub fn percentile_us(&self, per_mille: u64) -> u64 {
+        let mut steps = self.steps();
+        steps
+            .find(|&(_, calls)| calls * 1_000 >= self.count() * per_mille)
+            .map_or(0, |(us, _)| us)
     }
 
     /// For each step that has calls: its upper bound in microseconds, and the number of calls up to that.
@@ -63,14 +71,6 @@ impl Counters {
         self.0.iter().map(|counts| counts.calls).sum()
     }
 
-    /// Error replies, of executed and of refused commands.
-    pub fn errors(&self) -> u64 {
-        self.0
-            .iter()
-            .map(|counts| counts.failed + counts.rejected)
-            .sum()
-    }
-
     /// Adds counts of one command.
     pub fn add_to(&mut self, id: CommandId, more: CommandCounts) {
         let counts = &mut self.0[id.index()];
@@ -78,16 +78,6 @@ impl Counters {
         counts.failed += more.failed;
         counts.rejected += more.rejected;
         counts.us += more.us;
-    }
-
-    /// Adds the counts of `other`.
-    pub fn add(&mut self, other: &Self) {
-        for (counts, more) in self.0.iter_mut().zip(other.0.iter()) {
-            counts.calls += more.calls;
-            counts.failed += more.failed;
-            counts.rejected += more.rejected;
-            counts.us += more.us;
-        }
     }
 }
 
@@ -106,7 +96,6 @@ mod tests {
     #[test]
     fn counts_add_up_over_shards() {
         let mut sum = Counters::default();
-        let mut other = Counters::default();
         let counts = |calls, failed, rejected| CommandCounts {
             calls,
             failed,
@@ -114,10 +103,9 @@ mod tests {
             us: 0,
         };
         sum.add_to(CommandId::named("get"), counts(1, 0, 0));
-        other.add_to(CommandId::named("get"), counts(1, 1, 0));
-        other.add_to(CommandId::named("set"), counts(0, 0, 1));
-        sum.add(&other);
-        assert_eq!((sum.calls(), sum.errors()), (2, 2));
+        sum.add_to(CommandId::named("get"), counts(1, 1, 0));
+        sum.add_to(CommandId::named("set"), counts(0, 0, 1));
+        assert_eq!(sum.calls(), 2);
         assert!(sum.iter().eq([
             (CommandId::named("get"), counts(2, 1, 0)),
             (CommandId::named("set"), counts(0, 0, 1)),
@@ -130,7 +118,14 @@ mod tests {
         for us in [0, 1, 2, 3, 4, 5, 1_000, u64::MAX >> 1] {
             durations.0[Durations::place(us)] += 1;
         }
-        assert_eq!(durations.count(), 8);
+        assert_eq!(
+            (
+                durations.count(),
+                durations.percentile_us(500),
+                durations.percentile_us(750)
+            ),
+            (8, 4, 8)
+        );
         let steps: Vec<_> = durations.steps().collect();
         let last = 1 << (DURATIONS_COUNT - 1);
         assert_eq!(

@@ -2,18 +2,22 @@
 //!
 //! Reading a clock takes a noticeable part of a GET's time. So for commands on one key, and others that Redis
 //! calls fast, one call in [`SAMPLED`] is measured and counts for as many. All other commands are measured
-//! each time.
+//! each time. So is any call that could be slow, but only for the slow log.
 
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use fulmar_commands::table::{CommandSpec, Flags};
+use fulmar_commands::table::{CommandId, CommandSpec, Flags};
+use fulmar_protocol::command::Argv;
 
 use super::slow_log::SlowLog;
 use crate::process::locks::lock;
 
 /// How many calls one measured call stands for. A power of two.
 pub(crate) const SAMPLED: u64 = 16;
+
+/// A command of a fast kind takes less than this, unless it copies a long value.
+const FAST_US_MAX: u64 = 999;
 
 /// The limits, and the commands that exceeded them.
 pub(crate) struct LatencyMonitor {
@@ -51,6 +55,18 @@ impl LatencyMonitor {
     pub(crate) fn is_slow(&self, us: u64) -> bool {
         let slower_than_us = self.slower_than_us.load(Ordering::Relaxed);
         u64::try_from(slower_than_us).is_ok_and(|limit| us >= limit)
+    }
+
+    /// Whether a call could take long enough to be logged.
+    #[inline]
+    pub(crate) fn may_log(&self, spec: &CommandSpec, argv: &Argv<'_>) -> bool {
+        // SET and SETEX are not fast in Redis's table, since they may free a large collection.
+        let is_fast = spec.flags.contains(Flags::FAST)
+            || matches!(
+                spec.id,
+                CommandId::SET | CommandId::SETEX | CommandId::PSETEX
+            );
+        !is_fast || !argv.staged.is_empty() || self.is_slow(FAST_US_MAX)
     }
 
     /// Whether LATENCY includes it.

@@ -2,7 +2,7 @@
 //!
 //! Each connection caches its user, and looks it up again when the generation has changed: when it is next
 //! served, or at the next tick if it is idle. In a cluster, a change by ACL is saved in the node directory and
-//! sent to all other nodes. The password of `requirepass` is each node's own.
+//! sent to all other nodes, and so is CONFIG SET requirepass. The password that a node is started with is its own.
 
 use std::convert::Infallible;
 use std::io;
@@ -28,6 +28,8 @@ pub(crate) struct Access {
     generation: AtomicU64,
     /// `requirepass`, for when a file says nothing of the default user.
     password: Mutex<Option<Password>>,
+    /// The same at the start. Records have a mark in its place, which each node reads as its own.
+    configured: Option<Password>,
     file: Option<PathBuf>,
     log: Mutex<AclLog>,
     cluster: Option<Arc<ClusterUsers>>,
@@ -62,6 +64,7 @@ impl Access {
             users: Mutex::default(),
             generation: AtomicU64::new(0),
             password: Mutex::new(password),
+            configured: password,
             file: file.map(Path::to_owned),
             log: Mutex::default(),
             cluster: cluster.map(|(own, directory)| {
@@ -124,18 +127,16 @@ impl Access {
     ) -> Result<(), E> {
         self.update(|before, users| {
             change(users)?;
-            let password = *lock(&self.password);
-            self.record_changes(before, users, [password; 2]);
+            self.record_changes(before, users);
             Ok(())
         })
     }
 
     /// Gives the default user this password and no other; `None`: it needs none.
     pub(crate) fn set_password(&self, password: Option<Password>) {
-        let earlier = std::mem::replace(&mut *lock(&self.password), password);
-        let Ok(()) = self.update::<Infallible>(|before, users| {
+        *lock(&self.password) = password;
+        let Ok(()) = self.change::<Infallible>(|users| {
             users.set_default_password(password);
-            self.record_changes(before, users, [earlier, password]);
             Ok(())
         });
     }
@@ -267,6 +268,14 @@ impl Access {
         cluster.map_or(0, |cluster| cluster.own_changes.load(Ordering::Relaxed))
     }
 
+    /// Whether another node made the last change of the default user, and before this time.
+    pub(crate) fn was_closed_before(&self, unix_ms: i64) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| {
+            let stamp = lock(&cluster.records).stamp(b"default");
+            stamp.is_some_and(|(ms, node)| ms.cast_signed() < unix_ms && node != cluster.own.0)
+        })
+    }
+
     /// The changes of users for other nodes, in texts of at most `bytes_max`.
     pub(crate) fn texts(&self, bytes_max: usize) -> Vec<Vec<u8>> {
         let cluster = self.cluster.as_ref();
@@ -283,9 +292,8 @@ impl Access {
             let mut records = lock(&cluster.records);
             let names = records.merge(text);
             is_news = !names.is_empty();
-            let configured = *lock(&self.password);
             for name in &names {
-                records.apply(name, users, configured);
+                records.apply(name, users, self.configured);
             }
         });
         if is_news {
@@ -293,12 +301,12 @@ impl Access {
         }
     }
 
-    fn record_changes(&self, before: &Users, after: &Users, configured: [Option<Password>; 2]) {
+    fn record_changes(&self, before: &Users, after: &Users) {
         if let Some(cluster) = &self.cluster {
             let unix = self.host.unix_time();
             let unix_ms = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
             let mut records = lock(&cluster.records);
-            let is_changed = records.note(before, after, cluster.own, configured, unix_ms);
+            let is_changed = records.note(before, after, cluster.own, self.configured, unix_ms);
             drop(records);
             if is_changed {
                 cluster.own_changes.fetch_add(1, Ordering::Relaxed);

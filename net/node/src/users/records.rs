@@ -29,13 +29,13 @@ struct Record {
 }
 
 impl UserRecords {
-    /// Records this node's changes; true if there are any. `configured` is its password before and after.
+    /// Records this node's changes; true if there are any. `configured` is the password that it was started with.
     pub(crate) fn note(
         &mut self,
         before: &Users,
         after: &Users,
         own: NodeId,
-        configured: [Option<Password>; 2],
+        configured: Option<Password>,
         unix_ms: u64,
     ) -> bool {
         let is_new = |user: &&Arc<User>| before.get(user.name()).is_none();
@@ -49,8 +49,8 @@ impl UserRecords {
             if is_same {
                 continue;
             }
-            let line = after.shared_line(name, configured[1]);
-            if before.shared_line(name, configured[0]) == line {
+            let line = after.shared_line(name, configured);
+            if before.shared_line(name, configured) == line {
                 continue;
             }
             // Later than the record that it replaces, even if the clocks disagree.
@@ -81,6 +81,10 @@ impl UserRecords {
         }
         self.forget_some();
         changed
+    }
+
+    pub(crate) fn stamp(&self, name: &[u8]) -> Option<Stamp> {
+        self.0.get(name).map(|record| record.stamp)
     }
 
     /// Applies a user's record.
@@ -171,10 +175,7 @@ mod tests {
         fn change(&mut self, own: u64, unix_ms: u64, change: impl FnOnce(&mut Users)) {
             let before = self.0.clone();
             change(&mut self.0);
-            assert!(
-                self.1
-                    .note(&before, &self.0, NodeId(own), [None; 2], unix_ms)
-            );
+            assert!(self.1.note(&before, &self.0, NodeId(own), None, unix_ms));
         }
 
         fn hear(&mut self, other: &Self) {

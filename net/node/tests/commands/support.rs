@@ -152,7 +152,11 @@ impl Rig {
     }
 
     fn refuse(&mut self, client: &mut Client, error: &CommandError, out: &mut Vec<u8>) {
-        let leftovers = client.transaction.reject(error);
+        client.transaction.abort();
+        let is_exec = *error == CommandError::WrongArity("exec");
+        let leftovers = is_exec
+            .then(|| client.transaction.abandon())
+            .unwrap_or_default();
         self.hold(&leftovers.shards(), |shards, _| leftovers.release(shards));
         self.free(client);
         Encoder::new(out, client.state.version()).error(error);
@@ -345,7 +349,7 @@ impl Replay for Answerer<'_> {
         execute_connection(command, self.state, &mut TestNode, self.now, reply)
     }
 
-    fn count(&mut self, _: CommandId, _: Outcome) {}
+    fn count(&mut self, _: CommandId, _: Outcome, _: &dyn fulmar_shard::ValueSink) {}
 }
 
 /// A minimal stub of a node.

@@ -3,6 +3,9 @@
 use super::varint::{self, Reader};
 use crate::command::Publication;
 
+/// The first byte of a keyspace event. That of other messages says whether they are sharded.
+const EVENT: u8 = 2;
+
 impl<'a> Publication<'a> {
     /// Appends the message. [`Encoder::published`](super::Encoder::published) puts it into frames.
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -12,11 +15,23 @@ impl<'a> Publication<'a> {
         out.extend_from_slice(self.message);
     }
 
+    /// The same for a keyspace event, which is only for plain clients, and only sent to a node that has asked for it.
+    pub fn encode_event(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        self.encode(out);
+        out[start] = EVENT;
+    }
+
+    /// Whether a message is a keyspace event.
+    pub fn is_event(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&EVENT)
+    }
+
     /// Reads a message that [`encode`](Self::encode) wrote.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let is_sharded = match reader.byte().ok()? {
-            0 => false,
+            0 | EVENT => false,
             1 => true,
             _ => return None,
         };

@@ -26,6 +26,11 @@ impl<'a> Encoder<'a> {
         Self { out, version }
     }
 
+    /// All that is in its buffer.
+    pub fn buffer(&self) -> &[u8] {
+        self.out
+    }
+
     /// How many bytes are in the buffer.
     pub fn position(&self) -> usize {
         self.out.len()

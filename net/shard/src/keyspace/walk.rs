@@ -158,6 +158,10 @@ impl Keyspace<'_> {
         is_wanted: &dyn Fn(&[u8]) -> bool,
     ) -> (u64, KeyList) {
         let (part, limit) = (self.shards.scan_part(), count.clamp(1, SCAN_COUNT_MAX));
+        // It names a member that has left.
+        if cursor % (1 << part.bits) != part.member {
+            return (0, KeyList::default());
+        }
         let (shards_count, database) = (self.shards.count(), self.shards.database());
         let mut found = KeyList::default();
         let mut engine_cursor = cursor >> part.bits;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::timeline::Timeline;
-use super::{Verdict, Violation, require};
+use super::{Verdict, require};
 use crate::clients::{Failure, Reply, SCRIPT_US_MAX};
 use crate::kernel::MS;
 
@@ -50,23 +50,13 @@ pub(crate) fn check_mark(mark: &str, echo: &Reply) -> Verdict {
     })
 }
 
-pub(crate) fn check_error(
-    timeline: &Timeline,
-    reply: &Reply,
-    span: Range<u64>,
-    is_exec_at_replica: bool,
-) -> Verdict {
+pub(crate) fn check_error(timeline: &Timeline, reply: &Reply, span: Range<u64>) -> Verdict {
     let has_reason = match reply.failure() {
         Some(Failure::Unavailable) => !timeline.was_calm(span) || timeline.has_long_scripts,
         Some(Failure::Unknown) => !timeline.was_harmless(span) || timeline.has_long_scripts,
         Some(Failure::OutOfMemory) => timeline.is_memory_full,
         Some(Failure::Refused | Failure::Own) | None => true,
     };
-    if !has_reason && is_exec_at_replica {
-        return Err(Violation::Known(
-            "a transaction of reads gets TRYAGAIN at a replica that has its keys",
-        ));
-    }
     require(has_reason, || {
         format!("without a fault, a command got {reply:?}")
     })

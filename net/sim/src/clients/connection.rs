@@ -27,7 +27,6 @@ pub(crate) struct Connection {
     hang_up_at: u64,
     input: Vec<u8>,
     unanswered: VecDeque<Unanswered>,
-    reads_replicas: bool,
     waited_us: u64,
     look_at: u64,
     /// Pushes of RESP3 that came between the replies.
@@ -39,7 +38,6 @@ struct Unanswered {
     sent_at: u64,
     /// How long its connection had waited for errors by then.
     waited_before_us: u64,
-    is_exec: bool,
 }
 
 impl Connection {
@@ -63,7 +61,6 @@ impl Connection {
             hang_up_at: u64::MAX,
             input: Vec::new(),
             unanswered: VecDeque::new(),
-            reads_replicas: port == Port::Replica,
             waited_us: 0,
             look_at: 0,
             pushes: Vec::new(),
@@ -85,11 +82,9 @@ impl Connection {
                 Port::Http => http::encode(command, &mut bytes),
                 _ => encode(command, &mut bytes),
             }
-            self.reads_replicas |= command[0].eq_ignore_ascii_case(b"READONLY");
             self.unanswered.push_back(Unanswered {
                 sent_at: now,
                 waited_before_us: self.waited_us,
-                is_exec: command[0] == b"EXEC",
             });
         }
         let mut state = self.scene.kernel.lock();
@@ -107,7 +102,6 @@ impl Connection {
         let Unanswered {
             sent_at,
             waited_before_us,
-            is_exec,
         } = self.unanswered.pop_front().expect("a command was sent");
         let since = self.scene.kernel.now();
         let reply = poll_fn(|_| {
@@ -127,12 +121,7 @@ impl Connection {
         self.waited_us += u64::from(reply.is_disturbed()) * (self.scene.kernel.now() - since);
         self.scene.replies_count.update(|count| count + 1);
         self.scene.judge("replies", |checkers, now| {
-            replies::check_error(
-                &checkers.timeline,
-                &reply,
-                sent_at..now,
-                is_exec && self.reads_replicas,
-            )
+            replies::check_error(&checkers.timeline, &reply, sent_at..now)
         });
         Some(reply)
     }

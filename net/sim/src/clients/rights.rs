@@ -47,7 +47,7 @@ pub(super) async fn change_and_use(client: &mut Client) -> Option<()> {
         }
         let tag = client.rng.u8(..8);
         let (open, secret) = (format!("open:{{{tag}}}"), format!("secret:{{{tag}}}"));
-        let (is_script, sent_at) = (client.rng.bool(), client.now());
+        let is_script = client.rng.bool();
         let command = if is_script {
             command!["EVAL", SCRIPT, "1", open, secret]
         } else {
@@ -57,7 +57,6 @@ pub(super) async fn change_and_use(client: &mut Client) -> Option<()> {
         let attempt = Attempt {
             is_granted,
             changed_at,
-            sent_at,
             is_script,
         };
         client.scene.judge("rights", |checkers, now| {

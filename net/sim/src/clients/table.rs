@@ -14,7 +14,8 @@ use crate::world::REFERENCE;
 /// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
 const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause cluster|adopt cluster|drain cluster|failover \
     cluster|rebalance config|set debug discard exec flushall flushdb monitor multi psubscribe punsubscribe \
-    quit reset ssubscribe sunsubscribe script|flush script|kill subscribe swapdb unsubscribe wait watch";
+    quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
+    subscribe swapdb unsubscribe wait watch";
 
 /// As a time to live, none of these ends within a run.
 const NUMBERS: [&str; 6] = ["0", "-1", "-7", "100000", "250000", "9223372036854775807"];

@@ -1,24 +1,64 @@
 //! Publishes the events of keys that `notify-keyspace-events` selects.
 //!
-//! If it selects none, shards have no listener. Each node publishes the events of keys whose primary it is,
-//! only to its own subscribers.
+//! If it selects none, shards have no listener. Each node publishes the events of keys whose primary it is. Cluster clients
+//! subscribe at each node, but a plain client must hear the whole cluster. So its node tells the others that it
+//! *listens*, once a second, and gets their events for such clients.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, Mutex};
 
-use fulmar_cluster::Range;
+use fulmar_cluster::{Epoch, NodeId, Range, Time};
+use fulmar_commands::server::ChannelKind;
 use fulmar_engine::Database;
 use fulmar_protocol::command::Publication;
+use fulmar_protocol::node::Encoder;
 use fulmar_shard::{KeyEvent, KeyEventClasses, Shard};
 
 use super::PubSub;
 use crate::process::cluster::Shared;
+use crate::process::locks::lock;
 use crate::process::view::{Owner, Views};
 use crate::push::pushes::Pushes;
+use crate::session::clients::Registration;
+
+/// How long another node counts as listening after it has said so.
+const LISTENS_MS: u64 = 5_000;
+/// How often this node says so.
+const REPEAT_MS: u64 = 1_000;
+/// The most bytes of events that wait to be sent. Further ones are lost, like messages on a full link.
+const OUTGOING_BYTES_MAX: usize = 8 << 20;
+/// All channels of events begin so.
+const PREFIX: &[u8] = b"__key";
+
+/// The events that go to other nodes, and this node's need for theirs.
+#[derive(Default)]
+struct Remote {
+    /// The listening nodes, with their classes and until when.
+    listeners: BTreeMap<NodeId, (KeyEventClasses, Time)>,
+    /// Frames for them. The first core sends all, so that they keep their order.
+    outgoing: Vec<u8>,
+    /// The plain clients that have subscribed to events, by their ids.
+    subscribers: BTreeMap<u64, Registration>,
+    /// When the other nodes are told again, or at once for a new topology.
+    repeat_at: (Epoch, Time),
+}
+
+/// Whether a subscription may get keyspace events.
+pub(crate) fn names_key_events(kind: ChannelKind, name: &[u8]) -> bool {
+    let literal = name
+        .split(|byte| b"*?[\\".contains(byte))
+        .next()
+        .unwrap_or_default();
+    name.starts_with(PREFIX) || kind == ChannelKind::Pattern && PREFIX.starts_with(literal)
+}
 
 /// The publisher of key events.
 pub(crate) struct KeyEvents {
     classes: AtomicU16,
+    /// The classes that any listening node has selected.
+    listened: AtomicU16,
+    remote: Mutex<Remote>,
     pubsub: Arc<PubSub>,
     pushes: Arc<Pushes>,
     /// The topology, if there is a cluster.
@@ -33,6 +73,8 @@ impl KeyEvents {
     ) -> Self {
         Self {
             classes: AtomicU16::new(0),
+            listened: AtomicU16::new(0),
+            remote: Mutex::default(),
             pubsub: Arc::clone(pubsub),
             pushes: Arc::clone(pushes),
             views: cluster.map(|shared| Arc::clone(&shared.views)),
@@ -50,7 +92,7 @@ impl KeyEvents {
 
     /// Makes a shard report its events if any are selected, and none otherwise.
     pub(crate) fn listen(self: &Arc<Self>, shard: &mut Shard) {
-        let is_wanted = self.classes().are_enabled();
+        let is_wanted = self.classes().are_enabled() || self.listened().are_enabled();
         if is_wanted != shard.has_key_listener() {
             let own = Arc::clone(self);
             let listener = move |event, database, key: &[u8]| own.publish(event, database, key);
@@ -59,25 +101,103 @@ impl KeyEvents {
     }
 
     fn publish(&self, event: KeyEvent, database: Database, key: &[u8]) {
-        let [by_key, by_event] = self.classes().channels_of(event);
+        let (here, elsewhere) = (
+            self.classes().channels_of(event),
+            self.listened().channels_of(event),
+        );
         let ends_by_itself = matches!(event, KeyEvent::Expired | KeyEvent::Evicted);
-        if !by_key && !by_event || ends_by_itself && !self.is_primary_of(key) {
+        if [here, elsewhere] == [[false; 2]; 2] || ends_by_itself && !self.is_primary_of(key) {
             return;
         }
         let name = event.name().as_bytes();
-        for (is_told, space, about, message) in [
-            (by_key, "keyspace", key, name),
-            (by_event, "keyevent", name, key),
-        ] {
-            if is_told {
-                let publication = Publication {
-                    is_sharded: false,
-                    channel: &[format!("__{space}@{}__:", database.0).as_bytes(), about].concat(),
-                    message,
-                };
-                self.pubsub.publish_here(&self.pushes, &publication);
+        for (index, (space, about, message)) in [("keyspace", key, name), ("keyevent", name, key)]
+            .into_iter()
+            .enumerate()
+        {
+            if !here[index] && !elsewhere[index] {
+                continue;
+            }
+            let publication = Publication {
+                is_sharded: false,
+                channel: &[format!("__{space}@{}__:", database.0).as_bytes(), about].concat(),
+                message,
+            };
+            if here[index] {
+                self.pubsub.publish_here(&self.pushes, &publication, false);
+            }
+            if elsewhere[index] {
+                let (mut remote, mut bytes) = (lock(&self.remote), Vec::new());
+                publication.encode_event(&mut bytes);
+                if remote.outgoing.len() < OUTGOING_BYTES_MAX {
+                    Encoder::new(&mut remote.outgoing).published(&bytes, true);
+                }
             }
         }
+    }
+
+    // --- other nodes ---
+
+    fn listened(&self) -> KeyEventClasses {
+        KeyEventClasses::from_bits(self.listened.load(Ordering::Relaxed))
+    }
+
+    /// Another node listens. Shards follow at [`listen`](Self::listen).
+    pub(crate) fn add_listener(&self, node: NodeId, classes: KeyEventClasses, now: Time) {
+        let mut remote = lock(&self.remote);
+        remote
+            .listeners
+            .insert(node, (classes, now.plus_ms(LISTENS_MS)));
+        self.sum_up(&remote);
+    }
+
+    fn sum_up(&self, remote: &Remote) {
+        let all = (remote.listeners.values()).fold(0, |all, (classes, _)| all | classes.to_bits());
+        self.listened.store(all, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_plain_subscriber(&self, client: &Registration) {
+        lock(&self.remote)
+            .subscribers
+            .insert(client.id, Arc::clone(client));
+    }
+
+    pub(crate) fn has_plain_subscribers(&self) -> bool {
+        !lock(&self.remote).subscribers.is_empty()
+    }
+
+    /// Forgets those who no longer listen; true if it is time to tell the other nodes that this one does.
+    pub(crate) fn tick(&self, epoch: Epoch, now: Time) -> bool {
+        let subscribers: Vec<_> = lock(&self.remote).subscribers.values().cloned().collect();
+        let gone = subscribers
+            .iter()
+            .filter(|client| lock(&client.names).is_empty());
+        let gone: Vec<u64> = gone.map(|client| client.id).collect();
+        let mut remote = lock(&self.remote);
+        remote
+            .subscribers
+            .retain(|id, _| gone.binary_search(id).is_err());
+        remote.listeners.retain(|_, (_, until)| *until > now);
+        self.sum_up(&remote);
+        let is_due = !remote.subscribers.is_empty()
+            && (epoch != remote.repeat_at.0 || now >= remote.repeat_at.1);
+        if is_due {
+            remote.repeat_at = (epoch, now.plus_ms(REPEAT_MS));
+        }
+        is_due
+    }
+
+    #[inline]
+    pub(crate) fn has_outgoing(&self) -> bool {
+        self.listened.load(Ordering::Relaxed) != 0 && !lock(&self.remote).outgoing.is_empty()
+    }
+
+    /// The frames of events, and the nodes that get them.
+    pub(crate) fn take_outgoing(&self) -> (Vec<u8>, Vec<NodeId>) {
+        let mut remote = lock(&self.remote);
+        (
+            std::mem::take(&mut remote.outgoing),
+            remote.listeners.keys().copied().collect(),
+        )
     }
 
     /// Copies on other nodes expire and are evicted, too.

@@ -30,12 +30,12 @@ use fulmar_protocol::command::{Publication, glob};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, node};
 
-pub(crate) use self::key_events::KeyEvents;
+pub(crate) use self::key_events::{KeyEvents, names_key_events};
 use self::patterns::Patterns;
 pub(crate) use self::subscribers::shrink;
 use self::subscribers::{ByName, Subscribers};
 use super::pushes::{Push, Pushes};
-use crate::admin::ChannelCounts;
+use crate::admin::{ChannelCounts, Endpoint};
 use crate::link::links::PUBLISHED_BYTES_MAX;
 use crate::process::locks::lock;
 use crate::session::clients::Registration;
@@ -151,8 +151,13 @@ impl PubSub {
 
     // --- messages ---
 
-    /// Sends a message to all subscribers at this node; returns their number.
-    pub(crate) fn publish_here(&self, pushes: &Pushes, message: &Publication<'_>) -> usize {
+    /// Sends a message to the subscribers at this node, or only to its plain clients; returns their number.
+    pub(crate) fn publish_here(
+        &self,
+        pushes: &Pushes,
+        message: &Publication<'_>,
+        is_for_plain: bool,
+    ) -> usize {
         let has_some = |kind| self.count(kind).load(Ordering::Relaxed) > 0;
         let (kind, heads) = match message.is_sharded {
             true => (ChannelKind::Shard, SHARD_MESSAGE),
@@ -166,7 +171,10 @@ impl PubSub {
         let mut count = 0;
         let mut send = |heads, words: &[&[u8]], subscribers: &Subscribers| {
             let rest = encode(words);
-            for client in subscribers.iter() {
+            for client in subscribers
+                .iter()
+                .filter(|client| !is_for_plain || client.is_plain())
+            {
                 let push = Push {
                     heads,
                     rest: Arc::clone(&rest),
@@ -221,20 +229,30 @@ impl PubSub {
     }
 
     /// The channels that have subscribers and match a pattern.
-    fn channels(&self, is_sharded: bool, pattern: Option<&[u8]>) -> Vec<Arc<[u8]>> {
+    fn channels(
+        &self,
+        is_sharded: bool,
+        pattern: Option<&[u8]>,
+        endpoint: Endpoint,
+    ) -> Vec<Arc<[u8]>> {
         let fits = |name: &&Arc<[u8]>| pattern.is_none_or(|pattern| glob::is_match(pattern, name));
         let mut all = Vec::new();
         for part in &self.parts {
-            all.extend(lock(part).of(is_sharded).keys().filter(fits).cloned());
+            let mut part = lock(part);
+            let heard = (part.of(is_sharded).iter())
+                .filter(|(_, all)| all.iter().any(|one| one.is_at(endpoint)));
+            all.extend(heard.map(|(name, _)| name).filter(fits).cloned());
         }
         all
     }
 
     /// The number of subscribers to a channel, without those to patterns.
-    fn subscribers_count(&self, is_sharded: bool, channel: &[u8]) -> usize {
+    fn subscribers_count(&self, is_sharded: bool, channel: &[u8], endpoint: Endpoint) -> usize {
         let mut part = self.part(channel);
         let subscribers = part.of(is_sharded).get(channel);
-        subscribers.map_or(0, |subscribers| subscribers.iter().len())
+        subscribers.map_or(0, |all| {
+            all.iter().filter(|one| one.is_at(endpoint)).count()
+        })
     }
 }
 

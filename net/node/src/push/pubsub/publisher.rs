@@ -4,6 +4,7 @@ use fulmar_commands::server::PubSubCommand;
 use fulmar_protocol::command::Publication;
 use fulmar_protocol::{CommandError, ReplySink};
 
+use crate::admin::Endpoint;
 use crate::process::Process;
 
 #[derive(Clone, Copy)]
@@ -20,16 +21,18 @@ impl Publisher<'_> {
         if self.process.cluster.is_some() {
             pubsub.publish_remotely(self.core, message);
         }
-        pubsub.publish_here(pushes, message)
+        pubsub.publish_here(pushes, message, false)
     }
 
-    /// Answers a command that is not about the client's own subscriptions.
+    /// Answers a command that is not about the client's own subscriptions. Cluster clients take a node's two
+    /// endpoints for two servers, so each shows only its own subscribers.
     ///
     /// # Errors
     /// It is about them.
     pub(crate) fn answer(
         &self,
         command: &PubSubCommand<'_>,
+        endpoint: Endpoint,
         reply: &mut dyn ReplySink,
     ) -> Result<(), CommandError> {
         let pubsub = &self.process.pubsub;
@@ -40,7 +43,7 @@ impl Publisher<'_> {
                 is_sharded,
                 pattern,
             } => {
-                let channels = pubsub.channels(is_sharded, pattern);
+                let channels = pubsub.channels(is_sharded, pattern, endpoint);
                 reply.array(channels.len());
                 channels.iter().for_each(|name| reply.bulk(name));
             }
@@ -48,7 +51,9 @@ impl Publisher<'_> {
                 reply.array(2 * names.len());
                 for name in names {
                     reply.bulk(name);
-                    reply.integer(integer(pubsub.subscribers_count(is_sharded, name)));
+                    reply.integer(integer(
+                        pubsub.subscribers_count(is_sharded, name, endpoint),
+                    ));
                 }
             }
             PubSubCommand::NumPat => reply.integer(integer(pubsub.counts().patterns)),

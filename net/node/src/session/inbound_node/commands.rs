@@ -1,13 +1,11 @@
-//! Commands of another node's clients: assembles them, checks whether this node may execute them, and
-//! executes them.
+//! Commands of another node's clients: assembles them, and passes them to `request`.
 //!
 //! A command that can't be executed yet waits; see `deferred`. If another node should execute it, the sender
 //! gets the reason and tries again.
 
-use fulmar_cluster::{Epoch, Range};
-use fulmar_commands::table::{CommandId, CommandSpec, Scope, lookup};
-use fulmar_commands::{Route, Transaction};
-use fulmar_protocol::CommandError;
+use fulmar_cluster::Epoch;
+use fulmar_commands::Transaction;
+use fulmar_commands::table::{CommandId, lookup};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     AS_USER, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments, Part, ReplyForm,
@@ -17,48 +15,20 @@ use fulmar_protocol::resp::{RespVersion, Slices};
 
 use super::deferred::ranges_of;
 use super::{Context, InboundNodeSession, Phase, Stop};
-use crate::admin::ClientState;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, command_bytes_max};
-use crate::forward::transaction_codec::{decode_transaction, take_command};
+use crate::forward::transaction_codec::decode_transaction;
 use crate::host::Bug;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::process::cluster::Serving;
-use crate::request::{
-    Call, Command, execute_queue, forwarded_client, is_scan_local, scan_local, start_queue,
-    take_for_queue,
-};
-use crate::shards::dispatch::{Outcome, with_sink};
-use crate::shards::message;
-use crate::shards::message::Keep;
+use crate::request::{Attempt, Client, Event, Halt, Origin, Request, news};
+use crate::shards::dispatch::with_sink;
+use crate::shards::message::{self, Keep};
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
 /// How often waiting commands are tried.
 const RETRY_MS: u64 = 4;
-
-/// The result of trying to execute a command.
-enum ForwardOutcome {
-    /// It was answered.
-    Done,
-    /// The connection stops before it, mostly for a moment: for a token, or for other cores' replies.
-    Stop(Stop),
-    /// It can't be executed for a while.
-    Later,
-    /// This node does not execute it.
-    Refused(ForwardStatus),
-}
-
-impl From<Outcome> for ForwardOutcome {
-    fn from(outcome: Outcome) -> Self {
-        match outcome {
-            Outcome::Done => Self::Done,
-            Outcome::Busy => Self::Stop(Stop::Again),
-            Outcome::Wait => Self::Stop(Stop::Wait),
-            Outcome::Park | Outcome::Later => Self::Later,
-        }
-    }
-}
 
 /// A command of another node's client, without its arguments.
 #[derive(Clone, Copy)]
@@ -207,7 +177,12 @@ impl InboundNodeSession {
             head: assembly.head,
         };
         let stop = if assembly.is_refused() {
-            put_status(forwarded.request, ForwardStatus::Refused, context);
+            put_status(
+                forwarded.request,
+                ForwardStatus::Refused,
+                context.dispatcher.epoch(),
+                context,
+            );
             None
         } else {
             assembly.with_args(|args| self.run(forwarded, args, context))
@@ -260,7 +235,12 @@ impl InboundNodeSession {
         for command in self.deferred.take() {
             let answered = match stop {
                 _ if now.ms_since(command.since) >= DEFERRED_MS_MAX => {
-                    put_status(command.head.request, ForwardStatus::TryAgain, context);
+                    put_status(
+                        command.head.request,
+                        ForwardStatus::TryAgain,
+                        context.dispatcher.epoch(),
+                        context,
+                    );
                     continue;
                 }
                 Some(stop) => Err(stop),
@@ -296,31 +276,108 @@ impl InboundNodeSession {
         {
             return Err(Stop::Close);
         }
-        let outcome = match refuse_misdirected(forwarded, context) {
-            Some(outcome) => outcome,
-            None if args.first() == Some(&&b"WAIT"[..]) => {
-                let Some(outcome) = self.waits.begin(forwarded.form(), &args[1..], context) else {
-                    self.leave(Goodbye::Protocol, context);
-                    return Err(Stop::Close);
-                };
-                outcome.into()
+        let (epoch, serving) = (context.dispatcher.epoch(), serving(context));
+        let sent_in = Epoch(forwarded.head.fence.epoch);
+        match self.dispatch(forwarded, args, context) {
+            Ok(()) => {}
+            Err(Halt::Refuse(error)) => (context.dispatcher).refuse(
+                None,
+                &error,
+                forwarded.form(),
+                context.output.replies(),
+            ),
+            Err(Halt::Wait(Event::Turn)) if context.tokens.scripted_count() == 0 => {
+                return Err(Stop::Again);
             }
-            None => run_command(forwarded, args, context),
-        };
-        match outcome {
-            ForwardOutcome::Done => Ok(true),
-            ForwardOutcome::Stop(stop) if context.tokens.scripted_count() == 0 => Err(stop),
-            ForwardOutcome::Stop(_) | ForwardOutcome::Later => Ok(false),
-            ForwardOutcome::Refused(ForwardStatus::Moved | ForwardStatus::Down)
-                if is_ahead(forwarded, context) =>
-            {
-                Ok(false)
+            Err(Halt::Wait(Event::Reply)) if context.tokens.scripted_count() == 0 => {
+                return Err(Stop::Wait);
             }
-            ForwardOutcome::Refused(status) => {
-                put_status(forwarded.request, status, context);
-                Ok(true)
+            Err(Halt::Wait(_)) => return Ok(false),
+            // The sender has a newer topology.
+            Err(Halt::Return(ForwardStatus::Moved | ForwardStatus::Down)) if sent_in > epoch => {
+                return Ok(false);
             }
+            // With the command's own epoch this is final.
+            Err(Halt::Return(status @ ForwardStatus::Down)) if serving == Serving::Reads => {
+                put_status(forwarded.request, status, sent_in, context);
+            }
+            Err(Halt::Return(status)) => put_status(forwarded.request, status, epoch, context),
         }
+        Ok(true)
+    }
+
+    /// Tells the commands of clients from those that only nodes send.
+    fn dispatch(
+        &mut self,
+        forwarded: &ForwardedCommand,
+        args: &[&[u8]],
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let own = context
+            .dispatcher
+            .nodes()
+            .map(|nodes| nodes.shared().incarnation.0);
+        match (args, &self.phase) {
+            _ if own != Some(forwarded.head.fence.target_incarnation) => {
+                Err(Halt::Return(ForwardStatus::OtherIncarnation))
+            }
+            ([news::NAME, args @ ..], Phase::Open(proven)) => {
+                news::apply(args, proven.node, context);
+                with_sink(forwarded.form(), context.output.replies(), |sink| sink.ok());
+                Ok(())
+            }
+            ([b"WAIT", args @ ..], _) => match serving(context) {
+                Serving::Unconfirmed => Err(Event::Cluster.into()),
+                Serving::Outside => Err(Halt::Return(ForwardStatus::Down)),
+                _ => (self.waits.begin(forwarded.form(), args, context))
+                    .unwrap_or(Err(Halt::Return(ForwardStatus::Refused))),
+            },
+            _ => self.run_command(forwarded, args, context),
+        }
+    }
+
+    fn run_command(
+        &mut self,
+        forwarded: &ForwardedCommand,
+        args: &[&[u8]],
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (user, args) = match *args {
+            [AS_USER, name, ref args @ ..] if !args.is_empty() => {
+                // A node that has missed a new user learns it within seconds.
+                let users = context.dispatcher.process().access.users();
+                (Some(users.get(name).cloned().ok_or(Event::Cluster)?), args)
+            }
+            _ => (None, args),
+        };
+        let ForwardHead { fence, options, .. } = forwarded.head;
+        let (epoch, is_local, chains) = (Epoch(fence.epoch), options.is_local, &mut Vec::new());
+        let origin = Origin::Node { epoch, is_local };
+        if let Some(commands) = decode_transaction(args) {
+            // An earlier release also sends commands that change their client.
+            let mut client = Client::unlisted(origin, context.dispatcher);
+            client.stand_in(origin, false, user);
+            client.transaction =
+                Transaction::of(commands.into_iter(), &context.dispatcher.placement())?;
+            return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
+        }
+        let spec = lookup(args)?;
+        if !spec.is_on_data() {
+            return Err(Halt::Return(ForwardStatus::Refused));
+        }
+        // Without a quorum the value could be outdated by any amount of time.
+        let form = match spec.id == CommandId::GET
+            && !options.may_read_replica
+            && serving(context) == Serving::Everything
+        {
+            true => forwarded.keepable_form(),
+            false => forwarded.form(),
+        };
+        self.client.stand_in(origin, options.may_read_replica, user);
+        (self.client).attempt(
+            &mut Request::new(spec, Argv { args, staged: &[] }, chains, form),
+            context,
+        )
     }
 }
 
@@ -336,219 +393,16 @@ pub(super) fn try_later(context: &mut Context<'_, '_>) -> Stop {
     }
 }
 
-/// Whether the sender has a newer topology than this node.
-fn is_ahead(forwarded: &ForwardedCommand, context: &Context<'_, '_>) -> bool {
-    let nodes = context.dispatcher.nodes();
-    nodes.is_some_and(|nodes| Epoch(forwarded.head.fence.epoch) > nodes.epoch())
-}
-
-/// Why this node does not execute any command of the sender; `None` if it may.
-fn refuse_misdirected(
-    forwarded: &ForwardedCommand,
-    context: &Context<'_, '_>,
-) -> Option<ForwardOutcome> {
-    let nodes = context.dispatcher.nodes()?;
-    let shared = nodes.shared();
-    if forwarded.head.fence.target_incarnation != shared.incarnation.0 {
-        return Some(ForwardOutcome::Refused(ForwardStatus::OtherIncarnation));
-    }
-    match shared.serving() {
-        Serving::Everything | Serving::Reads => None,
-        Serving::Unconfirmed => Some(ForwardOutcome::Later),
-        Serving::Outside => Some(ForwardOutcome::Refused(ForwardStatus::Down)),
-    }
-}
-
-fn put_status(request: u32, status: ForwardStatus, context: &mut Context<'_, '_>) {
-    let epoch = context.dispatcher.epoch();
+fn put_status(request: u32, status: ForwardStatus, epoch: Epoch, context: &mut Context<'_, '_>) {
+    let epoch = epoch.0;
     Encoder::new(context.output.writer()).status(&Status {
         request,
         status,
-        epoch: epoch.0,
+        epoch,
     });
 }
 
-fn put_error(
-    forwarded: &ForwardedCommand,
-    error: &CommandError,
-    context: &mut Context<'_, '_>,
-) -> ForwardOutcome {
-    with_sink(forwarded.form(), context.output.replies(), |sink| {
-        sink.error(error);
-    });
-    ForwardOutcome::Done
-}
-
-fn serving(context: &Context<'_, '_>) -> Option<Serving> {
+fn serving(context: &Context<'_, '_>) -> Serving {
     let nodes = context.dispatcher.nodes();
-    nodes.map(|nodes| nodes.shared().serving())
-}
-
-fn run_command(
-    forwarded: &ForwardedCommand,
-    args: &[&[u8]],
-    context: &mut Context<'_, '_>,
-) -> ForwardOutcome {
-    let (client, args) = match *args {
-        [AS_USER, name, ref args @ ..] if !args.is_empty() => {
-            let users = context.dispatcher.process().access.users();
-            // A new user is known at all nodes within a second.
-            let Some(user) = users.get(name).cloned() else {
-                return ForwardOutcome::Later;
-            };
-            (
-                Some(Box::new(forwarded_client(user, context.dispatcher))),
-                args,
-            )
-        }
-        _ => (None, args),
-    };
-    let client = client.as_deref();
-    if let Some(queue) = decode_transaction(args) {
-        return run_transaction(forwarded, client, queue, context);
-    }
-    let argv = Argv { args, staged: &[] };
-    let spec = match lookup(args) {
-        Ok(spec) => spec,
-        Err(error) => return put_error(forwarded, &error, context),
-    };
-    match Command::parse(spec, argv) {
-        Ok(Command::Data) => {}
-        // Nodes answer their own clients' commands that need no key.
-        Ok(Command::Connection(_)) => return ForwardOutcome::Refused(ForwardStatus::Refused),
-        Err(error) => return put_error(forwarded, &error, context),
-    }
-    let options = forwarded.head.options;
-    if spec.id == CommandId::SCAN {
-        let cursor = fulmar_commands::scan_cursor(args).unwrap_or(0);
-        if !is_scan_local(cursor, context) {
-            return ForwardOutcome::Refused(ForwardStatus::Moved);
-        }
-        return scan_local(args, forwarded.form(), context).into();
-    }
-    if spec.scope == Scope::AllShards && !options.is_local {
-        return ForwardOutcome::Refused(ForwardStatus::Refused);
-    }
-    let allows_stale = options.may_read_replica && !spec.is_write();
-    if let Some(refusal) = refuse_keys(forwarded, spec, args, allows_stale, context) {
-        return refusal;
-    }
-    let form = match spec.id {
-        // Without a quorum the value could be outdated by any amount of time.
-        CommandId::GET if !allows_stale && serving(context) == Some(Serving::Everything) => {
-            forwarded.keepable_form()
-        }
-        _ => forwarded.form(),
-    };
-    let call = Call {
-        spec,
-        args,
-        allows_stale,
-        client,
-    };
-    match call.route(context.dispatcher) {
-        // In a batch for that shard's core it could not be refused in time.
-        Route::One(shard, _) if context.tokens.is_held_long(shard) => ForwardOutcome::Later,
-        route => call.run(&route, form, context).into(),
-    }
-}
-
-/// Why this node does not execute a command on these keys; `None` if it may.
-fn refuse_keys(
-    forwarded: &ForwardedCommand,
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    allows_stale: bool,
-    context: &mut Context<'_, '_>,
-) -> Option<ForwardOutcome> {
-    if !context.dispatcher.owns_all(spec, args, allows_stale)
-        || is_late(forwarded, spec, args, context)
-            && !context.dispatcher.has_bug(Bug::ExecutesLateCommands)
-    {
-        return Some(ForwardOutcome::Refused(ForwardStatus::Moved));
-    }
-    if !spec.is_write() || serving(context) != Some(Serving::Reads) {
-        return None;
-    }
-    if is_ahead(forwarded, context) {
-        return Some(ForwardOutcome::Later);
-    }
-    // With the command's own epoch this is final.
-    Encoder::new(context.output.writer()).status(&Status {
-        request: forwarded.request,
-        status: ForwardStatus::Down,
-        epoch: forwarded.head.fence.epoch,
-    });
-    Some(ForwardOutcome::Done)
-}
-
-/// Whether a write was sent before this node became the owner of its keys. It was meant for an earlier owner,
-/// and has been sent again since.
-fn is_late(
-    forwarded: &ForwardedCommand,
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    context: &Context<'_, '_>,
-) -> bool {
-    let sent_at = Epoch(forwarded.head.fence.epoch);
-    let nodes = context.dispatcher.nodes();
-    let Some(view) = nodes.and_then(|nodes| nodes.view()) else {
-        return true;
-    };
-    let topology = view.topology();
-    let is_newer = |key| topology.copies(Range::of(key)).term > sent_at;
-    // No term is greater than the epoch, which nearly all senders have.
-    spec.is_write() && sent_at < topology.epoch() && spec.keys_in(args).any(is_newer)
-}
-
-/// Executes a transaction of another node's client.
-fn run_transaction(
-    forwarded: &ForwardedCommand,
-    client: Option<&ClientState>,
-    mut rest: &[&[u8]],
-    context: &mut Context<'_, '_>,
-) -> ForwardOutcome {
-    if context.output.pending_count() > 0 {
-        return Outcome::Wait.into();
-    }
-    let placement = context.dispatcher.placement();
-    let mut transaction = Transaction::default();
-    if let Err(error) = transaction.begin() {
-        return put_error(forwarded, &error, context);
-    }
-    while !rest.is_empty() {
-        let Some(args) = take_command(&mut rest) else {
-            return ForwardOutcome::Refused(ForwardStatus::Refused);
-        };
-        let spec = match lookup(args) {
-            Ok(spec) => spec,
-            Err(error) => return put_error(forwarded, &error, context),
-        };
-        if let Some(refusal) = refuse_keys(forwarded, spec, args, false, context) {
-            return refusal;
-        }
-        let argv = Argv { args, staged: &[] };
-        if let Err(error) = transaction.queue(spec, &argv, &mut [], &placement) {
-            return put_error(forwarded, &error, context);
-        }
-    }
-    if let Err(why) = take_for_queue(&transaction, context) {
-        return why.into();
-    }
-    if transaction.can_be_suspended() {
-        if let Some(reply) = start_queue(transaction, client, forwarded.form(), context) {
-            Encoder::new(context.output.writer()).whole_reply(forwarded.request, &reply);
-        }
-        return ForwardOutcome::Done;
-    }
-    with_sink(forwarded.form(), context.output.replies(), |sink| {
-        execute_queue(
-            transaction,
-            client,
-            context.tokens,
-            context.dispatcher,
-            sink,
-        );
-    });
-    ForwardOutcome::Done
+    nodes.map_or(Serving::Outside, |nodes| nodes.shared().serving())
 }

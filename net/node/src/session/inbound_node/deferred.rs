@@ -9,10 +9,9 @@ use fulmar_cluster::{Range, RangeSet, Time};
 use fulmar_commands::Route;
 use fulmar_commands::server::parse_eval;
 use fulmar_commands::table::{Merge, Scope, lookup};
-use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::AS_USER;
 
-use crate::forward::transaction_codec::{decode_transaction, take_command};
+use crate::forward::transaction_codec::decode_transaction;
 use crate::request::pending::Pending;
 use crate::shards::dispatch::Dispatcher;
 
@@ -68,7 +67,7 @@ impl<H> Deferred<H> {
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let has_room = self.commands.len() < COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX;
         if has_room {
-            let args = Pending::new(&Argv { args, staged: &[] }, Vec::new());
+            let args = Pending::of(args);
             self.push(DeferredCommand {
                 head,
                 args,
@@ -99,10 +98,8 @@ pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet
     let mut ranges = RangeSet::EMPTY;
     match decode_transaction(args) {
         None => add_ranges(args, dispatcher, &mut ranges),
-        Some(mut queue) => {
-            while let Some(args) = take_command(&mut queue) {
-                add_ranges(args, dispatcher, &mut ranges);
-            }
+        Some(queue) => {
+            (queue.into_iter()).for_each(|args| add_ranges(args, dispatcher, &mut ranges))
         }
     }
     ranges

@@ -7,20 +7,20 @@
 use std::collections::VecDeque;
 
 use fulmar_cluster::{Range, ShardIndex};
-use fulmar_commands::execute;
 use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
-use fulmar_shard::{Access, PREFETCH_KEYS_MAX, Single};
+use fulmar_shard::PREFETCH_KEYS_MAX;
 
-use super::{BLOCKED_BYTES_MAX, Dispatcher, Outcome, PENDING_REPLIES_MAX, Routed, with_sink};
+use super::{BLOCKED_BYTES_MAX, Call, Dispatcher, PENDING_REPLIES_MAX};
 use crate::config::Dispatch;
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
-use crate::forward::forwards::FORWARD_MS_MAX;
+use crate::host::ConnectionId;
 use crate::process::Process;
 use crate::process::cluster::Serving;
+use crate::request::{Event, Halt};
 use crate::shards::message::{Attempt, BATCHES_IN_FLIGHT_MAX, Batch, Message, ReplyForm, Request};
 use crate::shards::token::Tokens;
 
@@ -117,39 +117,40 @@ impl<'n> Dispatcher<'n> {
     /// Adds a command to the batch for another core's shard.
     pub(super) fn add_to_batch(
         &mut self,
-        routed: &Routed<'_>,
-        args: &[&[u8]],
+        call: &Call<'_>,
+        (shard, key): (ShardIndex, Key<'_>),
+        connection: ConnectionId,
         output: &mut Output,
-    ) -> Outcome {
+    ) -> Result<(), Event> {
         if output.pending_count() >= PENDING_REPLIES_MAX
             || output.blocked_bytes() >= BLOCKED_BYTES_MAX
         {
-            return Outcome::Wait;
+            return Err(Event::Reply);
         }
         let core = self.own.index();
-        let outbox = &mut self.outboxes.by_core[routed.shard.index()];
+        let outbox = &mut self.outboxes.by_core[shard.index()];
         let batch = outbox.batch.get_or_insert_with(|| {
             self.outboxes
                 .spare
                 .pop()
                 .unwrap_or_else(|| Batch::new(core))
         });
-        batch.home = routed.shard.index();
+        batch.home = shard.index();
         if batch.is_full() {
-            return Outcome::Busy;
+            return Err(Event::Turn);
         }
         let request = Request {
-            id: routed.id,
-            connection: routed.connection,
+            id: call.spec.id,
+            connection,
             reply_id: output.reserve(),
-            form: routed.form,
-            access: routed.access,
-            key: (routed.key.range(), routed.key.hash()),
-            args_count: args.len(),
+            form: call.form,
+            access: call.access,
+            key: (key.range(), key.hash()),
+            args_count: call.argv.args.len(),
         };
-        batch.push(request, args);
+        batch.push(request, call.argv.args);
         self.outboxes.batched += 1;
-        Outcome::Done
+        Ok(())
     }
 
     /// Executes at most `count` batches of other cores on this core's shard, and sends them back. If one has
@@ -178,7 +179,7 @@ impl<'n> Dispatcher<'n> {
                     return;
                 }
                 batch.execute(usize::MAX, |request, _, replies| {
-                    self.refuse(request.id, &CommandError::Busy, request.form, replies);
+                    self.refuse(Some(request.id), &CommandError::Busy, request.form, replies);
                     Attempt::Done
                 });
             }
@@ -226,47 +227,41 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'n>,
         replies: &mut Replies,
     ) -> Attempt {
-        let (access, form) = (request.access, request.form);
-        let argv = Argv { args, staged: &[] };
-        let spec = request.id.spec();
-        // The command is not executed if its keys have moved to another node meanwhile.
-        if !self.may_execute(spec, args, access == Access::ReadStale, tokens) {
-            let shard = tokens.shard(home);
-            let mut ranges = spec.keys_in(args).map(Range::of);
-            if ranges.any(|range| shard.is_paused(range, access)) {
-                let nodes = self.nodes.iter();
-                let error = match nodes.map(|nodes| nodes.shared().serving()).next() {
-                    Some(Serving::Reads) => CommandError::ClusterDownReadsOnly,
-                    _ if shard.writes_paused_ms(self.now()) < FORWARD_MS_MAX => {
-                        return Attempt::Paused;
-                    }
-                    _ => CommandError::TryAgain,
-                };
-                self.refuse(spec.id, &error, form, replies);
-                return Attempt::Done;
-            }
-            let ReplyForm::Node { request, .. } = form else {
-                return Attempt::NotOwned;
-            };
-            NodeEncoder::new(&mut replies.bytes).status(&Status {
-                request,
-                status: ForwardStatus::TryAgain,
-                epoch: self.epoch().0,
-            });
-            return Attempt::Done;
-        }
-        let placement = self.placement();
-        let shard = tokens.shard(home);
-        let form = self.with_keep(form, || request.key(args[1]), shard);
+        let (spec, access, form) = (request.id.spec(), request.access, request.form);
+        let call = Call {
+            spec,
+            argv: Argv { args, staged: &[] },
+            access,
+            form,
+            client: None,
+        };
         let first = match spec.has_one_key {
             true => args[1],
             false => spec.keys_in(args).next().unwrap_or_default(),
         };
-        let mut shards = Single::new(shard, Some(request.key(first)), placement);
-        let executed = with_sink(form, replies, |sink| {
-            execute(spec, argv, &mut [], &mut shards, self.now(), sink)
+        let Err(halt) = self.execute_on_one(&call, (home, request.key(first)), tokens, replies)
+        else {
+            return Attempt::Done;
+        };
+        let shard = tokens.shard(home);
+        if (spec.keys_in(args)).any(|key| shard.is_paused(Range::of(key), access)) {
+            let error = match (self.nodes().map(|nodes| nodes.shared().serving()), halt) {
+                (Some(Serving::Reads), _) => CommandError::ClusterDownReadsOnly,
+                (_, Halt::Refuse(error)) => error,
+                _ => return Attempt::Paused,
+            };
+            self.refuse(Some(spec.id), &error, form, replies);
+            return Attempt::Done;
+        }
+        // Its keys have moved to another node meanwhile.
+        let ReplyForm::Node { request, .. } = form else {
+            return Attempt::NotOwned;
+        };
+        NodeEncoder::new(&mut replies.bytes).status(&Status {
+            request,
+            status: ForwardStatus::TryAgain,
+            epoch: self.epoch().0,
         });
-        self.count(spec.id, executed);
         Attempt::Done
     }
 

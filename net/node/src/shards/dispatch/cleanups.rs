@@ -13,7 +13,7 @@ use crate::shards::token::Tokens;
 const SUBSCRIPTIONS_MAX: usize = 1_024;
 
 /// Something to release in a shard whose token was taken.
-pub(crate) enum Cleanup {
+enum Cleanup {
     FreeChain(StagedChain),
     Unwatch(WatchToken),
     Release(Leased),
@@ -50,8 +50,22 @@ impl<'n> Cleanups<'n> {
         self.waiting.is_empty() && self.subscribers.is_empty()
     }
 
-    pub(crate) fn add(&mut self, cleanup: Cleanup) {
+    fn add(&mut self, cleanup: Cleanup) {
         self.waiting.push_back(cleanup);
+    }
+
+    /// Frees streamed values that were not stored.
+    pub(crate) fn free(&mut self, chains: &mut Vec<Option<StagedChain>>) {
+        self.waiting
+            .extend(chains.drain(..).flatten().map(Cleanup::FreeChain));
+    }
+
+    /// Gives back what a transaction has in shards.
+    pub(crate) fn end_transaction(&mut self, left: fulmar_commands::Leftovers) {
+        self.waiting
+            .extend(left.chains.into_iter().map(Cleanup::FreeChain));
+        self.waiting
+            .extend(left.tokens.into_iter().map(Cleanup::Unwatch));
     }
 
     /// Ends the subscriptions of a client that has disconnected. Very many are ended in several steps.

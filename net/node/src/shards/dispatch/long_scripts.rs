@@ -10,13 +10,11 @@ use fulmar_commands::table::CommandId;
 use fulmar_engine::Database;
 
 use crate::admin::ClientState;
-use crate::connection::output::ReplyId;
 use crate::connection::replies::Replies;
-use crate::host::{Clocks, ConnectionId};
+use crate::host::Clocks;
 use crate::process::Process;
 use crate::request::pending::Pending;
 use crate::script::{SLICE_US_MAX, SLICE_US_MIN, Suspended};
-use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
 
 /// The most long scripts of a core. Further scripts wait.
@@ -33,7 +31,7 @@ pub(crate) struct LongScript<'n> {
     pub(crate) tokens: Tokens<'n>,
     /// The client, if its user may not do everything.
     pub(crate) client: Option<ClientState>,
-    pub(crate) origin: Origin,
+    pub(crate) origin: ScriptOrigin,
     /// The part of the reply in RESP that is there so far.
     pub(crate) reply: Replies,
     pub(crate) rest: Option<Box<RestOfQueue>>,
@@ -42,20 +40,19 @@ pub(crate) struct LongScript<'n> {
 }
 
 /// The command that started a script, and the destination of its reply.
-pub(crate) struct Origin {
+pub(crate) struct ScriptOrigin {
     pub(crate) id: CommandId,
     pub(crate) args: Pending,
-    pub(crate) connection: ConnectionId,
-    pub(crate) reply_id: ReplyId,
-    pub(crate) form: ReplyForm,
+    pub(crate) destination: crate::forward::forwards::Destination,
 }
 
 /// The transaction of which a script is a part.
 pub(crate) struct RestOfQueue {
     pub(crate) transaction: Transaction,
     pub(crate) database: Database,
-    /// `None` for a client of another node.
-    pub(crate) client: Option<ClientState>,
+    pub(crate) state: ClientState,
+    pub(crate) registration: crate::session::clients::Registration,
+    pub(crate) rights: crate::request::Rights,
 }
 
 #[derive(Default)]
@@ -78,10 +75,15 @@ impl<'n> LongScripts<'n> {
     }
 
     /// Adds a script whose time slice has just ended.
-    pub(crate) fn push(&mut self, script: LongScript<'n>, clocks: &dyn Clocks) {
+    pub(crate) fn push(
+        &mut self,
+        script: LongScript<'n>,
+        clocks: &dyn Clocks,
+    ) -> &mut LongScript<'n> {
         self.queue.push_back(script);
         self.suspended_us = clocks.clock_us();
         self.are_resting = false;
+        self.queue.back_mut().expect("it was pushed")
     }
 
     /// The script that is to run now, and for how many microseconds.

@@ -1,7 +1,7 @@
-//! Decides which node executes a command: this one, another, or several. Some clients are redirected instead.
+//! Which nodes have a command's keys, for a kind of client. Pure.
 
 use fulmar_cluster::{NodeId, Slot};
-use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_commands::table::{CommandSpec, Keys, Merge};
 
 use crate::process::view::{Owner, View};
 
@@ -43,14 +43,12 @@ pub(crate) fn route_in_cluster(
     view: &View,
     mode: ClientMode,
 ) -> ClusterRoute {
-    match spec.scope {
-        Scope::Connection => ClusterRoute::Local,
-        Scope::AllShards if spec.id == CommandId::SCAN && !mode.is_cluster_aware => {
-            ClusterRoute::Sequential
-        }
-        Scope::AllShards if mode.is_cluster_aware || is_alone(view) => ClusterRoute::Local,
-        Scope::AllShards => ClusterRoute::Broadcast,
-        Scope::Keys | Scope::Script => route_keys_in_cluster(spec, args, view, mode),
+    match spec.keys {
+        Keys::All(_) if mode.is_cluster_aware => ClusterRoute::Local,
+        Keys::All(Merge::Cursor) => ClusterRoute::Sequential,
+        Keys::All(_) if is_alone(view) => ClusterRoute::Local,
+        Keys::All(_) => ClusterRoute::Broadcast,
+        _ => route_keys_in_cluster(spec, args, view, mode),
     }
 }
 
@@ -60,8 +58,7 @@ fn is_alone(view: &View) -> bool {
     members.all(|member| member.id == view.own())
 }
 
-/// The same as [`route_in_cluster`], but only the keys count and not the command's scope.
-pub(crate) fn route_keys_in_cluster(
+fn route_keys_in_cluster(
     spec: &CommandSpec,
     args: &[&[u8]],
     view: &View,
@@ -92,7 +89,7 @@ pub(crate) fn route_keys_in_cluster(
         };
     }
     if slots.any(|slot| owner(slot) != first_owner) {
-        return if can_be_split(spec.id) {
+        return if spec.merge().is_some() {
             ClusterRoute::Split
         } else {
             ClusterRoute::CrossSlot
@@ -101,7 +98,7 @@ pub(crate) fn route_keys_in_cluster(
     match first_owner {
         Owner::Own => ClusterRoute::Local,
         // Its keys may move to different nodes before it is executed.
-        Owner::Node(_) if can_be_split(spec.id) && has_several_ranges(spec, args) => {
+        Owner::Node(_) if spec.merge().is_some() && has_several_ranges(spec, args) => {
             ClusterRoute::Split
         }
         Owner::Node(node) => ClusterRoute::Forward(node),
@@ -112,25 +109,6 @@ fn has_several_ranges(spec: &CommandSpec, args: &[&[u8]]) -> bool {
     let mut ranges = spec.keys_in(args).map(|key| Slot::of(key).range());
     let first = ranges.next();
     ranges.any(|range| Some(range) != first)
-}
-
-/// Whether a command can be divided by key, and its reply merged from the parts.
-fn can_be_split(id: CommandId) -> bool {
-    matches!(
-        id,
-        CommandId::MGET
-            | CommandId::MSET
-            | CommandId::DEL
-            | CommandId::UNLINK
-            | CommandId::EXISTS
-            | CommandId::TOUCH
-    )
-}
-
-/// The same for a command in a transaction. MGET can't be divided there, because its values would have to be
-/// reordered.
-pub(crate) fn can_be_shared(id: CommandId) -> bool {
-    can_be_split(id) && id != CommandId::MGET
 }
 
 #[cfg(test)]

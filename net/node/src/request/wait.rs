@@ -7,22 +7,18 @@
 //! No further command is decoded meanwhile. WAIT ends at once with 0 if there can't be any more
 //! acknowledgements: the primary of a write has died, or there is no majority.
 
-use fulmar_cluster::{Epoch, NodeId, RangeSet, Time};
-use fulmar_commands::table;
+use fulmar_cluster::{Epoch, NodeId, Range, RangeSet, Time};
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
-use fulmar_protocol::ReplySink;
-use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{RespVersion, Token, next_token};
-use fulmar_shard::Outcome as Executed;
 
-use super::{Context, RespSession, Stop};
+use super::acknowledgements::Acknowledgements;
+use super::pending::Pending;
+use super::waiting::Work;
+use super::writes::Writes;
+use super::{Attempt, Client, Context, Event};
 use crate::forward::forwards::{Destination, Forward, Reply, Target};
 use crate::process::view::{Owner, View};
-use crate::request::acknowledgements::Acknowledgements;
-use crate::request::pending::Pending;
-use crate::request::writes::Writes;
-use crate::script::CoreScripts;
-use crate::shards::dispatch::Outcome;
+use crate::shards::dispatch::Dispatcher;
 use crate::shards::message::ReplyForm;
 
 /// How long another node may take to answer one request.
@@ -34,7 +30,7 @@ const PAUSE_MS: u64 = 50;
 
 /// The current WAIT.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct Acknowledged {
     needed: usize,
     /// `None`: it never expires.
     deadline: Option<Time>,
@@ -44,9 +40,6 @@ pub(super) struct Waiting {
     others: Vec<Request>,
     has_asked: bool,
 }
-
-/// Numbers of requests are distinct from those of a command's parts.
-const REQUESTS_START: usize = 1 << 32;
 
 /// A request to another node.
 #[derive(Debug)]
@@ -60,79 +53,63 @@ struct Request {
     count: usize,
 }
 
-enum WaitState {
-    /// It ends with this reply.
-    Over(usize),
-    /// It waits for an acknowledgement, an answer, or its deadline.
-    Open,
-    /// A token is taken.
-    Busy,
-}
-
-impl RespSession {
+impl Client {
     pub(super) fn begin_wait(
         &mut self,
-        replicas: i64,
-        timeout_ms: u64,
-        context: &mut Context<'_, '_>,
-    ) -> Outcome {
+        (replicas, timeout_ms): (i64, u64),
+        form: ReplyForm,
+        context: &Context<'_, '_>,
+    ) -> Attempt {
         // All earlier writes must have been executed.
-        if context.output.pending_count() > 0 {
-            return Outcome::Wait;
-        }
-        let now = context.dispatcher.now().cluster_time();
-        self.waiting = Some(Box::new(Waiting {
+        context.require_no_pending()?;
+        let waiting = Acknowledged {
             needed: usize::try_from(replicas).unwrap_or(0),
-            deadline: (timeout_ms > 0).then(|| Time(now.0.saturating_add(timeout_ms))),
+            deadline: (timeout_ms > 0).then(|| Time(context.now().0.saturating_add(timeout_ms))),
             epoch: None,
             own: None,
             others: Vec::new(),
             has_asked: false,
-        }));
-        Outcome::Done
+        };
+        self.begin(Work::Acknowledgements(Box::new(waiting)), form);
+        Ok(())
     }
 
-    /// Continues the WAIT; `None` if there is none any more.
-    pub(super) fn run_wait(&mut self, context: &mut Context<'_, '_>) -> Option<Stop> {
-        let mut waiting = self.waiting.take()?;
-        let count = match self.check(&mut waiting, context) {
-            WaitState::Over(count) => count,
-            WaitState::Busy => {
-                self.waiting = Some(waiting);
-                return Some(Stop::Again);
-            }
-            WaitState::Open => {
-                context.dispatcher.wakeups.waiting.push(context.id);
-                self.waiting = Some(waiting);
-                return Some(Stop::Wait);
-            }
-        };
+    pub(super) fn run_wait(
+        &mut self,
+        waiting: &mut Acknowledged,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let count = self.count_replicas(waiting, context)?;
         if let Some(writes) = &mut self.writes {
             writes.note_reported(count);
         }
-        self.client.replicas_acknowledged = u32::try_from(count).unwrap_or(u32::MAX);
-        let count = i64::try_from(count).unwrap_or(i64::MAX);
-        self.encoder(context.output).integer(count);
-        context.dispatcher.count(CommandId::WAIT, Executed::Done);
-        None
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        self.state.replicas_acknowledged = count;
+        context.reply(CommandId::WAIT, form, |sink| sink.integer(count.into()));
+        Ok(())
     }
 
-    fn check(&mut self, waiting: &mut Waiting, context: &mut Context<'_, '_>) -> WaitState {
+    fn count_replicas(
+        &mut self,
+        waiting: &mut Acknowledged,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt<usize> {
         let view = context.dispatcher.nodes().and_then(|nodes| nodes.view());
         let Some(view) = view.cloned() else {
-            return WaitState::Over(0);
+            return Ok(0);
         };
         if view.cluster.status().is_provisional {
-            return WaitState::Over(0);
+            return Ok(0);
         }
         let writes = match &mut self.writes {
             Some(writes) if !writes.ranges().is_empty() => writes,
             // Without writes, the reply is the number of replicas that all ranges have.
-            _ => return WaitState::Over(view.cluster.replicas_count_min()),
+            _ => return Ok(view.cluster.replicas_count_min()),
         };
         writes.follow(&view);
         if writes.is_lost() {
-            return WaitState::Over(0);
+            return Ok(0);
         }
         if waiting.epoch != Some(view.topology().epoch()) {
             waiting.split(writes, &view);
@@ -148,110 +125,97 @@ impl RespSession {
                     .deadline
                     .is_some_and(|at| now >= at.plus_ms(GRACE_MS));
                 return if is_late {
-                    WaitState::Over(waiting.count())
+                    Ok(waiting.count())
                 } else {
-                    WaitState::Busy
+                    Err(Event::Turn.into())
                 };
             }
             own.check(&placement, context.tokens);
         }
-        waiting.ask(writes.epoch(), &mut self.requests_count, context);
+        waiting.ask(writes.epoch(), &mut self.parts_count, context);
         let now = context.dispatcher.now().cluster_time();
         if waiting.is_over(now) {
-            return WaitState::Over(waiting.count());
+            return Ok(waiting.count());
         }
-        WaitState::Open
+        context.dispatcher.wakeups.waiting.push(context.id);
+        Err(Event::Reply.into())
     }
 
-    /// Handles the answer of another node, or its absence.
-    pub(super) fn fill_wait(&mut self, number: usize, reply: &Reply) {
-        if let Some(waiting) = &mut self.waiting {
-            waiting.answered(number, reply);
-        }
-    }
-
-    /// When the WAIT must be checked without an event; `None` if there is none.
-    pub(crate) fn wakes_at(&self) -> Option<Time> {
-        let waiting = self.waiting.as_ref()?;
-        Some(match waiting.deadline {
-            None => Time(u64::MAX),
-            Some(deadline) if waiting.is_asking() => deadline.plus_ms(GRACE_MS),
-            Some(deadline) => deadline,
-        })
-    }
-
-    // --- what is written ---
-
-    /// Notes the writes of a command that is executed now or soon.
+    /// Notes the writes of a request that is executed now or soon.
+    #[inline]
     pub(super) fn record_writes(
         &mut self,
-        spec: &'static CommandSpec,
-        args: &[&[u8]],
-        context: &Context<'_, '_>,
+        request: &super::Request<'_, '_>,
+        dispatcher: &Dispatcher<'_>,
     ) {
-        let Some(view) = context.dispatcher.nodes().and_then(|nodes| nodes.view()) else {
+        let (true, Some(view)) = (
+            self.origin.is_resp(),
+            dispatcher.nodes().and_then(|nodes| nodes.view()),
+        ) else {
             return;
         };
-        let is_cluster_aware = self.client.is_cluster_client;
-        let scripts = &context.dispatcher.scripts;
-        if spec.id == CommandId::EXEC {
-            let (writes, transaction) = (&mut self.writes, &self.transaction);
-            transaction.visit_queue(|args| {
-                if let Ok(spec) = table::lookup(args)
-                    && spec.is_write()
-                {
-                    note(writes, (spec, args), view, scripts, is_cluster_aware);
-                }
-            });
-        } else if spec.is_write() {
-            note(
-                &mut self.writes,
-                (spec, args),
-                view,
-                scripts,
-                is_cluster_aware,
-            );
-        } else {
+        let is_exec = request.spec.id == CommandId::EXEC;
+        if is_exec && !self.transaction.writes() {
             return;
         }
-        self.client.replicas_acknowledged = 0;
-    }
-
-    #[inline]
-    pub(super) fn record_write(&mut self, range: fulmar_cluster::Range, context: &Context<'_, '_>) {
-        if let Some(view) = context.dispatcher.nodes().and_then(|nodes| nodes.view()) {
-            self.writes
-                .get_or_insert_with(|| Box::new(Writes::new(view)))
-                .note(range, view);
-            self.client.replicas_acknowledged = 0;
+        let writes = self
+            .writes
+            .get_or_insert_with(|| Box::new(Writes::new(view)));
+        self.state.replicas_acknowledged = 0;
+        let first = request.first.filter(|_| request.spec.has_one_key);
+        if let Some(range) = first.and_then(|(_, key)| Range::from_index(key.range())) {
+            return writes.note(range, view);
+        }
+        let mut note = |spec, args: &[&[u8]]| {
+            note(
+                writes,
+                (spec, args),
+                self.state.is_cluster_client,
+                view,
+                dispatcher,
+            )
+        };
+        match is_exec {
+            true => (self.transaction.commands())
+                .filter(|(spec, _)| spec.is_write())
+                .for_each(|(spec, args)| note(spec, &args)),
+            false => note(request.spec, request.argv.args),
         }
     }
 }
 
 fn note(
-    writes: &mut Option<Box<Writes>>,
+    writes: &mut Writes,
     (spec, args): (&'static CommandSpec, &[&[u8]]),
-    view: &View,
-    scripts: &CoreScripts<'_>,
     is_cluster_aware: bool,
+    view: &View,
+    dispatcher: &Dispatcher<'_>,
 ) {
-    let writes = writes.get_or_insert_with(|| Box::new(Writes::new(view)));
     if spec.scope == Scope::AllShards {
         let is_meant = |range| !is_cluster_aware || view.owner(range) == Owner::Own;
-        fulmar_cluster::Range::all()
+        Range::all()
             .filter(|&range| is_meant(range))
             .for_each(|range| writes.note(range, view));
     }
-    if spec.scope == Scope::Script && !scripts.uses_only_declared_keys(spec, args) {
-        let first = spec.keys_in(args).next().map(fulmar_cluster::Range::of);
+    if spec.scope == Scope::Script && !dispatcher.scripts.uses_only_declared_keys(spec, args) {
+        let first = spec.keys_in(args).next().map(Range::of);
         writes.note_node(first.map_or(Owner::Own, |range| view.owner(range)), view);
     }
     for key in spec.keys_in(args) {
-        writes.note(fulmar_cluster::Range::of(key), view);
+        writes.note(Range::of(key), view);
     }
 }
 
-impl Waiting {
+impl Acknowledged {
+    /// When it must be checked without an event.
+    pub(super) fn wakes_at(&self) -> Time {
+        match self.deadline {
+            None => Time(u64::MAX),
+            Some(deadline) if self.is_asking() => deadline.plus_ms(GRACE_MS),
+            Some(deadline) => deadline,
+        }
+    }
+
     /// Its memory in bytes.
     pub(super) fn heap_bytes(&self) -> usize {
         size_of::<Self>() + self.others.capacity() * size_of::<Request>()
@@ -310,8 +274,8 @@ impl Waiting {
             if !nodes.has_room(1, context.id) {
                 return;
             }
-            let number = REQUESTS_START + *asked_count;
-            *asked_count += 1;
+            let number = *asked_count + 1;
+            *asked_count = number;
             let texts = [needed as u64, left_ms.min(REQUEST_MS_MAX), epoch.0];
             let texts = texts.map(|value| value.to_string());
             let ranges = request.ranges.encode();
@@ -322,16 +286,12 @@ impl Waiting {
                 texts[2].as_bytes(),
                 &ranges,
             ];
-            let argv = Argv {
-                args: &args,
-                staged: &[],
-            };
             let destination = Destination {
                 connection: context.id,
                 target: Target::Part(number),
-                form: ReplyForm::Resp(RespVersion::Resp2),
+                form: ReplyForm::Part(RespVersion::Resp2),
             };
-            let args = Pending::new(&argv, Vec::new());
+            let args = Pending::of(&args);
             nodes.forward(Forward::new(
                 destination,
                 CommandId::WAIT,
@@ -346,7 +306,7 @@ impl Waiting {
         }
     }
 
-    fn answered(&mut self, number: usize, reply: &Reply) {
+    pub(super) fn answered(&mut self, number: usize, reply: &Reply) {
         let mut requests = self.others.iter_mut();
         let Some(request) = requests.find(|one| one.asked == Some(number)) else {
             return;

@@ -1,0 +1,136 @@
+//! Merges the replies to the pieces of one command, as its row says. They stay in the client's version of RESP.
+
+use fulmar_commands::table::{CommandSpec, Merge};
+use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
+use fulmar_protocol::{CommandError, ReplySink};
+
+/// A command, and the replies that its pieces have got.
+#[derive(Debug)]
+pub(super) struct Whole {
+    pub(super) spec: &'static CommandSpec,
+    /// Each with the indexes of its piece's keys.
+    replies: Vec<(Vec<usize>, Vec<u8>)>,
+    /// A piece that has no reply here may have been executed.
+    pub(super) may_be_begun: bool,
+    /// It is about all keys, and these have moved between its pieces.
+    pub(super) is_unsure: bool,
+}
+
+impl Whole {
+    pub(super) fn new(spec: &'static CommandSpec) -> Self {
+        Self {
+            spec,
+            replies: Vec::new(),
+            may_be_begun: false,
+            is_unsure: false,
+        }
+    }
+
+    pub(super) fn add(&mut self, places: Vec<usize>, reply: Vec<u8>) {
+        self.replies.push((places, reply));
+    }
+
+    /// Forgets the replies, since all pieces are executed again.
+    pub(super) fn begin_again(&mut self) {
+        self.may_be_begun |= !self.replies.is_empty();
+        self.replies.clear();
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        let one =
+            |(places, reply): &(Vec<usize>, Vec<u8>)| size_of_val(&places[..]) + reply.capacity();
+        size_of::<Self>() + self.replies.iter().map(one).sum::<usize>()
+    }
+
+    /// Appends the reply. The outcome of a write is unknown if only some of its pieces were executed, or may have been.
+    pub(super) fn merge(&mut self, random: u64, out: &mut Vec<u8>) {
+        let replies = std::mem::take(&mut self.replies);
+        let (errors, others): (Vec<_>, Vec<_>) = replies
+            .iter()
+            .partition(|(_, reply)| reply.starts_with(b"-"));
+        let unknown = encode(&CommandError::OutcomeUnknown);
+        let is_begun = self.spec.is_write() && (self.may_be_begun || !others.is_empty());
+        let is_unknown = self.is_unsure && self.spec.is_write()
+            || (errors.iter())
+                .any(|(_, error)| *error == unknown || is_begun && says_not_executed(error));
+        let start = out.len();
+        let merged = match (&errors[..], &others[..], self.spec.merge()) {
+            _ if is_unknown => None,
+            ([(_, reply), ..], ..)
+            | ([], [(_, reply)], _)
+            | ([], [(_, reply), ..], Some(Merge::Ok)) => {
+                return out.extend_from_slice(reply);
+            }
+            (_, _, Some(Merge::Sum)) => sum(&replies, out),
+            (_, _, Some(Merge::ByKey | Merge::Join)) => join(&replies, out),
+            (_, _, Some(Merge::Any)) => any(&replies, random, out),
+            (_, _, Some(Merge::Ok | Merge::Cursor) | None) => None,
+        };
+        if merged.is_none() {
+            out.truncate(start);
+            out.extend(unknown);
+        }
+    }
+}
+
+type Replies = [(Vec<usize>, Vec<u8>)];
+
+fn sum(replies: &Replies, out: &mut Vec<u8>) -> Option<()> {
+    let number = |(_, reply): &(_, Vec<u8>)| match next_token(&mut &reply[..])? {
+        Token::Integer(number) => Some(number),
+        _ => None,
+    };
+    let sum = replies.iter().map(number).sum::<Option<i64>>()?;
+    Encoder::new(out, RespVersion::Resp2).integer(sum);
+    Some(())
+}
+
+/// One array of all elements: in the order of their keys, or else of their replies.
+fn join(replies: &Replies, out: &mut Vec<u8>) -> Option<()> {
+    let mut elements = Vec::new();
+    for (places, reply) in replies {
+        let mut rest = &reply[..];
+        let Token::Array(count) = next_token(&mut rest)? else {
+            return None;
+        };
+        for index in 0..count {
+            elements.push((places.get(index), next_value(&mut rest)?));
+        }
+    }
+    elements.sort_by_key(|&(place, _)| place);
+    Encoder::new(out, RespVersion::Resp2).array(elements.len());
+    out.reserve(elements.iter().map(|(_, element)| element.len()).sum());
+    elements
+        .iter()
+        .for_each(|(_, element)| out.extend_from_slice(element));
+    Some(())
+}
+
+/// A random one of the replies that are not null; all nodes have about as many keys.
+fn any(replies: &Replies, random: u64, out: &mut Vec<u8>) -> Option<()> {
+    let is_found =
+        |(_, reply): &&(_, Vec<u8>)| matches!(next_token(&mut &reply[..]), Some(Token::Bulk(_)));
+    let found: Vec<_> = replies.iter().filter(is_found).collect();
+    let chosen = random
+        .checked_rem(found.len() as u64)
+        .and_then(|index| usize::try_from(index).ok());
+    out.extend_from_slice(
+        &chosen
+            .map_or(replies.first(), |index| Some(found[index]))?
+            .1,
+    );
+    Some(())
+}
+
+pub(super) fn encode(error: &CommandError) -> Vec<u8> {
+    let mut reply = Vec::new();
+    Encoder::new(&mut reply, RespVersion::Resp2).error(error);
+    reply
+}
+
+/// Whether clients take a reply to mean that nothing was executed.
+pub(super) fn says_not_executed(reply: &[u8]) -> bool {
+    [&b"-BUSY "[..], b"-TRYAGAIN", b"-CLUSTERDOWN "]
+        .iter()
+        .any(|code| reply.starts_with(code))
+}

@@ -1,0 +1,164 @@
+//! Checks whether a client may send a command now: by its user's rights, CLIENT PAUSE, and its subscriptions.
+
+use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope};
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
+
+use super::{Attempt, Client, Context, Event, Origin, Request};
+use crate::admin::info_view::InfoView;
+use crate::admin::{ClientState, is_queued, permit};
+use crate::shards::dispatch::Dispatcher;
+
+impl Client {
+    #[cold]
+    pub(super) fn admit(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        context: &Context<'_, '_>,
+    ) -> Attempt {
+        if self.origin.is_resp() {
+            self.permit(spec, args, context.dispatcher)?;
+        }
+        match self.is_paused && self.is_held_up(spec, args, context.dispatcher) {
+            true => Err(Event::Tick.into()),
+            false => Ok(()),
+        }
+    }
+
+    fn permit(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        dispatcher: &Dispatcher<'_>,
+    ) -> Result<(), CommandError> {
+        if !self.state.is_authenticated {
+            let goes = spec.flags.contains(Flags::NO_AUTH);
+            return goes.then_some(()).ok_or(CommandError::AuthRequired);
+        }
+        self.state.queued_commands =
+            (self.transaction.is_open()).then(|| self.transaction.commands_count());
+        let mut view = InfoView::new(dispatcher, None);
+        permit(spec, args, &self.state, &mut view, dispatcher.now())
+            .map_err(|denied| CommandError::from((denied, spec.name)))?;
+        self.check_mode(spec)?;
+        if self.origin == Origin::Operator && !is_about_the_server(spec) {
+            self.state.is_closing = true;
+            return Err(CommandError::TooManyClients);
+        }
+        Ok(())
+    }
+
+    /// Checks the command of a subscriber or a monitor.
+    fn check_mode(&self, spec: &CommandSpec) -> Result<(), CommandError> {
+        if self.state.is_only_subscriber() && !is_for_subscribers(spec) {
+            return Err(CommandError::NotForSubscribers(spec.name));
+        }
+        if self.state.is_monitor && (spec.scope != Scope::Connection || spec.is_publish()) {
+            let text = "ERR Replica can't interact with the keyspace";
+            return Err(CommandError::script(text));
+        }
+        Ok(())
+    }
+
+    /// Whether CLIENT PAUSE applies to this command.
+    fn is_held_up(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        dispatcher: &Dispatcher<'_>,
+    ) -> bool {
+        let Some((_, only_writes)) = dispatcher.process().clients.paused(dispatcher.now()) else {
+            self.restrict(dispatcher);
+            return false;
+        };
+        // Else nobody could end the pause.
+        let is_exempt = spec.name.starts_with("client") || spec.flags.contains(Flags::NO_AUTH);
+        let is_write = |spec: &CommandSpec, args: &[&[u8]]| match spec.scope {
+            Scope::Script => dispatcher.scripts.may_write(spec, args),
+            _ => spec.is_write() || spec.is_publish(),
+        };
+        let is_exec = spec.id == CommandId::EXEC;
+        let writes = is_write(spec, args) || is_exec && self.transaction.any_queued(is_write);
+        !is_exempt && (!only_writes || writes)
+    }
+
+    /// Attempts a request, and shows it to the clients that use MONITOR: a script before the commands that it calls,
+    /// and others when they have been executed.
+    #[cold]
+    pub(super) fn attempt_monitored(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, args) = (request.spec, request.argv.args);
+        let show_if_allowed = |client: &Self, dispatcher: &Dispatcher<'_>| {
+            let state = &client.state;
+            let is_allowed = state.is_authenticated
+                && state.user.check(spec, args).is_ok()
+                && client.check_mode(spec).is_ok();
+            let is_queued = client.transaction.is_open() && is_queued(spec.id);
+            if !is_queued && (is_allowed || spec.flags.contains(Flags::NO_AUTH)) {
+                show(spec, args, state, dispatcher);
+            }
+        };
+        if spec.scope == Scope::Script {
+            show_if_allowed(self, context.dispatcher);
+        }
+        let attempt = self.attempt(request, context);
+        if spec.scope != Scope::Script {
+            show_if_allowed(self, context.dispatcher);
+        }
+        attempt
+    }
+}
+
+/// Shows a client's queued command to MONITOR, and checks that the client may still execute it.
+pub(super) fn permit_queued(
+    (spec, args): (&CommandSpec, &[&[u8]]),
+    state: &ClientState,
+    dispatcher: &Dispatcher<'_>,
+) -> Result<(), CommandError> {
+    show(spec, args, state, dispatcher);
+    if state.user.may_do_everything() {
+        return Ok(());
+    }
+    let mut view = InfoView::new(dispatcher, None);
+    permit(spec, args, state, &mut view, dispatcher.now()).map_err(CommandError::NoLongerPermitted)
+}
+
+fn show(spec: &CommandSpec, args: &[&[u8]], state: &ClientState, dispatcher: &Dispatcher<'_>) {
+    let process = dispatcher.process();
+    if process.monitors.are_some() {
+        let (from, argv) = (
+            (state.database, &state.address as _),
+            Argv { args, staged: &[] },
+        );
+        (process.monitors).show(&process.pushes, &*process.host, from, spec, &argv);
+    }
+}
+
+/// Whether an operator may send this to a full server. PING is not allowed, so that ordinary clients are
+/// refused.
+fn is_about_the_server(spec: &CommandSpec) -> bool {
+    match spec.group {
+        Group::Server | Group::Cluster => true,
+        Group::Connection => !matches!(spec.id, CommandId::PING | CommandId::ECHO),
+        Group::Generic
+        | Group::String
+        | Group::Bitmap
+        | Group::Transactions
+        | Group::Scripting
+        | Group::PubSub => false,
+    }
+}
+
+/// Whether a subscriber may send this in RESP2, where messages look like replies.
+fn is_for_subscribers(spec: &CommandSpec) -> bool {
+    let is_subscription = spec.group == Group::PubSub && spec.flags.contains(Flags::NO_SCRIPT);
+    is_subscription
+        || matches!(
+            spec.id,
+            CommandId::PING | CommandId::QUIT | CommandId::RESET
+        )
+}

@@ -1,0 +1,252 @@
+//! Answers commands on the connection, on its transaction, and on the node.
+
+use fulmar_commands::server::{
+    ClientCommand, ClusterCommand, ConnectionCommand, PubSubCommand, Replying,
+};
+use fulmar_commands::table::CommandId;
+use fulmar_protocol::ReplySink;
+use fulmar_protocol::resp::Encoder;
+use fulmar_shard::{Outcome, ShardSet};
+
+use super::news::news_of;
+use super::pending::Pending;
+use super::waiting::Work;
+use super::{Attempt, Client, Context, Event, Request};
+use crate::admin::info_view::InfoView;
+use crate::admin::{ClientState, Endpoint, execute_connection, reply_version};
+use crate::session::clients::Registration;
+use crate::shards::dispatch::{Dispatcher, with_sink};
+use crate::shards::message::ReplyForm;
+use crate::shards::token::Tokens;
+
+impl Client {
+    /// The shards that the command needs must be held.
+    pub(super) fn answer(
+        &mut self,
+        request: &Request<'_, '_>,
+        command: &ConnectionCommand<'_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, args) = (request.spec, request.argv.args);
+        let since_us = context.dispatcher.host().clock_us();
+        let form = form_of(command, &self.state, request.form);
+        let cleanups = &mut context.dispatcher.cleanups;
+        let mut is_ok = |result: Result<(), _>| {
+            with_sink(form, context.output.replies(), |sink| match &result {
+                Ok(()) => sink.ok(),
+                Err(error) => sink.error(error),
+            });
+            result.map_or(Outcome::Failed, |()| Outcome::Done)
+        };
+        let outcome = match *command {
+            ConnectionCommand::Multi => is_ok(self.transaction.begin()),
+            ConnectionCommand::Discard => is_ok(
+                self.transaction
+                    .discard()
+                    .map(|left| cleanups.end_transaction(left)),
+            ),
+            ConnectionCommand::Unwatch => {
+                cleanups.end_transaction(self.transaction.unwatch());
+                is_ok(Ok(()))
+            }
+            ConnectionCommand::Watch { keys } => {
+                let mut shards = context.dispatcher.shards(context.tokens, None);
+                shards.select(self.state.database);
+                is_ok(
+                    self.transaction
+                        .watch(keys, &mut shards, context.dispatcher.now()),
+                )
+            }
+            ConnectionCommand::Exec => self.execute_queue(form, context),
+            ConnectionCommand::Wait {
+                replicas,
+                timeout_ms,
+            } if context.dispatcher.nodes().is_some() => {
+                return self.begin_wait((replicas, timeout_ms), form, context);
+            }
+            ConnectionCommand::Sleep { us } => {
+                self.begin(Work::Sleep(Pending::of(args), since_us, us), form);
+                return Ok(());
+            }
+            _ => self.answer_other(command, form, context),
+        };
+        context.dispatcher.count(spec.id, outcome);
+        if let (Outcome::Failed, ReplyForm::Resp(_)) = (outcome, form) {
+            context.dispatcher.count_error(context.output.writer());
+        }
+        // That of a long script is recorded when it ends.
+        if context.output.pending_count() == 0 || spec.id != CommandId::EXEC {
+            let us = context
+                .dispatcher
+                .host()
+                .clock_us()
+                .saturating_sub(since_us);
+            context
+                .dispatcher
+                .record_time(spec.id, args, us, Some(&self.state));
+        }
+        Ok(())
+    }
+
+    fn answer_other(
+        &mut self,
+        command: &ConnectionCommand<'_>,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Outcome {
+        match command {
+            ConnectionCommand::Client(_) => {
+                self.publish_transaction();
+                self.registration.describe_load(&mut self.state);
+            }
+            ConnectionCommand::Reset => context
+                .dispatcher
+                .cleanups
+                .end_transaction(self.transaction.abandon()),
+            ConnectionCommand::Cluster(ClusterCommand::Map(map))
+                if self.state.endpoint == Endpoint::Primary =>
+            {
+                let view = context
+                    .dispatcher
+                    .nodes()
+                    .and_then(|nodes| nodes.shared().views.current());
+                if let (Some(view), ReplyForm::Resp(version)) = (view, form) {
+                    self.state.is_cluster_client = true;
+                    self.registration.publish_client(&self.state);
+                    (context.output.writer()).extend_from_slice(view.map(
+                        *map,
+                        version,
+                        self.state.map_ports(),
+                    ));
+                    return Outcome::Done;
+                }
+            }
+            _ => {}
+        }
+        let (is_last, version) = (
+            comes_after_pushes(command, &self.state),
+            self.state.version(),
+        );
+        let client = (&mut *self.state, &self.registration, &mut self.news);
+        let node = (&*context.dispatcher, Some(&mut *context.tokens));
+        let outcome = if let (true, ReplyForm::Resp(own)) = (is_last, form) {
+            let mut reply = Vec::new();
+            let outcome = answer_on_node(command, client, node, &mut Encoder::new(&mut reply, own));
+            context
+                .output
+                .push(|out| self.registration.mailbox.empty(out, version));
+            context.output.writer().append(&mut reply);
+            outcome
+        } else {
+            with_sink(form, context.output.replies(), |sink| {
+                answer_on_node(command, client, node, sink)
+            })
+        };
+        if changes_state(command) {
+            self.restrict(context.dispatcher);
+        }
+        outcome
+    }
+
+    /// Continues DEBUG SLEEP, which delays nobody else.
+    pub(super) fn sleep(
+        &self,
+        args: &Pending,
+        (since_us, us): (u64, u64),
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let slept_us = context.dispatcher.host().clock_us() - since_us;
+        if slept_us < us {
+            return Err(Event::Tick.into());
+        }
+        context.reply(CommandId::DEBUG, form, |sink| sink.ok());
+        context
+            .dispatcher
+            .record_time(CommandId::DEBUG, &args.args(), slept_us, Some(&self.state));
+        Ok(())
+    }
+}
+
+/// Answers a command that does not touch its client's transaction, inside or outside of one.
+pub(super) fn answer_on_node<'n>(
+    command: &ConnectionCommand<'_>,
+    (state, registration, news): (&mut ClientState, &Registration, &mut Vec<Pending>),
+    (dispatcher, tokens): (&Dispatcher<'n>, Option<&mut Tokens<'n>>),
+    reply: &mut dyn ReplySink,
+) -> Outcome {
+    let (process, now) = (dispatcher.process(), dispatcher.now());
+    let users_changes = process.access.own_changes();
+    let outcome = execute_connection(
+        command,
+        state,
+        &mut InfoView::new(dispatcher, tokens),
+        now,
+        reply,
+    );
+    if changes_state(command) {
+        registration.publish_client(state);
+    }
+    match (outcome, command) {
+        (Outcome::Done, _) if process.cluster.is_some() => {
+            news_of(command, registration, users_changes, process, news);
+        }
+        (
+            Outcome::Failed,
+            ConnectionCommand::Auth { .. } | ConnectionCommand::Hello { auth: Some(_), .. },
+        ) => {
+            process.clients.log_wrong_password(state, now);
+        }
+        _ => {}
+    }
+    outcome
+}
+
+/// The form of the reply, where that depends on the command itself.
+fn form_of(command: &ConnectionCommand<'_>, client: &ClientState, form: ReplyForm) -> ReplyForm {
+    match (command, form) {
+        (ConnectionCommand::Client(ClientCommand::Reply(Replying::Off | Replying::Skip)), _) => {
+            ReplyForm::Silent
+        }
+        (ConnectionCommand::Client(ClientCommand::Reply(_)) | ConnectionCommand::Reset, _)
+        | (
+            ConnectionCommand::PubSub(
+                PubSubCommand::Subscribe { .. } | PubSubCommand::Unsubscribe { .. },
+            ),
+            _,
+        )
+        | (_, ReplyForm::Resp(_)) => ReplyForm::Resp(reply_version(command, client)),
+        _ => form,
+    }
+}
+
+/// Whether the reply must come after all messages that were published before the command was executed. This
+/// way no message follows from a channel that the client has left, its own messages come before their count,
+/// and none comes in a version of RESP that it does not use any more.
+fn comes_after_pushes(command: &ConnectionCommand<'_>, client: &ClientState) -> bool {
+    match command {
+        ConnectionCommand::PubSub(
+            PubSubCommand::Unsubscribe { .. } | PubSubCommand::Publish(_),
+        ) => client.is_subscriber() || client.is_monitor,
+        ConnectionCommand::Hello { .. } | ConnectionCommand::Reset => true,
+        _ => false,
+    }
+}
+
+/// Whether this command may change the client's line in CLIENT LIST.
+fn changes_state(command: &ConnectionCommand<'_>) -> bool {
+    matches!(
+        command,
+        ConnectionCommand::Hello { .. }
+            | ConnectionCommand::Auth { .. }
+            | ConnectionCommand::Client(_)
+            | ConnectionCommand::PubSub(
+                PubSubCommand::Subscribe { .. } | PubSubCommand::Unsubscribe { .. }
+            )
+            | ConnectionCommand::Monitor
+            | ConnectionCommand::ReadOnly
+            | ConnectionCommand::Cluster(ClusterCommand::Plain)
+            | ConnectionCommand::Reset
+            | ConnectionCommand::Select { .. }
+    )
+}

@@ -1,0 +1,298 @@
+//! Whoever sends requests, and what the path keeps for it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use fulmar_cluster::Epoch;
+use fulmar_commands::Transaction;
+use fulmar_commands::acl::User;
+
+use super::pending::Pending;
+use super::place::ClientMode;
+use super::waiting::Waiting;
+use super::writes::Writes;
+use crate::admin::info_view::InfoView;
+use crate::admin::{ClientAddress, ClientState, Endpoint, Tracking, authenticate_by_certificate};
+use crate::connection::output::Output;
+use crate::connection::service::Service;
+use crate::host::Socket;
+use crate::session::clients::{Entry, Registration};
+use crate::shards::dispatch::Dispatcher;
+
+/// Where requests come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Resp,
+    /// The same while the server is full: only commands about the server are allowed.
+    Operator,
+    /// The rights of each request were checked before its body was read.
+    Http,
+    /// Another node, which has checked the rights, and had the topology of this epoch.
+    Node {
+        epoch: Epoch,
+        is_local: bool,
+    },
+    /// This node has forwarded them, and has got their keys since.
+    Returned,
+}
+
+impl Origin {
+    /// Whether a request may take several steps. Others share their client with those of other connections.
+    #[inline]
+    pub(super) fn can_wait(self) -> bool {
+        matches!(self, Self::Resp | Self::Operator | Self::Http)
+    }
+
+    pub(super) fn is_resp(self) -> bool {
+        matches!(self, Self::Resp | Self::Operator)
+    }
+}
+
+/// The sender of requests.
+pub(crate) struct Client {
+    pub(crate) state: Box<ClientState>,
+    pub(crate) registration: Registration,
+    pub(super) origin: Origin,
+    pub(crate) transaction: Transaction,
+    /// The request that is not done yet.
+    pub(super) waiting: Option<Box<Waiting>>,
+    /// Its writes, in a cluster.
+    pub(super) writes: Option<Box<Writes>>,
+    /// The number of parts that it has sent to other nodes. Each has its own, so that late answers are recognized.
+    pub(super) parts_count: usize,
+    /// What other nodes must learn before it gets its reply.
+    pub(super) news: Vec<Pending>,
+    /// Keys that it tracks and has read at other nodes, and whose replies have not come yet.
+    pub(super) foreign_keys: Vec<Box<[u8]>>,
+    /// The version of the users when its own was last looked up.
+    users_generation: u64,
+    /// Its requests must be [admitted](Self::admit): for one of the reasons below, or by its mode.
+    pub(super) is_restricted: bool,
+    /// Its user may not do everything.
+    pub(super) is_limited: bool,
+    /// Some commands are paused.
+    pub(super) is_paused: bool,
+    /// There are clients that use MONITOR.
+    pub(super) is_monitored: bool,
+    /// It has closed its sending side.
+    pub(crate) is_input_over: bool,
+}
+
+impl Client {
+    /// A client that speaks RESP, which is listed from now on.
+    pub(crate) fn connected(
+        socket: &dyn Socket,
+        service: Service,
+        dispatcher: &Dispatcher<'_>,
+    ) -> Self {
+        let process = dispatcher.process();
+        let users_generation = process.access.generation();
+        let user = Arc::clone(process.access.users().default_user());
+        let (mut state, registration) =
+            (process.clients).register(socket.address(), user, dispatcher.now());
+        if service == Service::Replica {
+            state.endpoint = Endpoint::Replica;
+        }
+        state.is_cluster_client = service == Service::ClusterClient;
+        registration.publish_client(&state);
+        let origin = match service {
+            Service::Operator => Origin::Operator,
+            _ => Origin::Resp,
+        };
+        let mut client = Self::new(origin, state, registration, users_generation);
+        client.restrict(dispatcher);
+        client
+    }
+
+    /// A client that is not listed, and whose rights are checked elsewhere.
+    pub(crate) fn unlisted(origin: Origin, dispatcher: &Dispatcher<'_>) -> Self {
+        let (access, now) = (&dispatcher.process().access, dispatcher.now());
+        let nobody = SocketAddr::from(([0, 0, 0, 0], 0));
+        let address = ClientAddress::Tcp {
+            remote: nobody,
+            local: nobody,
+        };
+        let state = ClientState::new(0, address, Arc::clone(access.users().default_user()), now);
+        let registration = Arc::new(Entry::new(state.clone(), now));
+        let mut client = Self::new(origin, state, registration, access.generation());
+        client.restrict(dispatcher);
+        client
+    }
+
+    fn new(
+        origin: Origin,
+        state: ClientState,
+        registration: Registration,
+        users_generation: u64,
+    ) -> Self {
+        Self {
+            state: Box::new(state),
+            registration,
+            origin,
+            transaction: Transaction::default(),
+            waiting: None,
+            writes: None,
+            parts_count: 0,
+            news: Vec::new(),
+            foreign_keys: Vec::new(),
+            users_generation,
+            is_restricted: false,
+            is_limited: false,
+            is_paused: false,
+            is_monitored: false,
+            is_input_over: false,
+        }
+    }
+
+    /// Stands for the client of a forwarded command. The rights of `user` limit its scripts.
+    #[inline]
+    pub(crate) fn stand_in(
+        &mut self,
+        origin: Origin,
+        reads_replicas: bool,
+        user: Option<Arc<User>>,
+    ) {
+        (self.origin, self.state.is_readonly, self.is_limited) =
+            (origin, reads_replicas, user.is_some());
+        if let Some(user) = user {
+            self.state.user = user;
+        }
+    }
+
+    #[inline]
+    pub(super) fn mode(&self) -> ClientMode {
+        let is_at_replica = self.state.endpoint == Endpoint::Replica;
+        ClientMode {
+            is_cluster_aware: self.state.is_cluster_client || is_at_replica,
+            reads_replicas: self.state.is_readonly || is_at_replica,
+            is_at_replica,
+        }
+    }
+
+    /// Its state, if its user may not do everything.
+    #[inline]
+    pub(super) fn limited(&self) -> Option<&ClientState> {
+        self.is_limited.then_some(&self.state)
+    }
+
+    // --- rights ---
+
+    /// Applies changes of users, pauses and monitors; false if its connection must be closed.
+    #[inline]
+    pub(crate) fn renew(&mut self, dispatcher: &Dispatcher<'_>) -> bool {
+        dispatcher.process().access.generation() == self.users_generation
+            || self.look_up_user(dispatcher)
+    }
+
+    #[cold]
+    fn look_up_user(&mut self, dispatcher: &Dispatcher<'_>) -> bool {
+        let access = &dispatcher.process().access;
+        let generation = access.generation();
+        if self.origin.is_resp() {
+            let users = access.users();
+            let user = users.get(self.state.user.name());
+            let Some(user) = user.filter(|user| user.is_same(&self.state.user)) else {
+                return false;
+            };
+            if self.registration.is_killed() || !self.registration.may_hear_all(user) {
+                return false;
+            }
+            // It was let in only because this node had yet to learn the cluster's password.
+            let connected_ms = dispatcher.now().unix_ms_at(self.state.created);
+            if !self.state.has_proven && !user.is_open() && access.was_closed_before(connected_ms) {
+                if self.state.is_subscriber() || self.state.is_monitor {
+                    return false;
+                }
+                self.state.is_authenticated = false;
+            }
+            self.state.is_authenticated |= user.is_open();
+            self.state.user = Arc::clone(user);
+        }
+        self.users_generation = generation;
+        self.restrict(dispatcher);
+        true
+    }
+
+    /// Makes it the user of this name; false if there is none.
+    pub(crate) fn take_certified(&mut self, name: &str, dispatcher: &Dispatcher<'_>) -> bool {
+        let mut view = InfoView::new(dispatcher, None);
+        let is_known =
+            authenticate_by_certificate(name, &mut self.state, &mut view, dispatcher.now());
+        self.registration.publish_client(&self.state);
+        self.restrict(dispatcher);
+        is_known
+    }
+
+    /// Updates the flags that tell whether its requests need further checks.
+    pub(super) fn restrict(&mut self, dispatcher: &Dispatcher<'_>) {
+        let (process, state) = (dispatcher.process(), &self.state);
+        self.is_paused =
+            self.origin.can_wait() && process.clients.paused(dispatcher.now()).is_some();
+        if self.origin.is_resp() {
+            self.is_monitored = process.monitors.are_some();
+            self.is_limited = !state.is_authenticated || !state.user.may_do_everything();
+        }
+        self.is_restricted = self.is_paused
+            || self.origin == Origin::Operator
+            || self.origin == Origin::Resp
+                && (self.is_monitored || self.is_limited || state.is_only_subscriber());
+    }
+
+    // --- its connection ---
+
+    /// Appends messages for it to the replies, unless one of these is incomplete.
+    #[inline]
+    pub(crate) fn take_pushes(&self, output: &mut Output) {
+        let mailbox = &self.registration.mailbox;
+        if mailbox.has_some() && !self.is_amid_reply() {
+            output.push(|out| mailbox.empty(out, self.state.version()));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn publish_transaction(&self) {
+        let queued = (self.transaction.is_open()).then(|| self.transaction.commands_count());
+        (self.registration).publish_transaction(queued, self.transaction.watches_count());
+    }
+
+    /// Whether it has something to do without new input.
+    pub(crate) fn has_pending(&self) -> bool {
+        self.waiting.is_some() || !self.foreign_keys.is_empty()
+    }
+
+    /// Its memory outside of the shards.
+    #[inline]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.state.subscriptions.bytes
+            + self.transaction.heap_bytes()
+            + self
+                .waiting
+                .as_ref()
+                .map_or(0, |waiting| waiting.heap_bytes())
+            + self.writes.as_ref().map_or(0, |_| size_of::<Writes>())
+    }
+
+    /// Releases what it has in shards and registers.
+    pub(crate) fn close(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        let process = dispatcher.process();
+        dispatcher
+            .cleanups
+            .end_transaction(self.transaction.abandon());
+        if let Some(mut waiting) = self.waiting.take() {
+            waiting.set_blocked(false, dispatcher);
+            dispatcher.cleanups.free(&mut waiting.into_chains());
+        }
+        if self.state.is_subscriber() {
+            dispatcher.cleanups.end_subscriptions(&self.registration);
+        }
+        if self.state.is_monitor {
+            process.monitors.remove(&self.registration);
+            process.access.renew();
+        }
+        if self.state.tracking.is_on {
+            (process.tracking).set(&self.registration, &Tracking::default(), None);
+        }
+        self.registration.mailbox.close();
+        process.clients.unregister(self.state.id);
+    }
+}

@@ -1,0 +1,94 @@
+//! What a request is executed with.
+
+use fulmar_cluster::Time;
+use fulmar_commands::table::CommandId;
+use fulmar_protocol::CommandError;
+use fulmar_shard::{ShardMask, ValueSink};
+
+use super::{Attempt, Event};
+use crate::connection::output::Output;
+use crate::connection::replies::Replies;
+use crate::forward::forwards::Target;
+use crate::host::ConnectionId;
+use crate::shards::dispatch::{Dispatcher, with_sink};
+use crate::shards::message::ReplyForm;
+use crate::shards::token::Tokens;
+
+/// A connection's place on its core.
+pub(crate) struct Context<'c, 'n> {
+    pub(crate) id: ConnectionId,
+    pub(crate) tokens: &'c mut Tokens<'n>,
+    pub(crate) output: &'c mut Output,
+    pub(crate) dispatcher: &'c mut Dispatcher<'n>,
+    /// Set if `output` is not the connection's own: where a reply belongs that comes later.
+    pub(crate) aside: Option<Target>,
+}
+
+impl<'n> Context<'_, 'n> {
+    pub(crate) fn now(&self) -> Time {
+        self.dispatcher.now().cluster_time()
+    }
+
+    /// The time from which the deadline of the client's present command counts.
+    pub(crate) fn waits_since(&self) -> Time {
+        let nodes = self.dispatcher.nodes();
+        nodes.map_or_else(|| self.now(), |nodes| nodes.waits_since(self.id))
+    }
+
+    /// Waits until the client's earlier commands have been executed by other cores and nodes.
+    pub(crate) fn require_no_pending(&self) -> Attempt {
+        match self.output.pending_count() {
+            0 => Ok(()),
+            _ => Err(Event::Reply.into()),
+        }
+    }
+
+    /// Waits until there is room for `count` commands to other nodes.
+    pub(super) fn require_room(&mut self, count: usize) -> Attempt {
+        let nodes = self.dispatcher.nodes_mut();
+        match nodes.is_some_and(|nodes| nodes.has_room(count, self.id)) {
+            true => Ok(()),
+            false => Err(Event::Reply.into()),
+        }
+    }
+
+    /// Takes all of `shards` or none.
+    pub(super) fn take(&mut self, shards: &ShardMask) -> Attempt {
+        if self.dispatcher.try_take_all(self.tokens, shards) {
+            return Ok(());
+        }
+        match shards.iter().any(|shard| self.tokens.is_blocked(shard)) {
+            true => Err(CommandError::Busy.into()),
+            false => Err(Event::Turn.into()),
+        }
+    }
+
+    /// Writes a reply that is no error, and counts its command.
+    pub(super) fn reply(
+        &mut self,
+        id: CommandId,
+        form: ReplyForm,
+        write: impl FnOnce(&mut dyn ValueSink),
+    ) {
+        with_sink(form, self.output.replies(), write);
+        self.dispatcher.count(id, fulmar_shard::Outcome::Done);
+    }
+
+    /// Lets `act` execute a request whose reply does not go to the end of the output. Returns that reply, which is
+    /// empty if it goes to `target` later.
+    pub(super) fn aside(
+        &mut self,
+        target: Target,
+        act: impl FnOnce(&mut Context<'_, 'n>) -> Attempt,
+    ) -> Attempt<Replies> {
+        let mut output = Output::default();
+        act(&mut Context {
+            id: self.id,
+            tokens: self.tokens,
+            output: &mut output,
+            dispatcher: self.dispatcher,
+            aside: Some(target),
+        })?;
+        Ok(output.take_ready())
+    }
+}

@@ -1,0 +1,235 @@
+//! Executes a request on this node: takes its shards, checks that they serve its keys, and runs it.
+
+use fulmar_cluster::{Range, SLOTS_PER_RANGE};
+use fulmar_commands::server::{ClientCommand, ClusterCommand, ConnectionCommand, parse_eval};
+use fulmar_commands::table::{CommandId, Merge, Scope};
+use fulmar_commands::{Route, route};
+use fulmar_engine::Database;
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::{ShardMask, ShardSet};
+
+use super::place::scan_part;
+use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
+use crate::host::Bug;
+use crate::shards::dispatch::{Call, Dispatcher};
+use crate::shards::token::Tokens;
+
+impl Client {
+    /// `command` is that of a request which is not on data.
+    #[inline]
+    pub(super) fn execute(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        command: Option<&ConnectionCommand<'_>>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let route = match request.first {
+            Some((shard, key)) if request.spec.has_one_key => Route::One(shard, key),
+            _ => route_of(request, context.dispatcher),
+        };
+        let needs_client = self.state.tracking.is_on || self.state.is_no_touch;
+        let Route::One(shard, mut key) = route else {
+            return self.execute_on_held(request, command, &route, context);
+        };
+        if command.is_some()
+            || needs_client
+            || !request.chains.is_empty()
+            || context.aside.is_some()
+        {
+            return self.execute_on_held(request, command, &route, context);
+        }
+        // In a batch for that shard's core it could not be returned in time.
+        if matches!(self.origin, Origin::Node { .. }) && context.tokens.is_held_long(shard) {
+            return Err(Event::Cluster.into());
+        }
+        if self.state.database != Database::FIRST {
+            key = key.in_database(self.state.database);
+        }
+        let call = self.call(request);
+        (context.dispatcher).run_on_one(
+            &call,
+            (shard, key),
+            context.id,
+            context.tokens,
+            context.output,
+        )
+    }
+
+    #[inline]
+    fn call<'a>(&'a self, request: &Request<'a, '_>) -> Call<'a> {
+        Call {
+            spec: request.spec,
+            argv: request.argv,
+            access: request.spec.access(self.mode().reads_replicas),
+            form: request.form,
+            client: Some(&self.state),
+        }
+    }
+
+    /// Executes a request that no other core can execute, since it needs several shards or its client's state.
+    fn execute_on_held(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        command: Option<&ConnectionCommand<'_>>,
+        route: &Route<'_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, shards_count) = (request.spec, context.tokens.shards_count());
+        let is_exec = spec.id == CommandId::EXEC;
+        let mut mask = match (route, command) {
+            _ if is_exec => self.transaction.shards_needed(shards_count),
+            (Route::Connection, Some(command)) => shards_for_connection(command, context),
+            _ => route.shards(shards_count),
+        };
+        (request.chains.iter().flatten()).for_each(|staged| mask.insert(staged.shard));
+        // A message may announce the writes before it, so it must not overtake them.
+        let is_publish = spec.is_publish() && !context.dispatcher.has_bug(Bug::PublishOvertakes);
+        if !mask.is_empty() || is_exec || is_publish || spec.scope == Scope::Script {
+            context.require_no_pending()?;
+        }
+        match context.take(&mask) {
+            // A pipelined transaction would run unguarded after a refusal.
+            Err(Halt::Refuse(CommandError::Busy))
+                if spec.id == CommandId::WATCH
+                    && !context.dispatcher.has_bug(Bug::RefusesWatch) =>
+            {
+                return Err(Event::Turn.into());
+            }
+            taken => taken?,
+        }
+        self.check_held(request, &mask, context)?;
+        let tracking = &context.dispatcher.process().tracking;
+        let executing = tracking.begin(
+            &self.state,
+            context.dispatcher.core(),
+            &mask,
+            context.tokens,
+        );
+        match command {
+            None => self.execute_data(request, &mask, context),
+            Some(command) => self.answer(request, command, context)?,
+        }
+        if is_exec && executing.is_none() && self.state.tracking.is_on {
+            // Tracking began in the transaction, so it has missed the reads after that.
+            tracking.invalidate(self.state.id, None);
+        }
+        Ok(())
+    }
+
+    /// Checks that the held shards serve the keys of a request or its queue, and that a script in it may start.
+    fn check_held(
+        &self,
+        request: &Request<'_, '_>,
+        mask: &ShardMask,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, args, dispatcher) = (request.spec, request.argv.args, &mut *context.dispatcher);
+        let is_exec = spec.id == CommandId::EXEC;
+        if spec.scope == Scope::Script || is_exec && self.transaction.can_be_suspended() {
+            let must_yield =
+                || parse_eval(spec, args).is_ok_and(|eval| dispatcher.scripts.must_yield(&eval));
+            if !dispatcher.long_scripts.have_room() || !is_exec && !mask.is_empty() && must_yield()
+            {
+                return Err(Event::Turn.into());
+            }
+        }
+        if mask.is_empty()
+            || dispatcher.nodes().is_none()
+            || is_exec && self.transaction.is_aborted()
+        {
+            return Ok(());
+        }
+        if !is_exec {
+            let allows_stale = spec.is_on_data() && self.mode().reads_replicas;
+            return dispatcher.check_ownership(
+                spec,
+                args,
+                spec.access(allows_stale),
+                None,
+                context.tokens,
+            );
+        }
+        let allows_stale = self.queue_mode().reads_replicas;
+        self.transaction.commands().try_for_each(|(spec, args)| {
+            dispatcher.check_ownership(spec, &args, spec.access(allows_stale), None, context.tokens)
+        })
+    }
+
+    /// Runs a command on data or a script, with the client's settings.
+    fn execute_data(
+        &self,
+        request: &mut Request<'_, '_>,
+        mask: &ShardMask,
+        context: &mut Context<'_, '_>,
+    ) {
+        let (call, mode) = (self.call(request), self.mode());
+        let is_untouched = self.state.is_no_touch && call.spec.id != CommandId::TOUCH;
+        let leave_untouched = |tokens: &mut Tokens<'_>, is_on| {
+            // A long script takes its shards along.
+            for shard in mask.iter().filter(|_| is_untouched) {
+                if tokens.holds(shard) {
+                    tokens.shard(shard).cache.leave_untouched(is_on);
+                }
+            }
+        };
+        leave_untouched(context.tokens, true);
+        let dispatcher = &mut *context.dispatcher;
+        let mut shards = dispatcher.shards(context.tokens, self.limited());
+        shards.select(self.state.database);
+        (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
+        if call.spec.merge() == Some(Merge::Cursor)
+            && !mode.is_cluster_aware
+            && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())
+        {
+            shards.scan_part = scan_part(view);
+        }
+        let replied = context.output.writer().len();
+        dispatcher.execute(&call, request.chains, &mut shards, context.output.replies());
+        request.chains.clear();
+        (dispatcher.process().tracking).track_read(dispatcher.core(), call.spec, call.argv.args);
+        if let Some(script) = shards.suspended {
+            // The reply to another node has a frame even if it is empty.
+            context.output.writer().truncate(replied);
+            context.detach(
+                script,
+                mask,
+                self.limited().cloned(),
+                (call.spec.id, call.argv.args, call.form),
+            );
+        }
+        leave_untouched(context.tokens, false);
+    }
+}
+
+/// The shards that a request needs.
+fn route_of<'a>(request: &Request<'a, '_>, dispatcher: &Dispatcher<'_>) -> Route<'a> {
+    let (spec, args, placement) = (request.spec, request.argv.args, dispatcher.placement());
+    match spec.scope {
+        Scope::Script => parse_eval(spec, args).map_or(Route::Connection, |eval| {
+            dispatcher.scripts.route(&eval, &placement)
+        }),
+        _ => route(spec, args, &placement),
+    }
+}
+
+/// The shards that a command on the connection needs: that of a slot, all for a broadcast, or mostly none.
+fn shards_for_connection(command: &ConnectionCommand<'_>, context: &Context<'_, '_>) -> ShardMask {
+    if let ConnectionCommand::Client(ClientCommand::Tracking { options, .. }) = command
+        && options
+            .iter()
+            .any(|option| option.eq_ignore_ascii_case(b"BCAST"))
+    {
+        return ShardMask::first(context.tokens.shards_count());
+    }
+    let mut mask = ShardMask::EMPTY;
+    if let ConnectionCommand::Cluster(
+        ClusterCommand::CountKeysInSlot { slot } | ClusterCommand::GetKeysInSlot { slot, .. },
+    ) = command
+        && let Some(slot) = parse_i64(slot).and_then(|slot| u16::try_from(slot).ok())
+        && let Some(range) = Range::from_index(slot / SLOTS_PER_RANGE)
+    {
+        mask.insert(context.dispatcher.placement().homes.home(range));
+    }
+    mask
+}

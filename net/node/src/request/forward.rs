@@ -1,0 +1,185 @@
+//! Forwards a request to the node that has its keys, and executes one that has come back.
+
+use std::sync::Arc;
+
+use fulmar_cluster::{NodeId, Range};
+use fulmar_commands::acl::User;
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_protocol::CommandError;
+use fulmar_shard::{Access, Outcome};
+
+use super::pending::Pending;
+use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
+use crate::connection::output::Output;
+use crate::connection::replies::Replies;
+use crate::forward::forwards::{Destination, Forward, Redirection, Target};
+use crate::shards::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
+use crate::shards::message;
+use crate::shards::token::Tokens;
+
+impl Client {
+    /// Reserves the place of the reply, and sends the command. A read of a hot key is answered from a copy here, if
+    /// there is one and the client accepts slightly outdated values.
+    pub(super) fn forward(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        node: NodeId,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, args, mode) = (request.spec, request.argv.args, self.mode());
+        let accepts_hot_copies = !mode.is_cluster_aware && !self.state.tracking.is_on;
+        if spec.id == CommandId::GET && accepts_hot_copies && answer_from_hot_copy(request, context)
+        {
+            return Ok(());
+        }
+        if context.output.pending_count() >= PENDING_REPLIES_MAX {
+            return Err(Event::Reply.into());
+        }
+        self.require_room_for_foreign_keys()?;
+        context.require_room(1)?;
+        let copy = match spec.scope {
+            Scope::Script => context.dispatcher.scripts.portable(spec, args),
+            _ => Pending::unstaged(request, context)?,
+        };
+        self.note_foreign_keys(spec, args, false);
+        let destination = Destination {
+            connection: context.id,
+            target: Target::Reply(context.output.reserve()),
+            form: request.form,
+        };
+        let mut forward = forward_of(spec, args, copy, (destination, node), context.dispatcher);
+        forward.may_read_replica = mode.reads_replicas;
+        forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
+        context.dispatcher.count(spec.id, Outcome::Done);
+        if let Some(nodes) = context.dispatcher.nodes_mut() {
+            nodes.forward(forward);
+        }
+        Ok(())
+    }
+
+    /// The user whose rights limit its scripts at other nodes, if any do.
+    pub(super) fn script_user(&self) -> Option<Arc<User>> {
+        self.limited().map(|state| Arc::clone(&state.user))
+    }
+}
+
+fn answer_from_hot_copy(request: &Request<'_, '_>, context: &mut Context<'_, '_>) -> bool {
+    let (now, nodes) = (context.now(), context.dispatcher.nodes_mut());
+    let Some(value) =
+        nodes.and_then(|nodes| nodes.read_hot_copy(request.argv.args[1], context.id, now))
+    else {
+        return false;
+    };
+    crate::shards::dispatch::with_sink(request.form, context.output.replies(), |sink| {
+        sink.bulk(value)
+    });
+    context.dispatcher.count(CommandId::GET, Outcome::Done);
+    true
+}
+
+fn forward_of(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    copy: Pending,
+    (destination, node): (Destination, NodeId),
+    dispatcher: &Dispatcher<'_>,
+) -> Forward {
+    let (range, now) = (
+        spec.keys_in(args).next().map(Range::of),
+        dispatcher.now().cluster_time(),
+    );
+    Forward::new(
+        destination,
+        spec.id,
+        copy,
+        spec.may_repeat(args),
+        node,
+        range,
+        now,
+    )
+}
+
+/// Keeps a command that another core did not execute because its keys were moving. It is executed here,
+/// forwarded or redirected once they have moved.
+pub(crate) fn try_again(
+    request: &message::Request,
+    args: &[&[u8]],
+    redirection: Option<Redirection>,
+    dispatcher: &mut Dispatcher<'_>,
+) {
+    dispatcher.count(request.id, Outcome::Done);
+    let destination = Destination {
+        connection: request.connection,
+        target: Target::Reply(request.reply_id),
+        form: request.form,
+    };
+    let own = dispatcher
+        .nodes()
+        .expect("keys change hands only in a cluster")
+        .shared()
+        .own;
+    let mut forward = forward_of(
+        request.id.spec(),
+        args,
+        Pending::of(args),
+        (destination, own),
+        dispatcher,
+    );
+    forward.may_read_replica = request.access == Access::ReadStale;
+    forward.redirection = redirection.filter(|_| !forward.may_read_replica);
+    if let Some(nodes) = dispatcher.nodes_mut() {
+        nodes.keep(Box::new(forward));
+    }
+}
+
+/// The result of executing a returned command.
+pub(crate) enum Returned {
+    /// It was executed.
+    Done(Replies),
+    /// It is a long script, whose reply comes later.
+    Detached,
+    /// It can't be executed now.
+    NotNow,
+    /// Some of its keys are on this node, and others are not.
+    Split,
+}
+
+/// Executes a command that was meant for another node, but whose first key is on this node now.
+pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_>) -> Returned {
+    let mut client = Client::unlisted(Origin::Returned, dispatcher);
+    client.stand_in(
+        Origin::Returned,
+        forward.may_read_replica,
+        forward.user.clone(),
+    );
+    let Destination {
+        connection,
+        target,
+        form,
+    } = forward.destination;
+    let mut context = Context {
+        id: connection,
+        tokens: &mut Tokens::new(&dispatcher.process().shards),
+        output: &mut Output::default(),
+        dispatcher,
+        aside: None,
+    };
+    let attempt = forward.args.with_argv(|&argv| {
+        // EVALSHA was spelled out, so the id is not its own.
+        let spec = fulmar_commands::table::lookup(argv.args)?;
+        context.aside(target, |context| {
+            client.attempt(
+                &mut Request::new(spec, argv, &mut Vec::new(), form),
+                context,
+            )
+        })
+    });
+    match attempt {
+        Ok(replies) if replies.is_empty() && !matches!(form, message::ReplyForm::Silent) => {
+            Returned::Detached
+        }
+        Ok(replies) => Returned::Done(replies),
+        Err(Halt::Refuse(CommandError::CrossSlot)) => Returned::Split,
+        Err(_) => Returned::NotNow,
+    }
+}

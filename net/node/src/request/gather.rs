@@ -1,0 +1,232 @@
+//! Executes a command or a queue whose keys are on several nodes.
+//!
+//! The other nodes' parts come first. So a message follows the writes of its transaction, and nothing has happened
+//! here if they are all refused.
+
+use fulmar_commands::Transaction;
+use fulmar_commands::server::{ConnectionCommand, ScriptCommand};
+use fulmar_commands::table::{CommandId, Scope, lookup};
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::resp::Encoder;
+use fulmar_shard::Outcome;
+
+use super::admit::permit_queued;
+use super::pending::Pending;
+use super::place::route::ClusterRoute;
+use super::waiting::Work;
+use super::{Attempt, Client, Context, Event, Halt, Request};
+use crate::forward::forwards::{Destination, Forward, Reply, Target};
+use crate::forward::gather::{Gather, Next, Piece};
+use crate::host::Bug;
+use crate::shards::message::ReplyForm;
+
+impl Client {
+    #[cold]
+    pub(super) fn gather(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        context.require_no_pending()?;
+        self.require_room_for_foreign_keys()?;
+        let is_queue = request.spec.id == CommandId::EXEC;
+        let mut gather = Gather::new(
+            is_queue,
+            context.waits_since(),
+            context.dispatcher.process().sabotage,
+        );
+        if is_queue {
+            self.take_queue(&mut gather, context)?;
+        } else {
+            gather.add(request.spec, Pending::unstaged(request, context)?);
+            self.note_foreign_keys(request.spec, request.argv.args, false);
+        }
+        self.begin(Work::Gather(Box::new(gather)), request.form);
+        Ok(())
+    }
+
+    /// Moves the queue's commands into `gather`, in a form that any node can execute.
+    fn take_queue(&mut self, gather: &mut Gather, context: &mut Context<'_, '_>) -> Attempt {
+        context.take(&self.transaction.shards_of_values())?;
+        let mut transaction = std::mem::take(&mut self.transaction);
+        let unstaged = transaction.unstage(&mut context.dispatcher.shards(context.tokens, None));
+        context
+            .dispatcher
+            .cleanups
+            .end_transaction(transaction.unwatch());
+        unstaged?;
+        let (dispatcher, mut texts_bytes, mut is_asked) = (&*context.dispatcher, 0, false);
+        for (spec, args) in transaction.commands() {
+            if spec.id == CommandId::SCRIPT_LOAD {
+                // Commands behind it may need it before this node's part is executed.
+                let (load, unused) = (ScriptCommand::Load { text: args[2] }, &mut Vec::new());
+                dispatcher
+                    .scripts
+                    .answer(&load, &mut Encoder::new(unused, self.state.version()));
+            }
+            if spec.is_on_data()
+                && let Err(error) = permit_queued((spec, &args), &self.state, dispatcher)
+            {
+                gather.add_refused(spec, &error);
+                continue;
+            }
+            let copy = match spec.scope {
+                Scope::Script if !dispatcher.has_bug(Bug::ForwardsDigestOnly) => {
+                    let copy = dispatcher.scripts.portable(spec, &args);
+                    texts_bytes += copy.heap_bytes();
+                    copy
+                }
+                _ => Pending::of(&args),
+            };
+            if texts_bytes > fulmar_commands::QUEUE_BYTES_MAX {
+                return Err(CommandError::TransactionTooLarge.into());
+            }
+            gather.add(spec, copy);
+            is_asked |= matches!(
+                spec.id,
+                CommandId::CLIENT_CACHING | CommandId::CLIENT_TRACKING
+            );
+            self.note_foreign_keys(spec, &args, is_asked);
+        }
+        Ok(())
+    }
+
+    /// Takes the next steps, up to the merged reply.
+    pub(super) fn run_parts(
+        &mut self,
+        gather: &mut Gather,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        while !gather.is_complete() {
+            match self.run_next_parts(gather, form, context) {
+                Ok(()) => {}
+                Err(Halt::Wait(Event::Cluster)) if gather.is_late(context.now()) => {
+                    gather.give_up(&CommandError::TryAgain)
+                }
+                Err(Halt::Refuse(error)) => gather.give_up(&error),
+                Err(halt) => return Err(halt),
+            }
+        }
+        let random = context.dispatcher.host().random();
+        let reply = gather.reply(random, &mut |error| context.dispatcher.count_error(error));
+        if !gather.has_run_here() {
+            let outcome = if reply.starts_with(b"-") {
+                Outcome::Failed
+            } else {
+                Outcome::Done
+            };
+            context.dispatcher.count(gather.id(), outcome);
+        }
+        if let ReplyForm::Resp(_) = form {
+            context.output.writer().extend_from_slice(&reply);
+        }
+        Ok(())
+    }
+
+    fn run_next_parts(
+        &mut self,
+        gather: &mut Gather,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if gather.has_parts_in_flight() {
+            return Err(Event::Reply.into());
+        }
+        let (now, nodes) = (
+            context.now(),
+            context
+                .dispatcher
+                .nodes()
+                .ok_or(CommandError::ClusterDown)?,
+        );
+        let view = self.require_serving(gather.writes(), |_| ClusterRoute::Split, nodes)?;
+        let form = ReplyForm::Part(form.version());
+        match gather.next(view, now) {
+            Next::Nothing => Ok(()),
+            Next::Later => {
+                if let Some(nodes) = context.dispatcher.nodes_mut() {
+                    nodes.note_returned(context.id, gather.deadline());
+                }
+                Err(Event::Cluster.into())
+            }
+            Next::Others => {
+                context.require_room(view.topology().members().len())?;
+                while let Some(part) = gather.take_part(&mut self.parts_count) {
+                    let destination = Destination {
+                        connection: context.id,
+                        target: Target::Part(self.parts_count),
+                        form,
+                    };
+                    let mut forward = Forward::new(
+                        destination,
+                        part.id,
+                        part.args,
+                        part.may_repeat,
+                        part.node,
+                        None,
+                        now,
+                    );
+                    forward.user = self.script_user().filter(|_| part.has_script);
+                    if let Some(nodes) = context.dispatcher.nodes_mut() {
+                        nodes.forward(forward.due_by(gather.deadline()));
+                    }
+                }
+                Ok(())
+            }
+            Next::Own => {
+                self.parts_count += 1;
+                let (part, is_queue) = (self.parts_count, gather.id() == CommandId::EXEC);
+                let execute = |context: &mut Context<'_, '_>| {
+                    self.execute_own(gather.unsent(), is_queue, form, context)
+                };
+                let reply = context.aside(Target::Part(part), execute)?;
+                gather.note_executed_here(part);
+                if !reply.is_empty() {
+                    gather.fill(part, Reply::Bytes(reply.bytes));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Executes this node's part.
+    fn execute_own(
+        &mut self,
+        pieces: &[Piece],
+        is_queue: bool,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let chains = &mut Vec::new();
+        if !is_queue {
+            let args = &pieces[0].args.args();
+            let request =
+                &mut Request::new(lookup(args)?, Argv { args, staged: &[] }, chains, form);
+            return self.execute(request, None, context);
+        }
+        let commands: Vec<_> = pieces.iter().map(|piece| piece.args.args()).collect();
+        self.transaction = Transaction::of(
+            commands.iter().map(Vec::as_slice),
+            &context.dispatcher.placement(),
+        )?;
+        let request = &mut Request::exec(chains, form);
+        let attempt = self.execute(request, Some(&ConnectionCommand::Exec), context);
+        self.transaction = Transaction::default();
+        attempt
+    }
+}
+
+impl<'c> Request<'static, 'c> {
+    pub(crate) fn exec(
+        chains: &'c mut Vec<Option<fulmar_shard::StagedChain>>,
+        form: ReplyForm,
+    ) -> Self {
+        let argv = Argv {
+            args: &[b"EXEC"],
+            staged: &[],
+        };
+        Self::new(CommandId::EXEC.spec(), argv, chains, form)
+    }
+}

@@ -1,0 +1,172 @@
+//! What a command changes for the whole cluster: users, scripts, and keyspace events.
+//!
+//! It is executed here and then sent to the other members as `NEWS kind text`, which no client can send. Its reply is held
+//! until those that are heard have answered, so the change holds everywhere once a client knows of it. A member that
+//! misses it gets the users and the subscriptions later, and a script with the command that needs it. Nodes of earlier
+//! releases answer with an error.
+
+use fulmar_cluster::NodeId;
+use fulmar_commands::server::{ChannelKind, ConnectionCommand, PubSubCommand, ScriptCommand};
+use fulmar_commands::table::CommandId;
+use fulmar_protocol::resp::{Encoder, RespVersion};
+use fulmar_shard::KeyEventClasses;
+
+use super::pending::Pending;
+use super::waiting::Work;
+use super::{Client, Context};
+use crate::admin::info_view::InfoView;
+use crate::forward::forwards::{Destination, Forward, Target};
+use crate::host::ConnectionId;
+use crate::process::Process;
+use crate::push::pubsub::names_key_events;
+use crate::session::clients::Registration;
+use crate::shards::dispatch::Dispatcher;
+use crate::shards::message::ReplyForm;
+
+pub(crate) const NAME: &[u8] = b"NEWS";
+
+/// Records of users.
+const USERS: &[u8] = b"users";
+/// The text of SCRIPT LOAD.
+const SCRIPT: &[u8] = b"script";
+const NO_SCRIPTS: &[u8] = b"no-scripts";
+/// `notify-keyspace-events`.
+const EVENTS: &[u8] = b"events";
+/// The sender has plain subscribers to keyspace events of these classes.
+const LISTENING: &[u8] = b"listening";
+
+/// The longest text with records.
+const USERS_BYTES_MAX: usize = 1 << 20;
+
+/// Adds the news of a command that has succeeded. `users_changes` is the number of this node's changes before it.
+pub(super) fn news_of(
+    command: &ConnectionCommand<'_>,
+    client: &Registration,
+    users_changes: u64,
+    process: &Process,
+    news: &mut Vec<Pending>,
+) {
+    let mut add = |kind: &[u8], text: &[u8]| news.push(Pending::of(&[NAME, kind, text]));
+    if process.access.own_changes() != users_changes {
+        (process.access.texts(USERS_BYTES_MAX).iter()).for_each(|text| add(USERS, text));
+    }
+    // A client that knows the map sends such commands to each node itself.
+    if !client.is_plain() {
+        return;
+    }
+    let classes = || process.key_events.classes().to_bits().to_le_bytes();
+    let is_events = |name: &&[u8]| name.eq_ignore_ascii_case(b"notify-keyspace-events");
+    match *command {
+        ConnectionCommand::Script(ScriptCommand::Load { text }) => add(SCRIPT, text),
+        ConnectionCommand::Script(ScriptCommand::Flush) => add(NO_SCRIPTS, b""),
+        ConnectionCommand::ConfigSet { pairs } if pairs.iter().step_by(2).any(is_events) => {
+            add(EVENTS, &classes());
+            if process.key_events.has_plain_subscribers() {
+                add(LISTENING, &classes());
+            }
+        }
+        ConnectionCommand::PubSub(PubSubCommand::Subscribe { kind, names })
+            if kind != ChannelKind::Shard
+                && names.iter().any(|name| names_key_events(kind, name)) =>
+        {
+            process.key_events.add_plain_subscriber(client);
+            add(LISTENING, &classes());
+        }
+        _ => {}
+    }
+}
+
+/// Applies the news of another node. Those of a later release are ignored.
+pub(crate) fn apply(args: &[&[u8]], from: NodeId, context: &mut Context<'_, '_>) {
+    let (process, now) = (context.dispatcher.process(), context.now());
+    let classes = |low, high| KeyEventClasses::from_bits(u16::from_le_bytes([low, high]));
+    let script = |command| {
+        let unused = &mut Vec::new();
+        (context.dispatcher.scripts)
+            .answer(&command, &mut Encoder::new(unused, RespVersion::Resp2));
+    };
+    match *args {
+        [USERS, text] => return process.access.merge(text),
+        [SCRIPT, text] => return script(ScriptCommand::Load { text }),
+        [NO_SCRIPTS, _] => return script(ScriptCommand::Flush),
+        [EVENTS, &[low, high]] => process.key_events.set_classes(classes(low, high)),
+        [LISTENING, &[low, high]] => process
+            .key_events
+            .add_listener(from, classes(low, high), now),
+        _ => return,
+    }
+    InfoView::new(context.dispatcher, Some(context.tokens))
+        .change_shards(|shard| process.key_events.listen(shard));
+}
+
+/// Tells the other members again that this node has subscribers to their events.
+pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
+    let classes = dispatcher
+        .process()
+        .key_events
+        .classes()
+        .to_bits()
+        .to_le_bytes();
+    send(
+        &[Pending::of(&[NAME, LISTENING, &classes])],
+        (ConnectionId::NOBODY, 0),
+        dispatcher,
+    );
+}
+
+impl Client {
+    /// Sends the news of the request that has just ended, and holds its reply meanwhile.
+    pub(super) fn send_news(&mut self, context: &mut Context<'_, '_>) {
+        if !self.news.is_empty() {
+            self.parts_count += 1;
+            let count = send(
+                &std::mem::take(&mut self.news),
+                (context.id, self.parts_count),
+                context.dispatcher,
+            );
+            context.output.is_held = true;
+            self.begin(Work::News(count), ReplyForm::Silent);
+        }
+    }
+}
+
+/// Returns the number of answers that will come.
+fn send(
+    news: &[Pending],
+    (connection, part): (ConnectionId, usize),
+    dispatcher: &mut Dispatcher<'_>,
+) -> usize {
+    let now = dispatcher.now().cluster_time();
+    let Some((view, nodes)) = dispatcher
+        .nodes_mut()
+        .and_then(|nodes| Some((nodes.view()?.clone(), nodes)))
+    else {
+        return 0;
+    };
+    let destination = Destination {
+        connection,
+        target: Target::Part(part),
+        form: ReplyForm::Part(RespVersion::Resp2),
+    };
+    let members = view.topology().members().iter().map(|member| member.id);
+    let mut count = 0;
+    for node in members.filter(|&node| node != view.own() && view.is_heard(node)) {
+        for one in news {
+            if nodes.is_full() {
+                return count;
+            }
+            let args = Pending::of(&one.args());
+            nodes.forward(Forward::new(
+                destination,
+                CommandId::CONFIG_SET,
+                args,
+                true,
+                node,
+                None,
+                now,
+            ));
+            count += 1;
+        }
+    }
+    count
+}

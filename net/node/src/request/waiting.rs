@@ -1,0 +1,305 @@
+//! A client's request that is not done yet: how it is kept, continued, and ended.
+
+use fulmar_cluster::{ShardIndex, Time};
+use fulmar_commands::SlicedCommand;
+use fulmar_commands::table::{CommandId, CommandSpec, lookup};
+use fulmar_engine::Key;
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
+use fulmar_shard::StagedChain;
+
+use super::pending::Pending;
+use super::wait::Acknowledged;
+use super::{Attempt, Client, Context, Event, Halt, Request};
+use crate::forward::forwards::{FORWARD_MS_MAX, Reply};
+use crate::forward::gather::Gather;
+use crate::shards::dispatch::Dispatcher;
+use crate::shards::message::ReplyForm;
+
+/// The one request for which a client waits.
+pub(super) struct Waiting {
+    work: Work,
+    form: ReplyForm,
+    /// Until when it waits for the cluster, once it does.
+    deadline: Option<Time>,
+    /// It is counted among the blocked clients.
+    is_blocked: bool,
+}
+
+/// What is left to do.
+pub(super) enum Work {
+    /// All of it: it is attempted again.
+    Request(&'static CommandSpec, Pending),
+    /// Further slices; and the microseconds that they have taken so far.
+    Slices(Box<SlicedCommand>, u64),
+    /// Parts on several nodes.
+    Gather(Box<Gather>),
+    /// WAIT.
+    Acknowledgements(Box<Acknowledged>),
+    /// DEBUG SLEEP: its arguments, and its start and length in microseconds.
+    Sleep(Pending, u64, u64),
+    /// Its reply is held until this many nodes have confirmed its [news](super::news).
+    News(usize),
+}
+
+impl Waiting {
+    pub(super) fn heap_bytes(&self) -> usize {
+        match &self.work {
+            Work::Request(_, pending) | Work::Sleep(pending, ..) => pending.heap_bytes(),
+            Work::Slices(sliced, _) => sliced.heap_bytes(),
+            Work::Gather(gather) => gather.heap_bytes(),
+            Work::Acknowledgements(wait) => wait.heap_bytes(),
+            Work::News(_) => 0,
+        }
+    }
+
+    pub(super) fn set_blocked(&mut self, is_blocked: bool, dispatcher: &Dispatcher<'_>) {
+        if std::mem::replace(&mut self.is_blocked, is_blocked) != is_blocked {
+            dispatcher.process().clients.set_blocked(is_blocked);
+        }
+    }
+
+    pub(super) fn into_chains(self) -> Vec<Option<StagedChain>> {
+        match self.work {
+            Work::Request(_, pending) => pending.chains,
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Client {
+    /// Executes a command, or keeps it until [`resume`](Self::resume) does.
+    ///
+    /// # Errors
+    /// What it waits for.
+    #[inline]
+    pub(crate) fn submit<'a>(
+        &mut self,
+        (argv, chains): (Argv<'a>, &mut Vec<Option<StagedChain>>),
+        first: Option<(ShardIndex, Key<'a>)>,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Result<(), Event> {
+        let spec = match lookup(argv.args) {
+            Ok(spec) => spec,
+            Err(error) => {
+                self.refuse(None, &error, (chains, form), context);
+                return Ok(());
+            }
+        };
+        self.state.last_command = Some(spec.id);
+        let request = &mut Request {
+            spec,
+            argv,
+            chains,
+            first,
+            form,
+        };
+        let attempt = match self.is_monitored {
+            true => self.attempt_monitored(request, context),
+            false => self.attempt(request, context),
+        };
+        match attempt {
+            Ok(())
+                if self.waiting.is_none() && self.news.is_empty() && !self.state.tracking.is_on =>
+            {
+                Ok(())
+            }
+            attempt => self.settle(attempt, request, context),
+        }
+    }
+
+    /// Handles all ends of a first attempt but the usual one.
+    #[cold]
+    fn settle(
+        &mut self,
+        attempt: Attempt,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Result<(), Event> {
+        match attempt {
+            Ok(()) => {}
+            Err(Halt::Refuse(error)) => self.refuse(
+                Some(request.spec),
+                &error,
+                (request.chains, request.form),
+                context,
+            ),
+            Err(halt) => {
+                let pending = Pending::new(&request.argv, std::mem::take(request.chains));
+                self.begin(Work::Request(request.spec, pending), request.form);
+                if let (Halt::Wait(event), Some(waiting)) = (halt, &mut self.waiting) {
+                    waiting.set_blocked(event == Event::Tick, context.dispatcher);
+                    return Err(event);
+                }
+            }
+        }
+        self.finish(context);
+        self.resume(context)
+    }
+
+    /// Makes `work` the rest of the present request.
+    pub(super) fn begin(&mut self, work: Work, form: ReplyForm) {
+        self.waiting = Some(Box::new(Waiting {
+            work,
+            form,
+            deadline: None,
+            is_blocked: false,
+        }));
+    }
+
+    /// Continues the request that is not done, if there is one.
+    ///
+    /// # Errors
+    /// What it waits for now.
+    #[inline]
+    pub(crate) fn resume(&mut self, context: &mut Context<'_, '_>) -> Result<(), Event> {
+        while let Some(waiting) = self.waiting.take() {
+            self.proceed(waiting, context)?;
+            self.finish(context);
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn proceed(
+        &mut self,
+        mut waiting: Box<Waiting>,
+        context: &mut Context<'_, '_>,
+    ) -> Result<(), Event> {
+        let form = waiting.form;
+        let attempt = match &mut waiting.work {
+            Work::Request(spec, pending) => {
+                let mut chains = std::mem::take(&mut pending.chains);
+                let attempt = pending.with_argv(|&argv| {
+                    self.attempt(&mut Request::new(spec, argv, &mut chains, form), context)
+                });
+                pending.chains = chains;
+                attempt
+            }
+            Work::Slices(sliced, us) => self.run_slice(sliced, us, form, context),
+            Work::Gather(gather) => self.run_parts(gather, form, context),
+            Work::Acknowledgements(wait) => self.run_wait(wait, form, context),
+            Work::Sleep(args, since_us, us) => self.sleep(args, (*since_us, *us), form, context),
+            Work::News(0) => {
+                context.output.is_held = false;
+                Ok(())
+            }
+            Work::News(_) => Err(Event::Reply.into()),
+        };
+        let is_blocked = match waiting.work {
+            Work::Request(..) => attempt == Err(Event::Tick.into()),
+            Work::Acknowledgements(_) => attempt.is_err(),
+            _ => false,
+        };
+        waiting.set_blocked(is_blocked, context.dispatcher);
+        let error = match attempt {
+            Ok(()) => return Ok(()),
+            Err(Halt::Wait(Event::Cluster)) if waiting.is_late(context) => CommandError::TryAgain,
+            Err(Halt::Wait(event)) => {
+                self.waiting = Some(waiting);
+                return Err(event);
+            }
+            Err(Halt::Refuse(error)) => error,
+            Err(Halt::Return(_)) => unreachable!("another node's requests wait in its session"),
+        };
+        let spec = self.state.last_command.map(CommandId::spec);
+        self.refuse(spec, &error, (&mut waiting.into_chains(), form), context);
+        Ok(())
+    }
+
+    /// Does what follows a request, unless that has further steps.
+    fn finish(&mut self, context: &mut Context<'_, '_>) {
+        if self.waiting.is_none() {
+            self.end_tracked(context.output);
+            self.send_news(context);
+        }
+    }
+
+    /// Answers a command with an error instead of executing it. `spec` is `None` if it was not recognized.
+    #[cold]
+    pub(crate) fn refuse(
+        &mut self,
+        spec: Option<&CommandSpec>,
+        error: &CommandError,
+        (chains, form): (&mut Vec<Option<StagedChain>>, ReplyForm),
+        context: &mut Context<'_, '_>,
+    ) {
+        let id = match error {
+            CommandError::WrongArity(name) => Some(CommandId::named(name)),
+            _ => spec.map(|spec| spec.id),
+        };
+        let cleanups = &mut context.dispatcher.cleanups;
+        cleanups.free(chains);
+        match id {
+            Some(CommandId::EXEC) => cleanups.end_transaction(self.transaction.abandon()),
+            _ => self.transaction.abort(),
+        }
+        self.end_choice(spec);
+        context
+            .dispatcher
+            .refuse(id, error, form, context.output.replies());
+    }
+
+    /// Handles another node's answer to a part, or its absence.
+    pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) {
+        match self.waiting.as_mut().map(|waiting| &mut waiting.work) {
+            Some(Work::Gather(gather)) => gather.fill(part, reply),
+            Some(Work::Acknowledgements(wait)) => wait.answered(part, &reply),
+            Some(Work::News(missing)) if part == self.parts_count => *missing -= 1,
+            _ => {}
+        }
+    }
+
+    /// Whether other nodes may still execute parts of its command.
+    pub(crate) fn has_parts_in_flight(&self) -> bool {
+        matches!(self.work(), Some(Work::Gather(gather)) if gather.has_parts_in_flight())
+    }
+
+    /// When its WAIT must be checked without an event; `None` if there is none.
+    pub(crate) fn wakes_at(&self) -> Option<Time> {
+        match self.work()? {
+            Work::Acknowledgements(wait) => Some(wait.wakes_at()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_gathering(&self) -> bool {
+        matches!(self.work(), Some(Work::Gather(_)))
+    }
+
+    /// Whether only a part of a reply has been written.
+    pub(super) fn is_amid_reply(&self) -> bool {
+        matches!(self.work(), Some(Work::Slices(..)))
+    }
+
+    fn work(&self) -> Option<&Work> {
+        self.waiting.as_ref().map(|waiting| &waiting.work)
+    }
+}
+
+impl Waiting {
+    /// Parts of a command that was split may have been executed, so that keeps its own deadline.
+    fn is_late(&mut self, context: &Context<'_, '_>) -> bool {
+        let deadline = || context.waits_since().plus_ms(FORWARD_MS_MAX);
+        matches!(self.work, Work::Request(..))
+            && context.now() >= *self.deadline.get_or_insert_with(deadline)
+    }
+}
+
+impl<'a, 'c> Request<'a, 'c> {
+    pub(crate) fn new(
+        spec: &'static CommandSpec,
+        argv: Argv<'a>,
+        chains: &'c mut Vec<Option<StagedChain>>,
+        form: ReplyForm,
+    ) -> Self {
+        Self {
+            spec,
+            argv,
+            chains,
+            first: None,
+            form,
+        }
+    }
+}
