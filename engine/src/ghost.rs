@@ -36,6 +36,11 @@ impl Ghost {
         }
     }
 
+    /// Bytes beside the struct's own.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of_val(&*self.buckets)
+    }
+
     /// Whether its size is within a factor of two of that for this limit.
     pub(crate) fn suits(&self, memory_bytes_max: usize) -> bool {
         let wanted = Self::buckets_count(memory_bytes_max);

@@ -55,7 +55,7 @@ mod time;
 mod version;
 mod wheel;
 
-pub use cache::{Cache, Chain, End, Lease, Rooms, Swap};
+pub use cache::{Cache, Chain, End, Lease, Need, Rooms, Supply, Swap};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};
 pub use error::{IncrError, StoreError};
 pub use eviction::Eviction;

@@ -62,9 +62,6 @@ pub const AHEAD_PAGES: usize = 64;
 /// Free pages that one call gives back to the system.
 pub const RETURNED_PAGES_MAX: usize = 8;
 
-/// How much memory a cache that can't evict any more asks its lender for at a time.
-pub const LOAN_BYTES: usize = 1024 * 1024;
-
 /// Pages that are kept free for the index and for classes without items.
 pub const RESERVED_PAGES_MAX: usize = 8;
 

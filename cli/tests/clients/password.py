@@ -75,10 +75,9 @@ def strangers_hold_nothing(context):
             equal(link.frame(), b"-ERR Protocol error: unauthenticated multibulk length\r\n")
         with Connection(server.port) as link:
             link.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$50000000\r\n")
-            for _ in range(50):
-                link.send(b"x" * 1_000_000)
-            link.send(b"\r\n" + encode("AUTH", PASSWORD) + encode("SET", "long", "x" * 100_000) + encode("STRLEN", "long"))
-            require(link.frame().startswith(b"-"), "a long value of a stranger")
+            equal(link.frame(), b"-ERR Protocol error: unauthenticated bulk length\r\n")
+        with Connection(server.port) as link:
+            link.send(encode("AUTH", PASSWORD) + encode("SET", "long", "x" * 100_000) + encode("STRLEN", "long"))
             equal([link.frame() for _ in range(3)], [b"+OK\r\n", b"+OK\r\n", b":100000\r\n"], "after AUTH, in one go")
             equal(link.ok("DBSIZE"), 1)
 

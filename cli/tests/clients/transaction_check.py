@@ -332,16 +332,16 @@ def transaction_across_a_closing_pipeline(context):
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def replies_are_bounded(context: Context) -> None:
     """Beyond the limit for a client's buffers, reads of a transaction get an error. Its writes are executed."""
-    too_long, value = "ERR reply is too long", bytes(10_000)
+    too_long, value = "ERR reply is too long", bytes(1_000)
     with (context.serve(max_memory="512MiB", client_output_buffer_limit="64MiB") as server,
           Connection(server.port, timeout=30) as link):
         link.ok("SET", "k", value)
-        for reads in [("DUMP", "k")] * 8000, [("MGET", *["k"] * 8000)]:
-            writes = [("SELECT", 1), ("SET", "n", 5), ("GETSET", "n", 0), ("INCR", "n")]
+        for reads in [("DUMP", "k")] * 80_000, [("MGET", *["k"] * 80_000)]:
+            writes = [("SELECT", 1), ("SET", "n", value), ("GETSET", "n", 0), ("INCR", "n")]
             *replies, _, _, old, written = execute(link, reads + writes)
             require(old == too_long, f"GETSET: {old!r}")
             replies = replies if len(reads) > 1 else replies[0]
-            require(len(replies) == 8000 and 6000 < replies.index(too_long) < 7000, "about 64 MiB are sent")
+            require(len(replies) == 80_000 and 60_000 < replies.index(too_long) < 70_000, "about 64 MiB are sent")
             require(written == link.ok("DEL", "n") == 1, f"the write is made in its database: {written}")
             link.ok("SELECT", 0)
 

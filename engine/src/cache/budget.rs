@@ -8,7 +8,7 @@
 //! one at once, and others are emptied step by step until the reserve is whole again.
 //!
 //! When the other terms on the right side grow, there are fewer pages: free ones go back to the system first,
-//! then eviction empties whole ones.
+//! then eviction empties whole ones. A cache with a [`Supply`] first tries to raise its limit.
 
 use crate::cache::Cache;
 use crate::config::{Config, ConfigError, PAGES_COUNT_MIN};
@@ -16,16 +16,36 @@ use crate::eviction::Eviction;
 use crate::ghost::Ghost;
 use crate::index::Index;
 use crate::limits::{
-    EVACUATED_CHUNKS_MAX, LOAN_BYTES, PAGE_BYTES, PAGES_PER_RESERVED, RESERVED_PAGES_MAX,
-    RETURNED_PAGES_MAX,
+    EVACUATED_CHUNKS_MAX, PAGE_BYTES, PAGES_PER_RESERVED, RESERVED_PAGES_MAX, RETURNED_PAGES_MAX,
 };
 use crate::order::{Lists, Queues};
 use crate::slab::{Handle, PAGE_TABLE_ENTRY_BYTES};
 use crate::time::Time;
 use crate::wheel::Wheel;
 
-/// Asked whether the limit may rise by this many bytes.
-pub(super) type Lender = Box<dyn FnMut(usize) -> bool + Send>;
+/// Memory that several caches share, by which each can raise its limit.
+pub trait Supply: Send {
+    /// Takes at most `bytes_max` for the cache, and returns how much.
+    fn take(&mut self, bytes_max: usize, need: Need) -> usize;
+
+    /// How much is free.
+    fn free_bytes(&self) -> usize;
+}
+
+/// Why a cache asks for memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// It would have to evict.
+    Growth,
+    /// It has nothing left to evict, and a write would fail.
+    LastResort,
+}
+
+/// A cache asks for this fraction of its limit at a time, and at least for some pages.
+const GROWTH_DIVISOR: usize = 16;
+const GROWTH_BYTES_MIN: usize = 4 * PAGE_BYTES;
+/// The most resident memory that goes back to the system in one call of [`Cache::give_up`].
+const GIVEN_UP_BYTES_MAX: usize = 4 << 20;
 
 /// Free pages that may go back to the system.
 pub(super) struct Unneeded {
@@ -56,13 +76,19 @@ impl Cache {
     /// When it falls, pages are emptied as by [`set_reserved_bytes`](Self::set_reserved_bytes).
     pub fn set_memory_bytes_max(&mut self, bytes: usize) {
         self.config.memory_bytes_max = bytes.min(self.config.growth_bytes_max);
-        if let Some(ghost) = &mut self.ghost
-            && !ghost.suits(self.config.memory_bytes_max)
-        {
-            *ghost = Ghost::new(self.config.memory_bytes_max);
-            self.side_bytes = Self::side_bytes_for(&self.config);
-        }
         self.fit_limit();
+    }
+
+    /// Makes S3-FIFO remember about as many evicted keys as fit into `bytes`.
+    pub fn size_ghost_for(&mut self, bytes: usize) {
+        if let Some(ghost) = &mut self.ghost
+            && !ghost.suits(bytes)
+        {
+            self.side_bytes -= ghost.bytes();
+            *ghost = Ghost::new(bytes);
+            self.side_bytes += ghost.bytes();
+            self.fit_limit();
+        }
     }
 
     fn fit_limit(&mut self) {
@@ -71,22 +97,54 @@ impl Cache {
             .keep_reserve(self.reserve_count(self.slab.resident_max()));
     }
 
-    /// Sets the callback that lends more memory when a write finds none and nothing is left to evict, as for a value
-    /// that is longer than the limit. If `lender` agrees, the limit rises by the number of bytes that it was asked for.
-    pub fn lend_by(&mut self, lender: impl FnMut(usize) -> bool + Send + 'static) {
-        self.lender = Some(Box::new(lender));
+    /// From now on the limit rises by what `supply` gives.
+    pub fn set_supply(&mut self, supply: Box<dyn Supply>) {
+        self.supply = Some(supply);
     }
 
-    /// Asks for a loan and raises the limit by it; false if there is none.
-    pub(super) fn take_loan(&mut self) -> bool {
-        let bytes = LOAN_BYTES.min(self.growth_bytes());
-        let is_lent = bytes > 0 && self.lender.as_mut().is_some_and(|lender| lender(bytes));
-        if is_lent {
-            // All of it is for items, so the ghost must not grow.
+    /// How much it could get from its supply now.
+    pub fn supply_bytes(&self) -> usize {
+        let bytes = self.supply.as_ref().map_or(0, |supply| supply.free_bytes());
+        bytes.min(self.growth_bytes())
+    }
+
+    /// Raises the limit by what the supply gives; false if that is nothing.
+    pub(super) fn grow_limit(&mut self, need: Need) -> bool {
+        let step_bytes = (self.config.memory_bytes_max / GROWTH_DIVISOR).max(GROWTH_BYTES_MIN);
+        let bytes_max = step_bytes.min(self.growth_bytes());
+        let supply = self.supply.as_mut().filter(|_| bytes_max > 0);
+        let bytes = supply.map_or(0, |supply| supply.take(bytes_max, need));
+        if bytes > 0 {
             self.config.memory_bytes_max += bytes;
-            self.fit_limit();
+            self.count_pages();
+            self.slab
+                .keep_reserve(self.reserve_count(self.slab.resident_max()));
         }
-        is_lent
+        bytes > 0
+    }
+
+    /// Lowers the limit by at most `bytes_max` of free memory, and returns by how much. Nothing is evicted.
+    pub fn give_up(&mut self, bytes_max: usize) -> usize {
+        let pages_count = self.slab.resident_max();
+        let untouched_count = pages_count.saturating_sub(self.slab.resident_count());
+        let bytes = (bytes_max
+            .checked_next_multiple_of(PAGE_BYTES)
+            .unwrap_or(usize::MAX))
+        .min(self.free_bytes())
+        .min(pages_count.saturating_sub(PAGES_COUNT_MIN) * PAGE_BYTES)
+        .min(untouched_count * PAGE_BYTES + GIVEN_UP_BYTES_MAX);
+        if bytes > 0 {
+            self.config.memory_bytes_max -= bytes;
+            self.count_pages();
+            self.slab
+                .keep_reserve(self.reserve_count(self.slab.resident_max()));
+        }
+        bytes
+    }
+
+    /// Empties a page for [`give_up`](Self::give_up), by moving or evicting items; false if none can be emptied.
+    pub fn empty_page(&mut self) -> bool {
+        self.slab.resident_max() > PAGES_COUNT_MIN && (self.drop_flushed() || self.give_up_page())
     }
 
     /// How much higher [`set_memory_bytes_max`](Self::set_memory_bytes_max) can set the limit.
@@ -168,14 +226,19 @@ impl Cache {
 
     /// Makes the resident pages fit the limit: free ones go at once, others are emptied step by step.
     pub(super) fn fit_budget(&mut self) {
+        self.count_pages();
+        self.continue_shrinking();
+        self.evacuate(EVACUATED_CHUNKS_MAX);
+    }
+
+    /// Tells the slab how many pages the limit leaves.
+    fn count_pages(&mut self) {
         let others = self.side_bytes() + self.reserved_bytes;
         let left = self.config.memory_bytes_max.saturating_sub(others);
         // Every page that was ever touched has an entry in the table, resident or not.
         let with_table = left / (PAGE_BYTES + PAGE_TABLE_ENTRY_BYTES);
         let beside_table = left.saturating_sub(self.slab.table_bytes()) / PAGE_BYTES;
         self.slab.set_resident_max(with_table.min(beside_table));
-        self.continue_shrinking();
-        self.evacuate(EVACUATED_CHUNKS_MAX);
     }
 
     /// Gives some of the pages back to the system that were free for long enough; true if there are more.
@@ -206,9 +269,16 @@ impl Cache {
     pub(super) fn continue_shrinking(&mut self) {
         for _ in 0..EVACUATED_CHUNKS_MAX {
             let is_done = !self.slab.is_over() || self.evacuation.is_some();
-            if is_done || !self.evacuate_any() {
+            if is_done || !self.grow_limit(Need::Growth) && !self.evacuate_any() {
                 return;
             }
+        }
+    }
+
+    /// Asks the supply for what no eviction frees. Otherwise the item that is being written would be evicted for it.
+    pub(super) fn refill_reserve(&mut self) {
+        while self.slab.is_over() && self.evacuation.is_none() && self.grow_limit(Need::LastResort)
+        {
         }
     }
 
@@ -223,6 +293,7 @@ impl Cache {
     pub(super) fn fit_budget_around(&mut self, handle: Handle) {
         self.pin_item(handle);
         self.fit_budget();
+        self.refill_reserve();
         self.unpin_item(handle);
         self.fit_after_unpinning();
     }

@@ -20,6 +20,7 @@
 //! 4. Uncommitted segments are pinned: eviction can't reach them.
 
 use crate::cache::Cache;
+use crate::cache::Need;
 use crate::cache::write::Resolved;
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Parts, SEGMENT_HEADER_BYTES, Segments, segment_after};
@@ -468,7 +469,8 @@ impl Cache {
         self.slab.set_meta(segment, Meta::segment(0));
         self.mark_uncommitted(segment);
         // Start now, so that the next page is empty by the time that this one is full.
-        if self.evacuation.is_none() && !self.slab.has_free_page() {
+        if self.evacuation.is_none() && !self.slab.has_free_page() && !self.grow_limit(Need::Growth)
+        {
             self.look_for_page(self.slab.class_of(segment));
         }
         link_after(&mut self.slab, chain.segments.last, segment);

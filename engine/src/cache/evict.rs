@@ -2,7 +2,7 @@
 //! own items.
 
 use crate::cache::donor;
-use crate::cache::{Cache, End};
+use crate::cache::{Cache, End, Need};
 use crate::error::StoreError;
 use crate::limits::{
     DONORS_PER_LOOK_MAX, EVACUATED_AT_ONCE_BYTES, EVACUATED_BY_THE_WAY, EVACUATED_CHUNKS_MAX,
@@ -26,6 +26,11 @@ impl Cache {
 
     #[cold]
     fn allocate_by_evicting(&mut self, class: ClassId) -> Result<Handle, StoreError> {
+        while self.grow_limit(Need::Growth) {
+            if let Some(handle) = self.slab.allocate(class) {
+                return Ok(handle);
+            }
+        }
         if self.evacuation.is_none() {
             self.look_for_page(class);
         }
@@ -71,13 +76,10 @@ impl Cache {
                 && let Some(handle) = self.slab.allocate_reserved(class)
             {
                 self.continue_shrinking();
-                // Else the item that is written now might be evicted to refill the reserve.
-                if self.slab.is_over() && self.evacuation.is_none() {
-                    self.take_loan();
-                }
+                self.refill_reserve();
                 return Ok(handle);
             }
-            if !self.give_up_page() && !self.drop_flushed() && !self.take_loan() {
+            if !self.give_up_page() && !self.drop_flushed() && !self.grow_limit(Need::LastResort) {
                 return Err(StoreError::OutOfMemory);
             }
         }

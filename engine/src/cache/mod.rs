@@ -43,11 +43,12 @@ mod tests;
 mod version;
 mod write;
 
+pub use budget::{Need, Supply};
 pub use chain::{Chain, Rooms};
 pub use lease::Lease;
 pub use version::Swap;
 
-use budget::{Lender, Unneeded};
+use budget::Unneeded;
 use evacuate::Evacuation;
 use lease::LeaseTable;
 
@@ -97,7 +98,7 @@ pub struct Cache {
     evictions_to_look: [u8; CLASSES_COUNT],
     reserved_bytes: usize,
     unneeded: Unneeded,
-    lender: Option<Lender>,
+    supply: Option<Box<dyn Supply>>,
     /// Bytes of the tables that do not grow.
     side_bytes: usize,
     /// A use doesn't make an item younger.
@@ -152,7 +153,7 @@ impl Cache {
             evictions_to_look: [0; CLASSES_COUNT],
             reserved_bytes: 0,
             unneeded: Unneeded::UNKNOWN,
-            lender: None,
+            supply: None,
             side_bytes: Self::side_bytes_for(&config),
             is_untouched: false,
             listener: None,

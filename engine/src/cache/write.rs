@@ -1,6 +1,7 @@
 //! Writing whole values, and deleting.
 
 use crate::cache::Cache;
+use crate::cache::Need;
 use crate::error::StoreError;
 use crate::index::Full;
 use crate::item::{Extensions, ItemValue, Layout, Meta};
@@ -265,7 +266,12 @@ impl Cache {
         let (range, hash) = (key.range(), key.hash());
         self.pin_item(handle);
         let mut entered = Err(Full);
-        while entered.is_err() && (self.give_up_page() || self.drop_flushed()) {
+        while entered.is_err()
+            && (self.grow_limit(Need::Growth)
+                || self.give_up_page()
+                || self.drop_flushed()
+                || self.grow_limit(Need::LastResort))
+        {
             entered = self
                 .index
                 .insert(&mut self.slab, range, hash, handle, &items);

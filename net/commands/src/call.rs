@@ -96,7 +96,7 @@ impl<'c> Call<'c> {
     pub(crate) fn value(&mut self, position: usize) -> Result<Cow<'c, [u8]>, CommandError> {
         Ok(match self.values.take(position)? {
             Content::Bytes(bytes) => Cow::Borrowed(bytes),
-            Content::Chain(staged) => Cow::Owned(self.keys.unstage(staged)),
+            Content::Chain(staged) => Cow::Owned(self.keys.unstage(staged)?),
         })
     }
 

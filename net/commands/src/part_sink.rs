@@ -78,7 +78,7 @@ impl ValueSink for PartSink<'_> {
         self.rest.takes_leases()
     }
 
-    fn bulk_leased(&mut self, leased: Leased) {
-        self.rest.bulk_leased(leased);
+    fn bulk_leased(&mut self, leased: Leased, around: [&[u8]; 2]) {
+        self.rest.bulk_leased(leased, around);
     }
 }

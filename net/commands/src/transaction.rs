@@ -22,7 +22,8 @@ use fulmar_protocol::command::{Argv, StagedArgument};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{
-    Database, Now, Outcome, Placement, ShardMask, ShardSet, StagedChain, ValueSink, WatchToken,
+    Claim, Database, Keyspace, Now, Outcome, Placement, ShardMask, ShardSet, StagedChain,
+    ValueSink, WatchToken,
 };
 
 use crate::server::ConnectionCommand;
@@ -74,6 +75,8 @@ pub struct Transaction {
     executed_count: usize,
     chains: Vec<Option<StagedChain>>,
     tokens: Vec<WatchToken>,
+    /// While it is executed, the memory for its writes.
+    claim: Option<Claim>,
 }
 
 /// The queued commands, each of which is a run of arguments.
@@ -236,6 +239,11 @@ impl Transaction {
             + size_of_val(self.tokens.as_slice())
     }
 
+    /// Bytes of its values that are staged in shards.
+    pub fn staged_bytes(&self) -> usize {
+        self.queue.staged_bytes
+    }
+
     /// MULTI.
     ///
     /// # Errors
@@ -249,9 +257,12 @@ impl Transaction {
     }
 
     /// Notes that a command could not be queued, so that EXEC will answer EXECABORT. Does nothing without an
-    /// open transaction.
-    pub fn abort(&mut self) {
+    /// open transaction. Returns its streamed values, which must be freed.
+    #[must_use]
+    pub fn abort(&mut self) -> Vec<Option<StagedChain>> {
         self.is_aborted = self.is_open;
+        self.queue.clear();
+        std::mem::take(&mut self.chains)
     }
 
     /// Queues a command whose number of arguments was checked; the connection replies `QUEUED`.
@@ -275,7 +286,7 @@ impl Transaction {
             return Ok(());
         }
         if !self.queue.has_room(argv) {
-            self.abort();
+            self.is_aborted = true;
             return Err(CommandError::TransactionTooLarge);
         }
         match route(spec, argv.args, placement) {
@@ -385,6 +396,14 @@ impl Transaction {
         } else if self.executed_count == 0 && self.is_dirty(shards, now) {
             reply.null_array();
             Outcome::Done
+        } else if self.executed_count == 0 && !self.claim_memory(shards, now) {
+            fail(
+                &CommandError::script(format!(
+                    "EXECABORT Transaction discarded because of: {}",
+                    CommandError::OutOfMemory
+                )),
+                reply,
+            )
         } else {
             self.replay(shards, now, replay, reply);
             Outcome::Done
@@ -398,6 +417,29 @@ impl Transaction {
     /// The command of the script at which [`execute`](Self::execute) has stopped. The caller counts it when it ends.
     pub fn suspended_id(&self) -> CommandId {
         self.queue.commands[self.executed_count - 1].spec.id
+    }
+
+    /// False if memory might run out between its writes. One that only deletes needs none, and a script alone has its
+    /// own rule.
+    fn claim_memory(&mut self, shards: &mut dyn ShardSet, now: Now) -> bool {
+        if !shards.budget().is_some_and(|budget| budget.has_reserve()) {
+            return true;
+        }
+        let writes = self
+            .queue
+            .commands
+            .iter()
+            .map(|queued| queued.spec)
+            .filter(|spec| spec.is_write());
+        let has_others = writes.clone().nth(1).is_some();
+        if !{ writes }.any(|spec| {
+            spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script && has_others
+        }) {
+            return true;
+        }
+        let arguments = || (self.queue.ends.len(), self.queue.bytes.len());
+        self.claim = Keyspace::new(shards, now).claim(arguments).ok();
+        self.claim.is_some() && self.chains.iter().all(Option::is_some)
     }
 
     fn is_dirty(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
@@ -479,6 +521,7 @@ impl Transaction {
         self.needs_all = false;
         self.needed = None;
         self.executed_count = 0;
+        self.claim = None;
         self.queue.clear();
     }
 }

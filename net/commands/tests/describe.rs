@@ -184,7 +184,7 @@ fn help_is_lines_that_name_every_subcommand() {
     for container in containers {
         let name = container.name;
         let help = one_reply(RespVersion::Resp2, |reply| {
-            reply_help(name.as_bytes(), reply)
+            reply_help(name.as_bytes(), reply);
         });
         let subcommands = COMMANDS
             .iter()

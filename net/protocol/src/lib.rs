@@ -19,3 +19,8 @@ pub use reply::ReplySink;
 
 /// The version of Redis with which clients find Fulmar compatible, in HELLO, INFO and scripts.
 pub const REDIS_VERSION: &str = "7.0.15";
+
+/// The next capacity of a buffer for input. A long one counts towards the memory limit, and grows without a copy.
+fn grown_capacity(capacity: usize) -> usize {
+    capacity + capacity.min((capacity / 8).max(2 << 20))
+}

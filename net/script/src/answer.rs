@@ -40,7 +40,16 @@ fn answer_at(stack: &mut Stack<'_>, at: c_int, depth: usize, reply: &mut Recordi
         Item::Boolean(true) => reply.integer(1),
         #[expect(clippy::cast_possible_truncation, reason = "as Redis does")]
         Item::Number(number) => reply.integer(number as i64),
-        Item::Text(text) => reply.bulk(text),
+        Item::Text(text) => {
+            // The recording exists first beside Lua's memory, and then beside the client's reply.
+            let recorded = reply.bytes_count() + text.len();
+            if stack
+                .state
+                .can_afford(recorded + recorded.max(stack.state.heap.grown_bytes()))
+            {
+                reply.bulk(text);
+            }
+        }
         Item::Table => {
             let top = stack.top();
             match depth < DEPTH_MAX && stack.has_room() {

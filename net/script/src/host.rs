@@ -15,6 +15,12 @@ pub trait Host {
     /// Writes to the server's log; 0 is for debugging, 3 a warning.
     fn log(&mut self, level: i64, text: &str);
 
+    /// Reserves this much memory for the script in all, until it ends; false if there is not so much.
+    fn reserve(&mut self, bytes: usize) -> bool {
+        let _ = bytes;
+        true
+    }
+
     /// Whether to suspend the script. This is asked every few microseconds.
     fn is_time_up(&mut self) -> bool {
         false

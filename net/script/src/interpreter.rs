@@ -14,7 +14,6 @@ use crate::fiber::Fiber;
 use crate::host::{Host, Script};
 use crate::libraries;
 use crate::lua::{Lua, Raised};
-use crate::plain::Program;
 use crate::shebang::read_shebang;
 use crate::state::State;
 
@@ -26,8 +25,6 @@ const TEXT_BYTES_MIN: usize = 256;
 struct Compiled {
     /// Its index in the table of compiled functions.
     number: c_int,
-    /// Its program, if it runs without Lua.
-    plain: Option<Program>,
     /// Whether it may write according to its first line, if that is a shebang.
     writes: Option<bool>,
 }
@@ -93,10 +90,6 @@ impl Interpreter {
             return refuse(text, reply);
         }
         let may_write = script.may_write && compiled.writes != Some(false);
-        if let Some(program) = &compiled.plain {
-            let result = program.run(script, may_write, &self.lua, host, reply);
-            return Some(finish(result, reply));
-        }
         prepare(&mut self.lua.stack(), script, compiled.number);
         self.lua.state().begin(script.digest, may_write);
         self.resume(host, reply)
@@ -166,12 +159,7 @@ impl Interpreter {
         let number = known.map_or(next, |known| known.number);
         stack.set_element(FUNCTIONS, number);
         tidy(&mut stack);
-        let plain = Program::parse(program);
-        let compiled = Compiled {
-            number,
-            plain,
-            writes,
-        };
+        let compiled = Compiled { number, writes };
         self.compiled.insert(digest, compiled);
         Ok(())
     }
@@ -418,7 +406,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn plain_scripts_and_compiling_leave_little_garbage() {
+    fn arguments_and_compiling_leave_little_garbage() {
         let mut interpreter = interpreter();
         let is_tidy = |interpreter: &Interpreter| !interpreter.lua.state().heap.is_untidy();
         let plain = "return tonumber(ARGV[1])";

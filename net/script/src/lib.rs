@@ -6,8 +6,6 @@
 //!                                             +-> answer.rs: what the script returned, as a reply
 //! ```
 //!
-//! Scripts that only call commands, compare and return need no Lua: `plain` runs them.
-//!
 //! The crate has no clock and no sockets: its caller executes the commands, and decides when a script is suspended
 //! or ended. `sandbox` builds the global variables of scripts, `libraries` has their functions, and `lua` is the way to
 //! Lua itself. Unsafe code is only in `lua`, `blocks`, `heap`, `fiber` and `lent`.
@@ -26,7 +24,6 @@ mod lent;
 mod libraries;
 mod lua;
 mod number;
-mod plain;
 mod recording;
 mod reply;
 mod sandbox;

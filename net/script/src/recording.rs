@@ -56,7 +56,12 @@ impl Recording {
     }
 
     pub(crate) fn is_too_long(&self) -> bool {
-        self.bytes.len() + self.parts.len() * PART_BYTES > self.bytes_max
+        self.bytes_count() > self.bytes_max
+    }
+
+    /// About its memory.
+    pub(crate) fn bytes_count(&self) -> usize {
+        self.bytes.len() + self.parts.len() * PART_BYTES
     }
 
     pub(crate) fn is_cut(&self) -> bool {

@@ -16,6 +16,9 @@ use crate::recording::Recording;
 /// The work between two questions whether a script's time is up, in about nanoseconds.
 const WORK_PER_CHECK: usize = 2_000;
 
+/// A script asks its host for memory in steps of this size. The first is free.
+const RESERVED_STEP_BYTES: usize = 2 << 20;
+
 /// Why a script ends whose memory has run out.
 pub(crate) const OUT_OF_MEMORY: &str = "not enough memory";
 
@@ -29,6 +32,10 @@ pub(crate) struct State {
     work_left: Cell<usize>,
     /// Many arguments of a script, the reply of a command, or that of the script.
     pub(crate) recording: RefCell<Recording>,
+    /// The length of a command's reply, while that is converted.
+    pub(crate) recorded_bytes: Cell<usize>,
+    /// The memory that the running script may use without asking its host.
+    reserved_bytes: Cell<usize>,
     /// The script that has begun and not ended.
     pub(crate) running: Cell<Option<Digest>>,
     /// The number of the running script, among those that were run with Lua.
@@ -52,6 +59,8 @@ impl State {
             suspender: Rc::default(),
             work_left: Cell::default(),
             recording: RefCell::default(),
+            recorded_bytes: Cell::default(),
+            reserved_bytes: Cell::new(RESERVED_STEP_BYTES),
             running: Cell::default(),
             run: Cell::default(),
             is_resp3: Cell::default(),
@@ -68,8 +77,31 @@ impl State {
         self.work_left.set(WORK_PER_CHECK);
         self.run.set(self.run.get().wrapping_add(1));
         self.is_resp3.set(false);
+        self.recorded_bytes.set(0);
+        self.reserved_bytes.set(RESERVED_STEP_BYTES);
         self.may_write.set(may_write);
         self.place.take();
+    }
+
+    /// Whether the node has this much memory for the script. If not, the script must end.
+    #[inline]
+    pub(crate) fn can_afford(&self, bytes: usize) -> bool {
+        bytes <= self.reserved_bytes.get() || self.reserve(bytes)
+    }
+
+    #[cold]
+    fn reserve(&self, bytes: usize) -> bool {
+        let bytes = bytes.next_multiple_of(RESERVED_STEP_BYTES);
+        match self
+            .host
+            .with(|host| host.reserve(bytes - RESERVED_STEP_BYTES))
+        {
+            Some(true) => self.reserved_bytes.set(bytes),
+            Some(false) => self.abort(self.ending.get().unwrap_or(OUT_OF_MEMORY)),
+            // Its text and its arguments have their memory.
+            None => return true,
+        }
+        !self.must_end()
     }
 
     /// Counts work, and after enough of it suspends the script if its time is up.

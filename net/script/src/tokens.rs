@@ -1,4 +1,4 @@
-//! Splits the text of a script into tokens, for `declared` and `plain`.
+//! Splits the text of a script into tokens, for `declared`.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Token<'a> {

@@ -3,8 +3,7 @@
 //! There is one limit for the node, but each shard evicts by a limit of its own. So memory that a shard does
 //! not use goes to those that fill up, unless its own items are younger than theirs, since then it needs the
 //! memory soon. Once all memory is used, it goes from the shard whose oldest items are the oldest to the
-//! shard whose oldest items are the youngest, until their ages are about the same. Before all that, loans are
-//! repaid: a shard takes a loan for a value that is longer than all that the shard has.
+//! shard whose oldest items are the youngest, until their ages are about the same.
 
 use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;
@@ -23,18 +22,16 @@ const FREE_STEPS: usize = 2;
 /// No shard's limit falls below what the longest value needs, with this much for the index and some items,
 const KEPT_BESIDE_VALUE_BYTES: usize = 1 << 20;
 /// or below this fraction of an even share, if that is less.
-pub(crate) const KEPT_DIVISOR: usize = 8;
+const KEPT_DIVISOR: usize = 8;
 
 /// A shard's part of the memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     /// Its limit,
     pub(crate) limit_bytes: usize,
-    /// how much of it is borrowed,
-    pub(crate) lent_bytes: usize,
     /// and how much higher it can be set.
     pub(crate) growth_bytes: usize,
-    /// Of the limit: what connections, logs and the engine's own tables take,
+    /// Of the limit: what logs and the engine's own tables take,
     pub(crate) reserved_bytes: usize,
     /// what evictable items take,
     pub(crate) items_bytes: usize,
@@ -48,22 +45,19 @@ pub(crate) struct Share {
     pub(crate) evicted: u64,
     /// The bytes that were used in all shards since the last use of the items that go next.
     pub(crate) idle_bytes: u64,
-    /// Its policy may spare new items, so memory that it fills may never be free again.
-    pub(crate) spares_items: bool,
     /// It is still emptying what it lost, and loses no more meanwhile.
     pub(crate) is_giving: bool,
 }
 
 impl Share {
-    /// The share of a shard's engine that has borrowed `lent_bytes`.
-    pub(crate) fn of(cache: &Cache, lent_bytes: usize) -> Self {
+    /// The share of a shard's engine.
+    pub(crate) fn of(cache: &Cache) -> Self {
         let stats = cache.stats();
         let bytes = |pages: u64| usize::try_from(pages * PAGE_BYTES as u64).unwrap_or(usize::MAX);
         let pinned_bytes = stats.uncommitted_bytes + stats.leased_bytes;
         let pinned_bytes = usize::try_from(pinned_bytes).unwrap_or(usize::MAX);
         Self {
             limit_bytes: usize::try_from(stats.memory_bytes_max).unwrap_or(usize::MAX),
-            lent_bytes,
             growth_bytes: cache.growth_bytes(),
             reserved_bytes: usize::try_from(stats.reserved_bytes)
                 .unwrap_or(usize::MAX)
@@ -74,7 +68,6 @@ impl Share {
             used_bytes: cache.used_bytes_ever(),
             evicted: stats.evicted,
             idle_bytes: cache.oldest_idle_bytes(),
-            spares_items: !cache.eviction().may_lose(false),
             is_giving: false,
         }
     }
@@ -89,11 +82,8 @@ impl Share {
 
     /// Adds this much to its limit.
     pub(crate) fn gain(&mut self, bytes: usize) {
-        let repaid_bytes = bytes.min(self.lent_bytes);
-        self.lent_bytes -= repaid_bytes;
-        let bytes = bytes - repaid_bytes;
         self.free_bytes += bytes;
-        self.growth_bytes -= bytes;
+        self.growth_bytes = self.growth_bytes.saturating_sub(bytes);
     }
 }
 
@@ -106,23 +96,6 @@ pub(crate) struct Transfer {
     pub(crate) to: usize,
     /// How much.
     pub(crate) bytes: usize,
-}
-
-/// The memory that a shard can lose.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Losable {
-    /// If it goes on filling at its present rate.
-    pub(crate) sure_bytes: usize,
-    /// If it stops filling.
-    pub(crate) possible_bytes: usize,
-}
-
-impl Losable {
-    /// Subtracts memory that it has lost.
-    pub(crate) fn lose(&mut self, bytes: usize) {
-        self.sure_bytes = self.sure_bytes.saturating_sub(bytes);
-        self.possible_bytes = self.possible_bytes.saturating_sub(bytes);
-    }
 }
 
 /// The state kept between two decisions.
@@ -191,23 +164,6 @@ impl Balance {
         Some(transfer)
     }
 
-    /// How much each shard can lose: free memory, and memory with items.
-    pub(crate) fn losable(&self, shares: &[Share]) -> Vec<Losable> {
-        let snapshot = self.snapshot(shares);
-        let losable = |(place, share): (usize, &Share)| {
-            let bytes_beside = |wanted_bytes| {
-                let kept_bytes = if share.spares_items { wanted_bytes } else { 0 };
-                let free_bytes = share.free_bytes.saturating_sub(kept_bytes);
-                { snapshot.above_kept(place) }.min(free_bytes + share.items_bytes)
-            };
-            Losable {
-                sure_bytes: bytes_beside(self.wanted_bytes[place]),
-                possible_bytes: bytes_beside(FREE_STEPS * snapshot.step_bytes),
-            }
-        };
-        shares.iter().enumerate().map(losable).collect()
-    }
-
     fn snapshot<'a>(&'a self, shares: &'a [Share]) -> Snapshot<'a> {
         Snapshot {
             shares,
@@ -232,46 +188,12 @@ struct Snapshot<'a> {
 impl Snapshot<'_> {
     /// The next transfer, and whether it takes free memory.
     fn next_transfer(&self) -> Option<(Transfer, bool)> {
-        let lent = |place: &usize| self.shares[*place].lent_bytes;
-        if let Some(to) = self
-            .places()
-            .filter(|place| lent(place) > 0)
-            .max_by_key(lent)
-        {
-            return self.repayment(to);
-        }
         let to = self.places().max_by_key(|&place| self.lacking(place))?;
         if self.lacking(to) < self.step_bytes {
             return None;
         }
         let of_free = self.of_free(to).map(|transfer| (transfer, true));
         of_free.or_else(|| Some((self.of_items()?, false)))
-    }
-
-    /// Repays a loan, from free memory first and else from the oldest items.
-    fn repayment(&self, to: usize) -> Option<(Transfer, bool)> {
-        let lent_bytes = self.shares[to].lent_bytes;
-        let free = self.places().max_by_key(|&place| self.spare(place))?;
-        if self.spare(free) >= self.step_bytes {
-            let bytes = lent_bytes.min(self.spare_at_once(free));
-            return Some((
-                Transfer {
-                    from: free,
-                    to,
-                    bytes,
-                },
-                true,
-            ));
-        }
-        // A shard that is giving has more free memory for a later tick, which is better than any eviction.
-        let has_more =
-            |place: usize| self.shares[place].is_giving && self.unwanted(place) >= self.step_bytes;
-        if self.places().any(has_more) {
-            return None;
-        }
-        let from = self.oldest()?;
-        let bytes = { lent_bytes.min(STEP_BYTES_MAX) }.min(self.evictable(from));
-        Some((Transfer { from, to, bytes }, false))
     }
 
     /// Takes free memory from the shard that needs it least.

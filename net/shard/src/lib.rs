@@ -16,6 +16,7 @@
 
 mod balance;
 mod balancer;
+mod budget;
 mod changes;
 mod databases;
 mod digests;
@@ -23,7 +24,6 @@ mod edit;
 mod hot_keys;
 mod key_events;
 mod keyspace;
-mod loans;
 mod now;
 mod prefetch;
 mod primary_keys;
@@ -36,7 +36,8 @@ mod stats;
 mod value_sink;
 mod watch;
 
-pub use balancer::{Balancer, Engines};
+pub use balancer::Balancer;
+pub use budget::{Budget, Charge, Claim, Engines, Held, OVERDRAFT_BYTES_MAX, Shortage};
 pub use changes::{Change, ChangeListener};
 pub use databases::Databases;
 pub use digests::{Digests, parse_ranges};
@@ -46,7 +47,6 @@ pub use fulmar_engine::{Database, Expiry, ItemValue as StringValue, Key};
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};
 pub use keyspace::{Entry, KeyList, Keyspace, SCAN_COUNT_MAX, ScanPart};
-pub use loans::Loans;
 pub use now::Now;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};
 pub use replica::ShardStore;

@@ -76,13 +76,13 @@ impl Replica {
 impl Shard {
     /// Starts to replicate this shard. `hasher` is that of its engine.
     pub fn start_replication(&mut self, replication: Replication, hasher: KeyHasher) {
+        self.cache.set_reserved_bytes(replication.log_bytes_max());
         self.replica = Some(Box::new(Replica {
             replication,
             hasher,
             stages: Vec::new(),
             pins: Pins::default(),
         }));
-        self.set_connection_bytes(0);
     }
 
     /// Its replication, if it has one.

@@ -1,5 +1,7 @@
 //! One shard: an engine, its watched keys and its counts.
 
+use std::sync::Arc;
+
 use fulmar_cluster::replication::Role;
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
@@ -12,7 +14,7 @@ use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
 use crate::watch::{WatchToken, Watches, WatchesFull};
-use crate::{Databases, Now, ShardStats};
+use crate::{Budget, Databases, Held, Now, ShardStats};
 
 /// The most bytes of scratch space that are kept between commands.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
@@ -42,6 +44,8 @@ pub struct Shard {
     value_bytes_max: usize,
     random: u64,
     scratch: Vec<u8>,
+    /// The memory of its node; `None` if its engine's limit is all.
+    pub budget: Option<Arc<Budget>>,
 }
 
 /// How a command uses its keys.
@@ -93,6 +97,7 @@ impl Shard {
             value_bytes_max,
             random: seed,
             scratch: Vec::new(),
+            budget: None,
         })
     }
 
@@ -169,12 +174,6 @@ impl Shard {
             replication: self.replication_stats(now),
             hot_keys: self.hot_keys.hot().collect(),
         }
-    }
-
-    /// Subtracts this many bytes for connections, and those of the logs, from the memory for items.
-    pub fn set_connection_bytes(&mut self, bytes: usize) {
-        let log_bytes = self.replication().map_or(0, |one| one.log_bytes_max());
-        self.cache.set_reserved_bytes(bytes + log_bytes);
     }
 
     /// Resets the counts of events, but not those of items.
@@ -479,5 +478,11 @@ impl Shard {
         if scratch.capacity() <= SCRATCH_BYTES_MAX {
             self.scratch = scratch;
         }
+    }
+}
+
+impl Held for Shard {
+    fn engine(&mut self, place: usize) -> Option<&mut Cache> {
+        (place == self.index.index()).then_some(&mut self.cache)
     }
 }

@@ -6,7 +6,8 @@ use fulmar_engine::{Database, Key, KeyHasher};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Eval;
 
-use crate::{Now, ScanPart, Shard, ValueSink};
+use crate::{Budget, Held, Now, ScanPart, Shard, ValueSink};
+use std::sync::Arc;
 
 /// How a command ended, for the counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +19,10 @@ pub enum Outcome {
 }
 
 /// The shards whose tokens the caller holds right now.
-pub trait ShardSet {
+pub trait ShardSet: Held {
+    /// The memory of the node, if it has a budget.
+    fn budget(&self) -> Option<&Arc<Budget>>;
+
     /// The database on which commands operate.
     fn database(&self) -> Database;
 
@@ -160,7 +164,17 @@ impl<'s, 'k> Single<'s, 'k> {
     }
 }
 
+impl Held for Single<'_, '_> {
+    fn engine(&mut self, place: usize) -> Option<&mut fulmar_engine::Cache> {
+        self.shard.engine(place)
+    }
+}
+
 impl ShardSet for Single<'_, '_> {
+    fn budget(&self) -> Option<&Arc<Budget>> {
+        self.shard.budget.as_ref()
+    }
+
     fn database(&self) -> Database {
         self.routed.map_or(Database::FIRST, |key| key.database())
     }

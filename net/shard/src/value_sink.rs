@@ -2,13 +2,13 @@
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Lease;
-use fulmar_protocol::{ReplySink, http, resp};
+use fulmar_protocol::{ReplySink, resp};
 
 /// Shorter values are copied, which costs less than a lease.
 pub const LEASED_BYTES_MIN: usize = 16 * 1_024;
-/// At most this many quarters of a shard's memory are under leases. Beyond that values are copied, so that
-/// clients that do not read can't block the memory for those that write.
-pub(crate) const LEASED_QUARTERS_MAX: u64 = 3;
+/// Once a buffer has this many bytes, all but short values are leased, so that it does not grow with them.
+pub(crate) const LONG_REPLY_BYTES: usize = 256 * 1_024;
+pub(crate) const SHORT_VALUE_BYTES: usize = 1_024;
 
 /// A value under a lease, which the owner of this gives back to the shard.
 #[derive(Debug)]
@@ -32,12 +32,12 @@ pub trait ValueSink: ReplySink {
         false
     }
 
-    /// A binary-safe string: the leased value.
+    /// A binary-safe string: the leased value, between the two parts of `around`.
     ///
     /// # Panics
     /// If [`takes_leases`](Self::takes_leases) is false.
-    fn bulk_leased(&mut self, leased: Leased) {
-        unreachable!("no leases are taken: {leased:?}");
+    fn bulk_leased(&mut self, leased: Leased, around: [&[u8]; 2]) {
+        unreachable!("no leases are taken: {leased:?} {around:?}");
     }
 }
 
@@ -47,6 +47,3 @@ impl ValueSink for resp::Encoder<'_> {
         self.buffer()
     }
 }
-
-/// This copies all values, since it escapes them.
-impl ValueSink for http::Encoder<'_> {}

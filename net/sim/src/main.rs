@@ -1,6 +1,5 @@
 //! `fulmar-sim`: runs seeds until one has a finding, and shrinks it.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -41,7 +40,6 @@ struct Totals {
     simulated_ms: u64,
     turns: u64,
     replies: u64,
-    expected: BTreeMap<&'static str, u64>,
 }
 
 fn main() -> ExitCode {
@@ -94,9 +92,6 @@ impl Totals {
         self.simulated_ms += report.simulated_ms;
         self.turns += report.turns_count;
         self.replies += report.replies_count;
-        for (name, count) in &report.expected {
-            *self.expected.entry(name).or_default() += count;
-        }
     }
 
     fn print(&self, first: u64, elapsed: Duration) {
@@ -115,9 +110,6 @@ impl Totals {
             "{simulated:.0} simulated seconds in {real:.1} s: {:.1} a second",
             simulated / real
         );
-        for (name, count) in &self.expected {
-            println!("expected, {count} times: {name}");
-        }
     }
 }
 

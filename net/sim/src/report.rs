@@ -1,7 +1,6 @@
 //! What a run tells: its result, and on request its log.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt;
 
 use tracing_subscriber::EnvFilter;
@@ -20,8 +19,6 @@ thread_local! {
 pub struct Report {
     /// The first broken promise.
     pub finding: Option<Finding>,
-    /// How often each known fault was seen.
-    pub expected: BTreeMap<&'static str, u64>,
     /// The virtual time that it took.
     pub simulated_ms: u64,
     /// The turns of all cores.

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::cache::Cache;
 use crate::config::Config;
-use crate::error::StoreError;
 use crate::eviction::Eviction;
 use crate::key::{Key, KeyHasher};
 use crate::limits::{PAGE_BYTES, RETURNED_PAGES_MAX};
 use crate::time::{Expiry, Time};
+use crate::{Need, Supply};
 
 const HASHER: KeyHasher = KeyHasher::new([5, 6, 7, 8]);
 const MIB: usize = 1 << 20;
@@ -58,31 +58,54 @@ fn a_limit_rises_to_what_was_agreed_and_falls() {
     assert!(again * 20 > few * 19, "{few} items, then {again}");
 }
 
+/// Gives what it has, but only for one kind of need.
+struct Pool(Arc<AtomicUsize>, Need);
+
+impl Supply for Pool {
+    fn take(&mut self, bytes_max: usize, need: Need) -> usize {
+        let bytes = if need == self.1 {
+            bytes_max.min(self.free_bytes())
+        } else {
+            0
+        };
+        self.0.fetch_sub(bytes, Relaxed);
+        bytes
+    }
+
+    fn free_bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+}
+
 /// Both a value that the limit can't hold at all, and one whose segments take the last pages.
 #[test]
-fn a_value_that_is_longer_than_the_limit_takes_a_loan() {
+fn the_limit_rises_by_what_the_supply_gives() {
     let mut config = Config::new(4 * MIB, HASHER);
     config.growth_bytes_max = 16 * MIB;
-    for len in (2 * MIB..14 * MIB).step_by(100_000) {
+    for (len, need) in (2 * MIB..14 * MIB)
+        .step_by(100_000)
+        .zip([Need::Growth, Need::LastResort].into_iter().cycle())
+    {
         let mut cache = Cache::new(config).expect("address space");
         set(&mut cache, 1, Time(0));
-        let long = vec![7; len];
-        let store = |cache: &mut Cache| cache.set(&key(b"long"), &long, Expiry::Never, Time(0));
-        if len > 4 * MIB {
-            assert_eq!(store(&mut cache), Err(StoreError::OutOfMemory));
-        }
-        let (lent, left) = (Arc::new(AtomicUsize::new(0)), 11 * MIB);
-        let count = Arc::clone(&lent);
-        cache.lend_by(move |bytes| count.fetch_add(bytes, Relaxed) + bytes <= left);
-        store(&mut cache).expect("it is lent what is missing");
-        let lent = lent.load(Relaxed);
-        assert_eq!(cache.stats().memory_bytes_max, (4 * MIB + lent) as u64);
+        let (long, free) = (vec![7; len], Arc::new(AtomicUsize::new(11 * MIB)));
+        cache.set_supply(Box::new(Pool(Arc::clone(&free), need)));
+        cache
+            .set(&key(b"long"), &long, Expiry::Never, Time(0))
+            .expect("it gets what is missing");
+        let taken = 11 * MIB - free.load(Relaxed);
+        assert_eq!(cache.stats().memory_bytes_max, (4 * MIB + taken) as u64);
         assert!(
-            lent <= (len + len / 16).saturating_sub(2 * MIB),
-            "{lent} for {len}"
+            taken <= (len + len / 8).saturating_sub(2 * MIB),
+            "{taken} for {len}"
         );
-        cache.set_reserved_bytes(0);
+        assert!(
+            need == Need::LastResort || cache.stats().evicted == 0,
+            "nothing is evicted while the supply gives"
+        );
+        while cache.give_up(usize::MAX) > 0 {}
         assert!(cache.peek(&key(b"long"), Time(0)).is_some(), "{len} bytes");
+        assert!(!cache.is_above_limit() && cache.free_bytes() == 0);
         cache.check_integrity();
     }
 }

@@ -124,7 +124,7 @@ fn bit_pos(call: &mut Call<'_>) -> Replied {
         Parsed::Ok(find_bit(value, &bits, is_set).or(behind).map_or(-1, length))
     });
     // A missing key is a value of zeros.
-    call.reply_integer(found.transpose()?.unwrap_or(-i64::from(is_set)))
+    call.reply_integer(found.transpose()?.unwrap_or_else(|| -i64::from(is_set)))
 }
 
 fn bit_op(call: &mut Call<'_>) -> Replied {

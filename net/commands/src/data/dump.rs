@@ -9,6 +9,8 @@
 //! The first two bits of a length give its size, or say that something else than plain bytes follows. The
 //! lengths are big endian; integers in the place of a string, the version and the checksum are little endian.
 
+use std::borrow::Cow;
+
 use crc::{CRC_64_REDIS, Crc, Table};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
@@ -47,7 +49,6 @@ const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// The version that Redis 7.0 writes. The format of strings never changed, so any version is accepted.
 const VERSION: u16 = 10;
 const VERSION_BYTES: usize = 2;
-const CHECKSUM_BYTES: usize = 8;
 
 /// The type of strings.
 const STRING: u8 = 0;
@@ -62,8 +63,11 @@ const INTEGER_32: u8 = 0xc2;
 const COMPRESSED: u8 = 0xc3;
 
 fn dump(call: &mut Call<'_>) -> Replied {
-    match call.keys.entry(call.args[1]).read_string(encode) {
-        Some(payload) => call.reply.bulk(&payload),
+    let mut entry = call.keys.entry(call.args[1]);
+    match entry.read_string(encode) {
+        Some((head, bytes_count, tail)) => {
+            entry.reply_around(0..bytes_count, [&head, &tail], call.reply)?;
+        }
         None => call.reply.null(),
     }
     Ok(())
@@ -106,8 +110,16 @@ fn restore(call: &mut Call<'_>) -> Replied {
     let expiry = deadline.map_or(Expiry::Never, |at| call.keys.expiry_at(at));
     let is_past = deadline.is_some_and(|at| call.keys.now().ms_until(at) <= 0);
     let payload = call.value(3)?;
+    let bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
+    let value = decode(&payload, |bytes_count, is_compressed| {
+        match bytes_count > bytes_max {
+            true => Err(CommandError::ValueTooLong),
+            false => call
+                .keys
+                .reserve(if is_compressed { bytes_count } else { 0 }),
+        }
+    })?;
     let mut entry = call.keys.entry(call.args[1]);
-    let value = decode(&payload, entry.value_bytes_max())?;
     if is_past {
         entry.delete();
     } else {
@@ -117,8 +129,9 @@ fn restore(call: &mut Call<'_>) -> Replied {
     call.reply_ok()
 }
 
-fn encode(value: &StringValue<'_>) -> Vec<u8> {
-    let mut out = vec![STRING];
+/// The dump of a value: its head, how many bytes of the value follow, and its tail.
+fn encode(value: &StringValue<'_>) -> (Vec<u8>, usize, Vec<u8>) {
+    let (mut out, mut bytes_count) = (vec![STRING], 0);
     let text = value
         .as_slice()
         .filter(|text| text.len() <= NUMBER_BYTES_MAX);
@@ -141,16 +154,30 @@ fn encode(value: &StringValue<'_>) -> Vec<u8> {
                 out.extend(length.to_be_bytes());
             }
         }
-        out.reserve_exact(value.len() + VERSION_BYTES + CHECKSUM_BYTES);
-        value.parts().for_each(|part| out.extend_from_slice(part));
+        bytes_count = value.len();
     }
-    out.extend(VERSION.to_le_bytes());
-    out.extend(CHECKSUM.checksum(&out).to_le_bytes());
-    out
+    let mut checksum = CHECKSUM.digest();
+    checksum.update(&out);
+    value
+        .parts_in(0..bytes_count)
+        .for_each(|part| checksum.update(part));
+    checksum.update(&VERSION.to_le_bytes());
+    (
+        out,
+        bytes_count,
+        [
+            &VERSION.to_le_bytes()[..],
+            &checksum.finalize().to_le_bytes(),
+        ]
+        .concat(),
+    )
 }
 
-/// Decodes a dumped string. One of more than `bytes_max` is refused before memory is allocated.
-fn decode(payload: &[u8], bytes_max: usize) -> Result<Vec<u8>, CommandError> {
+/// Decodes a dumped string. `allow` is asked about its length, and whether it is compressed.
+fn decode(
+    payload: &[u8],
+    allow: impl FnOnce(usize, bool) -> Replied,
+) -> Result<Cow<'_, [u8]>, CommandError> {
     let (checked, checksum) = { payload.split_last_chunk() }.ok_or(CommandError::DumpDamaged)?;
     let object = { checked.split_last_chunk::<VERSION_BYTES>() }
         .ok_or(CommandError::DumpDamaged)?
@@ -159,13 +186,16 @@ fn decode(payload: &[u8], bytes_max: usize) -> Result<Vec<u8>, CommandError> {
         return Err(CommandError::DumpDamaged);
     }
     match object {
-        [STRING, string @ ..] => read_string(string, bytes_max)?.ok_or(CommandError::DumpFormat),
+        [STRING, string @ ..] => read_string(string, allow)?.ok_or(CommandError::DumpFormat),
         [] => Err(CommandError::DumpFormat),
         _ => Err(CommandError::DumpOfOtherType),
     }
 }
 
-fn read_string(input: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, CommandError> {
+fn read_string(
+    input: &[u8],
+    allow: impl FnOnce(usize, bool) -> Replied,
+) -> Result<Option<Cow<'_, [u8]>>, CommandError> {
     let number = match *input {
         [INTEGER_8, a, ..] => Some(i8::from_le_bytes([a]).into()),
         [INTEGER_16, a, b, ..] => Some(i16::from_le_bytes([a, b]).into()),
@@ -173,7 +203,7 @@ fn read_string(input: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, Comman
         _ => None,
     };
     if let Some(number) = number {
-        return Ok(Some(number.to_string().into_bytes()));
+        return Ok(Some(number.to_string().into_bytes().into()));
     }
     let (compressed_count, input) = match input {
         [COMPRESSED, rest @ ..] => match read_length(rest) {
@@ -185,13 +215,13 @@ fn read_string(input: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, Comman
     let Some((bytes_count, input)) = read_length(input) else {
         return Ok(None);
     };
-    if bytes_count > bytes_max {
-        return Err(CommandError::ValueTooLong);
-    }
+    allow(bytes_count, compressed_count.is_some())?;
     let bytes = input.get(..compressed_count.unwrap_or(bytes_count));
     Ok(match compressed_count {
-        None => bytes.map(<[u8]>::to_vec),
-        Some(_) => bytes.and_then(|bytes| decompress(bytes, bytes_count)),
+        None => bytes.map(Cow::Borrowed),
+        Some(_) => bytes
+            .and_then(|bytes| decompress(bytes, bytes_count))
+            .map(Cow::Owned),
     })
 }
 
@@ -249,9 +279,18 @@ mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{any, proptest};
 
-    use super::{CHECKSUM, decode, decompress};
+    use super::{CHECKSUM, decompress};
 
     const BYTES_MAX: usize = 1_000;
+
+    fn decode(payload: &[u8], bytes_max: usize) -> Result<Vec<u8>, CommandError> {
+        let allow = |count, _| {
+            (count <= bytes_max)
+                .then_some(())
+                .ok_or(CommandError::ValueTooLong)
+        };
+        super::decode(payload, allow).map(Vec::from)
+    }
 
     /// With the checksum that it needs.
     fn sealed(object: &[u8]) -> Vec<u8> {

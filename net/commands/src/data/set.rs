@@ -135,10 +135,10 @@ fn get_set(call: &mut Call<'_>) -> Replied {
 
 /// Replies with the old value, and stores the new one if there is an `expiry` for it.
 fn swap(call: &mut Call<'_>, expiry: Option<Expiry>) -> Replied {
-    let old = call
-        .keys
-        .entry(call.args[1])
-        .read_string(|value| value.to_vec());
+    let mut entry = call.keys.entry(call.args[1]);
+    // The second copy is the reply.
+    let _charge = entry.reserve_copies(2)?;
+    let old = entry.read_string(|value| value.to_vec());
     if let Some(expiry) = expiry {
         store(call, 2, expiry)?;
     }
@@ -202,6 +202,9 @@ fn check_pairs(call: &mut Call<'_>) -> Replied {
 }
 
 fn store_pairs(call: &mut Call<'_>) -> Replied {
+    let _claim = call
+        .keys
+        .claim(|| (call.args.len(), call.args.iter().map(|arg| arg.len()).sum()))?;
     let mut position = 0;
     call.keys
         .try_for_each(keys_of_pairs(call.args), |mut entry| {

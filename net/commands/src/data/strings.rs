@@ -62,25 +62,25 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn get(call: &mut Call<'_>) -> Replied {
-    call.keys.entry(call.args[1]).reply_string(call.reply);
-    Ok(())
+    call.keys.entry(call.args[1]).reply_string(call.reply)
 }
 
 fn mget(call: &mut Call<'_>) -> Replied {
     let (keys, bytes_max) = (&call.args[1..], call.keys.reply_bytes_max());
     call.reply.array(keys.len());
     call.keys.try_for_each(keys.iter().copied(), |mut entry| {
-        match call.reply.written().len() > bytes_max {
-            true => call.reply.error(&CommandError::ReplyTooLong),
+        let replied = match call.reply.written().len() > bytes_max {
+            true => Err(CommandError::ReplyTooLong),
             false => entry.reply_string(call.reply),
-        }
+        };
+        replied.unwrap_or_else(|error| call.reply.error(&error));
         Ok(())
     })
 }
 
 fn get_del(call: &mut Call<'_>) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
-    entry.reply_string(call.reply);
+    entry.reply_string(call.reply)?;
     entry.delete();
     Ok(())
 }
@@ -119,7 +119,7 @@ fn get_ex(call: &mut Call<'_>) -> Replied {
         (Some(Some(_)), None) if persists => entry.set_expiry(Expiry::Never)?,
         _ => {}
     }
-    entry.reply_string(call.reply);
+    entry.reply_string(call.reply)?;
     if is_past {
         entry.delete();
     }
@@ -137,7 +137,11 @@ fn str_len(call: &mut Call<'_>) -> Replied {
 fn get_range(call: &mut Call<'_>) -> Replied {
     let (start, end) = (integer(call.args[2])?, integer(call.args[3])?);
     let range = |bytes_count| resolve_range(start, end, bytes_count);
-    if !call.keys.entry(call.args[1]).reply_part(range, call.reply) {
+    if !call
+        .keys
+        .entry(call.args[1])
+        .reply_part(range, call.reply)?
+    {
         call.reply.bulk(b"");
     }
     Ok(())

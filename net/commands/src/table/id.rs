@@ -64,7 +64,7 @@ impl CommandId {
     #[must_use]
     pub const fn named(name: &str) -> Self {
         let mut index = 0;
-        while !(COMMANDS[index].name.as_bytes()).eq_ignore_ascii_case(name.as_bytes()) {
+        while !are_equal(COMMANDS[index].name.as_bytes(), name.as_bytes()) {
             index += 1;
         }
         Self::at(index)
@@ -88,5 +88,12 @@ impl CommandId {
 impl fmt::Debug for CommandId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.spec().name)
+    }
+}
+
+const fn are_equal(one: &[u8], other: &[u8]) -> bool {
+    match (one, other) {
+        ([first, one @ ..], [same, other @ ..]) => *first == *same && are_equal(one, other),
+        _ => one.is_empty() && other.is_empty(),
     }
 }

@@ -44,8 +44,10 @@ pub struct KeySpec {
     pub(super) find: Find,
     pub(super) access: Access,
     /// Narrows `access` by the command's options.
-    pub(super) access_by: Option<fn(&[&[u8]]) -> Access>,
+    pub(super) access_by: Option<AccessBy>,
 }
+
+type AccessBy = fn(&[&[u8]]) -> Access;
 
 /// Where the search for keys begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -49,6 +49,7 @@ impl Folded {
     }
 
     #[inline]
+    #[expect(clippy::cast_possible_truncation, reason = "only a few bits are left")]
     const fn slot(self) -> usize {
         let mixed = (self.first ^ self.last.rotate_left(1)).wrapping_add(self.bytes_count as u64);
         (mixed.wrapping_mul(MULTIPLIER) >> (u64::BITS - SLOTS_COUNT.ilog2())) as usize

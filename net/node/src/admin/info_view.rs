@@ -139,7 +139,7 @@ impl Node for InfoView<'_, '_> {
             (PubSubCommand::Subscribe { kind, names }, Some(registration)) => {
                 for name in names {
                     let is_too_much = client.subscriptions.bytes > most;
-                    if is_too_much || self.dispatcher.memory.are_connections_large() {
+                    if is_too_much || self.dispatcher.memory.are_buffers_large() {
                         return Err(CommandError::OutOfMemory);
                     }
                     let client = (&registration, &mut *client);

@@ -65,7 +65,7 @@ pub(crate) fn node_config(process: &Process) -> NodeConfig {
         script_ms_max: process.scripts.watchdog.ms_max.load(Ordering::Relaxed),
         latency_ms: process.latency_monitor.event_ms.load(Ordering::Relaxed),
         log_level: { process.config.log.as_ref() }.map_or_else(Default::default, |log| log.level()),
-        memory_bytes_max: process.tuning.memory_limit.bytes(),
+        memory_bytes_max: process.budget.limit() as u64,
         value_bytes_max: process.config.value_bytes_max as u64,
         client_buffer_bytes_max: process.config.client_buffer_bytes_max as u64,
         subscriber_limit: process.pushes.limit(),
@@ -107,6 +107,7 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
     for core in &process.cores {
         shards.add(&core.shard_stats());
     }
+    shards.engine.reserved_bytes += process.budget.buffers_bytes() as u64;
     let mut commands = CommandCounts::default();
     for spec in &COMMANDS {
         for core in &process.cores {

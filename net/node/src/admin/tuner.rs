@@ -61,6 +61,7 @@ impl Tuner {
     /// Sets what is evicted when memory is full, within a tenth of a second.
     pub fn set_eviction(&self, eviction: Eviction) {
         self.node.process.tuning.set_eviction(eviction);
+        self.node.process.budget.set_eviction(eviction);
     }
 
     /// Sets the password of the default user. Connected clients stay.

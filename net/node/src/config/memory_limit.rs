@@ -1,6 +1,4 @@
-//! The memory limit of all shards together, and how far it can change while the server runs.
-
-use std::sync::atomic::{AtomicU64, Ordering};
+//! How far the memory limit can change while the server runs.
 
 use fulmar_cluster::replication::Limits;
 use fulmar_engine::ARENA_BYTES_MAX;
@@ -8,9 +6,8 @@ use fulmar_engine::ARENA_BYTES_MAX;
 use super::{Config, SHARD_BYTES_MIN};
 use crate::host::Machine;
 
-/// The memory limit. The first core applies a change at its next tick.
+/// The bounds of the memory limit.
 pub(crate) struct MemoryLimit {
-    bytes: AtomicU64,
     least: u64,
     most: u64,
     shards: u16,
@@ -25,7 +22,6 @@ impl MemoryLimit {
             None => 0,
         };
         Self {
-            bytes: AtomicU64::new(bytes),
             least: bytes.min(shards * (SHARD_BYTES_MIN + log_bytes)),
             most: bytes.max(
                 machine
@@ -36,22 +32,12 @@ impl MemoryLimit {
         }
     }
 
-    /// The current limit, which the shards may not have applied yet.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set(&self, bytes: u64) {
-        self.bytes.store(bytes, Ordering::Relaxed);
-    }
-
     /// Why the limit can't be `bytes`; `None` if it can.
     pub(crate) fn refusal(&self, bytes: u64) -> Option<String> {
         let Self {
             least,
             most,
             shards,
-            ..
         } = self;
         if bytes < *least {
             return Some(format!(

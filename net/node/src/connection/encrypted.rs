@@ -229,19 +229,22 @@ impl Connection {
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> Replies {
+        let mut take = |is_encrypted| {
+            let (replies, unneeded) = self.output.take_sendable(is_encrypted, pool);
+            if let Some(leases) = unneeded {
+                dispatcher.cleanups.release(leases.into_iter());
+            }
+            replies
+        };
         let Encryption::Tls { stream, .. } = &mut self.encryption else {
-            return self.output.take_ready();
+            return take(false);
         };
         if stream.is_open() {
-            let mut replies = self.output.take_ready();
-            let sent = match !replies.has_leases() {
-                true if replies.is_empty() => Ok(()),
-                true => stream.send(&replies.bytes),
-                false => {
-                    let plaintext = replies.to_bytes();
-                    dispatcher.cleanups.release(replies.take_leases());
-                    stream.send(&plaintext)
-                }
+            let replies = take(true);
+            let sent = if replies.is_empty() {
+                Ok(())
+            } else {
+                stream.send(&replies.bytes)
             };
             pool.give(replies.bytes);
             if self.phase == Phase::Finishing && self.output.is_empty() {

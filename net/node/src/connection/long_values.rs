@@ -14,6 +14,8 @@ use crate::shards::dispatch::Dispatcher;
 
 /// The most bytes that are then received into a buffer: a command up to its value.
 const HEAD_BYTES_MAX: usize = 4 * 1_024;
+/// The same while memory is tight. Otherwise a receive goes on until it is cancelled, and can bring megabytes.
+const TIGHT_BYTES_MAX: usize = 64 * 1_024;
 /// The most bytes behind a value that are received with it: the end of its command.
 const TAIL_BYTES_MAX: usize = 512;
 /// After this many receives without a long value, the connection counts as an ordinary one again.
@@ -33,8 +35,12 @@ pub(super) struct LongValues {
 
 impl Connection {
     /// The most bytes to receive into a buffer at a time, if there is a limit.
-    pub(crate) fn receive_bytes_max(&self) -> Option<usize> {
-        (self.long_values.remembered > 0).then_some(HEAD_BYTES_MAX)
+    #[inline]
+    pub(crate) fn receive_bytes_max(&self, is_memory_tight: bool) -> Option<usize> {
+        match self.long_values.remembered {
+            0 => (is_memory_tight && self.service.is_for_clients()).then_some(TIGHT_BYTES_MAX),
+            _ => Some(HEAD_BYTES_MAX),
+        }
     }
 
     /// Notes that `bytes_count` bytes were received into a buffer.
@@ -61,6 +67,7 @@ impl Connection {
         pool: &mut Pool,
     ) -> (usize, Progress) {
         self.long_values.has_more = false;
+        self.progress_at = dispatcher.now().time;
         let mut tail = [0; TAIL_BYTES_MAX];
         let (mut total, mut tail_len, mut has_more) = (0, 0, true);
         while has_more && total < BYTES_AT_A_TIME {
@@ -82,6 +89,7 @@ impl Connection {
             };
             self.session.fill_value(self.id, output, dispatcher, fill);
         }
+        self.account(dispatcher);
         let progress = match tail_len {
             0 => Progress::Idle,
             _ => self.receive(&tail[..tail_len], dispatcher, pool),

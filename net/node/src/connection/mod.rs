@@ -6,23 +6,28 @@
 //! [`close`](Connection::close).
 
 mod encrypted;
+mod limits;
 mod long_values;
 pub(crate) mod output;
 pub(crate) mod pool;
 pub(crate) mod replies;
+pub(crate) mod segment;
 pub(crate) mod service;
 pub(crate) mod tls;
+mod windows;
 
 use fulmar_engine::Time;
 use fulmar_protocol::node::{Encoder as NodeEncoder, Goodbye};
 use fulmar_protocol::resp::{Token, next_token};
 use fulmar_protocol::{ReplySink, http};
-use fulmar_shard::{Leased, Now};
+use fulmar_shard::{Budget, LEASED_BYTES_MIN, Leased, Now};
+use std::sync::Arc;
 
 pub(crate) use self::encrypted::Encryption;
 use self::output::{OUTPUT_BYTES_MAX, Output, ReplyId};
 use self::pool::Pool;
 use self::replies::Replies;
+use self::segment::{Segment, Shared};
 use self::service::Service;
 use crate::forward::forwards::{Failure, Redirection, Reply};
 use crate::host::{ConnectionId, Descriptor, Socket};
@@ -109,6 +114,8 @@ pub(crate) struct Connection {
     phase: Phase,
     is_shut_down: bool,
     accounted_bytes: usize,
+    /// When it was last served, or received or sent something.
+    pub(crate) progress_at: Time,
     /// The client has read some replies since the last tick.
     has_taken: bool,
     /// Since when the client has left more messages unread than the soft limit allows.
@@ -165,6 +172,7 @@ impl Connection {
             phase: Phase::Open,
             is_shut_down: false,
             accounted_bytes: 0,
+            progress_at: dispatcher.now().time,
             has_taken: false,
             too_much_since: None,
             writes_first: false,
@@ -225,6 +233,7 @@ impl Connection {
         pool: &mut Pool,
     ) -> Progress {
         let now = dispatcher.now().time;
+        self.progress_at = now;
         if let Some(nodes) = dispatcher.nodes_mut()
             && self.input.is_empty()
             && !self.session.has_pending()
@@ -311,6 +320,7 @@ impl Connection {
             .session
             .serve(self.id, input, &mut self.output, dispatcher);
         self.output.give_back_unused(pool);
+        self.progress_at = dispatcher.now().time;
         served
     }
 
@@ -426,26 +436,6 @@ impl Connection {
         self.writes_first = !has_taken && self.is_slow_reader();
     }
 
-    /// Disconnects a client that sends first if too much memory is used for it, or for all clients of this
-    /// core.
-    fn limit_buffers(&mut self, dispatcher: &Dispatcher<'_>) {
-        let (commands, replies) = (self.unparsed_bytes(), self.unsent_bytes());
-        let most = dispatcher.process().config.client_buffer_bytes_max;
-        let reason = if commands + replies > most {
-            format!("more than the client-output-buffer-limit of {most}")
-        } else if dispatcher.memory.are_connections_large() {
-            "while all clients of its core hold half of a shard's memory".to_owned()
-        } else {
-            return;
-        };
-        tracing::warn!(
-            client = %self.socket.address(),
-            "disconnected: the client has sent {commands} bytes of commands and has not read {replies} bytes of \
-             replies, {reason}"
-        );
-        self.abort();
-    }
-
     /// Appends messages from other connections to the output. A client that reads too few of them is
     /// disconnected.
     pub(crate) fn take_pushes(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
@@ -466,36 +456,6 @@ impl Connection {
         }
     }
 
-    /// Disconnects a client that has too many unread messages. Less is allowed while all clients of this core
-    /// use much memory.
-    pub(crate) fn limit_pushes(&mut self, dispatcher: &Dispatcher<'_>) {
-        let Some(mailbox) = self.session.mailbox() else {
-            return;
-        };
-        let pushes = &dispatcher.process().pushes;
-        // Long replies have other limits.
-        let unread = self.unsent_bytes().min(self.output.pushed_bytes()) + mailbox.bytes();
-        let (hard, soft) = pushes.bytes_max();
-        let now = dispatcher.now().time;
-        self.too_much_since = (unread > soft).then(|| self.too_much_since.unwrap_or(now));
-        let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
-        let reason = if mailbox.is_overfull() || unread > hard {
-            format!("more than {hard}")
-        } else if self.too_much_since.is_some_and(is_late) {
-            format!("more than {soft} for too long")
-        } else if unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_connections_large() {
-            "while all clients of its core hold half of a shard's memory".to_owned()
-        } else {
-            return;
-        };
-        tracing::warn!(
-            client = %self.socket.address(),
-            "disconnected: the client has not read {unread} bytes of messages, {reason} (client-output-buffer-limit \
-             pubsub)"
-        );
-        self.abort();
-    }
-
     pub(crate) fn is_sending(&self) -> bool {
         self.sending.is_some()
     }
@@ -505,7 +465,7 @@ impl Connection {
         self.sending = Some(Sending {
             length: replies.len(),
             sent: 0,
-            buffer_bytes: replies.bytes.capacity(),
+            buffer_bytes: replies.heap_bytes(),
         });
     }
 
@@ -586,12 +546,12 @@ impl Connection {
         dispatcher: &Dispatcher<'_>,
     ) -> Progress {
         let mut replies = Replies::default();
-        translate(reply, form, &mut replies);
+        translate(reply, form, &mut replies, &dispatcher.process().budget);
         if replies.bytes.starts_with(b"-") && matches!(form, ReplyForm::Resp(_)) {
             dispatcher.count_error(&replies.bytes);
         }
         // It contains no leases of this node.
-        let _ = self.output.fill(reply_id, &replies.bytes, Vec::new());
+        drop(self.fill_from_shards(reply_id, replies));
         self.resume_after_reply()
     }
 
@@ -605,7 +565,7 @@ impl Connection {
         let values = replies.take_values(&(0..usize::MAX));
         let filled = self.output.fill(reply_id, &replies.bytes, values);
         let unwanted = filled.err().unwrap_or_default();
-        unwanted.into_iter().map(|segment| segment.leased)
+        unwanted.into_iter().filter_map(Segment::into_lease)
     }
 
     /// How its client is redirected; `None` if its commands are forwarded.
@@ -732,32 +692,38 @@ impl Connection {
     /// Releases all its resources and closes the socket.
     pub(crate) fn close(mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
         self.session.close(self.id, dispatcher);
+        if let Some(client) = self.session.client_mut() {
+            dispatcher.memory.hold(&mut client.holding, 0);
+        }
         dispatcher.memory.account(self.accounted_bytes, 0);
         self.drop_input(pool);
         dispatcher
             .cleanups
             .release(self.output.discard(pool).into_iter());
     }
-
-    /// Reports its memory to the dispatcher, including bytes that are being sent.
-    pub(crate) fn account(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        let heap_bytes = self.input.capacity()
-            + self.output.capacity_bytes()
-            + self.sending.map_or(0, |sending| sending.buffer_bytes)
-            + self.encryption.buffered_bytes()
-            + self.session.buffered_bytes();
-        if heap_bytes != self.accounted_bytes {
-            self.session
-                .set_buffered_bytes(self.input.len(), self.output.capacity_bytes());
-            dispatcher.memory.account(self.accounted_bytes, heap_bytes);
-            self.accounted_bytes = heap_bytes;
-        }
-    }
 }
 
 /// Converts another node's reply to the form that the client expects.
-fn translate(reply: Result<Vec<u8>, Failure>, form: ReplyForm, replies: &mut Replies) {
+fn translate(
+    reply: Result<Vec<u8>, Failure>,
+    form: ReplyForm,
+    replies: &mut Replies,
+    budget: &Arc<Budget>,
+) {
+    let is_long = |bytes: &[u8]| bytes.len() > 2 * LEASED_BYTES_MIN;
     match (reply, form) {
+        (Ok(bytes), ReplyForm::Resp(_)) if is_long(&bytes) => {
+            replies.append_shared(&Shared::new(bytes, budget));
+        }
+        (Ok(bytes), ReplyForm::Http(form)) if is_long(&bytes) && bytes.starts_with(b"$") => {
+            let value = bytes
+                .iter()
+                .position(|&byte| byte == b'\n')
+                .map_or(0, |at| at + 1)..bytes.len() - 2;
+            replies
+                .http_sink(form)
+                .bulk_shared(Shared::new(bytes, budget), value);
+        }
         (Ok(bytes), ReplyForm::Resp(_) | ReplyForm::Part(_)) => replies.bytes = bytes,
         (Ok(_), ReplyForm::Silent) => {}
         (Ok(bytes), ReplyForm::Node { request, .. }) => {

@@ -16,7 +16,9 @@ use fulmar_cluster::Epoch;
 use fulmar_shard::Leased;
 
 use super::pool::Pool;
-use super::replies::{LeasedSegment, Replies};
+use super::replies::Replies;
+use super::segment::Segment;
+use super::windows::{WINDOW_BYTES, Windows};
 
 /// Parsing stops at this many unsent bytes of replies, and continues below half of it.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 256 * 1_024;
@@ -37,9 +39,12 @@ enum Piece {
 /// The replies of one connection.
 #[derive(Default)]
 pub(crate) struct Output {
-    /// What is sent before `ready`, and its length.
+    /// What is sent first, window by window.
+    windows: Option<Box<Windows>>,
+    /// What is sent before `ready`, its length and its memory.
     chunks: VecDeque<Replies>,
     chunks_bytes: usize,
+    chunks_heap_bytes: usize,
     ready: Replies,
     blocked: Replies,
     /// The number of bytes in `blocked` that belong to pieces.
@@ -83,19 +88,19 @@ impl Output {
     }
 
     /// Appends a message that is not a reply.
-    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Replies)) {
         // The margin is for this message.
-        if self.ready.len() >= CHUNK_BYTES - CHUNK_BYTES / 8 {
+        if self.ready.bytes.len() >= CHUNK_BYTES - CHUNK_BYTES / 8 {
             let next = Vec::with_capacity(CHUNK_BYTES).into();
             let mut chunk = std::mem::replace(&mut self.ready, next);
             chunk.bytes.shrink_to_fit();
             self.chunks_bytes += chunk.len();
+            self.chunks_heap_bytes += chunk.heap_bytes();
             self.chunks.push_back(chunk);
         }
-        let out = self.writer();
-        let before = out.len();
-        write(out);
-        self.pushed_bytes += self.writer().len() - before;
+        let before = self.replies().len();
+        write(self.replies());
+        self.pushed_bytes += self.replies().len() - before;
     }
 
     /// The bytes of messages since there was last nothing to send.
@@ -136,8 +141,8 @@ impl Output {
         &mut self,
         id: ReplyId,
         reply: &[u8],
-        values: Vec<LeasedSegment>,
-    ) -> Result<(), Vec<LeasedSegment>> {
+        values: Vec<Segment>,
+    ) -> Result<(), Vec<Segment>> {
         let is_it = |piece: &Piece| matches!(piece, Piece::Pending(other) if *other == id);
         let Some(place) = self.pieces.iter().position(is_it) else {
             return Err(values);
@@ -201,12 +206,20 @@ impl Output {
 
     /// All unsent bytes, including long values.
     pub(crate) fn bytes(&self) -> usize {
-        self.chunks_bytes + self.ready.len() + self.blocked.len()
+        let windowed = self
+            .windows
+            .as_ref()
+            .map_or(0, |windows| windows.bytes_left);
+        windowed + self.chunks_bytes + self.ready.len() + self.blocked.len()
     }
 
     /// The memory that it takes, in bytes.
     pub(crate) fn capacity_bytes(&self) -> usize {
-        self.chunks_bytes + self.ready.bytes.capacity() + self.blocked.bytes.capacity()
+        let windowed = self
+            .windows
+            .as_ref()
+            .map_or(0, |windows| windows.replies.heap_bytes());
+        windowed + self.chunks_heap_bytes + self.ready.heap_bytes() + self.blocked.heap_bytes()
     }
 
     /// Whether there is something to send.
@@ -215,7 +228,7 @@ impl Output {
     }
 
     fn has_bytes(&self) -> bool {
-        !self.ready.is_empty() || self.chunks_bytes > 0
+        !self.ready.is_empty() || self.chunks_bytes > 0 || self.windows.is_some()
     }
 
     /// Whether nothing is unsent or pending.
@@ -245,7 +258,35 @@ impl Output {
         }
     }
 
-    /// The next replies to send.
+    /// The next replies to send, or a window of them if they must be changed on their way. Also returns the leases that
+    /// are not needed any more.
+    #[inline]
+    pub(crate) fn take_sendable(
+        &mut self,
+        is_encrypted: bool,
+        pool: &mut Pool,
+    ) -> (Replies, Option<Vec<Leased>>) {
+        if self.windows.is_none() || self.is_held {
+            let replies = self.take_ready();
+            if !(is_encrypted && (replies.len() > 2 * WINDOW_BYTES || replies.has_leases()))
+                && replies.are_final()
+            {
+                return (replies, None);
+            }
+            self.windows = Some(Box::new(Windows::new(replies)));
+        }
+        let mut window = pool.take();
+        self.windows
+            .iter_mut()
+            .for_each(|windows| windows.next(&mut window));
+        let ended = self.windows.take_if(|windows| windows.bytes_left == 0);
+        (
+            window.into(),
+            ended.map(|mut windows| windows.replies.take_leases().collect()),
+        )
+    }
+
+    /// The next replies as they are.
     pub(crate) fn take_ready(&mut self) -> Replies {
         if self.is_held {
             return Replies::default();
@@ -254,12 +295,14 @@ impl Output {
             return std::mem::take(&mut self.ready);
         };
         self.chunks_bytes -= chunk.len();
+        self.chunks_heap_bytes -= chunk.heap_bytes();
         chunk
     }
 
     /// Gives up all unsent replies. Returns the leases of their values.
     pub(crate) fn discard(mut self, pool: &mut Pool) -> Vec<Leased> {
         let all = (self.chunks.iter_mut()).chain([&mut self.ready, &mut self.blocked]);
+        let all = all.chain(self.windows.as_mut().map(|windows| &mut windows.replies));
         let leases = all.flat_map(Replies::take_leases).collect();
         pool.discard(self.chunks.into_iter().map(|chunk| chunk.bytes));
         leases
@@ -297,7 +340,7 @@ mod tests {
         let (mut output, mut expected) = (Output::default(), Vec::new());
         for number in 0..100_000 {
             let message = format!("message {number}");
-            output.push(|out| out.extend_from_slice(message.as_bytes()));
+            output.push(|out| out.bytes.extend_from_slice(message.as_bytes()));
             write(&mut output, "reply");
             expected.extend(message.bytes().chain(*b"reply"));
         }
@@ -369,13 +412,15 @@ mod tests {
             output
                 .replies()
                 .sink(RespVersion::Resp2)
-                .bulk_leased(leased);
+                .bulk_leased(leased, [&[], &[]]);
             let mut expected = Vec::new();
             let mut replies = Vec::new();
             for _ in ids {
                 let (leased, bytes) = values.lease(20_000);
                 let mut reply = Replies::default();
-                reply.sink(RespVersion::Resp2).bulk_leased(leased);
+                reply
+                    .sink(RespVersion::Resp2)
+                    .bulk_leased(leased, [&[], &[]]);
                 replies.push(Some(reply));
                 expected.extend([b"$20000\r\n", &bytes[..], b"\r\n"].concat());
             }

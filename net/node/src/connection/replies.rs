@@ -1,6 +1,6 @@
-//! Replies that are being sent: bytes, and long values that stay in the engine's memory.
+//! Replies that are being sent: bytes, and long values that stay where they are.
 //!
-//! Pure. Each value has a lease. If replies are not sent, their leases must be given back to the shards.
+//! Pure. If replies are not sent, the leases of their values must be given back to the shards.
 //!
 //! ```text
 //! bytes:   $70000\r\n|\r\n:1\r\n$90000\r\n|\r\n
@@ -8,18 +8,14 @@
 //! ```
 
 use std::ops::Range;
+use std::sync::Arc;
 
+use super::segment::{Coding, Segment, Shared, Source};
+use fulmar_protocol::http;
+use fulmar_protocol::node::{self, PART_BYTES_MAX};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{Leased, ValueSink};
-
-/// A leased value, and its position between the bytes.
-#[derive(Debug)]
-pub(crate) struct LeasedSegment {
-    /// The number of bytes before it.
-    at: usize,
-    pub(crate) leased: Leased,
-}
 
 /// Bytes with long values between them.
 #[derive(Debug, Default)]
@@ -27,7 +23,7 @@ pub struct Replies {
     /// All but the values.
     pub bytes: Vec<u8>,
     /// Sorted by position.
-    values: Vec<LeasedSegment>,
+    pub(super) segments: Vec<Segment>,
     values_bytes: usize,
 }
 
@@ -46,7 +42,7 @@ impl Replies {
     /// Whether there are values between the bytes.
     #[inline]
     pub fn has_leases(&self) -> bool {
-        !self.values.is_empty()
+        !self.segments.is_empty()
     }
 
     /// An encoder for RESP replies.
@@ -54,40 +50,129 @@ impl Replies {
     pub fn sink(&mut self, version: RespVersion) -> RespSink<'_> {
         RespSink {
             encoder: Encoder::new(&mut self.bytes, version),
-            values: &mut self.values,
+            segments: &mut self.segments,
             values_bytes: &mut self.values_bytes,
         }
     }
 
+    /// An encoder for one HTTP response.
+    #[inline]
+    pub(crate) fn http_sink(&mut self, form: http::ReplyForm) -> HttpSink<'_> {
+        HttpSink {
+            encoder: http::Encoder::new(form, &mut self.bytes),
+            segments: &mut self.segments,
+            values_bytes: &mut self.values_bytes,
+        }
+    }
+
+    /// Calls `reply` with an encoder for RESP, and puts what it writes into frames for another node.
+    #[inline]
+    pub(crate) fn with_frames<R>(
+        &mut self,
+        (request, version, keep_ms): (u32, RespVersion, Option<u16>),
+        reply: impl FnOnce(&mut dyn ValueSink) -> R,
+    ) -> R {
+        let (mut encoder, mut segments) = (node::Encoder::new(&mut self.bytes), Vec::new());
+        let mut frame = encoder.reply_in_place(request, keep_ms);
+        let start = frame.payload().len();
+        let result = reply(&mut RespSink {
+            encoder: Encoder::new(frame.payload(), version),
+            segments: &mut segments,
+            values_bytes: &mut 0,
+        });
+        if segments.is_empty() {
+            frame.finish();
+            return result;
+        }
+        let bytes = frame.payload().split_off(start);
+        drop(frame);
+        encoder.reply(request, None, &[], false);
+        let (mut at, mut offset) = (0, 0);
+        for segment in segments.into_iter().map(Some).chain([None]) {
+            let end = segment
+                .as_ref()
+                .map_or(bytes.len(), |segment| segment.at - start);
+            for part in bytes[at..end].chunks(PART_BYTES_MAX) {
+                at += part.len();
+                node::Encoder::new(&mut self.bytes).part(request, offset, part, at == bytes.len());
+                offset += part.len() as u64;
+            }
+            if let Some(Segment { source, .. }) = segment {
+                let coding = Coding::Framed { request, offset };
+                offset += source.len() as u64;
+                self.values_bytes += source.len();
+                self.segments.push(Segment {
+                    at: self.bytes.len(),
+                    source,
+                    coding,
+                });
+            }
+        }
+        result
+    }
+
+    /// Appends a message or a whole reply in RESP.
+    pub(crate) fn append_shared(&mut self, shared: &Arc<Shared>) {
+        // The end of the last line is copied, since a segment needs a byte behind it.
+        let copied = if shared.is_long() {
+            shared.bytes.len() - 2
+        } else {
+            0
+        };
+        if copied > 0 {
+            let source = Source::Shared(Arc::clone(shared), 0..copied);
+            self.values_bytes += copied;
+            self.segments.push(Segment {
+                at: self.bytes.len(),
+                source,
+                coding: Coding::None,
+            });
+        }
+        self.bytes.extend_from_slice(&shared.bytes[copied..]);
+    }
+
+    /// Whether they can be sent as they are.
+    #[inline]
+    pub(super) fn are_final(&self) -> bool {
+        self.segments
+            .iter()
+            .all(|segment| segment.coding == Coding::None)
+    }
+
+    /// The memory that they take outside of the shards, without what they share.
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.bytes.capacity() + self.segments.capacity() * 2 * size_of::<Segment>()
+    }
+
     /// Removes the values in a range of the bytes. Their positions become relative to its start.
-    pub(crate) fn take_values(&mut self, range: &Range<usize>) -> Vec<LeasedSegment> {
-        if self.values.is_empty() {
+    pub(crate) fn take_values(&mut self, range: &Range<usize>) -> Vec<Segment> {
+        if self.segments.is_empty() {
             return Vec::new();
         }
-        let all = std::mem::take(&mut self.values);
+        let all = std::mem::take(&mut self.segments);
         let (mut taken, kept): (Vec<_>, _) = all
             .into_iter()
             .partition(|segment| range.contains(&segment.at));
-        self.values = kept;
+        self.segments = kept;
         for segment in &mut taken {
             segment.at -= range.start;
-            self.values_bytes -= segment.leased.lease.value_bytes();
+            self.values_bytes -= segment.source.len();
         }
         taken
     }
 
     pub(crate) fn append_all(&mut self, other: Self) {
-        self.append(&other.bytes, other.values);
+        self.append(&other.bytes, other.segments);
     }
 
-    pub(crate) fn append(&mut self, reply: &[u8], values: Vec<LeasedSegment>) {
+    pub(crate) fn append(&mut self, reply: &[u8], values: Vec<Segment>) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(reply);
         for segment in values {
-            self.values_bytes += segment.leased.lease.value_bytes();
-            self.values.push(LeasedSegment {
+            self.values_bytes += segment.source.len();
+            self.segments.push(Segment {
                 at: start + segment.at,
-                leased: segment.leased,
+                ..segment
             });
         }
     }
@@ -101,11 +186,11 @@ impl Replies {
     /// The leases of all values, to be given back.
     pub fn take_leases(&mut self) -> impl Iterator<Item = Leased> + use<> {
         self.values_bytes = 0;
-        let values = std::mem::take(&mut self.values);
-        values.into_iter().map(|segment| segment.leased)
+        let values = std::mem::take(&mut self.segments);
+        values.into_iter().filter_map(Segment::into_lease)
     }
 
-    /// All replies in one piece, for TLS, which has to change them.
+    /// All replies in one piece.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.len());
         for (pointer, length) in self.pieces(0, usize::MAX) {
@@ -129,11 +214,11 @@ impl Replies {
             pieces.len() < count_max
         };
         let mut start = 0;
-        for segment in &self.values {
+        for segment in &self.segments {
             let bytes = &self.bytes[start..segment.at];
             start = segment.at;
             let mut goes_on = add(bytes.as_ptr(), bytes.len());
-            for part in segment.leased.lease.parts() {
+            for part in segment.source.parts_from(0) {
                 goes_on = goes_on && add(part.as_ptr(), part.len());
             }
             if !goes_on {
@@ -158,7 +243,7 @@ impl From<Vec<u8>> for Replies {
 /// Encodes RESP replies, with leases of long values.
 pub struct RespSink<'a> {
     encoder: Encoder<'a>,
-    values: &'a mut Vec<LeasedSegment>,
+    segments: &'a mut Vec<Segment>,
     values_bytes: &'a mut usize,
 }
 
@@ -241,13 +326,96 @@ impl ValueSink for RespSink<'_> {
         true
     }
 
-    fn bulk_leased(&mut self, leased: Leased) {
-        let value_bytes = leased.lease.value_bytes();
-        self.encoder.bulk_begin(value_bytes);
-        let at = self.encoder.position();
+    fn bulk_leased(&mut self, leased: Leased, [before, behind]: [&[u8]; 2]) {
+        let source = Source::Leased(leased);
+        self.encoder
+            .bulk_begin(before.len() + source.len() + behind.len());
+        self.encoder.bulk_part(before);
+        *self.values_bytes += source.len();
+        self.segments.push(Segment {
+            at: self.encoder.position(),
+            source,
+            coding: Coding::None,
+        });
+        self.encoder.bulk_part(behind);
         self.encoder.bulk_end();
-        *self.values_bytes += value_bytes;
-        self.values.push(LeasedSegment { at, leased });
+    }
+}
+
+/// Encodes an HTTP response, with a lease if its value is long.
+pub(crate) struct HttpSink<'a> {
+    encoder: http::Encoder<'a>,
+    segments: &'a mut Vec<Segment>,
+    values_bytes: &'a mut usize,
+}
+
+impl HttpSink<'_> {
+    /// Answers with a value that another node has sent.
+    pub(super) fn bulk_shared(&mut self, shared: Arc<Shared>, range: Range<usize>) {
+        self.bulk_from(Source::Shared(shared, range));
+    }
+
+    fn bulk_from(&mut self, source: Source) {
+        let start = self.encoder.position();
+        let (at, coding) = match self.encoder.around_value(source.parts_from(0)) {
+            Some((at, http::Escaping::None)) => (at, Coding::None),
+            Some((at, escaping)) => (at, Coding::Escaped(escaping)),
+            None => (start, Coding::Omitted),
+        };
+        *self.values_bytes += source.len();
+        self.segments.push(Segment { at, source, coding });
+    }
+}
+
+impl ReplySink for HttpSink<'_> {
+    fn status(&mut self, text: &str) {
+        self.encoder.status(text);
+    }
+
+    fn error(&mut self, error: &CommandError) {
+        self.encoder.error(error);
+    }
+
+    fn null(&mut self) {
+        self.encoder.null();
+    }
+
+    fn null_array(&mut self) {
+        self.encoder.null_array();
+    }
+
+    fn integer(&mut self, value: i64) {
+        self.encoder.integer(value);
+    }
+
+    fn bulk(&mut self, bytes: &[u8]) {
+        self.encoder.bulk(bytes);
+    }
+
+    fn bulk_parts(&mut self, bytes_count: usize, parts: &mut dyn Iterator<Item = &[u8]>) {
+        self.encoder.bulk_parts(bytes_count, parts);
+    }
+
+    fn array(&mut self, count: usize) {
+        self.encoder.array(count);
+    }
+
+    fn map(&mut self, count: usize) {
+        self.encoder.map(count);
+    }
+
+    fn verbatim(&mut self, text: &str) {
+        self.encoder.verbatim(text);
+    }
+}
+
+impl ValueSink for HttpSink<'_> {
+    fn takes_leases(&self) -> bool {
+        true
+    }
+
+    fn bulk_leased(&mut self, leased: Leased, _: [&[u8]; 2]) {
+        self.bulk_from(Source::Leased(leased));
     }
 }
 
@@ -302,8 +470,8 @@ pub(crate) mod tests {
     /// All bytes as a client would get them.
     pub(crate) fn all_bytes(replies: &Replies, offset: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for segment in &replies.values {
-            assert!(segment.leased.lease.value_bytes() > 0);
+        for segment in &replies.segments {
+            assert!(segment.source.len() > 0);
         }
         loop {
             let pieces = replies.pieces(offset + bytes.len(), 3);
@@ -326,7 +494,7 @@ pub(crate) mod tests {
             let (leased, bytes) = values.lease(length);
             let mut sink = replies.sink(RespVersion::Resp2);
             sink.integer(1);
-            sink.bulk_leased(leased);
+            sink.bulk_leased(leased, [&[], &[]]);
             sink.ok();
             expected.extend_from_slice(format!(":1\r\n${length}\r\n").as_bytes());
             expected.extend_from_slice(&bytes);
@@ -350,7 +518,8 @@ pub(crate) mod tests {
         let mut expected = Vec::new();
         for length in [20_000, 30_000, 40_000] {
             let (leased, bytes) = values.lease(length);
-            from.sink(RespVersion::Resp3).bulk_leased(leased);
+            from.sink(RespVersion::Resp3)
+                .bulk_leased(leased, [&[], &[]]);
             ends.push(from.bytes.len());
             expected.push(
                 [

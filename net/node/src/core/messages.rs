@@ -1,6 +1,7 @@
 //! Work for other cores: batches of commands, and doorbells.
 
 use super::Core;
+use crate::connection::segment::Segment;
 use crate::host::Backend;
 use crate::request::try_again;
 use crate::shards::message::{Answer, Batch, Message};
@@ -77,7 +78,7 @@ impl<B: Backend> Core<'_, B> {
                 None => Err(values),
             };
             if let Err(values) = unwanted {
-                let leases = values.into_iter().map(|segment| segment.leased);
+                let leases = values.into_iter().filter_map(Segment::into_lease);
                 self.dispatcher.cleanups.release(leases);
             }
         });

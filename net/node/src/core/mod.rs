@@ -11,6 +11,7 @@ mod connecting;
 mod connections;
 mod draining;
 mod expiry_pacer;
+mod memory;
 mod messages;
 mod pushes;
 mod spread;
@@ -128,8 +129,7 @@ pub struct Core<'n, B> {
     expiry_pacer: ExpiryPacer,
     /// Only on the first core: moves memory between the shards.
     balancer: Option<Balancer>,
-    /// The timer for the balancer is set.
-    is_balancing: bool,
+    is_memory_timer_set: bool,
     connecting: Connecting,
     waits: Waits,
     /// `None`: each core keeps its clients.
@@ -181,11 +181,9 @@ impl<'n, B: Backend> Core<'n, B> {
             backlog: VecDeque::new(),
             expiry_pacer: ExpiryPacer::default(),
             balancer: (index == 0).then(|| {
-                let config = &process.config;
-                let bytes = usize::try_from(config.memory_bytes_max).unwrap_or(usize::MAX);
-                Balancer::new(Arc::clone(&process.loans), bytes, config.value_bytes_max)
+                Balancer::new(Arc::clone(&process.budget), process.config.value_bytes_max)
             }),
-            is_balancing: false,
+            is_memory_timer_set: false,
             connecting: Connecting::default(),
             waits: Waits::default(),
             spread: process.moves_clients().then(|| Spread::new(&*process.host)),
@@ -282,6 +280,7 @@ impl<'n, B: Backend> Core<'n, B> {
         self.report_drained();
         self.deliver_pushes();
         self.ring_doorbells();
+        self.tend_memory();
         self.send_all();
     }
 
@@ -320,7 +319,7 @@ impl<'n, B: Backend> Core<'n, B> {
             Operation::Accept => self.handle_accepted(id.index(), completion),
             Operation::Tick => self.handle_tick(),
             Operation::Expire => self.expiry_pacer.timer_fired(),
-            Operation::Balance => self.balance(false),
+            Operation::Memory => self.handle_memory_timer(),
             Operation::DoorbellRung if completion.result < 0 => self.ring_again(id.index()),
             Operation::Cancel => self.handle_cancelled(id),
             // The message itself is in the inbox.
@@ -422,7 +421,7 @@ impl<'n, B: Backend> Core<'n, B> {
             return self.move_away(id, core);
         }
         let wanted = connection.wants_input();
-        let once = connection.receive_bytes_max();
+        let once = connection.receive_bytes_max(self.dispatcher.memory.is_tight());
         let may_go_on = wanted && (once.is_none() || connection.receives_once);
         if wanted && !connection.receiving {
             connection.receiving = true;
@@ -532,6 +531,7 @@ impl<'n, B: Backend> Core<'n, B> {
         };
         let sent = usize::try_from(result).unwrap_or(0);
         self.handle.counters.sent_bytes.add(sent as u64);
+        connection.progress_at = self.dispatcher.now().time;
         let is_transient = matches!(
             result,
             failure::INTERRUPTED | failure::WOULD_BLOCK | failure::NO_BUFFER

@@ -3,12 +3,9 @@
 use super::{Core, TICK_MS};
 use crate::host::{Backend, Operation};
 use crate::process::cluster::Serving;
-use crate::shards::balance::Guarded;
 
 /// A tick comes at most this much earlier than usual.
 const TICK_SHIFT_MS_MAX: u64 = 10;
-/// The time until a memory transfer is tried again whose shard was in use.
-const BALANCE_AGAIN_MS: u64 = 2;
 /// The most connections that one tick checks for being idle.
 const IDLE_CHECKS_PER_TICK: usize = 1_024;
 /// The time in which a client must authenticate itself.
@@ -20,7 +17,7 @@ impl<B: Backend> Core<'_, B> {
         self.network.timer(Operation::Tick, self.next_tick(now_ms));
         self.expiry_pacer.check(now_ms);
         self.dispatcher.tick();
-        self.balance(true);
+        self.tick_memory();
         self.waits.tick();
         if self.index == 0 {
             let cluster = self.process.cluster.as_ref();
@@ -55,26 +52,6 @@ impl<B: Backend> Core<'_, B> {
         let heartbeat = self.control.as_ref().map(|one| one.next_heartbeat().0);
         let offset_ms = heartbeat.map_or(0, |ms| ms.saturating_sub(now_ms) % TICK_MS);
         now_ms + TICK_MS - ((TICK_MS - offset_ms) % TICK_MS).min(TICK_SHIFT_MS_MAX)
-    }
-
-    /// Moves memory between the shards. If one of them is in use, it soon tries again.
-    pub(super) fn balance(&mut self, is_tick: bool) {
-        self.is_balancing &= is_tick;
-        let mut engines = Guarded(&self.process.shards);
-        let bytes = self.process.tuning.memory_limit.bytes();
-        let goes_on = match &mut self.balancer {
-            Some(balancer) if is_tick => {
-                balancer.set_memory_bytes_max(usize::try_from(bytes).unwrap_or(usize::MAX));
-                balancer.tick(&mut engines)
-            }
-            Some(balancer) => balancer.resume(&mut engines),
-            None => false,
-        };
-        if goes_on && !self.is_balancing {
-            self.is_balancing = true;
-            let at_ms = self.dispatcher.now().time.0 + BALANCE_AGAIN_MS;
-            self.network.timer(Operation::Balance, at_ms);
-        }
     }
 
     /// Disconnects idle clients whose users were deleted. Active clients are checked when they are served.
@@ -128,7 +105,7 @@ impl<B: Backend> Core<'_, B> {
             };
             connection.is_watched = false;
             connection.check_slow_reader();
-            connection.limit_pushes(&self.dispatcher);
+            connection.limit_pushes(&mut self.dispatcher);
             let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
             self.follow(id, progress);
         }

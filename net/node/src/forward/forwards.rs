@@ -443,7 +443,7 @@ impl Forwards {
             return;
         }
         if self.replies_bytes + bytes.len() > self.replies_bytes_max {
-            return self.fail_at(id);
+            return self.drop_reply(id);
         }
         if let Some(Place {
             forward: Some(forward),
@@ -452,6 +452,19 @@ impl Forwards {
         {
             forward.reply.extend_from_slice(bytes);
             self.replies_bytes += bytes.len();
+        }
+    }
+
+    pub(crate) fn is_sent(&mut self, id: RequestId) -> bool {
+        self.get(id).is_some()
+    }
+
+    /// Gives up a reply for which there is no memory.
+    pub(crate) fn drop_reply(&mut self, id: RequestId) {
+        match self.take(id) {
+            Some(forward) if forward.may_write() => self.fail(&forward, Failure::Unknown),
+            Some(forward) => self.refuse(&forward, &CommandError::OutOfMemory),
+            None => {}
         }
     }
 
@@ -935,7 +948,9 @@ mod tests {
         let second = insert(&mut forwards, forward(2, true));
         assert_eq!(forwards.handle_reply(first, &[b'1'; 60], false), Ok(()));
         assert_eq!(forwards.handle_reply(second, &[b'2'; 41], false), Ok(()));
-        assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
+        assert!(
+            matches!(&filled(&mut forwards)[..], [(2, Ok(reply))] if reply.starts_with(b"-OOM"))
+        );
         // The rest of the failed reply is dropped, and the other reply continues.
         assert_eq!(forwards.handle_part(&part(second, 0, b"x", true)), Ok(()));
         assert_eq!(

@@ -1,18 +1,16 @@
 //! Encodes a command as frames between nodes, and assembles long ones. Pure.
 //!
 //! A small command is a single frame, which is executed without being assembled here. A longer one is put
-//! together in an [`Assembly`], whose memory is reserved in the core's [`Budget`] when it is announced.
+//! together in an [`Assembly`].
 
 use fulmar_protocol::node::{
     Arguments, Blob, Encoder, Forward, ForwardHead, INLINE_BYTES_MAX, MoreArguments, OutOfStep,
     PART_BYTES_MAX, Part, Progress,
 };
 
-use crate::host::ConnectionId;
-
 /// The most bytes of a long command or reply beside its value.
 const BESIDE_VALUE_BYTES: usize = 64 * 1_024;
-/// The least memory that a core provides for long commands of other nodes, and for long replies.
+/// The least memory that a core provides for long replies of other nodes.
 const CORE_BYTES_MIN: usize = 64 << 20;
 
 /// The most bytes of one command in several frames.
@@ -20,7 +18,7 @@ pub(crate) fn command_bytes_max(value_bytes_max: usize) -> usize {
     value_bytes_max.saturating_add(BESIDE_VALUE_BYTES)
 }
 
-/// The most bytes of all such commands of a core, and of all long replies.
+/// The most bytes of all incomplete replies of a core.
 pub(crate) fn core_bytes_max(value_bytes_max: usize) -> usize {
     command_bytes_max(value_bytes_max).max(CORE_BYTES_MIN)
 }
@@ -57,14 +55,18 @@ pub(crate) struct Assembly {
     bytes: Vec<u8>,
     /// The end of each argument in `bytes`. That of an incomplete argument is where it will end.
     ends: Vec<usize>,
-    /// The memory reserved for it.
-    reserved: usize,
-    /// It will not be executed: its remaining frames are dropped.
-    is_refused: bool,
+    /// Why it will not be executed. Its remaining frames are dropped.
+    pub(crate) refusal: Option<Refusal>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    TooLong,
+    NoMemory,
 }
 
 impl Assembly {
-    /// Takes the first frame. Nothing is reserved yet.
+    /// Takes the first frame. Its arguments must be passed to [`keep`](Self::keep).
     pub(crate) fn begin(forward: &Forward<'_>) -> Self {
         Self {
             request: forward.request,
@@ -72,47 +74,21 @@ impl Assembly {
             progress: Progress::begin(forward),
             bytes: Vec::new(),
             ends: Vec::new(),
-            reserved: 0,
-            is_refused: false,
+            refusal: None,
         }
     }
 
-    /// The bytes that these arguments need, including those that will follow in parts.
-    pub(crate) fn bytes_of(arguments: &Arguments<'_>) -> usize {
-        let one = |argument| match argument {
-            Blob::Whole(bytes) => bytes.len(),
-            Blob::InParts(bytes_count) => bytes_count,
-        };
-        let overhead = size_of::<usize>();
-        arguments
-            .clone()
-            .map(|argument| one(argument) + overhead)
-            .sum()
+    /// Drops the command with all that still arrives of it.
+    pub(crate) fn refuse(&mut self, refusal: Refusal) {
+        self.refusal.get_or_insert(refusal);
+        (self.bytes, self.ends) = (Vec::new(), Vec::new());
     }
 
-    /// The memory reserved for it.
-    pub(crate) fn reserved(&self) -> usize {
-        self.reserved
-    }
-
-    /// Drops the command with all that still arrives of it. Returns the memory that was reserved.
-    pub(crate) fn refuse(&mut self) -> usize {
-        self.is_refused = true;
-        self.bytes = Vec::new();
-        self.ends = Vec::new();
-        std::mem::take(&mut self.reserved)
-    }
-
-    pub(crate) fn is_refused(&self) -> bool {
-        self.is_refused
-    }
-
-    /// Adds arguments, for which `reserved` bytes have been reserved.
-    pub(crate) fn keep(&mut self, arguments: &Arguments<'_>, reserved: usize) {
-        if self.is_refused {
+    /// Adds arguments. A command of more than `bytes_max` is refused.
+    pub(crate) fn keep(&mut self, arguments: &Arguments<'_>, bytes_max: usize) {
+        if self.refusal.is_some() {
             return;
         }
-        self.reserved += reserved;
         for argument in arguments.clone() {
             let end = match argument {
                 Blob::Whole(bytes) => {
@@ -122,6 +98,9 @@ impl Assembly {
                 Blob::InParts(bytes_count) => self.bytes.len() + bytes_count,
             };
             self.ends.push(end);
+        }
+        if self.ends.last().unwrap_or(&0) + size_of_val(&*self.ends) > bytes_max {
+            self.refuse(Refusal::TooLong);
         }
     }
 
@@ -139,7 +118,7 @@ impl Assembly {
     /// It is not allowed now.
     pub(crate) fn part(&mut self, part: &Part<'_>) -> Result<(), OutOfStep> {
         self.progress.part(part)?;
-        if !self.is_refused {
+        if self.refusal.is_none() {
             self.bytes.extend_from_slice(part.bytes);
         }
         Ok(())
@@ -160,58 +139,9 @@ impl Assembly {
         use_args(&args)
     }
 
-    /// The memory that it takes, in bytes.
+    /// The memory that it has touched, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
-        self.bytes.capacity() + self.ends.capacity() * size_of::<usize>()
-    }
-}
-
-/// The memory that a core provides for long commands of other nodes. A command waits until its whole share is
-/// free, and holds nothing meanwhile, so that commands can't block each other.
-#[derive(Debug)]
-pub(crate) struct Budget {
-    left: usize,
-    waiting: Vec<ConnectionId>,
-    has_grown: bool,
-}
-
-impl Budget {
-    pub(crate) fn new(bytes: usize) -> Self {
-        Self {
-            left: bytes,
-            waiting: Vec::new(),
-            has_grown: false,
-        }
-    }
-
-    /// Reserves this many bytes, if they are free.
-    pub(crate) fn take(&mut self, bytes: usize) -> bool {
-        let is_there = bytes <= self.left;
-        if is_there {
-            self.left -= bytes;
-        }
-        is_there
-    }
-
-    pub(crate) fn give(&mut self, bytes: usize) {
-        self.left += bytes;
-        self.has_grown |= bytes > 0;
-    }
-
-    /// Adds a connection to those that are woken when memory is returned.
-    pub(crate) fn wait(&mut self, connection: ConnectionId) {
-        if !self.waiting.contains(&connection) {
-            self.waiting.push(connection);
-        }
-    }
-
-    /// The connections that may try again.
-    pub(crate) fn take_woken(&mut self) -> Vec<ConnectionId> {
-        if std::mem::take(&mut self.has_grown) {
-            std::mem::take(&mut self.waiting)
-        } else {
-            Vec::new()
-        }
+        self.bytes.len() + self.ends.capacity() * size_of::<usize>()
     }
 }
 
@@ -221,8 +151,7 @@ mod tests {
         Decoded, Decoder, Fence, ForwardHead, ForwardOptions, Frame, INLINE_BYTES_MAX, ReplyForm,
     };
 
-    use super::{Assembly, Budget, encode};
-    use crate::host::ConnectionId;
+    use super::{Assembly, encode};
 
     const HEAD: ForwardHead = ForwardHead {
         fence: Fence {
@@ -250,12 +179,12 @@ mod tests {
                 (Frame::Forward(forward), None) if forward.is_whole => return None,
                 (Frame::Forward(forward), None) => {
                     let mut begun = Assembly::begin(&forward);
-                    begun.keep(&forward.arguments, Assembly::bytes_of(&forward.arguments));
+                    begun.keep(&forward.arguments, usize::MAX);
                     assembly = Some(begun);
                 }
                 (Frame::Arguments(more), Some(assembly)) => {
                     assembly.arguments(&more).expect("in step");
-                    assembly.keep(&more.arguments, Assembly::bytes_of(&more.arguments));
+                    assembly.keep(&more.arguments, usize::MAX);
                 }
                 (Frame::Part(part), Some(assembly)) => assembly.part(&part).expect("in step"),
                 (other, _) => panic!("not of a command: {other:?}"),
@@ -286,26 +215,9 @@ mod tests {
             assert!(assembly.is_complete());
             assert_eq!((assembly.request, assembly.head), (9, HEAD));
             assert!(assembly.with_args(|got| got == args));
-            let bytes: usize = counts.iter().map(|count| count + size_of::<usize>()).sum();
-            assert_eq!(assembly.reserved(), bytes);
         }
         let mut out = Vec::new();
         encode(&mut out, 9, &HEAD, &[b"GET", b"key"]);
         assert!(assemble(&out).is_none(), "it is one frame");
-    }
-
-    #[test]
-    fn a_budget_is_given_once_and_its_growth_is_told() {
-        let mut budget = Budget::new(100);
-        let id = ConnectionId::new(1, 0);
-        assert!(budget.take(60));
-        assert!(!budget.take(41));
-        budget.wait(id);
-        budget.wait(id);
-        assert!(budget.take_woken().is_empty());
-        budget.give(60);
-        assert_eq!(budget.take_woken(), [id]);
-        assert!(budget.take_woken().is_empty());
-        assert!(budget.take(100));
     }
 }

@@ -472,7 +472,7 @@ impl Piece {
     /// One piece for each node that has some of its keys. Each key begins `step` arguments.
     fn shares(&self, step: usize, view: &View) -> Vec<Self> {
         let args = self.args.args();
-        let mut shares: Vec<(Owner, Vec<usize>, Vec<&[u8]>)> = Vec::new();
+        let mut shares: Vec<(Owner, Vec<usize>, Vec<_>)> = Vec::new();
         for (index, words) in args[1..].chunks(step).enumerate() {
             let owner = view.owner(Range::of(words[0]));
             let found = shares

@@ -19,7 +19,6 @@ use super::forwards::{
     Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
 };
 use super::frames as command;
-use super::frames::Budget;
 use super::hot_copies::{HotCopies, SentRead};
 use super::patience::Patience;
 use crate::host::{Bug, ConnectionId};
@@ -50,8 +49,6 @@ pub(crate) struct RemoteNodes<'n> {
     /// The index of this core, and the number of cores.
     core: ShardIndex,
     cores: u16,
-    /// The memory for long commands of other nodes.
-    pub(crate) budget: Budget,
     /// Connections whose commands wait for a topology or for the end of a pause of writes.
     parked: Vec<ConnectionId>,
     parked_until: Time,
@@ -71,14 +68,13 @@ impl<'n> RemoteNodes<'n> {
         shared: &'n Shared,
         core: ShardIndex,
         cores: u16,
-        value_bytes_max: usize,
+        (value_bytes_max, shard_bytes): (usize, usize),
     ) -> Self {
         let bytes_max = command::core_bytes_max(value_bytes_max);
         Self {
             shared,
             core,
             cores,
-            budget: Budget::new(bytes_max),
             parked: Vec::new(),
             parked_until: Time(0),
             sync_at: None,
@@ -87,7 +83,8 @@ impl<'n> RemoteNodes<'n> {
             links: Links::default(),
             broken_connections: Vec::new(),
             relays: Relays::default(),
-            forwards: Forwards::new(bytes_max, bytes_max).with(shared.sabotage),
+            forwards: Forwards::new(bytes_max, (shard_bytes / 8).clamp(1 << 20, bytes_max))
+                .with(shared.sabotage),
             patience: Patience::default(),
             hot_copies: None,
             now: Time(0),
@@ -204,7 +201,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// The connections whose commands may be executable now.
     pub(crate) fn take_woken(&mut self) -> Vec<ConnectionId> {
-        let mut woken = self.budget.take_woken();
+        let mut woken = Vec::new();
         if self.has_changed || self.now >= self.parked_until {
             woken.append(&mut self.parked);
         }
@@ -544,6 +541,16 @@ impl<'n> RemoteNodes<'n> {
         }
     }
 
+    /// Whether a client waits for the reply of which this is a part.
+    pub(crate) fn awaits(&mut self, part: &Part<'_>) -> bool {
+        self.forwards.is_sent(RequestId(part.stream))
+    }
+
+    /// There is no memory for that reply.
+    pub(crate) fn drop_reply(&mut self, part: &Part<'_>) {
+        self.forwards.drop_reply(RequestId(part.stream));
+    }
+
     /// Handles a further part of a reply.
     ///
     /// # Errors
@@ -740,7 +747,7 @@ mod tests {
     #[test]
     fn a_detour_that_never_opened_does_not_end_replication() {
         let shared = shared();
-        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, 1 << 20);
+        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, (1 << 20, 64 << 20));
         let direct = Remote::Node(OTHER).link_for(Purpose::Replicate);
         let by_three = LinkName {
             relay: Some(NodeId(3)),
@@ -759,7 +766,7 @@ mod tests {
     #[test]
     fn a_write_that_waits_to_be_sent_ends_the_copy() {
         let shared = shared();
-        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, 1 << 20);
+        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, (1 << 20, 64 << 20));
         nodes.keep_hot_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
         let connection = ConnectionId::new(1, 0);
         let (key, now) = (b"bar", Time(1_000));

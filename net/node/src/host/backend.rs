@@ -19,7 +19,7 @@ pub const TIMERS: [Operation; 6] = [
     Operation::Control,
     Operation::WaitTimeout,
     Operation::Retry,
-    Operation::Balance,
+    Operation::Memory,
 ];
 
 /// The index in [`TIMERS`] of an operation.

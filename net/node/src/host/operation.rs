@@ -77,8 +77,8 @@ pub enum Operation {
     WaitTimeout,
     /// The timer for commands of this node and of others that have to wait.
     Retry,
-    /// The timer for memory transfers that have to be tried again.
-    Balance,
+    /// The timer for connections and transfers that wait for memory.
+    Memory,
 }
 
 impl Operation {
@@ -100,7 +100,7 @@ impl Operation {
             13 => Self::Wake,
             14 => Self::WaitTimeout,
             15 => Self::Retry,
-            _ => Self::Balance,
+            _ => Self::Memory,
         }
     }
 }
@@ -165,7 +165,7 @@ mod tests {
             Operation::Datagram,
             Operation::Control,
             Operation::Wake,
-            Operation::Balance,
+            Operation::Memory,
         ];
         for operation in operations {
             for (index, generation) in [(0, 0), (u32::MAX, GENERATION_MASK), (7, 1 << 26)] {

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex};
 
 use crate::stats::commands::{CommandCounts, DURATIONS_COUNT, Durations};
 use crossbeam_channel::{Receiver, Sender, bounded};
-use fulmar_cluster::{HomeTable, ShardIndex};
+use fulmar_cluster::HomeTable;
 use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_engine::KeyHasher;
-use fulmar_shard::{Loans, Outcome, Shard, ShardStats};
+use fulmar_shard::{Budget, Outcome, Shard, ShardStats};
 
 use self::cluster::Shared;
 use self::locks::lock;
@@ -29,8 +29,9 @@ use crate::push::pushes::Pushes;
 use crate::push::tracking::Tracking;
 use crate::script::cache::Scripts;
 use crate::session::clients::Clients;
+use crate::shards::cells::Cells;
+use crate::shards::dispatch::Transit;
 use crate::shards::message::{BATCHES_IN_FLIGHT_MAX, Message};
-use crate::shards::token::TokenCell;
 use crate::stats::latency_monitor::{LatencyMonitor, SAMPLED, is_sampled};
 use crate::users::access::Access;
 
@@ -41,9 +42,10 @@ pub(crate) struct Process {
     pub(crate) config: Config,
     pub(crate) homes: HomeTable,
     pub(crate) hasher: KeyHasher,
-    pub(crate) shards: Box<[TokenCell]>,
+    pub(crate) shards: Arc<Cells>,
     pub(crate) cores: Box<[CoreHandle]>,
-    pub(crate) loans: Arc<Loans>,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) transit: Transit,
     pub(crate) clients: Clients,
     pub(crate) pushes: Arc<Pushes>,
     pub(crate) pubsub: Arc<PubSub>,
@@ -178,16 +180,19 @@ pub(crate) struct Parts {
 impl Process {
     pub(crate) fn new(parts: Parts) -> Self {
         let cores_count = parts.shards.len();
+        let limit = usize::try_from(parts.config.memory_bytes_max).unwrap_or(usize::MAX);
+        let budget = Budget::new(limit, cores_count, parts.config.eviction);
         let pushes = Arc::new(Pushes::new(cores_count));
-        let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher));
+        let pubsub = Arc::new(PubSub::new(cores_count, parts.hasher, Arc::clone(&budget)));
         Self {
             homes: HomeTable::even(parts.config.shards),
             hasher: parts.hasher,
             cores: { parts.shards.iter() }
                 .map(|shard| CoreHandle::new(cores_count, shard.stats(parts.started)))
                 .collect(),
-            shards: parts.shards.into_iter().map(TokenCell::new).collect(),
-            loans: Arc::new(Loans::new(cores_count)),
+            shards: Cells::new(parts.shards, &budget),
+            budget,
+            transit: Transit::new(cores_count),
             clients: Clients::new(&parts.config),
             key_events: Arc::new(KeyEvents::new(&pubsub, &pushes, parts.cluster.as_ref())),
             tracking: Arc::new(Tracking::new(
@@ -239,13 +244,6 @@ impl Process {
         (sum, sum_us)
     }
 
-    /// Whether this shard, which is full, could get memory from another one.
-    pub(crate) fn has_memory_for(&self, shard: ShardIndex) -> bool {
-        // Items that are being sent or received can't be evicted now, but soon.
-        let may_evict_all = self.tuning.eviction().may_lose(false);
-        self.shards.len() > 1 && (may_evict_all || self.loans.is_worth_waiting(shard.index()))
-    }
-
     /// Whether clients are moved between cores, so that only as many cores serve as the load needs.
     pub(crate) fn moves_clients(&self) -> bool {
         moves_clients(&self.config)
@@ -253,7 +251,8 @@ impl Process {
 
     /// Sets the memory limit, which [`MemoryLimit::refusal`](crate::config::memory_limit::MemoryLimit::refusal) has allowed.
     pub(crate) fn set_memory_bytes_max(&self, bytes: u64) {
-        self.tuning.memory_limit.set(bytes);
+        self.budget
+            .set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
         self.tracking.set_memory_bytes_max(bytes);
     }
 
@@ -440,6 +439,11 @@ impl CoreHandle {
     /// The last published statistics of the core's shard, which are up to one tick old.
     pub(crate) fn shard_stats(&self) -> ShardStats {
         lock(&self.shard_stats).clone()
+    }
+
+    /// The leased bytes among them.
+    pub(crate) fn leased_bytes(&self) -> u64 {
+        lock(&self.shard_stats).engine.leased_bytes
     }
 
     /// Whether the core is in a system call or asleep, so that it does not need its shard.

@@ -12,6 +12,7 @@ use fulmar_engine::Database;
 use fulmar_protocol::command::Argv;
 
 use super::pushes::{Push, Pushes};
+use crate::connection::segment::Shared;
 use crate::host::Clocks;
 use crate::process::locks::lock;
 use crate::session::clients::Registration;
@@ -75,7 +76,7 @@ impl Monitors {
         line.push_str("\r\n");
         let push = Push {
             heads: [""; 2],
-            rest: line.into_bytes().into(),
+            rest: Shared::short(line.into_bytes()),
         };
         for client in lock(&self.clients).iter() {
             pushes.send(&client.mailbox, push.clone());

@@ -21,6 +21,8 @@ use std::sync::{Arc, Mutex};
 use fulmar_protocol::resp::RespVersion;
 
 use crate::admin::BufferLimit;
+use crate::connection::replies::Replies;
+use crate::connection::segment::Shared;
 use crate::host::ConnectionId;
 use crate::process::locks::lock;
 
@@ -30,22 +32,22 @@ pub(crate) struct Push {
     /// The beginning in RESP2 and in RESP3, which differ.
     pub(crate) heads: [&'static str; 2],
     /// The rest, which all receivers share.
-    pub(crate) rest: Arc<[u8]>,
+    pub(crate) rest: Arc<Shared>,
 }
 
 impl Push {
-    fn write_to(&self, out: &mut Vec<u8>, version: RespVersion) {
+    fn write_to(&self, out: &mut Replies, version: RespVersion) {
         let [resp2, resp3] = self.heads;
         let head = match version {
             RespVersion::Resp2 => resp2,
             RespVersion::Resp3 => resp3,
         };
-        out.extend_from_slice(head.as_bytes());
-        out.extend_from_slice(&self.rest);
+        out.bytes.extend_from_slice(head.as_bytes());
+        out.append_shared(&self.rest);
     }
 
     fn bytes_count(&self) -> usize {
-        self.heads[0].len() + self.rest.len()
+        self.heads[0].len() + self.rest.bytes.len()
     }
 }
 
@@ -91,7 +93,7 @@ impl Mailbox {
     }
 
     /// Appends all messages to the replies in `out`.
-    pub(crate) fn empty(&self, out: &mut Vec<u8>, version: RespVersion) {
+    pub(crate) fn empty(&self, out: &mut Replies, version: RespVersion) {
         let mut contents = lock(&self.contents);
         self.has_some.store(false, Ordering::Relaxed);
         contents.bytes = 0;
@@ -229,14 +231,14 @@ mod tests {
     fn push(text: &str) -> Push {
         Push {
             heads: HEADS,
-            rest: text.as_bytes().into(),
+            rest: super::Shared::short(text.into()),
         }
     }
 
     fn contents(mailbox: &Mailbox, version: RespVersion) -> String {
-        let mut out = Vec::new();
+        let mut out = super::Replies::default();
         mailbox.empty(&mut out, version);
-        String::from_utf8(out).expect("text")
+        String::from_utf8(out.bytes).expect("text")
     }
 
     #[test]

@@ -11,13 +11,14 @@ use super::pending::Pending;
 use super::place::ClientMode;
 use super::waiting::Waiting;
 use super::writes::Writes;
+use super::{Attempt, Context};
 use crate::admin::info_view::InfoView;
 use crate::admin::{ClientAddress, ClientState, Endpoint, Tracking, authenticate_by_certificate};
 use crate::connection::output::Output;
 use crate::connection::service::Service;
 use crate::host::Socket;
 use crate::session::clients::{Entry, Registration};
-use crate::shards::dispatch::Dispatcher;
+use crate::shards::dispatch::{Dispatcher, Holding};
 
 /// Where requests come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,7 @@ pub(crate) struct Client {
     pub(crate) transaction: Transaction,
     /// The request that is not done yet.
     pub(super) waiting: Option<Box<Waiting>>,
+    pub(crate) holding: Holding,
     /// Its writes, in a cluster.
     pub(super) writes: Option<Box<Writes>>,
     /// The number of parts that it has sent to other nodes. Each has its own, so that late answers are recognized.
@@ -131,6 +133,7 @@ impl Client {
             origin,
             transaction: Transaction::default(),
             waiting: None,
+            holding: Holding::default(),
             writes: None,
             parts_count: 0,
             news: Vec::new(),
@@ -257,7 +260,34 @@ impl Client {
 
     /// Whether it has something to do without new input.
     pub(crate) fn has_pending(&self) -> bool {
-        self.waiting.is_some() || !self.foreign_keys.is_empty()
+        self.waiting.is_some() || !self.foreign_keys.is_empty() || self.holding.is_waiting()
+    }
+
+    /// Makes room for `bytes` more of a long command.
+    #[cold]
+    pub(crate) fn make_room(&mut self, bytes: usize, context: &mut Context<'_, '_>) -> Attempt {
+        let now = context.dispatcher.now().time;
+        (context.dispatcher.memory).admit(
+            (context.id, &mut self.holding),
+            bytes,
+            context.tokens,
+            now,
+        )
+    }
+
+    /// What it has sent of commands that are not executed yet, in buffers and in shards.
+    #[inline]
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        let waiting = self
+            .waiting
+            .as_ref()
+            .map_or(0, |waiting| waiting.arriving_bytes());
+        waiting
+            + if self.transaction.is_open() {
+                self.transaction.heap_bytes() + self.transaction.staged_bytes()
+            } else {
+                0
+            }
     }
 
     /// Its memory outside of the shards.

@@ -12,6 +12,7 @@ use fulmar_shard::{ShardMask, ShardSet};
 use super::place::scan_part;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::host::Bug;
+use crate::shards::dispatch::Holding;
 use crate::shards::dispatch::{Call, Dispatcher};
 use crate::shards::token::Tokens;
 
@@ -88,6 +89,14 @@ impl Client {
         if !mask.is_empty() || is_exec || is_publish || spec.scope == Scope::Script {
             context.require_no_pending()?;
         }
+        if is_publish && request.bytes_count() > Holding::FREE_BYTES {
+            // One copy is for the subscribers here, and each link has another.
+            let view = context.dispatcher.nodes().and_then(|nodes| nodes.view());
+            let copies = view.map_or(1, |view| 1 + view.topology().members().len());
+            self.make_room(copies * request.bytes_count(), context)?;
+        } else if spec.scope == Scope::Script || is_exec && self.transaction.can_be_suspended() {
+            self.admit_script(request, &mask, context)?;
+        }
         match context.take(&mask) {
             // A pipelined transaction would run unguarded after a refusal.
             Err(Halt::Refuse(CommandError::Busy))
@@ -117,7 +126,32 @@ impl Client {
         Ok(())
     }
 
-    /// Checks that the held shards serve the keys of a request or its queue, and that a script in it may start.
+    /// Waits until a script, or a transaction with one, may start.
+    fn admit_script(
+        &mut self,
+        request: &Request<'_, '_>,
+        mask: &ShardMask,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, dispatcher) = (request.spec, &*context.dispatcher);
+        let eval = (spec.scope == Scope::Script)
+            .then(|| parse_eval(spec, request.argv.args).ok())
+            .flatten();
+        if !dispatcher.long_scripts.have_room()
+            || !mask.is_empty()
+                && eval
+                    .as_ref()
+                    .is_some_and(|eval| dispatcher.scripts.must_yield(eval))
+        {
+            return Err(Event::Turn.into());
+        }
+        match eval.is_some_and(|eval| dispatcher.scripts.was_large(&eval)) {
+            true => self.make_room(0, context),
+            false => Ok(()),
+        }
+    }
+
+    /// Checks that the held shards serve the keys of a request or its queue.
     fn check_held(
         &self,
         request: &Request<'_, '_>,
@@ -126,14 +160,6 @@ impl Client {
     ) -> Attempt {
         let (spec, args, dispatcher) = (request.spec, request.argv.args, &mut *context.dispatcher);
         let is_exec = spec.id == CommandId::EXEC;
-        if spec.scope == Scope::Script || is_exec && self.transaction.can_be_suspended() {
-            let must_yield =
-                || parse_eval(spec, args).is_ok_and(|eval| dispatcher.scripts.must_yield(&eval));
-            if !dispatcher.long_scripts.have_room() || !is_exec && !mask.is_empty() && must_yield()
-            {
-                return Err(Event::Turn.into());
-            }
-        }
         if mask.is_empty()
             || dispatcher.nodes().is_none()
             || is_exec && self.transaction.is_aborted()

@@ -13,7 +13,7 @@ use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
 use crate::forward::forwards::{Destination, Forward, Redirection, Target};
-use crate::shards::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
+use crate::shards::dispatch::{Dispatcher, Holding, PENDING_REPLIES_MAX};
 use crate::shards::message;
 use crate::shards::token::Tokens;
 
@@ -37,6 +37,10 @@ impl Client {
         }
         self.require_room_for_foreign_keys()?;
         context.require_room(1)?;
+        if request.bytes_count() > Holding::FREE_BYTES {
+            // It is kept for another attempt, and copied into frames.
+            self.make_room(2 * request.bytes_count(), context)?;
+        }
         let copy = match spec.scope {
             Scope::Script => context.dispatcher.scripts.portable(spec, args),
             _ => Pending::unstaged(request, context)?,
@@ -71,7 +75,7 @@ fn answer_from_hot_copy(request: &Request<'_, '_>, context: &mut Context<'_, '_>
         return false;
     };
     crate::shards::dispatch::with_sink(request.form, context.output.replies(), |sink| {
-        sink.bulk(value)
+        sink.bulk(value);
     });
     context.dispatcher.count(CommandId::GET, Outcome::Done);
     true

@@ -103,7 +103,7 @@ impl Client {
             match self.run_next_parts(gather, form, context) {
                 Ok(()) => {}
                 Err(Halt::Wait(Event::Cluster)) if gather.is_late(context.now()) => {
-                    gather.give_up(&CommandError::TryAgain)
+                    gather.give_up(&CommandError::TryAgain);
                 }
                 Err(Halt::Refuse(error)) => gather.give_up(&error),
                 Err(halt) => return Err(halt),

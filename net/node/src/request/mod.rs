@@ -59,6 +59,17 @@ pub(crate) struct Request<'a, 'c> {
     pub(crate) form: ReplyForm,
 }
 
+impl Request<'_, '_> {
+    /// The length of its arguments, staged or not.
+    fn bytes_count(&self) -> usize {
+        let Argv { args, staged } = self.argv;
+        args.iter()
+            .map(|arg| arg.len())
+            .chain(staged.iter().map(|staged| staged.bytes_count))
+            .sum()
+    }
+}
+
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
@@ -68,6 +79,8 @@ pub(crate) enum Event {
     Reply,
     /// The next tick, until a pause or a sleep is over.
     Tick,
+    /// Memory that other clients hold, for some seconds.
+    Memory,
     /// A change in the cluster, as long as the client's patience lasts.
     Cluster,
 }

@@ -106,6 +106,16 @@ impl Pending {
         self.ends.len()
     }
 
+    /// The length of its arguments, staged or not.
+    pub(crate) fn bytes_count(&self) -> usize {
+        self.bytes.len()
+            + self
+                .staged
+                .iter()
+                .map(|staged| staged.bytes_count)
+                .sum::<usize>()
+    }
+
     /// Its memory outside of the shards.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.bytes.capacity() + self.ends.capacity() * size_of::<usize>()

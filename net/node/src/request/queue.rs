@@ -14,7 +14,7 @@ use crate::admin::ClientState;
 use crate::connection::replies::Replies;
 use crate::host::Bug;
 use crate::session::clients::Registration;
-use crate::shards::dispatch::{Dispatcher, RestOfQueue, with_sink};
+use crate::shards::dispatch::{Dispatcher, Holding, RestOfQueue, with_sink};
 use crate::shards::held_shards::HeldShards;
 use crate::shards::message::ReplyForm;
 
@@ -33,11 +33,14 @@ impl Client {
         if let (true, Some(nodes)) = (request.spec.is_on_data(), context.dispatcher.nodes()) {
             self.place_queued(request.spec, request.argv.args, nodes)?;
         }
+        if self.arriving_bytes() > Holding::FREE_BYTES && !self.transaction.is_aborted() {
+            self.make_room(request.argv.args.iter().map(|arg| arg.len()).sum(), context)?;
+        }
         let placement = context.dispatcher.placement();
         (self.transaction).queue(request.spec, &request.argv, request.chains, &placement)?;
         context.dispatcher.cleanups.free(request.chains);
         with_sink(request.form, context.output.replies(), |sink| {
-            sink.status("QUEUED")
+            sink.status("QUEUED");
         });
         Ok(())
     }

@@ -108,7 +108,7 @@ fn run_slice<'n>(
     }
     if let Some(rest) = &mut long.rest {
         with_sink(form.unframed(), &mut long.reply, |sink| {
-            continue_queue(rest, &mut shards, (now, form), dispatcher, sink)
+            continue_queue(rest, &mut shards, (now, form), dispatcher, sink);
         });
         if let Some(script) = shards.suspended.take() {
             long.script = script;

@@ -46,7 +46,9 @@ impl Client {
             && context.output.pending_count() == 0
             && !self.is_gathering()
         {
-            let keys = std::mem::take(&mut self.foreign_keys);
+            let mut keys = std::mem::take(&mut self.foreign_keys);
+            keys.sort_unstable();
+            keys.dedup();
             (context.dispatcher.process().tracking).invalidate(self.state.id, Some(&keys));
         }
     }

@@ -173,7 +173,7 @@ impl Client {
                 self.state.is_cluster_client,
                 view,
                 dispatcher,
-            )
+            );
         };
         match is_exec {
             true => (self.transaction.commands())

@@ -53,6 +53,13 @@ impl Waiting {
         }
     }
 
+    pub(super) fn arriving_bytes(&self) -> usize {
+        match &self.work {
+            Work::Request(_, pending) => pending.bytes_count(),
+            _ => 0,
+        }
+    }
+
     pub(super) fn set_blocked(&mut self, is_blocked: bool, dispatcher: &Dispatcher<'_>) {
         if std::mem::replace(&mut self.is_blocked, is_blocked) != is_blocked {
             dispatcher.process().clients.set_blocked(is_blocked);
@@ -211,6 +218,7 @@ impl Client {
     /// Does what follows a request, unless that has further steps.
     fn finish(&mut self, context: &mut Context<'_, '_>) {
         if self.waiting.is_none() {
+            self.holding.end_wait();
             self.end_tracked(context.output);
             self.send_news(context);
         }
@@ -233,7 +241,7 @@ impl Client {
         cleanups.free(chains);
         match id {
             Some(CommandId::EXEC) => cleanups.end_transaction(self.transaction.abandon()),
-            _ => self.transaction.abort(),
+            _ => cleanups.free(&mut self.transaction.abort()),
         }
         self.end_choice(spec);
         context

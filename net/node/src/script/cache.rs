@@ -1,7 +1,7 @@
 //! The texts of scripts, shared by all cores.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use fulmar_protocol::CommandError;
@@ -11,9 +11,9 @@ use super::watchdog::Watchdog;
 use crate::config::Config;
 use crate::process::locks::lock;
 
-/// The most memory of a script. If the memory limit is less than sixteen times this, a sixteenth of the
-/// limit.
-const SCRIPT_BYTES_MAX: u64 = 32 << 20;
+/// A script's own memory is at most this fraction of the node's limit at the start, and no more than this.
+const SCRIPT_DIVISOR: u64 = 4;
+const SCRIPT_BYTES_MAX: u64 = 256 << 20;
 /// The most bytes of cached texts. Beyond this the oldest are dropped, and clients have to send them again.
 const TEXTS_BYTES_MAX: usize = 16 << 20;
 /// A shorter text counts as this long, for its entries in the tables.
@@ -27,8 +27,6 @@ pub(crate) struct Scripts {
     pub(super) flushes: AtomicU64,
     pub(crate) watchdog: Watchdog,
     pub(super) script_bytes_max: usize,
-    /// A script has been run.
-    pub(super) are_used: AtomicBool,
 }
 
 #[derive(Default)]
@@ -57,21 +55,11 @@ impl Text {
 
 impl Scripts {
     pub(crate) fn new(config: &Config) -> Self {
-        let bytes_max = SCRIPT_BYTES_MAX.min(config.memory_bytes_max / 16);
+        let bytes_max = SCRIPT_BYTES_MAX.min(config.memory_bytes_max / SCRIPT_DIVISOR);
         Self {
             script_bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
             ..Self::default()
         }
-    }
-
-    /// The memory that is reserved for scripts: for each long one, at least for one, and for a copy of a
-    /// result.
-    pub(crate) fn reserved_bytes(&self) -> u64 {
-        if !self.are_used.load(Ordering::Relaxed) {
-            return 0;
-        }
-        let count = self.watchdog.running().len().max(1) + 1;
-        (count * self.script_bytes_max) as u64
     }
 
     /// The text of a cached script.

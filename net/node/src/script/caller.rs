@@ -14,6 +14,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::Host;
 use fulmar_shard::{Now, ShardSet, Single, ValueSink};
 
+use super::memory::ScriptMemory;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::admin::snapshot::snapshot;
 use crate::admin::{refusal, render_info};
@@ -32,6 +33,7 @@ pub(super) struct Caller<'a, 't, 'n> {
     /// The keys that the script declares.
     pub(super) keys: &'a [&'a [u8]],
     pub(super) now: Now,
+    pub(super) memory: &'a mut ScriptMemory,
     pub(super) switch: &'a KillSwitch,
     pub(super) slice: TimeSlice,
 }
@@ -67,6 +69,10 @@ impl Host for Caller<'_, '_, '_> {
                 .client
                 .is_none_or(|client| client.user.check(spec, args).is_ok()),
         )
+    }
+
+    fn reserve(&mut self, bytes: usize) -> bool {
+        self.memory.reserve(bytes, self.shards)
     }
 
     fn is_time_up(&mut self) -> bool {
@@ -146,6 +152,9 @@ impl Caller<'_, '_, '_> {
         if !is_held {
             return refuse("ERR Script attempted to access a key that it did not declare");
         }
+        if spec.is_write() {
+            self.memory.begin_write(spec, args, self.shards)?;
+        }
         if spec.is_write() && !self.switch.begin_write() {
             return refuse(KILLED);
         }
@@ -198,7 +207,8 @@ impl Caller<'_, '_, '_> {
         if !serves(
             self.shards.tokens,
             &placement,
-            (spec, args, first),
+            (spec, args),
+            first,
             access,
             |_| {},
         ) {

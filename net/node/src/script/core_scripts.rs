@@ -28,7 +28,9 @@ pub(crate) struct CoreScripts<'n> {
     pub(super) shared: &'n Scripts,
     pub(super) host: &'n dyn Host,
     recent: Recent,
-    pub(super) history: History,
+    /// Those that took long, and those that needed much memory.
+    pub(super) long: History,
+    pub(super) large: History,
     pub(super) interpreters: Interpreters,
 }
 
@@ -38,7 +40,8 @@ impl<'n> CoreScripts<'n> {
             shared,
             host,
             recent: Recent::default(),
-            history: History::default(),
+            long: History::default(),
+            large: History::default(),
             interpreters: Interpreters::default(),
         }
     }
@@ -71,6 +74,15 @@ impl<'n> CoreScripts<'n> {
         };
         self.identify(&eval)
             .is_some_and(|one| one.declares_all_keys)
+    }
+
+    /// Whether a script needed much memory in its last run.
+    #[inline]
+    pub(crate) fn was_large(&self, eval: &Eval<'_>) -> bool {
+        !self.large.is_empty()
+            && self
+                .identify(eval)
+                .is_some_and(|one| self.large.has(one.digest))
     }
 
     /// Whether the script of this command may write, as far as is known here.
@@ -167,7 +179,6 @@ impl<'n> CoreScripts<'n> {
         if interpreter.knows(digest) {
             return Ok(interpreter);
         }
-        self.shared.are_used.store(true, Ordering::Relaxed);
         let result = text().ok_or_else(no_script).and_then(|text| {
             let since = self.host.cpu_time();
             let mut continues = || self.host.cpu_time() - since < COMPILE_TIME_MAX;

@@ -1,4 +1,4 @@
-//! Which scripts took long in their last run on this core. They probably will again.
+//! Scripts that did something in their last run on this core, such as taking long. They probably will again.
 
 use std::cell::RefCell;
 
@@ -11,16 +11,20 @@ const COUNT_MAX: usize = 16;
 pub(super) struct History(RefCell<Vec<Digest>>);
 
 impl History {
-    pub(super) fn was_long(&self, digest: Digest) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+
+    pub(super) fn has(&self, digest: Digest) -> bool {
         self.0.borrow().contains(&digest)
     }
 
-    pub(super) fn record_run(&self, digest: Digest, is_long: bool) {
-        let mut long = self.0.borrow_mut();
-        long.retain(|&other| other != digest);
-        long.extend(is_long.then_some(digest));
-        if long.len() > COUNT_MAX {
-            long.remove(0);
+    pub(super) fn record_run(&self, digest: Digest, did_it: bool) {
+        let mut digests = self.0.borrow_mut();
+        digests.retain(|&other| other != digest);
+        digests.extend(did_it.then_some(digest));
+        if digests.len() > COUNT_MAX {
+            digests.remove(0);
         }
     }
 }

@@ -8,6 +8,7 @@ mod core_scripts;
 mod history;
 mod identity;
 mod interpreters;
+mod memory;
 mod run;
 mod suspended;
 mod watchdog;

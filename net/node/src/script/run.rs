@@ -7,6 +7,7 @@ use fulmar_shard::{Now, Outcome, ValueSink};
 use super::cache::no_script;
 use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
 use super::core_scripts::CoreScripts;
+use super::memory::ScriptMemory;
 use super::suspended::Suspended;
 use super::watchdog::KillSwitch;
 use crate::shards::held_shards::HeldShards;
@@ -25,7 +26,7 @@ impl CoreScripts<'_> {
         self.shared.watchdog.is_command_starving(self.host)
             && self
                 .identify(eval)
-                .is_some_and(|one| self.history.was_long(one.digest))
+                .is_some_and(|one| self.long.has(one.digest))
     }
 
     /// Runs the first time slice of a script, on the shards that it needs.
@@ -60,10 +61,12 @@ impl CoreScripts<'_> {
             may_write: eval.may_write,
         };
         // The first slice is for scripts that end within it. One that has just taken long would only delay others.
-        let was_long = self.history.was_long(digest);
+        let was_long = self.long.has(digest);
         let slice_us = if was_long { SLICE_US_MIN } else { SLICE_US_MAX };
         let switch = KillSwitch::default();
+        let mut memory = ScriptMemory::new(digest);
         let mut caller = Caller {
+            memory: &mut memory,
             shards,
             keys: eval.keys,
             now,
@@ -73,8 +76,9 @@ impl CoreScripts<'_> {
         if let Some(outcome) = interpreter.run(&script, &mut caller, reply) {
             self.interpreters.give_back(interpreter);
             if was_long {
-                self.history.record_run(digest, false);
+                self.long.record_run(digest, false);
             }
+            self.large.record_run(digest, memory.is_large());
             return Started::Ended(outcome);
         }
         let since_us = caller.slice.since_us.unwrap_or_default();
@@ -83,6 +87,7 @@ impl CoreScripts<'_> {
         let keys = eval.keys.iter().filter(|_| tracking.is_some());
         Started::Suspended(Box::new(Suspended {
             interpreter,
+            memory,
             digest,
             run_us: slice_us,
             tracking,

@@ -10,6 +10,7 @@ use fulmar_shard::{Now, Outcome, ValueSink};
 use super::caller::{Caller, SLICE_US_MAX, TimeSlice};
 use super::core_scripts::CoreScripts;
 use super::interpreters::Pooled;
+use super::memory::ScriptMemory;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::process::Process;
 use crate::push::tracking::TrackingClient;
@@ -23,6 +24,7 @@ const URGENT_US_MAX: u64 = 1_000_000;
 pub(crate) struct Suspended {
     pub(super) interpreter: Pooled,
     pub(super) digest: Digest,
+    pub(super) memory: ScriptMemory,
     pub(super) switch: Arc<KillSwitch>,
     /// Its time limits count from then.
     pub(crate) since_us: u64,
@@ -75,6 +77,7 @@ impl Suspended {
         (shards.database, shards.allows_stale) = (self.database, self.allows_stale);
         let keys: Vec<&[u8]> = self.tracked_keys.iter().map(|key| &**key).collect();
         let mut caller = Caller {
+            memory: &mut self.memory,
             shards,
             keys: &keys,
             now: self.now,
@@ -115,7 +118,10 @@ impl Suspended {
     /// To be called when it has ended.
     pub(crate) fn finish(self, scripts: &CoreScripts<'_>) {
         scripts
-            .history
+            .large
+            .record_run(self.digest, self.memory.is_large());
+        scripts
+            .long
             .record_run(self.digest, self.run_us > SLICE_US_MAX);
         scripts.interpreters.give_back(self.interpreter);
     }

@@ -13,7 +13,7 @@ use crate::process::locks::lock;
 const BUSY_MS: u32 = 5_000;
 const SCRIPT_MS_MAX: u32 = 30_000;
 /// How long a command that waits for a long script counts as waiting. It tries again in each turn of its core.
-const STARVING_US: u64 = 5_000;
+const STARVING_US: u64 = 20_000;
 
 pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
@@ -76,7 +76,7 @@ impl Watchdog {
     }
 
     #[inline]
-    pub(super) fn is_command_starving(&self, clocks: &dyn Clocks) -> bool {
+    pub(crate) fn is_command_starving(&self, clocks: &dyn Clocks) -> bool {
         let until_us = self.starving_until_us.load(Ordering::Relaxed);
         if until_us > 0 && clocks.clock_us() >= until_us {
             // Otherwise each script would read the clock from now on.

@@ -7,17 +7,15 @@ use fulmar_protocol::http::{
     RequestError, Status,
 };
 
-use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
+use super::stop::{
+    COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
+};
 use crate::process::Process;
 use crate::process::cluster::Serving;
-use crate::request::{Client, Context, Origin};
-use crate::shards::dispatch::Dispatcher;
+use crate::request::{Client, Context, Halt, Origin};
+use crate::shards::dispatch::{Dispatcher, Holding};
 use crate::shards::message;
 use crate::stats::metrics;
-
-/// A body is buffered until it is complete. A longer one is refused while the clients of its core use too much
-/// memory.
-const BODY_BYTES_FREE: usize = 1_024 * 1_024;
 
 pub(crate) struct HttpSession {
     decoder: Decoder,
@@ -64,7 +62,7 @@ impl HttpSession {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.decoder.buffered_bytes() + self.client.heap_bytes()
+        with_copy(self.decoder.buffered_bytes()) + self.client.heap_bytes()
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
@@ -85,11 +83,8 @@ impl HttpSession {
             Ok(()) if self.is_closing => Stop::Close,
             Ok(()) => self.decode(input, &mut consumed, context),
         };
+        self.decoder.release();
         self.unproven_since.take_if(|_| self.decoder.is_proven());
-        let is_long = self.decoder.buffered_bytes() > BODY_BYTES_FREE;
-        if is_long && context.dispatcher.memory.are_connections_large() {
-            self.decoder.refuse_body(RequestError::NoMemory);
-        }
         Served { consumed, stop }
     }
 
@@ -110,6 +105,14 @@ impl HttpSession {
                 && *consumed < input.len()
             {
                 return Stop::Close;
+            }
+            if self.decoder.is_mid_request() && self.decoder.buffered_bytes() > Holding::FREE_BYTES
+            {
+                match self.client.make_room(input.len() - *consumed, context) {
+                    Ok(()) => {}
+                    Err(Halt::Wait(event)) => return stop_for(event, context),
+                    Err(_) => self.decoder.refuse_body(RequestError::NoMemory),
+                }
             }
             let stop = match self.decoder.decode(&input[*consumed..]) {
                 Decoded::Need { consumed: used } => {

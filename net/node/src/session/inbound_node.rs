@@ -18,6 +18,7 @@ use fulmar_protocol::resp::FRAME_BYTES_MAX;
 use self::commands::ForwardedCommand;
 use self::deferred::Deferred;
 use super::inbound_waits::InboundWaits;
+use super::stop::with_copy;
 use super::stop::{Served, Stop};
 use crate::connection::output::Output;
 use crate::forward::frames::Assembly;
@@ -26,7 +27,9 @@ use crate::link::connection_generations::ConnectionGeneration;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
 use crate::process::cluster::ControlMessage;
 use crate::request::Context;
+use crate::request::Halt;
 use crate::shards::dispatch::Dispatcher;
+use crate::shards::dispatch::Holding;
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 256;
@@ -71,6 +74,9 @@ pub(crate) struct InboundNodeSession {
     assemblies: Vec<Assembly>,
     /// The first part of a message for channels.
     published: Vec<u8>,
+    /// There was no memory for that message.
+    is_message_dropped: bool,
+    holding: Holding,
     /// A complete command that has not been executed yet.
     complete: Option<Assembly>,
     deferred: Deferred<ForwardedCommand>,
@@ -98,6 +104,8 @@ impl InboundNodeSession {
             waits: InboundWaits::default(),
             assemblies: Vec::new(),
             published: Vec::new(),
+            is_message_dropped: false,
+            holding: Holding::default(),
             complete: None,
             deferred: Deferred::new(),
             tried: (now, 0),
@@ -133,16 +141,8 @@ impl InboundNodeSession {
     pub(crate) fn buffered_bytes(&self) -> usize {
         let all = self.assemblies.iter().chain(&self.complete);
         all.map(Assembly::heap_bytes).sum::<usize>()
-            + self.published.capacity()
+            + with_copy(self.published.len())
             + self.deferred.heap_bytes()
-    }
-
-    /// Releases the memory that was reserved for incomplete commands.
-    pub(crate) fn close(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        if let Some(nodes) = dispatcher.nodes_mut() {
-            let all = self.assemblies.iter().chain(&self.complete);
-            all.for_each(|assembly| nodes.budget.give(assembly.reserved()));
-        }
     }
 
     /// Announces that the connection will be closed.
@@ -282,6 +282,22 @@ impl InboundNodeSession {
     ) -> Option<Stop> {
         if self.published.len() + bytes.len() > PUBLICATION_BYTES_MAX {
             return self.leave(Goodbye::Protocol, context);
+        }
+        if !self.published.is_empty() {
+            match self.make_room(context) {
+                Ok(()) => {}
+                Err(Halt::Wait(_)) => return Some(Stop::Wait),
+                Err(_) => {
+                    tracing::warn!(
+                        "a long message of another node is dropped, since memory is short"
+                    );
+                    (self.published, self.is_message_dropped) = (Vec::new(), true);
+                }
+            }
+        }
+        if self.is_message_dropped {
+            self.is_message_dropped = !is_last;
+            return None;
         }
         if !is_last || !self.published.is_empty() {
             self.published.extend_from_slice(bytes);

@@ -92,9 +92,7 @@ impl Session {
                 }
                 served
             }
-            Self::OutboundNode(session) => {
-                session.serve(id, input, context.output, context.dispatcher)
-            }
+            Self::OutboundNode(session) => session.serve(input, context),
             Self::Relay(session) => session.serve(id, input, context.dispatcher),
         }
     }
@@ -228,6 +226,16 @@ impl Session {
         }
     }
 
+    /// What a client has sent of commands that are not executed yet, in buffers and in shards.
+    #[inline]
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        match self {
+            Self::Resp(session) => session.arriving_bytes(),
+            Self::Http(session) => session.buffered_bytes(),
+            _ => 0,
+        }
+    }
+
     /// Its memory outside of the shards.
     #[inline]
     pub(crate) fn buffered_bytes(&self) -> usize {
@@ -249,7 +257,7 @@ impl Session {
         match self {
             Self::Resp(session) => session.close(dispatcher),
             Self::OutboundNode(session) => session.close(id, dispatcher),
-            Self::InboundNode(session) => session.close(dispatcher),
+            Self::InboundNode(_) => {}
             Self::Relay(_) => {
                 if let Some(nodes) = dispatcher.nodes_mut() {
                     nodes.relays.ended(id);

@@ -3,7 +3,7 @@
 
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{
-    Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Purpose,
+    Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Part, Purpose,
 };
 
 use super::stop::{Served, Stop};
@@ -12,7 +12,8 @@ use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::{ConnectionId, Host};
 use crate::link::greeting::{Greeter, Refusal};
 use crate::link::links::{LinkName, Remote};
-use crate::shards::dispatch::Dispatcher;
+use crate::request::{Context, Halt};
+use crate::shards::dispatch::{Dispatcher, Holding};
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 1_024;
@@ -30,6 +31,7 @@ pub(crate) struct OutboundNodeSession {
     is_open: bool,
     /// One side has refused the other.
     is_refused: bool,
+    holding: Holding,
     /// Length of the incomplete frame in the input; 0 if there is none.
     pub(crate) needed_bytes: usize,
 }
@@ -44,6 +46,7 @@ impl OutboundNodeSession {
             is_relayed: false,
             is_open: false,
             is_refused: false,
+            holding: Holding::default(),
             needed_bytes: 0,
         }
     }
@@ -64,19 +67,13 @@ impl OutboundNodeSession {
         self.greeter = Some(greeter);
     }
 
-    pub(crate) fn serve(
-        &mut self,
-        id: ConnectionId,
-        input: &[u8],
-        output: &mut Output,
-        dispatcher: &mut Dispatcher<'_>,
-    ) -> Served {
-        let mut consumed = 0;
-        let Some(nodes) = dispatcher.nodes_mut() else {
-            let stop = Stop::Close;
-            return Served { consumed, stop };
-        };
-        nodes.link_heard(id);
+    pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
+        let (id, now, mut consumed) = (context.id, context.dispatcher.now().time, 0);
+        context
+            .dispatcher
+            .nodes_mut()
+            .into_iter()
+            .for_each(|nodes| nodes.link_heard(id));
         self.needed_bytes = 0;
         for _ in 0..FRAMES_PER_TURN {
             let stop = match self.decoder.decode(&input[consumed..]) {
@@ -92,12 +89,45 @@ impl OutboundNodeSession {
                     frame,
                     consumed: used,
                 } => {
+                    let awaited = |part: &Part<'_>| {
+                        context
+                            .dispatcher
+                            .nodes_mut()
+                            .is_some_and(|nodes| nodes.awaits(part))
+                    };
+                    if let Frame::Part(part) = &frame
+                        && { awaited }(part)
+                    {
+                        let memory = &mut context.dispatcher.memory;
+                        match memory.admit_frame(
+                            (id, &mut self.holding),
+                            part.bytes.len(),
+                            context.tokens,
+                            now,
+                        ) {
+                            Ok(()) => {}
+                            Err(Halt::Wait(_)) => {
+                                return Served {
+                                    consumed,
+                                    stop: Stop::Wait,
+                                };
+                            }
+                            Err(_) => context
+                                .dispatcher
+                                .nodes_mut()
+                                .into_iter()
+                                .for_each(|nodes| nodes.drop_reply(part)),
+                        }
+                    }
                     consumed += used;
-                    self.handle(id, &frame, output, nodes)
+                    match context.dispatcher.nodes_mut() {
+                        Some(nodes) => self.handle(id, &frame, context.output, nodes),
+                        None => Some(Stop::Close),
+                    }
                 }
                 Decoded::Error(error) => {
                     tracing::warn!(link = ?self.name, %error, "another node violated the protocol");
-                    say(Goodbye::Protocol, output)
+                    say(Goodbye::Protocol, context.output)
                 }
             };
             if let Some(stop) = stop {

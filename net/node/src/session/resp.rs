@@ -9,9 +9,11 @@ use fulmar_protocol::resp::{Decoded, Decoder, Slices, WireError};
 
 use self::streamed::Streamed;
 use super::lookahead::Lookahead;
-use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
-use crate::request::{Client, Context};
-use crate::shards::dispatch::Dispatcher;
+use super::stop::{
+    COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
+};
+use crate::request::{Attempt, Client, Context, Event, Halt};
+use crate::shards::dispatch::{Dispatcher, Holding};
 use crate::shards::message::ReplyForm;
 
 /// The state of a RESP connection.
@@ -42,12 +44,19 @@ impl RespSession {
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.client.has_pending() || self.streamed.is_waiting()
+        self.client.has_pending()
     }
 
     #[inline]
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.decoder.buffered_bytes() + self.streamed.heap_bytes() + self.client.heap_bytes()
+        with_copy(self.decoder.buffered_bytes())
+            + self.streamed.heap_bytes()
+            + self.client.heap_bytes()
+    }
+
+    #[inline]
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        self.decoder.buffered_bytes() + self.streamed.bytes_count + self.client.arriving_bytes()
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
@@ -85,6 +94,12 @@ impl RespSession {
         context: &mut Context<'_, '_>,
         fill: impl FnOnce(Rooms<'_>) -> usize,
     ) {
+        if self
+            .prepare_part(self.decoder.buffered_bytes(), 0, context)
+            .is_err()
+        {
+            return;
+        }
         let bytes_left = self.decoder.value_bytes_left();
         let count = self.streamed.fill(bytes_left, context, fill);
         self.decoder.skip_value(count);
@@ -109,6 +124,7 @@ impl RespSession {
             consumed,
             context,
         );
+        decoder.release();
         self.decoder = decoder;
         stop
     }
@@ -125,8 +141,16 @@ impl RespSession {
             if context.output.is_full() {
                 return Stop::Wait;
             }
-            if !self.streamed.is_ready(context) {
-                return Stop::Again;
+            if decoder.is_inside_command() {
+                match self.prepare_part(decoder.buffered_bytes(), input.len() - *consumed, context)
+                {
+                    Ok(()) => {}
+                    Err(Halt::Wait(event)) => return stop_for(event, context),
+                    Err(_) => {
+                        context.dispatcher.cleanups.free(&mut self.streamed.take());
+                        decoder.refuse(fulmar_protocol::CommandError::OutOfMemory);
+                    }
+                }
             }
             if decoder.is_guarded() && self.client.state.is_authenticated {
                 decoder.trust(
@@ -201,6 +225,29 @@ impl RespSession {
             }
         }
         Stop::Again
+    }
+
+    /// Makes room for the next bytes of a command of which the decoder has `buffered_bytes`.
+    #[cold]
+    fn prepare_part(
+        &mut self,
+        buffered_bytes: usize,
+        input_bytes: usize,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if buffered_bytes + self.streamed.bytes_count > Holding::FREE_BYTES
+            && !self.streamed.is_waiting()
+        {
+            self.client.make_room(
+                if self.streamed.bytes_count > buffered_bytes {
+                    0
+                } else {
+                    input_bytes
+                },
+                context,
+            )?;
+        }
+        self.streamed.prepare(&mut self.client.holding, context)
     }
 
     /// The form of the next command's reply.

@@ -30,12 +30,18 @@ pub(crate) struct Served {
     pub(crate) stop: Stop,
 }
 
+/// The memory for a command that has these bytes in a buffer: a long one may be copied when it is complete.
+#[inline]
+pub(super) fn with_copy(bytes: usize) -> usize {
+    bytes + bytes.saturating_sub(1 << 20)
+}
+
 /// Stops a session until an event.
 #[cold]
 pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
     match (event, context.dispatcher.nodes_mut()) {
         (Event::Turn, _) | (Event::Cluster, None) => Stop::Again,
-        (Event::Reply, _) => Stop::Wait,
+        (Event::Reply | Event::Memory, _) => Stop::Wait,
         (Event::Tick, _) => Stop::Later,
         (Event::Cluster, Some(nodes)) => {
             nodes.park(context.id);

@@ -26,9 +26,8 @@ use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_commands::execute;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_engine::{Database, Key};
-use fulmar_protocol::node::Encoder as NodeEncoder;
+use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::Encoder;
-use fulmar_protocol::{CommandError, http};
 use fulmar_shard::{
     Access, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single, StagedChain,
     ValueSink,
@@ -37,7 +36,7 @@ use fulmar_shard::{
 use self::batches::Outboxes;
 pub(crate) use self::cleanups::Cleanups;
 pub(crate) use self::long_scripts::{LongScript, LongScripts, RestOfQueue, ScriptOrigin};
-pub(crate) use self::memory::Memory;
+pub(crate) use self::memory::{Holding, Memory, Transit};
 use self::stats::SLOW_REPLY_BYTES;
 use self::upkeep::{AppliedSettings, shard_bytes};
 pub(crate) use self::wakeups::Wakeups;
@@ -117,7 +116,12 @@ impl<'n> Dispatcher<'n> {
             long_scripts: LongScripts::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
-                let mut nodes = RemoteNodes::new(shared, own, config.shards, value_bytes_max);
+                let mut nodes = RemoteNodes::new(
+                    shared,
+                    own,
+                    config.shards,
+                    (value_bytes_max, shard_bytes(process)),
+                );
                 nodes.keep_hot_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
                 Box::new(nodes)
             }),
@@ -209,7 +213,10 @@ impl<'n> Dispatcher<'n> {
 
     /// Whether something must be tried again in the next turn.
     pub(crate) fn has_work(&self) -> bool {
-        !self.cleanups.is_empty() || self.has_unsent_writes || self.long_scripts.have_work()
+        !self.cleanups.is_empty()
+            || self.has_unsent_writes
+            || self.long_scripts.have_work()
+            || self.memory.has_work()
     }
 
     // --- single shards ---
@@ -368,7 +375,8 @@ impl<'n> Dispatcher<'n> {
         let mut is_served = serves(
             tokens,
             &self.placement(),
-            (spec, args, first),
+            (spec, args),
+            first,
             access,
             |shard| {
                 if is_write {
@@ -449,8 +457,13 @@ impl<'n> Dispatcher<'n> {
         if !taken {
             self.counters().borrows_failed.add(1);
             let are_several = shards.iter().nth(1).is_some();
-            if are_several && shards.iter().any(|shard| tokens.is_held_long(shard)) {
-                self.process.scripts.watchdog.mark_starving(self.host());
+            let watchdog = &self.process.scripts.watchdog;
+            // The last long script may have ended, but the command still needs its chance.
+            if are_several
+                && (shards.iter().any(|shard| tokens.is_held_long(shard))
+                    || watchdog.is_command_starving(self.host()))
+            {
+                watchdog.mark_starving(self.host());
             }
         }
         taken
@@ -468,17 +481,11 @@ pub(crate) fn with_sink<R>(
         ReplyForm::Resp(version) => reply(&mut out.sink(version)),
         ReplyForm::Part(version) => reply(&mut Encoder::new(&mut out.bytes, version)),
         ReplyForm::Silent => reply(&mut Encoder::new(&mut Vec::new(), form.version())),
-        ReplyForm::Http(form) => reply(&mut http::Encoder::new(form, &mut out.bytes)),
+        ReplyForm::Http(form) => reply(&mut out.http_sink(form)),
         ReplyForm::Node {
             request,
             version,
             keep,
-        } => {
-            let mut encoder = NodeEncoder::new(&mut out.bytes);
-            let mut frame = encoder.reply_in_place(request, keep.ms());
-            let result = reply(&mut Encoder::new(frame.payload(), version));
-            frame.finish();
-            result
-        }
+        } => out.with_frames((request, version, keep.ms()), reply),
     }
 }

@@ -7,7 +7,7 @@ use fulmar_commands::QUEUE_BYTES_MAX;
 use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
-use fulmar_shard::Access;
+use fulmar_shard::{Access, Budget, Held};
 use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet, ValueSink};
 
 use super::token::Tokens;
@@ -37,7 +37,17 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) long_since_us: Option<u64>,
 }
 
+impl Held for HeldShards<'_, '_> {
+    fn engine(&mut self, place: usize) -> Option<&mut fulmar_engine::Cache> {
+        self.tokens.engine(place)
+    }
+}
+
 impl ShardSet for HeldShards<'_, '_> {
+    fn budget(&self) -> Option<&std::sync::Arc<Budget>> {
+        Some(&self.publisher.process.budget)
+    }
+
     fn run_script(&mut self, eval: &Eval<'_>, now: Now, reply: &mut dyn ValueSink) -> Outcome {
         // A database that the script selects is only valid for the script.
         let database = self.database;
@@ -104,7 +114,8 @@ impl ShardSet for HeldShards<'_, '_> {
 pub(crate) fn serves(
     tokens: &mut Tokens<'_>,
     placement: &Placement<'_>,
-    (spec, args, first): (&CommandSpec, &[&[u8]], Option<(ShardIndex, u16)>),
+    (spec, args): (&CommandSpec, &[&[u8]]),
+    first: Option<(ShardIndex, u16)>,
     access: Access,
     mut visit: impl FnMut(ShardIndex),
 ) -> bool {

@@ -11,7 +11,8 @@ use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::Access;
 
 use crate::connection::output::ReplyId;
-use crate::connection::replies::{LeasedSegment, Replies};
+use crate::connection::replies::Replies;
+use crate::connection::segment::Segment;
 use crate::host::ConnectionId;
 
 /// The most batches that one core may have at another.
@@ -146,7 +147,7 @@ pub(crate) enum Attempt {
 /// The result of a command in a batch.
 pub(crate) enum Answer<'b> {
     /// Its reply, and the long values in it.
-    Reply(&'b [u8], Vec<LeasedSegment>),
+    Reply(&'b [u8], Vec<Segment>),
     /// It was not executed because its keys were moving. These are its arguments.
     NotExecuted(&'b [&'b [u8]]),
 }

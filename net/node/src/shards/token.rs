@@ -5,8 +5,8 @@
 //!
 //! 1. `taken` is true from a successful `try_take` to the following `release`. Only the [`Tokens`] that took
 //!    it uses the shard meanwhile.
-//! 2. No token is taken or released inside a shard's method: `Tokens` returns a `&mut Shard` that borrows
-//!    from itself.
+//! 2. No token of a set is taken or released while one of its shards is in use: `Tokens` returns a `&mut Shard` that
+//!    borrows from itself.
 //! 3. `Tokens` releases all its tokens when it is dropped.
 
 use std::cell::UnsafeCell;

@@ -107,8 +107,8 @@ mod tests {
         sum.add_to(CommandId::named("set"), counts(0, 0, 1));
         assert_eq!(sum.calls(), 2);
         assert!(sum.iter().eq([
-            (CommandId::named("get"), counts(2, 1, 0)),
             (CommandId::named("set"), counts(0, 0, 1)),
+            (CommandId::named("get"), counts(2, 1, 0)),
         ]));
     }
 

@@ -187,7 +187,16 @@ pub(crate) fn render(process: &Process) -> String {
         .cores
         .iter()
         .map(|handle| (handle, handle.shard_stats().engine));
-    let cores: Vec<(&CoreHandle, Stats)> = cores.collect();
+    let mut cores: Vec<(&CoreHandle, Stats)> = cores.collect();
+    // What no shard has is divided evenly, so that the sum is the node's limit.
+    let taken_bytes = cores.iter().map(|(_, stats)| stats.memory_bytes_max).sum();
+    let mut left_bytes = (process.budget.limit() as u64).saturating_sub(taken_bytes);
+    for (left_count, (_, stats)) in (1..=cores.len() as u64).rev().zip(&mut cores) {
+        let bytes = left_bytes / left_count;
+        stats.memory_bytes_max += bytes;
+        stats.pages_total += bytes / fulmar_engine::limits::PAGE_BYTES as u64;
+        left_bytes -= bytes;
+    }
     for (name, help, read) in TOTALS {
         let family = Total::<Core>::default();
         for (core, (handle, stats)) in (0..).zip(&cores) {

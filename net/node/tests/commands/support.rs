@@ -152,11 +152,13 @@ impl Rig {
     }
 
     fn refuse(&mut self, client: &mut Client, error: &CommandError, out: &mut Vec<u8>) {
-        client.transaction.abort();
+        client.staged.append(&mut client.transaction.abort());
         let is_exec = *error == CommandError::WrongArity("exec");
-        let leftovers = is_exec
-            .then(|| client.transaction.abandon())
-            .unwrap_or_default();
+        let leftovers = if is_exec {
+            client.transaction.abandon()
+        } else {
+            Default::default()
+        };
         self.hold(&leftovers.shards(), |shards, _| leftovers.release(shards));
         self.free(client);
         Encoder::new(out, client.state.version()).error(error);

@@ -4,16 +4,15 @@ use std::io::Write;
 use std::mem;
 use std::time::{Duration, UNIX_EPOCH};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use httpdate::HttpDate;
 
+use super::escaping::Escaping;
 use super::request::{Persistence, ReplyForm, ReplyKind};
 use super::status::Status;
 use crate::command::CommandError;
 use crate::reply::ReplySink;
 
-/// Stands before a value in which nothing is escaped.
+const BASE64_OPEN: &[u8] = b"{\"value_base64\":\"";
 const VALUE_OPEN: &[u8] = b"{\"value\":\"";
 const VALUE_CLOSE: &[u8] = b"\"}";
 
@@ -50,7 +49,7 @@ impl ContentType {
 ///
 /// As a [`ReplySink`] it takes the reply of the request's command. A reply that this command cannot have
 /// becomes a 500. Only the first reply, or the first element of an aggregate, counts, so that there is
-/// exactly one response. It allocates only for a value that comes in parts and has something to escape.
+/// exactly one response. It allocates only for a value that comes in parts.
 #[derive(Debug)]
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
@@ -151,61 +150,48 @@ impl<'a> Encoder<'a> {
         });
     }
 
-    fn value(&mut self, value: &[u8]) {
-        let start = self.out.len();
-        match str::from_utf8(value) {
-            Ok(text) if has_escapes(value) => {
-                serde_json::to_writer(&mut *self.out, text).expect("a Vec takes what is written");
-                self.out.push(b'}');
-                self.put_head_before(start, b"{\"value\":");
-            }
-            Ok(_) => {
-                let body_bytes = VALUE_OPEN.len() + value.len() + VALUE_CLOSE.len();
-                self.head(Status::Ok, ContentType::Json, body_bytes, None);
-                if !self.form.head_only {
-                    self.out.reserve(body_bytes);
-                    self.out.extend_from_slice(VALUE_OPEN);
-                    self.out.extend_from_slice(value);
-                    self.out.extend_from_slice(VALUE_CLOSE);
-                }
-            }
-            Err(_) => {
-                self.out.resize(start + value.len().div_ceil(3) * 4, 0);
-                STANDARD
-                    .encode_slice(value, &mut self.out[start..])
-                    .expect("there are as many digits as base64 needs");
-                self.out.extend_from_slice(VALUE_CLOSE);
-                self.put_head_before(start, b"{\"value_base64\":\"");
-            }
-        }
+    /// Answers with a value, but leaves out its bytes. Returns their place in the buffer and their form, unless they
+    /// are not to be sent.
+    pub fn around_value<'v>(
+        &mut self,
+        parts: impl Iterator<Item = &'v [u8]> + Clone,
+    ) -> Option<(usize, Escaping)> {
+        let escaping = self.open_value(parts)?;
+        let at = self.out.len();
+        self.out.extend_from_slice(VALUE_CLOSE);
+        Some((at, escaping))
     }
 
-    /// Completes the response to a value whose parts are all in the buffer, from `start` on.
-    fn joined_value(&mut self, start: usize) {
-        let value = &self.out[start..];
-        if has_escapes(value) || str::from_utf8(value).is_err() {
-            let value = self.out.split_off(start);
-            self.value(&value);
+    /// Writes all that comes before a value; `None` if nothing must follow.
+    fn open_value<'v>(
+        &mut self,
+        parts: impl Iterator<Item = &'v [u8]> + Clone,
+    ) -> Option<Escaping> {
+        if self.form.kind != ReplyKind::Get {
+            self.unexpected();
+        }
+        self.begin().then_some(())?;
+        let (escaping, bytes_count) = Escaping::of(parts);
+        let open = if escaping == Escaping::Base64 {
+            BASE64_OPEN
         } else {
-            self.out.extend_from_slice(VALUE_CLOSE);
-            self.put_head_before(start, VALUE_OPEN);
-        }
+            VALUE_OPEN
+        };
+        self.head(
+            Status::Ok,
+            ContentType::Json,
+            open.len() + bytes_count + VALUE_CLOSE.len(),
+            None,
+        );
+        (!self.form.head_only).then(|| {
+            self.out.extend_from_slice(open);
+            escaping
+        })
     }
 
-    /// Completes a response whose length was not known before: its body is in the buffer from `start` on,
-    /// without `body_open`. Bodies are short, so moving them is cheap.
-    fn put_head_before(&mut self, start: usize, body_open: &[u8]) {
-        let body_bytes = body_open.len() + self.out.len() - start;
-        if self.form.head_only {
-            self.out.truncate(start);
-        }
-        let end = self.out.len();
-        self.head(Status::Ok, ContentType::Json, body_bytes, None);
-        if !self.form.head_only {
-            self.out.extend_from_slice(body_open);
-        }
-        let put_bytes = self.out.len() - end;
-        self.out[start..].rotate_right(put_bytes);
+    /// The length of the buffer.
+    pub fn position(&self) -> usize {
+        self.out.len()
     }
 }
 
@@ -243,24 +229,14 @@ impl ReplySink for Encoder<'_> {
     }
 
     fn bulk(&mut self, bytes: &[u8]) {
-        if self.form.kind != ReplyKind::Get {
-            self.unexpected();
-        } else if self.begin() {
-            self.value(bytes);
+        if let Some(escaping) = self.open_value(std::iter::once(bytes)) {
+            escaping.write(bytes, self.out);
+            self.out.extend_from_slice(VALUE_CLOSE);
         }
     }
 
-    fn bulk_parts(&mut self, bytes_count: usize, parts: &mut dyn Iterator<Item = &[u8]>) {
-        if self.form.kind != ReplyKind::Get {
-            self.unexpected();
-        } else if self.begin() {
-            self.out.reserve(HEAD_BYTES + bytes_count);
-            let start = self.out.len();
-            for part in parts {
-                self.out.extend_from_slice(part);
-            }
-            self.joined_value(start);
-        }
+    fn bulk_parts(&mut self, _: usize, parts: &mut dyn Iterator<Item = &[u8]>) {
+        self.bulk(&parts.collect::<Vec<_>>().concat());
     }
 
     fn array(&mut self, _count: usize) {
@@ -274,14 +250,6 @@ impl ReplySink for Encoder<'_> {
     fn verbatim(&mut self, _text: &str) {
         self.unexpected();
     }
-}
-
-/// Whether a JSON string must escape any of these bytes.
-fn has_escapes(text: &[u8]) -> bool {
-    let needs_escape = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
-    // Without branches and an early end the compiler uses vector instructions.
-    text.iter()
-        .fold(false, |any, &byte| any | needs_escape(byte))
 }
 
 fn status_of(error: &CommandError) -> Status {

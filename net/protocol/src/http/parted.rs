@@ -115,8 +115,8 @@ impl PartedBody {
             return Err(config.value_too_long());
         }
         if needed > self.value.capacity() {
-            // Doubles the capacity, but not beyond the limit of a value.
-            let capacity = (self.value.capacity() * 2).clamp(needed, config.value_bytes_max);
+            let capacity =
+                crate::grown_capacity(self.value.capacity()).clamp(needed, config.value_bytes_max);
             self.value.reserve_exact(capacity - self.value.len());
         }
         self.value.push_str(&text);

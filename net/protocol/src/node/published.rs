@@ -60,7 +60,7 @@ mod tests {
             publication.encode(&mut out);
             assert_eq!(Publication::decode(&out), Some(publication));
         }
-        for wrong in [&b""[..], b"\0", b"\x02\x01c", b"\0\x02c"] {
+        for wrong in [&b""[..], b"\0", b"\x03\x01c", b"\0\x02c"] {
             assert_eq!(Publication::decode(wrong), None, "{wrong:?}");
         }
     }

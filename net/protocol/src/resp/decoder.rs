@@ -158,6 +158,19 @@ impl Decoder {
             .is_some_and(|partial| !partial.is_done())
     }
 
+    /// Frees the command that was returned last, as the next call of [`decode`](Self::decode) does too.
+    #[inline]
+    pub fn release(&mut self) {
+        self.partial.take_if(|partial| partial.is_done());
+    }
+
+    /// Refuses the command that is incomplete, if there is one. The rest of it is dropped.
+    pub fn refuse(&mut self, error: CommandError) {
+        if let Some(partial) = self.partial.as_mut().filter(|partial| !partial.is_done()) {
+            partial.give_up(error);
+        }
+    }
+
     /// How many bytes are missing of the value that is being returned in parts; 0 if there is none.
     #[inline]
     pub fn value_bytes_left(&self) -> usize {

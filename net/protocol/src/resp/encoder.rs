@@ -43,6 +43,11 @@ impl<'a> Encoder<'a> {
         self.header(b'$', bytes_count);
     }
 
+    /// Adds bytes to that string.
+    pub fn bulk_part(&mut self, bytes: &[u8]) {
+        self.out.extend_from_slice(bytes);
+    }
+
     /// Ends a bulk string that [`bulk_begin`](Self::bulk_begin) began.
     #[inline]
     pub fn bulk_end(&mut self) {

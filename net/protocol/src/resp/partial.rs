@@ -293,13 +293,24 @@ impl Partial {
         self.ends.push(end);
     }
 
-    /// Doubles the buffer's capacity, but not beyond the limit.
     fn make_room(&mut self, bytes_count: usize) {
         let wanted = self.buffer.len() + bytes_count;
         if wanted > self.buffer.capacity() {
-            let capacity = (2 * self.buffer.capacity()).clamp(wanted, FRAME_BYTES_MAX);
+            let capacity =
+                crate::grown_capacity(self.buffer.capacity()).clamp(wanted, FRAME_BYTES_MAX);
             self.buffer.reserve_exact(capacity - self.buffer.len());
         }
+    }
+
+    /// Refuses the command wherever it is; the rest of it is dropped.
+    pub(super) fn give_up(&mut self, error: CommandError) {
+        if let State::Long { bytes_left } | State::Value { bytes_left } = self.state {
+            self.completed_count += usize::from(matches!(self.state, State::Long { .. }));
+            self.state = State::Drop {
+                bytes_left: bytes_left + LINE_END_BYTES,
+            };
+        }
+        self.refuse(error);
     }
 
     fn refuse(&mut self, error: CommandError) {

@@ -98,7 +98,7 @@ fn commands_are_those_that_shards_execute() {
         };
         match command {
             KeyCommand::Get { key } | KeyCommand::Delete { key } | KeyCommand::Set { key, .. } => {
-                assert_eq!(key, b"k")
+                assert_eq!(key, b"k");
             }
         }
         seen.push(form.kind);

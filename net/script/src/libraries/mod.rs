@@ -16,7 +16,6 @@ mod tests;
 
 use std::ffi::c_int;
 
-pub(crate) use self::redis::NOT_TEXT;
 use crate::lua::{Body, End, Item, Raised, Returned, Stack};
 
 /// Adds a library's functions to the table at an index.

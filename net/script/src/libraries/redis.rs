@@ -95,7 +95,14 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     if reply.is_cut() {
         return Err(Raised::Limit);
     }
-    push_reply(stack, &mut reply.parts())?;
+    let bytes_count = reply.bytes_count();
+    if !state.can_afford(state.heap.grown_bytes() + 2 * bytes_count) {
+        return Err(Raised::Limit);
+    }
+    state.recorded_bytes.set(bytes_count);
+    let pushed = push_reply(stack, &mut reply.parts());
+    state.recorded_bytes.set(0);
+    pushed?;
     let is_error = matches!(
         reply.parts().next(),
         Some((Part::Text(TextKind::Error, _), _))

@@ -163,9 +163,14 @@ pub(super) unsafe extern "C" fn allocate(
     // SAFETY: `Lua::new` has passed it, and there are only shared references to it.
     let state = unsafe { &*state.cast::<State>() };
     let heap = &state.heap;
-    let is_refused = new_bytes > old_bytes
-        && heap.is_limited.get()
-        && (state.must_end() || !heap.fits(new_bytes - old_bytes));
+    let is_refused = new_bytes > old_bytes && {
+        let (more_bytes, is_limited) = (new_bytes - old_bytes, heap.is_limited.get());
+        let is_beyond = is_limited && (state.must_end() || !heap.fits(more_bytes));
+        // Where an allocation can't fail, the script ends at its next check.
+        let is_affordable = is_beyond
+            || state.can_afford(heap.grown_bytes() + state.recorded_bytes.get() + more_bytes);
+        is_beyond || is_limited && !is_affordable
+    };
     let block = match is_refused {
         true => {
             // Lua may be left with a broken table, so the script must not catch the error and go on.

@@ -176,10 +176,13 @@ fn values_are_sent_from_where_they_lie_over_several_sends<B: Backend>(make: impl
             .expect("fits");
         let lease = cache.lease(&key, Time(0)).expect("it is there");
         let mut sink = replies.sink(RespVersion::Resp2);
-        sink.bulk_leased(Leased {
-            shard: ShardIndex(0),
-            lease,
-        });
+        sink.bulk_leased(
+            Leased {
+                shard: ShardIndex(0),
+                lease,
+            },
+            [&[], &[]],
+        );
         sink.integer(5);
     }
     let expected = replies.to_bytes();

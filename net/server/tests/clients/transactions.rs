@@ -70,9 +70,8 @@ fn a_queue_is_of_any_keys_and_what_is_watched_is_of_the_node_that_is_asked() {
     assert_eq!(client.run("EXEC"), "[+OK 1 2]");
     assert_eq!(client.run(&format!("MGET {{a}}1 {other}")), "[w w]");
     client.run("MULTI");
-    let apart = client.run(&format!("MGET {{a}}1 {other}"));
-    assert!(apart.starts_with("-CROSSSLOT"), "{apart}");
-    assert!(client.run("EXEC").starts_with("-EXECABORT"));
+    assert_eq!(client.run(&format!("MGET {{a}}1 {other}")), "+QUEUED");
+    assert_eq!(client.run("EXEC"), "[[w w]]");
     // A discarded transaction leaves no state behind.
     client.run("MULTI");
     client.run("SET {a}1 v");

@@ -248,8 +248,16 @@ fn a_command_in_parts_may_be_given_up_and_begun_again() {
 #[test]
 fn half_commands_take_their_share_of_memory_and_no_more() {
     let node = alone();
-    // 64 MiB per core and at most 4 MiB + 64 KiB per command: fifteen fit, and the sixteenth waits.
-    let begin = |fake: &mut FakeNode| {
+    // Sixteen of these are all of its memory.
+    let (parts_count, part) = ((4 << 20) / PART_BYTES_MAX, vec![b'v'; PART_BYTES_MAX]);
+    let send_part = |fake: &mut FakeNode, number: usize| {
+        let offset = (number * PART_BYTES_MAX) as u64;
+        fake.say(|encoder| encoder.part(1, offset, &part, number + 1 == parts_count));
+    };
+    let mut fakes: Vec<_> = (0..16)
+        .map(|_| FakeNode::greet(&node, b"secret", Purpose::Forward, OWN))
+        .collect();
+    for fake in &mut fakes {
         let head = fake.head(1);
         let arguments = [
             Blob::Whole(b"SET".as_slice()),
@@ -257,28 +265,23 @@ fn half_commands_take_their_share_of_memory_and_no_more() {
             Blob::InParts(4 << 20),
         ];
         fake.say(|encoder| encoder.forward(1, &head, &mut arguments.into_iter()));
+        (0..parts_count - 1).for_each(|number| send_part(fake, number));
         fake.say(|encoder| encoder.ping(7));
-    };
-    let greet = || FakeNode::greet(&node, b"secret", Purpose::Forward, OWN);
-    let mut fakes: Vec<FakeNode> = (0..15).map(|_| greet()).collect();
-    for fake in &mut fakes {
-        begin(fake);
         assert_eq!(fake.said(), Said::Pong(7));
     }
-    let mut waiting = greet();
-    begin(&mut waiting);
-    waiting
-        .stream
-        .set_read_timeout(Some(Duration::from_millis(300)))
-        .expect("an option");
-    assert!(waiting.stream.read(&mut [0; 64]).is_err(), "it waits");
-    waiting
-        .stream
-        .set_read_timeout(Some(crate::node::PATIENCE))
-        .expect("an option");
-    // Closing one connection frees enough memory.
-    drop(fakes.pop());
-    assert_eq!(waiting.said(), Said::Pong(7));
+    let is_refused = |fake: &mut FakeNode| {
+        send_part(fake, parts_count - 1);
+        matches!(fake.said(), Said::Reply(text) if text.starts_with(b"-OOM"))
+    };
+    let refused_count = fakes
+        .iter_mut()
+        .map(is_refused)
+        .filter(|&is_refused| is_refused)
+        .count();
+    assert!(
+        (4..=7).contains(&refused_count),
+        "{refused_count} are refused"
+    );
 }
 
 #[test]

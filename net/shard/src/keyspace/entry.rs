@@ -4,15 +4,18 @@
     reason = "a write fails without memory or beyond a limit, and changes nothing"
 )]
 
+use std::iter::once;
 use std::ops::Range;
 
-use fulmar_engine::{Expiry, ItemValue, Key};
+use fulmar_engine::{Expiry, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
 use super::failure;
-use crate::value_sink::LEASED_QUARTERS_MAX;
+use super::reserve;
+use crate::value_sink::{LONG_REPLY_BYTES, SHORT_VALUE_BYTES};
 use crate::{
-    Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now, Shard, ValueSink,
+    Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now, Shard,
+    ValueSink,
 };
 
 /// A key, which may not exist.
@@ -64,7 +67,6 @@ impl<'s, 'k> Entry<'s, 'k> {
     }
 
     /// `None` if it is missing, `Some(None)` if it does not expire.
-    #[expect(clippy::option_option, reason = "the key, and its deadline")]
     pub fn ms_left(&self) -> Option<Option<i64>> {
         let item = self.shard.cache.peek(&self.key, self.now.time)?;
         Some(item.deadline().map(|deadline| self.now.ms_left(deadline)))
@@ -131,10 +133,11 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     /// Reads its value into a reply, which is null if it is missing.
     #[inline]
-    pub fn reply_string(&mut self, reply: &mut dyn ValueSink) {
-        if !self.reply_part(|bytes_count| 0..bytes_count, reply) {
+    pub fn reply_string(&mut self, reply: &mut dyn ValueSink) -> Result<(), CommandError> {
+        if !self.reply_part(|bytes_count| 0..bytes_count, reply)? {
             reply.null();
         }
+        Ok(())
     }
 
     /// Reads the part that `range` chooses by the value's length into a reply; false if it is missing.
@@ -143,17 +146,66 @@ impl<'s, 'k> Entry<'s, 'k> {
         &mut self,
         range: impl FnOnce(usize) -> Range<usize>,
         reply: &mut dyn ValueSink,
-    ) -> bool {
+    ) -> Result<bool, CommandError> {
         let Some(value) = self.use_string() else {
-            return self.end_read(false);
+            return Ok(self.end_read(false));
         };
-        if let Some(bytes) = value.as_slice() {
-            reply.bulk(&bytes[range(bytes.len())]);
-        } else {
-            let range = range(value.len());
-            self.reply_long(range, reply);
+        let range = range(value.len());
+        match value.as_slice() {
+            Some(bytes) if range.len() < SHORT_VALUE_BYTES => reply.bulk(&bytes[range]),
+            _ => self.reply_around(range, [&[], &[]], reply)?,
         }
-        self.end_read(true)
+        Ok(self.end_read(true))
+    }
+
+    /// Replies with a part of its value, which must exist, between the two parts of `around`. A long one is leased.
+    pub fn reply_around(
+        &mut self,
+        range: Range<usize>,
+        around: [&[u8]; 2],
+        reply: &mut dyn ValueSink,
+    ) -> Result<(), CommandError> {
+        let is_long = range.len() >= LEASED_BYTES_MIN
+            || range.len() >= SHORT_VALUE_BYTES && reply.written().len() >= LONG_REPLY_BYTES;
+        if is_long && reply.takes_leases() {
+            let mut lease = self.lease();
+            lease.narrow(range);
+            let shard = self.shard.index();
+            reply.bulk_leased(Leased { shard, lease }, around);
+            return Ok(());
+        }
+        let _charge = is_long.then(|| self.reserve(range.len())).transpose()?;
+        let (value, [before, behind]) = (self.peek_string().expect("the key is live"), around);
+        let bytes_count = before.len() + range.len() + behind.len();
+        reply.bulk_parts(
+            bytes_count,
+            &mut once(before)
+                .chain(value.parts_in(range))
+                .chain(once(behind)),
+        );
+        Ok(())
+    }
+
+    /// Reserves memory for `count` copies of its value, which is not evicted for them.
+    pub fn reserve_copies(&mut self, count: usize) -> Result<Option<Charge>, CommandError> {
+        match self.peek_string().map_or(0, |value| value.len()) {
+            ..LEASED_BYTES_MIN => Ok(None),
+            bytes_count => self.reserve(count * bytes_count),
+        }
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<Option<Charge>, CommandError> {
+        let lease = self.lease();
+        let charge = reserve(self.shard.budget.clone(), bytes, self.shard);
+        self.shard.cache.release(lease);
+        charge
+    }
+
+    fn lease(&mut self) -> Lease {
+        self.shard
+            .cache
+            .lease(&self.key, self.now.time)
+            .expect("the key is live")
     }
 
     /// Replaces its value. Without an `event` the key counts as new, and the caller reports one.
@@ -184,6 +236,11 @@ impl<'s, 'k> Entry<'s, 'k> {
                 edit.append(suffix)
             }),
             Content::Chain(staged) if self.exists() => {
+                let charge = self.reserve(staged.chain.len());
+                if let Err(error) = charge {
+                    self.shard.free_staged(staged);
+                    return Err(error);
+                }
                 let suffix = self.shard.unstage(staged);
                 self.append(Content::Bytes(&suffix))
             }
@@ -226,26 +283,5 @@ impl<'s, 'k> Entry<'s, 'k> {
             false => self.report(KeyEvent::KeyMiss),
         }
         exists
-    }
-
-    /// Replies with a part of a value in several segments: as a lease, or as a copy if it is short or too much is leased.
-    #[cold]
-    fn reply_long(&mut self, range: Range<usize>, reply: &mut dyn ValueSink) {
-        let cache = &mut self.shard.cache;
-        let may_lease = || {
-            let stats = cache.stats();
-            stats.leased_bytes < stats.memory_bytes_max / 4 * LEASED_QUARTERS_MAX
-        };
-        if range.len() >= LEASED_BYTES_MIN && reply.takes_leases() && may_lease() {
-            let mut lease = cache
-                .lease(&self.key, self.now.time)
-                .expect("the key is live");
-            lease.narrow(range);
-            let shard = self.shard.index();
-            reply.bulk_leased(Leased { shard, lease });
-        } else {
-            let value = self.peek_string().expect("the key is live");
-            reply.bulk_parts(range.len(), &mut value.parts_in(range));
-        }
     }
 }

@@ -13,19 +13,32 @@ use fulmar_protocol::command::Deadline;
 pub use entry::Entry;
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
-use crate::{Content, KeyEvent, Now, PREFETCH_KEYS_MAX, PrefetchBatch, ShardSet, StagedChain};
+use crate::{
+    Budget, Charge, Claim, Content, Held, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
+    PrefetchBatch, ShardSet, StagedChain,
+};
+use std::sync::Arc;
+
+/// What a stored argument takes at most beside its bytes and their rounding: half of an item's header and index entry.
+const ARGUMENT_OVERHEAD_BYTES: usize = 32;
 
 /// The keys of the shards that are held, in their selected database and at one time.
 pub struct Keyspace<'s> {
     shards: &'s mut dyn ShardSet,
     now: Now,
+    /// The memory of the command's copies of values.
+    copies: Option<Charge>,
 }
 
 impl<'s> Keyspace<'s> {
     /// The keys of `shards`.
     #[inline]
     pub fn new(shards: &'s mut dyn ShardSet, now: Now) -> Self {
-        Self { shards, now }
+        Self {
+            shards,
+            now,
+            copies: None,
+        }
     }
 
     /// The time of the command.
@@ -87,8 +100,60 @@ impl<'s> Keyspace<'s> {
     }
 
     /// Copies a staged value and frees it.
-    pub fn unstage(&mut self, staged: StagedChain) -> Vec<u8> {
-        self.shards.at(staged.shard.index()).unstage(staged)
+    ///
+    /// # Errors
+    /// There is no memory for the copy.
+    pub fn unstage(&mut self, staged: StagedChain) -> Result<Vec<u8>, CommandError> {
+        let reserved = self.reserve(staged.chain.len());
+        let shard = self.shards.at(staged.shard.index());
+        match reserved {
+            Ok(()) => Ok(shard.unstage(staged)),
+            Err(error) => {
+                shard.free_staged(staged);
+                Err(error)
+            }
+        }
+    }
+
+    /// Reserves memory for a buffer that ends with the command.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn reserve(&mut self, bytes: usize) -> Result<(), CommandError> {
+        let budget = self
+            .shards
+            .budget()
+            .filter(|_| bytes >= LEASED_BYTES_MIN)
+            .cloned();
+        match (reserve(budget, bytes, self.shards)?, &mut self.copies) {
+            (Some(more), Some(copies)) => copies.merge(more),
+            (more, copies) => *copies = copies.take().or(more),
+        }
+        Ok(())
+    }
+
+    /// Makes sure that the writes that follow don't fail for lack of memory. `arguments` counts theirs, and the bytes of these.
+    ///
+    /// # Errors
+    /// They might.
+    #[inline]
+    pub fn claim(
+        &mut self,
+        arguments: impl FnOnce() -> (usize, usize),
+    ) -> Result<Claim, CommandError> {
+        let Some(budget) = self
+            .shards
+            .budget()
+            .filter(|budget| budget.has_reserve())
+            .cloned()
+        else {
+            return Ok(Claim::default());
+        };
+        let (count, bytes) = arguments();
+        let bytes = bytes + bytes / 4 + count * ARGUMENT_OVERHEAD_BYTES;
+        budget
+            .claim(bytes, self.shards)
+            .ok_or(CommandError::OutOfMemory)
     }
 
     /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.
@@ -103,6 +168,7 @@ impl<'s> Keyspace<'s> {
         replaces: bool,
         (left, came): (Option<KeyEvent>, KeyEvent),
     ) -> Result<bool, CommandError> {
+        let _charge = self.entry(from).reserve_copies(1)?;
         let (shard, key) = self.shards.locate(from);
         let Some(item) = shard.cache.get(&key, self.now.time) else {
             if left.is_none() {
@@ -130,4 +196,13 @@ impl<'s> Keyspace<'s> {
         let (shard, key): (_, Key<'k>) = self.shards.locate(key);
         Entry::new(shard, key.in_database(database), self.now)
     }
+}
+
+fn reserve(
+    budget: Option<Arc<Budget>>,
+    bytes: usize,
+    held: &mut dyn Held,
+) -> Result<Option<Charge>, CommandError> {
+    let charge = budget.map(|budget| budget.reserve(bytes, held));
+    charge.transpose().map_err(|_| CommandError::OutOfMemory)
 }

@@ -60,7 +60,8 @@ impl Pins {
 fn has_room_to_replace(cache: &Cache, lease: &Lease) -> bool {
     let stats = cache.stats();
     let free_bytes = stats.pages_total.saturating_sub(stats.pages_in_use) * PAGE_BYTES as u64;
+    let supply_bytes = cache.supply_bytes() as u64;
     let is_evictable = cache.eviction().may_lose(false);
-    stats.leased_bytes <= stats.memory_bytes_max / 3
-        && (is_evictable || free_bytes >= 2 * cache.leased_value(lease).len() as u64)
+    stats.leased_bytes <= (stats.memory_bytes_max + supply_bytes) / 3
+        && (is_evictable || free_bytes + supply_bytes >= 2 * cache.leased_value(lease).len() as u64)
 }

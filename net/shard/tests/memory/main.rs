@@ -5,14 +5,15 @@
 //! that fits is refused, and the limit holds. The long form prints each step:
 //! `FULMAR_WALK_MIB=256 cargo test --release -p fulmar-shard --test memory -- --nocapture`.
 
+mod budget;
 mod perfect_lru;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fastrand::Rng;
 use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, Config, Eviction, Expiry, Key, KeyHasher, Time};
-use fulmar_shard::{Balancer, Engines, Loans};
+use fulmar_shard::{Balancer, Budget, Engines};
 
 use perfect_lru::{ITEM_BYTES, PerfectLru};
 
@@ -31,15 +32,29 @@ const KEYS_PER_DEADLINE: usize = 5;
 /// The longest TTL.
 const TTL_MS_MAX: f64 = 1e7;
 
-struct Caches(Vec<Cache>);
+struct Caches(Vec<Mutex<Cache>>);
 
-impl Engines for Caches {
-    fn count(&self) -> usize {
-        self.0.len()
+impl Caches {
+    fn at(&self, place: usize) -> MutexGuard<'_, Cache> {
+        self.0[place].try_lock().expect("it is not in use")
     }
 
-    fn with<R>(&mut self, place: usize, work: impl FnOnce(&mut Cache) -> R) -> Option<R> {
-        Some(work(&mut self.0[place]))
+    fn all(&self) -> impl Iterator<Item = MutexGuard<'_, Cache>> {
+        (0..self.0.len()).map(|place| self.at(place))
+    }
+
+    fn limits(&self) -> usize {
+        self.all()
+            .map(|cache| usize::try_from(cache.stats().memory_bytes_max).expect("64 bits"))
+            .sum()
+    }
+}
+
+impl Engines for Caches {
+    fn visit(&self, place: usize, work: &mut dyn FnMut(&mut Cache)) {
+        if let Ok(mut cache) = self.0[place].try_lock() {
+            work(&mut cache);
+        }
     }
 }
 
@@ -63,7 +78,8 @@ struct Step {
 
 struct Walk {
     setup: Setup,
-    caches: Caches,
+    caches: Arc<Caches>,
+    budget: Arc<Budget>,
     balancer: Balancer,
     hasher: KeyHasher,
     perfect: PerfectLru,
@@ -80,11 +96,14 @@ impl Walk {
         config.growth_bytes_max = setup.limit;
         config.value_bytes_max = setup.value_bytes_max;
         config.eviction = setup.eviction;
-        let cache = |_| Cache::new(config).expect("address space");
-        let loans = Arc::new(Loans::new(setup.shards_count));
+        let cache = |_| Mutex::new(Cache::new(config).expect("address space"));
+        let caches = Arc::new(Caches((0..setup.shards_count).map(cache).collect()));
+        let budget = Budget::new(setup.limit, setup.shards_count, setup.eviction);
+        budget.supply(Arc::<Caches>::downgrade(&caches));
         Self {
-            caches: Caches((0..setup.shards_count).map(cache).collect()),
-            balancer: Balancer::new(loans, setup.limit, setup.value_bytes_max),
+            caches,
+            balancer: Balancer::new(Arc::clone(&budget), setup.value_bytes_max),
+            budget,
             hasher,
             perfect: PerfectLru::new(setup.limit),
             random: Rng::with_seed(1),
@@ -156,7 +175,10 @@ impl Walk {
         let expiry = deadline_ms.map_or(Expiry::Never, |deadline_ms| Expiry::At(Time(deadline_ms)));
         let bytes = key.to_le_bytes();
         let named = self.key(&bytes);
-        let stored = self.caches.0[place].set(&named, &vec![7; len], expiry, now);
+        let stored = self
+            .caches
+            .at(place)
+            .set(&named, &vec![7; len], expiry, now);
         assert_eq!(stored, Ok(()), "{len} bytes fit");
         self.perfect.set(key, len, deadline_ms);
     }
@@ -172,7 +194,7 @@ impl Walk {
         let (place, now) = (self.place(key), self.now());
         let bytes = key.to_le_bytes();
         let named = self.key(&bytes);
-        if self.caches.0[place].get(&named, now).is_some() {
+        if self.caches.at(place).get(&named, now).is_some() {
             self.perfect.touch(key);
         } else {
             self.set(key, len, deadline_ms);
@@ -184,11 +206,12 @@ impl Walk {
         self.now_ms += ms;
         while self.now_ms >= self.next_tick_ms as f64 {
             let now = Time(self.next_tick_ms);
-            for cache in &mut self.caches.0 {
+            for mut cache in self.caches.all() {
                 let mut turns = 0..TURNS_PER_TICK;
                 while turns.next().is_some() && cache.advance(now, WORK_PER_TURN) {}
             }
-            self.balancer.tick(&mut self.caches);
+            let _ = self.budget.make_room(0, usize::MAX, &mut ());
+            self.balancer.tick();
             self.next_tick_ms += TICK_MS;
         }
         self.perfect.advance(self.now().0);
@@ -213,7 +236,7 @@ impl Walk {
 
     fn is_kept(&self, key: u64) -> bool {
         let bytes = key.to_le_bytes();
-        let cache = &self.caches.0[self.place(key)];
+        let cache = self.caches.at(self.place(key));
         cache.peek(&self.key(&bytes), self.now()).is_some()
     }
 
@@ -224,20 +247,12 @@ impl Walk {
     }
 
     fn limit_holds(&self) {
-        let used = self.caches.0.iter().map(|cache| {
+        let used = self.caches.all().map(|cache| {
             let stats = cache.stats();
             stats.pages_resident * PAGE_BYTES as u64 + stats.reserved_bytes
         });
-        assert!(used.sum::<u64>() <= self.setup.limit as u64 + self.lent_bytes());
-    }
-
-    /// Bytes lent to shards beyond the limit, for values larger than a shard's whole memory.
-    fn lent_bytes(&self) -> u64 {
-        let limits = self.caches.0.iter();
-        let limits = limits.map(|cache| cache.stats().memory_bytes_max);
-        let lent_bytes = limits.sum::<u64>().saturating_sub(self.setup.limit as u64);
-        assert!(lent_bytes <= self.setup.limit as u64 / 4);
-        lent_bytes
+        assert!(used.sum::<u64>() <= self.setup.limit as u64);
+        assert!(self.caches.limits() <= self.setup.limit);
     }
 
     /// Returns the mean and the largest shortfall. Each step writes as many bytes as all shards hold.
@@ -261,7 +276,7 @@ impl Walk {
                 println!("{step:?}: {:.3?}", &shortfalls[shortfalls.len() - LOOKS..]);
             }
         }
-        for cache in &self.caches.0 {
+        for cache in self.caches.all() {
             cache.check_integrity();
         }
         let mean = shortfalls.iter().sum::<f64>() / shortfalls.len() as f64;
@@ -360,11 +375,12 @@ fn a_value_that_is_longer_than_its_shard_finds_room() {
                 continue;
             }
             walk.pass(1_000.0);
-            assert_eq!(walk.lent_bytes(), 0, "what was lent is given back");
+            walk.limit_holds();
         }
         for key in keys {
             let bytes = key.to_le_bytes();
-            let item = walk.caches.0[walk.place(key)].peek(&walk.key(&bytes), walk.now());
+            let cache = walk.caches.at(walk.place(key));
+            let item = cache.peek(&walk.key(&bytes), walk.now());
             assert_eq!(item.map(|item| item.value().len()), Some(len));
         }
     }
@@ -387,21 +403,14 @@ fn memory_follows_a_limit_that_changes() {
     };
     for limit in [128, 24, 100, 40] {
         walk.setup.limit = limit * MIB;
-        walk.balancer.set_memory_bytes_max(limit * MIB);
+        walk.budget.set_limit(limit * MIB);
         walk.write(&step, 20 * MIB);
         walk.pass(1_000.0);
         walk.write(&step, 150 * MIB);
         walk.limit_holds();
         walk.pass(1_000.0);
-        assert_eq!(walk.lent_bytes(), 0);
-        let limits = walk
-            .caches
-            .0
-            .iter()
-            .map(|cache| cache.stats().memory_bytes_max);
-        let missing = (limit * MIB) as u64 - limits.sum::<u64>();
-        assert!(missing < MIB as u64, "{missing} bytes are no shard's");
-        let held: usize = walk.caches.0.iter().map(Cache::evictable_bytes).sum();
+        walk.limit_holds();
+        let held: usize = walk.caches.all().map(|cache| cache.evictable_bytes()).sum();
         assert!(
             held > limit * MIB * 3 / 4,
             "{held} bytes of {limit} MiB are used"
@@ -409,9 +418,8 @@ fn memory_follows_a_limit_that_changes() {
     }
 }
 
-/// Free memory that is resident is returned in small steps, which the borrower must wait for.
 #[test]
-fn a_loan_is_not_repaid_with_its_own_value_while_memory_is_free() {
+fn a_long_value_gets_the_memory_that_others_have_freed() {
     let mut walk = Walk::new(Setup {
         limit: 64 * MIB,
         shards_count: 2,
@@ -421,12 +429,12 @@ fn a_loan_is_not_repaid_with_its_own_value_while_memory_is_free() {
     for number in 0..70_000 {
         walk.set((number << 8) | (number % 2), 1_000, None);
     }
-    walk.caches.0.iter_mut().for_each(Cache::flush);
+    walk.caches.all().for_each(|mut cache| cache.flush());
     walk.pass(1_000.0);
     walk.set(0, 40 * MIB, None);
     walk.pass(2_000.0);
     assert!(walk.is_kept(0));
-    assert_eq!(walk.lent_bytes(), 0);
+    walk.limit_holds();
 }
 
 #[test]
@@ -439,10 +447,10 @@ fn a_lower_limit_evicts_nothing_that_fits() {
     });
     walk.set(0, 60 * MIB, None);
     walk.setup.limit = 80 * MIB;
-    walk.balancer.set_memory_bytes_max(80 * MIB);
+    walk.budget.set_limit(80 * MIB);
     walk.pass(1_000.0);
     assert!(walk.is_kept(0));
-    assert_eq!(walk.lent_bytes(), 0);
+    walk.limit_holds();
 }
 
 #[test]
@@ -453,13 +461,15 @@ fn the_ghost_of_s3_fifo_shrinks_with_the_limit() {
         value_bytes_max: MIB,
         eviction: Eviction::S3Fifo,
     });
-    walk.balancer.set_memory_bytes_max(16 * MIB);
+    walk.budget.set_limit(16 * MIB);
     walk.pass(1_000.0);
     (0..10).for_each(|number| walk.set((number << 8) | (number % 2), MIB, None));
-    assert_eq!(walk.caches.0.iter().map(Cache::len).sum::<usize>(), 10);
+    assert_eq!(
+        walk.caches.all().map(|cache| cache.len()).sum::<usize>(),
+        10
+    );
 }
 
-/// The shard is not lent memory that the others cannot free.
 #[test]
 fn where_nothing_may_go_one_shard_gets_what_is_free_and_no_more() {
     let mut walk = Walk::new(Setup {
@@ -473,23 +483,18 @@ fn where_nothing_may_go_one_shard_gets_what_is_free_and_no_more() {
     for number in 0..100_000_u64 {
         let bytes = (number << 8).to_le_bytes();
         let (key, now) = (walk.key(&bytes), walk.now());
-        match walk.caches.0[0].set(&key, &[7; 1_000], Expiry::Never, now) {
+        let outcome = walk.caches.at(0).set(&key, &[7; 1_000], Expiry::Never, now);
+        match outcome {
             Ok(()) => stored += 1,
             Err(_) => refused += 1,
         }
         walk.pass(0.01);
     }
     assert!(refused > 0 && stored * 1_000 > 48 * MIB, "{stored} stored");
-    assert_eq!(walk.caches.0[0].len(), stored);
+    assert_eq!(walk.caches.at(0).len(), stored);
     walk.limit_holds();
-    assert!(
-        walk.lent_bytes() < MIB as u64,
-        "{} bytes are lent for good",
-        walk.lent_bytes()
-    );
 }
 
-/// A shard can't borrow free memory that the others are about to fill, since it would never be repaid.
 #[test]
 fn the_limit_holds_if_all_shards_fill_up_with_items_that_must_stay() {
     let mut walk = Walk::new(Setup {
@@ -502,31 +507,17 @@ fn the_limit_holds_if_all_shards_fill_up_with_items_that_must_stay() {
     for number in 0..20_000_u64 {
         let bytes = number.to_le_bytes();
         let (key, now) = (walk.key(&bytes), walk.now());
-        let cache = &mut walk.caches.0[walk.random.usize(0..8)];
-        stored += usize::from(cache.set(&key, &[7; 8_000], Expiry::Never, now).is_ok());
+        let place = walk.random.usize(0..8);
+        stored += usize::from(
+            walk.caches
+                .at(place)
+                .set(&key, &[7; 8_000], Expiry::Never, now)
+                .is_ok(),
+        );
         walk.pass(0.03);
     }
     assert!(stored * 8_000 > 54 * MIB, "{stored} stored");
-    assert_eq!(walk.lent_bytes(), 0);
-}
-
-/// Engines, one of which may be busy.
-struct BusyCaches {
-    caches: Caches,
-    in_use: Option<usize>,
-}
-
-impl Engines for BusyCaches {
-    fn count(&self) -> usize {
-        self.caches.count()
-    }
-
-    fn with<R>(&mut self, place: usize, work: impl FnOnce(&mut Cache) -> R) -> Option<R> {
-        if self.in_use == Some(place) {
-            return None;
-        }
-        self.caches.with(place, work)
-    }
+    walk.limit_holds();
 }
 
 #[test]
@@ -536,42 +527,37 @@ fn no_memory_is_lost_or_made_where_engines_are_in_use() {
 
 fn fill_while_some_are_in_use(seed: u64) {
     let mut walk = Walk::new(Setup {
-        limit: 64 * MIB,
+        limit: 32 * MIB,
         shards_count: 4,
         value_bytes_max: 1_000,
         eviction: Eviction::Lru,
     });
     walk.random = Rng::with_seed(seed);
-    let mut engines = BusyCaches {
-        caches: Caches(std::mem::take(&mut walk.caches.0)),
-        in_use: None,
-    };
-    let limits = |engines: &BusyCaches| -> Vec<u64> {
-        let caches = engines.caches.0.iter();
-        caches.map(|cache| cache.stats().memory_bytes_max).collect()
-    };
-    let all: u64 = limits(&engines).iter().sum();
+    let caches = Arc::clone(&walk.caches);
     for turn in 0..40 {
         // Writes go to one shard, then to another; on every second tick one shard is busy.
-        let place = turn / 20;
-        engines.in_use = (turn % 2 == 1).then(|| walk.random.usize(0..4));
         for _ in 0..walk.random.usize(0..10_000) {
             let bytes = walk.random.u64(..).to_le_bytes();
-            let key = walk.key(&bytes);
-            let stored = engines.caches.0[place].set(&key, &[7; 500], Expiry::Never, Time(0));
+            let stored =
+                caches
+                    .at(turn / 20)
+                    .set(&walk.key(&bytes), &[7; 500], Expiry::Never, Time(0));
             assert_eq!(stored, Ok(()));
         }
-        walk.balancer.tick(&mut engines);
-        walk.balancer.resume(&mut engines);
-        let now = limits(&engines);
-        assert!(now.iter().sum::<u64>() <= all, "{now:?}, but {all} in all");
-        assert!(now.iter().all(|&limit| limit > MIB as u64), "{now:?}");
+        let in_use = (turn % 2 == 1).then(|| caches.at(walk.random.usize(0..4)));
+        walk.balancer.tick();
+        walk.balancer.resume();
+        drop(in_use);
+        walk.limit_holds();
     }
-    engines.in_use = None;
-    while walk.balancer.resume(&mut engines) {
-        for cache in &mut engines.caches.0 {
+    while walk.balancer.resume() {
+        for mut cache in caches.all() {
             cache.advance(Time(0), WORK_PER_TURN);
         }
     }
-    assert_eq!(limits(&engines).iter().sum::<u64>(), all, "seed {seed}");
+    assert_eq!(
+        caches.limits().cast_signed() + walk.budget.available(),
+        32 << 20,
+        "seed {seed}"
+    );
 }

@@ -21,7 +21,17 @@ impl<'l, 's> Held<'l, 's> {
     }
 }
 
+impl fulmar_shard::Held for Held<'_, '_> {
+    fn engine(&mut self, place: usize) -> Option<&mut fulmar_engine::Cache> {
+        self.shards.iter_mut().find_map(|shard| shard.engine(place))
+    }
+}
+
 impl ShardSet for Held<'_, '_> {
+    fn budget(&self) -> Option<&std::sync::Arc<fulmar_shard::Budget>> {
+        None
+    }
+
     fn place<'k>(&self, key: &'k [u8]) -> (ShardIndex, Key<'k>) {
         let (shard, key) = self.placement.place(key);
         (shard, key.in_database(self.database))

@@ -3,7 +3,7 @@
 use fulmar_engine::limits::PAGE_BYTES;
 
 use super::replicas::content;
-use super::{Verdict, Violation, require};
+use super::{Verdict, require};
 use crate::world::Process;
 
 /// What a core's idle links may keep.
@@ -19,17 +19,26 @@ pub(crate) fn check_limit(process: &Process<'_>) -> Verdict {
         items_bytes += stats.pages_in_use * PAGE_BYTES as u64 + stats.index_bytes;
         reserved_bytes += stats.reserved_bytes;
     }
-    // A shard may take a loan of memory that others have yet to free.
     let limit = process.memory_bytes_max;
-    require(items_bytes <= limit + limit / 4, || {
-        format!("a node's items take {items_bytes} B of {limit}")
+    require(items_bytes + reserved_bytes <= limit, || {
+        format!("a node's items take {items_bytes} B and its logs {reserved_bytes} B of {limit}")
     })?;
-    match items_bytes + reserved_bytes <= limit {
-        true => Ok(()),
-        false => Err(Violation::Known(
-            "loans, and buffers that are counted after they were filled, exceed the memory limit",
-        )),
-    }
+    let buffers_bytes = process
+        .node
+        .stats()
+        .shards
+        .engine
+        .reserved_bytes
+        .saturating_sub(reserved_bytes);
+    require(
+        items_bytes + reserved_bytes + buffers_bytes
+            <= limit + fulmar_shard::OVERDRAFT_BYTES_MAX as u64,
+        || {
+            format!(
+                "a node's items take {items_bytes} B and its buffers {buffers_bytes} B of {limit}"
+            )
+        },
+    )
 }
 
 /// Says what a node still holds.

@@ -43,11 +43,7 @@ impl fmt::Display for Finding {
 }
 
 /// Why a check failed.
-pub(crate) enum Violation {
-    New(String),
-    /// A fault that is known and not mended yet. It is counted, and the run goes on.
-    Known(&'static str),
-}
+pub(crate) struct Violation(pub(crate) String);
 
 pub(crate) type Verdict = Result<(), Violation>;
 
@@ -73,5 +69,5 @@ impl Checkers {
 }
 
 fn require(holds: bool, text: impl FnOnce() -> String) -> Verdict {
-    holds.then_some(()).ok_or_else(|| Violation::New(text()))
+    holds.then_some(()).ok_or_else(|| Violation(text()))
 }

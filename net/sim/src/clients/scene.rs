@@ -1,7 +1,6 @@
 //! What the world and all clients share.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::BTreeMap;
 
 use crate::checkers::{Checkers, Finding, Verdict, Violation};
 use crate::kernel::{Kernel, MS};
@@ -17,7 +16,6 @@ pub(crate) struct Scene {
     pub(super) replies_count: Cell<u64>,
     checkers: RefCell<Checkers>,
     finding: RefCell<Option<Finding>>,
-    expected: RefCell<BTreeMap<&'static str, u64>>,
 }
 
 impl Scene {
@@ -29,7 +27,6 @@ impl Scene {
             replies_count: Cell::new(0),
             checkers: RefCell::new(Checkers::new(plan)),
             finding: RefCell::default(),
-            expected: RefCell::default(),
         }
     }
 
@@ -44,12 +41,8 @@ impl Scene {
         check: impl FnOnce(&mut Checkers, u64) -> Verdict,
     ) {
         let verdict = check(&mut self.checkers(), self.kernel.now());
-        match verdict {
-            Ok(()) => {}
-            Err(Violation::New(text)) => self.fail(checker, text),
-            Err(Violation::Known(name)) => {
-                *self.expected.borrow_mut().entry(name).or_default() += 1;
-            }
+        if let Err(Violation(text)) = verdict {
+            self.fail(checker, text);
         }
     }
 
@@ -70,7 +63,6 @@ impl Scene {
     pub(crate) fn report(&self, turns_count: u64) -> Report {
         Report {
             finding: self.finding.take(),
-            expected: self.expected.take(),
             simulated_ms: self.kernel.now() / MS,
             turns_count,
             replies_count: self.replies_count.get(),

@@ -116,7 +116,7 @@ fn any(replies: &Replies, random: u64, out: &mut Vec<u8>) -> Option<()> {
         .and_then(|index| usize::try_from(index).ok());
     out.extend_from_slice(
         &chosen
-            .map_or(replies.first(), |index| Some(found[index]))?
+            .map_or_else(|| replies.first(), |index| Some(found[index]))?
             .1,
     );
     Some(())

@@ -36,9 +36,11 @@ pub(crate) use self::subscribers::shrink;
 use self::subscribers::{ByName, Subscribers};
 use super::pushes::{Push, Pushes};
 use crate::admin::{ChannelCounts, Endpoint};
+use crate::connection::segment::Shared;
 use crate::link::links::PUBLISHED_BYTES_MAX;
 use crate::process::locks::lock;
 use crate::session::clients::Registration;
+use fulmar_shard::Budget;
 
 /// There are many parts, so publishers for different channels hardly ever wait for each other.
 const PARTS_COUNT: usize = 64;
@@ -50,6 +52,7 @@ const PATTERN_MESSAGE: [&str; 2] = ["*4\r\n$8\r\npmessage\r\n", ">4\r\n$8\r\npme
 
 /// The register of subscriptions.
 pub(crate) struct PubSub {
+    budget: Arc<Budget>,
     parts: Box<[Mutex<Part>]>,
     patterns: Mutex<Patterns>,
     channels_count: AtomicUsize,
@@ -75,12 +78,13 @@ impl Part {
 }
 
 impl PubSub {
-    pub(crate) fn new(cores_count: usize, hasher: KeyHasher) -> Self {
+    pub(crate) fn new(cores_count: usize, hasher: KeyHasher, budget: Arc<Budget>) -> Self {
         let part = || Part {
             channels: ByName::with_hasher(hasher),
             shard_channels: ByName::with_hasher(hasher),
         };
         Self {
+            budget,
             parts: (0..PARTS_COUNT).map(|_| Mutex::new(part())).collect(),
             patterns: Mutex::new(Patterns::new(hasher)),
             channels_count: AtomicUsize::new(0),
@@ -170,7 +174,7 @@ impl PubSub {
         let mut part = self.part(message.channel);
         let mut count = 0;
         let mut send = |heads, words: &[&[u8]], subscribers: &Subscribers| {
-            let rest = encode(words);
+            let rest = Shared::new(encode(words), &self.budget);
             for client in subscribers
                 .iter()
                 .filter(|client| !is_for_plain || client.is_plain())
@@ -257,10 +261,10 @@ impl PubSub {
 }
 
 /// The part of a message after its head, which is the same in both versions of RESP.
-fn encode(words: &[&[u8]]) -> Arc<[u8]> {
+fn encode(words: &[&[u8]]) -> Vec<u8> {
     let bytes_count: usize = words.iter().map(|word| word.len() + 32).sum();
     let mut out = Vec::with_capacity(bytes_count);
     let mut encoder = Encoder::new(&mut out, RespVersion::Resp2);
     words.iter().for_each(|word| encoder.bulk(word));
-    out.into()
+    out
 }

@@ -33,6 +33,7 @@ use super::pushes::{Push, Pushes};
 use crate::admin as session;
 use crate::admin::{ClientState, TrackingCounts};
 use crate::config::Config;
+use crate::connection::segment::Shared;
 use crate::host::Host;
 use crate::session::clients::Registration;
 use crate::shards::token::Tokens;
@@ -90,7 +91,7 @@ impl Tracker {
     }
 
     /// Sends the message that some keys, or all, are outdated.
-    fn notify(&self, pushes: &Pushes, rest: Arc<[u8]>) {
+    fn notify(&self, pushes: &Pushes, rest: Arc<Shared>) {
         let push = Push {
             heads: INVALIDATE,
             rest,
@@ -104,7 +105,7 @@ impl Tracker {
                 self.client.set_redirect_broken(true);
                 let push = Push {
                     heads: REDIRECT_BROKEN,
-                    rest: format!(":{id}\r\n").into_bytes().into(),
+                    rest: Shared::short(format!(":{id}\r\n").into_bytes()),
                 };
                 self.client.push(pushes, push, false);
             }
@@ -116,7 +117,7 @@ impl Tracker {
             RespVersion::Resp2 => &b"$-1\r\n"[..],
             RespVersion::Resp3 => b"_\r\n",
         };
-        self.notify(pushes, null.into());
+        self.notify(pushes, Shared::short(null.to_vec()));
     }
 }
 
@@ -190,7 +191,7 @@ impl Tracking {
     /// Starts or stops a shard's reports of changes, as clients need them. Called at each tick of its core.
     pub(crate) fn tick(self: &Arc<Self>, shard: &mut Shard) {
         let is_wanted = self.clients_count.load(Ordering::Relaxed) > 0;
-        if is_wanted && self.listen(shard) {
+        if is_wanted && self.listen(shard) && self.prefixes_count.load(Ordering::Relaxed) > 0 {
             self.has_missed.store(true, Ordering::Relaxed);
         } else if !is_wanted && shard.has_change_listener() {
             shard.set_change_listener(None);
@@ -412,12 +413,12 @@ impl Tracking {
 }
 
 /// The keys as an array, which is the same in both versions of RESP.
-fn encode<'k>(keys: impl ExactSizeIterator<Item = &'k [u8]>) -> Arc<[u8]> {
+fn encode<'k>(keys: impl ExactSizeIterator<Item = &'k [u8]>) -> Arc<Shared> {
     let mut out = Vec::new();
     let mut encoder = Encoder::new(&mut out, RespVersion::Resp2);
     encoder.array(keys.len());
     keys.for_each(|key| encoder.bulk(key));
-    out.into()
+    Shared::short(out)
 }
 
 fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {

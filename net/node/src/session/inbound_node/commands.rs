@@ -5,18 +5,18 @@
 
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
-use fulmar_commands::table::{CommandId, lookup};
+use fulmar_commands::table::{CommandId, Scope, lookup};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
-    AS_USER, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments, Part, ReplyForm,
-    Status,
+    AS_USER, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments, OutOfStep,
+    PART_BYTES_MAX, Part, ReplyForm, Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
 
 use super::deferred::ranges_of;
 use super::{Context, InboundNodeSession, Phase, Stop};
 use crate::forward::forwards::DEFERRED_MS_MAX;
-use crate::forward::frames::{Assembly, command_bytes_max};
+use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
 use crate::forward::transaction_codec::decode_transaction;
 use crate::host::Bug;
 use crate::link::connection_generations::ConnectionGeneration;
@@ -90,20 +90,7 @@ impl InboundNodeSession {
             return self.leave(Goodbye::Overloaded, context);
         }
         let mut assembly = Assembly::begin(forward);
-        let bytes = Assembly::bytes_of(&forward.arguments);
-        let bytes_max = command_bytes_max(context.dispatcher.process().config.value_bytes_max);
-        let nodes = context.dispatcher.nodes_mut()?;
-        if bytes > bytes_max {
-            assembly.refuse();
-        } else if nodes.budget.take(bytes) {
-            assembly.keep(&forward.arguments, bytes);
-        } else if self.assemblies.iter().any(|other| other.reserved() > 0) {
-            // A command with reserved memory must not wait for others that have some, too.
-            assembly.refuse();
-        } else {
-            nodes.budget.wait(context.id);
-            return Some(Stop::Wait);
-        }
+        assembly.keep(&forward.arguments, bytes_max(context));
         self.assemblies.push(assembly);
         None
     }
@@ -113,27 +100,11 @@ impl InboundNodeSession {
         more: &MoreArguments<'_>,
         context: &mut Context<'_, '_>,
     ) -> Option<Stop> {
-        let bytes_max = command_bytes_max(context.dispatcher.process().config.value_bytes_max);
-        let nodes = context.dispatcher.nodes_mut()?;
-        let Some(place) = self.place(more.request) else {
-            return self.leave(Goodbye::Protocol, context);
-        };
-        let assembly = &mut self.assemblies[place];
-        if assembly.arguments(more).is_err() {
-            return self.leave(Goodbye::Protocol, context);
-        }
-        if !assembly.is_refused() {
-            let bytes = Assembly::bytes_of(&more.arguments);
-            let is_short = assembly.reserved() + bytes <= bytes_max;
-            if is_short && nodes.budget.take(bytes) {
-                assembly.keep(&more.arguments, bytes);
-            } else {
-                let reserved = assembly.refuse();
-                nodes.budget.give(reserved);
-            }
-        }
-        self.end(place);
-        None
+        self.extend(more.request, context, |assembly, bytes_max| {
+            assembly
+                .arguments(more)
+                .map(|()| assembly.keep(&more.arguments, bytes_max))
+        })
     }
 
     pub(super) fn handle_part(
@@ -141,20 +112,46 @@ impl InboundNodeSession {
         part: &Part<'_>,
         context: &mut Context<'_, '_>,
     ) -> Option<Stop> {
-        let Some(place) = self.place(part.stream) else {
+        let stop = self.extend(part.stream, context, |assembly, _| assembly.part(part));
+        if stop.is_none() && part.is_aborted {
+            self.assemblies
+                .retain(|assembly| assembly.request != part.stream);
+            self.complete = None;
+        }
+        stop
+    }
+
+    /// Makes room for the next frame of a command, and lets `add` add it.
+    fn extend(
+        &mut self,
+        request: u32,
+        context: &mut Context<'_, '_>,
+        add: impl FnOnce(&mut Assembly, usize) -> Result<(), OutOfStep>,
+    ) -> Option<Stop> {
+        let Some(place) = self.place(request) else {
             return self.leave(Goodbye::Protocol, context);
         };
-        if self.assemblies[place].part(part).is_err() {
-            return self.leave(Goodbye::Protocol, context);
+        if self.assemblies[place].refusal.is_none() {
+            match self.make_room(context) {
+                Ok(()) => {}
+                Err(Halt::Wait(_)) => return Some(Stop::Wait),
+                Err(_) => self.assemblies[place].refuse(Refusal::NoMemory),
+            }
         }
-        if part.is_aborted {
-            let assembly = self.assemblies.swap_remove(place);
-            let nodes = context.dispatcher.nodes_mut()?;
-            nodes.budget.give(assembly.reserved());
-            return None;
+        if add(&mut self.assemblies[place], bytes_max(context)).is_err() {
+            return self.leave(Goodbye::Protocol, context);
         }
         self.end(place);
         None
+    }
+
+    /// Makes room for one frame.
+    pub(super) fn make_room(&mut self, context: &mut Context<'_, '_>) -> Attempt {
+        let (holder, now) = (
+            (context.id, &mut self.holding),
+            context.dispatcher.now().time,
+        );
+        (context.dispatcher.memory).admit_frame(holder, PART_BYTES_MAX, context.tokens, now)
     }
 
     fn place(&self, request: u32) -> Option<usize> {
@@ -176,21 +173,26 @@ impl InboundNodeSession {
             request: assembly.request,
             head: assembly.head,
         };
-        let stop = if assembly.is_refused() {
-            put_status(
+        match assembly.refusal {
+            Some(Refusal::TooLong) => put_status(
                 forwarded.request,
                 ForwardStatus::Refused,
                 context.dispatcher.epoch(),
                 context,
-            );
-            None
-        } else {
-            assembly.with_args(|args| self.run(forwarded, args, context))
-        };
+            ),
+            Some(Refusal::NoMemory) => {
+                with_sink(forwarded.form(), context.output.replies(), |sink| {
+                    sink.error(&fulmar_protocol::CommandError::OutOfMemory);
+                });
+            }
+            None => {}
+        }
+        let stop = assembly
+            .refusal
+            .is_none()
+            .then(|| assembly.with_args(|args| self.run(forwarded, args, context)))?;
         if stop.is_some() {
             self.complete = Some(assembly);
-        } else if let Some(nodes) = context.dispatcher.nodes_mut() {
-            nodes.budget.give(assembly.reserved());
         }
         stop
     }
@@ -362,7 +364,7 @@ impl InboundNodeSession {
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
         }
         let spec = lookup(args)?;
-        if !spec.is_on_data() {
+        if !spec.is_on_data() || spec.scope == Scope::AllShards && !is_local {
             return Err(Halt::Return(ForwardStatus::Refused));
         }
         // Without a quorum the value could be outdated by any amount of time.
@@ -391,6 +393,10 @@ pub(super) fn try_later(context: &mut Context<'_, '_>) -> Stop {
         }
         _ => Stop::Again,
     }
+}
+
+fn bytes_max(context: &Context<'_, '_>) -> usize {
+    command_bytes_max(context.dispatcher.process().config.value_bytes_max)
 }
 
 fn put_status(request: u32, status: ForwardStatus, epoch: Epoch, context: &mut Context<'_, '_>) {

@@ -99,7 +99,7 @@ pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet
     match decode_transaction(args) {
         None => add_ranges(args, dispatcher, &mut ranges),
         Some(queue) => {
-            (queue.into_iter()).for_each(|args| add_ranges(args, dispatcher, &mut ranges))
+            (queue.into_iter()).for_each(|args| add_ranges(args, dispatcher, &mut ranges));
         }
     }
     ranges

@@ -1,30 +1,29 @@
 //! Long values of a command that is arriving. Each part is written to the engine of the key's shard at once.
 
 use fulmar_cluster::ShardIndex;
-use fulmar_engine::{Rooms, StoreError, Time};
+use fulmar_engine::{Rooms, StoreError};
 use fulmar_shard::StagedChain;
 
-use super::Context;
+use super::{Attempt, Context, Event, Holding};
 
-/// How long a part waits for memory. The balancer provides it within some tenths of a second.
-const MEMORY_WAIT_MS: u64 = 1_000;
+/// How long a part waits for memory that is leased or staged by others.
+const MEMORY_WAIT_MS: u64 = 2_000;
+/// A value of this length displaces the oldest items of the node, not those of its shard, in steps of a quarter of it.
+const WIDE_BYTES_MIN: usize = 1 << 20;
 
 /// The streamed values of one command.
 #[derive(Default)]
 pub(super) struct Streamed {
     /// A value for which memory ran out has no chain any more.
     chains: Vec<Option<StagedChain>>,
+    /// The bytes that have arrived of all of them.
+    pub(super) bytes_count: usize,
     /// The shard of the command's key.
     shard: Option<ShardIndex>,
-    /// The length of the last value, if it has no chain yet.
-    begins: Option<usize>,
-    waiting: Option<Waiting>,
-}
-
-/// Bytes for which there was no memory yet.
-struct Waiting {
-    bytes: Vec<u8>,
-    since: Time,
+    /// The length of the last value, and whether it has no chain yet.
+    last: (usize, bool),
+    /// Bytes for which there was no memory yet.
+    waiting: Vec<u8>,
 }
 
 impl Streamed {
@@ -32,34 +31,71 @@ impl Streamed {
     pub(super) fn begin(&mut self, shard: ShardIndex, len: usize) {
         self.shard = Some(shard);
         self.chains.push(None);
-        self.begins = Some(len);
+        self.last = (len, true);
     }
 
-    /// Whether the next part can be stored. If so, the shard's token is held, if there is a shard.
-    #[inline]
-    pub(super) fn is_ready(&mut self, context: &mut Context<'_, '_>) -> bool {
-        self.shard.is_none_or(|shard| self.prepare(shard, context))
-    }
-
-    fn prepare(&mut self, shard: ShardIndex, context: &mut Context<'_, '_>) -> bool {
+    /// Takes the token of the value's shard, if there is a value, and stores what has waited.
+    pub(super) fn prepare(
+        &mut self,
+        holding: &mut Holding,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let Some(shard) = self.shard else {
+            return Ok(());
+        };
         if !context.tokens.try_take(shard) {
-            return false;
+            return Err(Event::Turn.into());
         }
-        if let Some(len) = self.begins.take()
-            && let Some(place) = self.chains.last_mut()
-        {
-            let chain = context.tokens.shard(shard).cache.chain_begin(len);
+        if let (true, Some(place)) = (std::mem::take(&mut self.last.1), self.chains.last_mut()) {
+            let chain = context.tokens.shard(shard).cache.chain_begin(self.last.0);
             *place = Some(StagedChain { shard, chain });
         }
-        if let Some(Waiting { bytes, since }) = self.waiting.take() {
-            self.push_since(since, &bytes, context);
+        let budget = &context.dispatcher.process().budget;
+        if self.last.0 >= WIDE_BYTES_MIN
+            && context.tokens.shards_count() > 1
+            && !budget.has_reserve()
+        {
+            // Without success the shard makes room itself.
+            let _ = budget.make_room(WIDE_BYTES_MIN.cast_signed() / 4, usize::MAX, context.tokens);
         }
-        self.waiting.is_none()
+        if !self.is_waiting() {
+            return Ok(());
+        }
+        let bytes = std::mem::take(&mut self.waiting);
+        self.bytes_count -= bytes.len();
+        self.push(&bytes, context);
+        let now = context.dispatcher.now().time;
+        if self.is_waiting() {
+            return context
+                .dispatcher
+                .memory
+                .wait((context.id, holding), MEMORY_WAIT_MS, now);
+        }
+        holding.end_wait();
+        Ok(())
     }
 
-    /// Stores a part. If there is no memory, the part waits.
+    /// Stores a part. If there is no memory but may be soon, the part waits.
     pub(super) fn push(&mut self, bytes: &[u8], context: &mut Context<'_, '_>) {
-        self.push_since(context.dispatcher.now().time, bytes, context);
+        // Memory ran out before, and the rest of the value is dropped.
+        let Some(mut staged) = self.chains.last_mut().and_then(Option::take) else {
+            return;
+        };
+        let cache = &mut context.tokens.shard(staged.shard).cache;
+        let len = staged.chain.len();
+        let budget = &context.dispatcher.process().budget;
+        match cache.chain_push(&mut staged.chain, bytes) {
+            Ok(()) => {}
+            Err(StoreError::OutOfMemory)
+                if !budget.has_reserve() && self.last.0 < budget.limit() / 8 * 7 =>
+            {
+                self.waiting = bytes[staged.chain.len() - len..].to_vec();
+            }
+            Err(_) => return cache.chain_free(staged.chain),
+        }
+        self.bytes_count += bytes.len();
+        self.chains.pop();
+        self.chains.push(Some(staged));
     }
 
     /// Calls `fill` to write the next part directly into the engine's memory; returns the number of bytes.
@@ -69,59 +105,32 @@ impl Streamed {
         context: &mut Context<'_, '_>,
         fill: impl FnOnce(Rooms<'_>) -> usize,
     ) -> usize {
-        if !self.is_ready(context) {
-            return 0;
-        }
         let Some(Some(staged)) = self.chains.last_mut() else {
             return 0;
         };
         let cache = &mut context.tokens.shard(staged.shard).cache;
         // Without memory the part must come through `push`, where it can wait.
-        cache
+        let count = cache
             .chain_fill(&mut staged.chain, bytes_max, fill)
-            .unwrap_or(0)
-    }
-
-    fn push_since(&mut self, since: Time, bytes: &[u8], context: &mut Context<'_, '_>) {
-        // Memory ran out before, and the rest of the value is dropped.
-        let Some(place) = self.chains.last_mut() else {
-            return;
-        };
-        let Some(mut staged) = place.take() else {
-            return;
-        };
-        let cache = &mut context.tokens.shard(staged.shard).cache;
-        let len = staged.chain.len();
-        let pushed = cache.chain_push(&mut staged.chain, bytes);
-        let waited_ms = context.dispatcher.now().time.0.saturating_sub(since.0);
-        // Other shards can still give memory to this one.
-        let may_wait = cache.growth_bytes() > 0 && waited_ms < MEMORY_WAIT_MS;
-        match pushed {
-            Ok(()) => {}
-            Err(StoreError::OutOfMemory)
-                if may_wait && context.dispatcher.process().has_memory_for(staged.shard) =>
-            {
-                let bytes = bytes[staged.chain.len() - len..].to_vec();
-                self.waiting = Some(Waiting { bytes, since });
-            }
-            Err(_) => return cache.chain_free(staged.chain),
-        }
-        *place = Some(staged);
+            .unwrap_or(0);
+        self.bytes_count += count;
+        count
     }
 
     /// The values of a command that is complete or was refused.
     #[inline]
     pub(super) fn take(&mut self) -> Vec<Option<StagedChain>> {
-        self.shard = None;
+        if self.shard.take().is_some() {
+            (self.bytes_count, self.waiting) = (0, Vec::new());
+        }
         std::mem::take(&mut self.chains)
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        self.waiting.is_some()
+        !self.waiting.is_empty()
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        let waiting = self.waiting.as_ref();
-        waiting.map_or(0, |waiting| waiting.bytes.capacity())
+        self.waiting.capacity()
     }
 }

@@ -1,12 +1,97 @@
-//! The memory that a core's connections use outside of the shards. It counts towards the memory limit.
+//! A core's part of the memory budget: what its connections hold, and who waits for more.
+//!
+//! Short buffers are counted when they are filled. Anything longer asks first. While much is in transit, only one client
+//! of the node goes on: if all did, none might get to its end.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use fulmar_cluster::ShardIndex;
+use fulmar_engine::Time;
+use fulmar_protocol::CommandError;
+use fulmar_shard::{Charge, Held, OVERDRAFT_BYTES_MAX, Shortage};
 
+use crate::host::ConnectionId;
 use crate::process::Process;
-use crate::shards::token::Tokens;
+use crate::process::locks::lock;
+use crate::request::{Attempt, Event};
 
-/// The shards are informed at once when the memory has changed by this much.
-const RESERVED_STEP_BYTES: usize = 256 * 1_024;
+/// The budget is told when the memory of a core's connections has changed by this much.
+const CHARGED_STEP_BYTES: usize = 128 * 1_024;
+/// The most pages that are emptied in a turn for buffers that are filled already.
+const PAGES_PER_TURN: usize = 2;
+/// Beyond this fraction of the limit in transit, clients take turns.
+const TRANSIT_DIVISOR: usize = 8;
+/// A client loses its turn when it has not used it for this long.
+const TURN_MS: u64 = 200;
+/// How long a client waits for memory before its command is refused.
+const WAIT_MS_MAX: u64 = 5_000;
+/// After a wait this long, clients that hold much and make no progress are disconnected.
+const STARVING_MS: u64 = 1_000;
+
+/// What the cores know of each other's long transfers.
+pub(crate) struct Transit {
+    /// The number of the last turn, and when it was used last, unless it is over.
+    turn: Mutex<(u64, Option<Time>)>,
+    /// When a client was last seen that has waited too long.
+    starving_at: AtomicU64,
+    /// For each core, the memory of the client that it would disconnect first.
+    largest: Box<[AtomicUsize]>,
+}
+
+impl Transit {
+    pub(crate) fn new(cores_count: usize) -> Self {
+        Self {
+            turn: Mutex::default(),
+            starving_at: AtomicU64::new(0),
+            largest: (0..cores_count).map(|_| AtomicUsize::new(0)).collect(),
+        }
+    }
+
+    /// Whether it is or becomes the turn of this client.
+    fn take_turn(&self, holding: &mut Holding, now: Time) -> bool {
+        let (number, used_at) = &mut *lock(&self.turn);
+        if holding.turn != Some(*number) {
+            if used_at.is_some_and(|at| now.0 < at.0 + TURN_MS) {
+                return false;
+            }
+            *number += 1;
+        }
+        (holding.turn, *used_at) = (Some(*number), Some(now));
+        true
+    }
+}
+
+/// One connection's memory in transit.
+#[derive(Default)]
+pub(crate) struct Holding {
+    charge: Option<Charge>,
+    turn: Option<u64>,
+    waits_since: Option<Time>,
+}
+
+impl Holding {
+    /// A connection may hold this much without asking.
+    pub(crate) const FREE_BYTES: usize = 64 * 1_024;
+
+    fn bytes(&self) -> usize {
+        self.charge.as_ref().map_or(0, Charge::in_transit)
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.waits_since.is_some()
+    }
+
+    pub(crate) fn end_wait(&mut self) {
+        self.waits_since = None;
+    }
+
+    /// Whether [`Memory::hold`] has nothing to end.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.charge.is_none() && self.turn.is_none()
+    }
+}
 
 /// The memory of one core's connections.
 pub(crate) struct Memory<'n> {
@@ -15,7 +100,16 @@ pub(crate) struct Memory<'n> {
     connection_bytes: usize,
     /// The part of it that is used for other nodes.
     nodes_bytes: usize,
-    reserved_bytes: usize,
+    /// What the budget knows of it.
+    charge: Charge,
+    /// Room for buffers that are filled in this turn, and counted by its end.
+    reserved: Option<Charge>,
+    /// Connections that are served again in a moment.
+    pub(crate) waiting: Vec<ConnectionId>,
+    /// The items may have to make room.
+    is_short: bool,
+    /// Clients may have to be disconnected.
+    pub(crate) must_shed: bool,
 }
 
 impl<'n> Memory<'n> {
@@ -25,15 +119,21 @@ impl<'n> Memory<'n> {
             own,
             connection_bytes: 0,
             nodes_bytes: 0,
-            reserved_bytes: 0,
+            charge: process.budget.charge(0),
+            reserved: None,
+            waiting: Vec::new(),
+            is_short: false,
+            must_shed: false,
         }
     }
+
+    // --- counting ---
 
     /// Updates the memory of one connection.
     pub(crate) fn account(&mut self, before: usize, after: usize) {
         self.connection_bytes = self.connection_bytes + after - before;
-        if self.connection_bytes.abs_diff(self.reserved_bytes) >= RESERVED_STEP_BYTES {
-            self.reserve((0..self.process.config.shards).map(ShardIndex));
+        if self.bytes().abs_diff(self.charge.bytes()) >= CHARGED_STEP_BYTES {
+            self.tell_budget();
         }
     }
 
@@ -45,38 +145,186 @@ impl<'n> Memory<'n> {
         }
     }
 
-    /// Whether this core's connections use so much that little is left of its shard's memory.
-    pub(crate) fn are_connections_large(&self) -> bool {
-        let Process { config, tuning, .. } = self.process;
-        let share = tuning.memory_limit.bytes() / u64::from(config.shards);
-        self.connection_bytes as u64 > share / 2
+    /// Updates what a connection has in transit.
+    #[cold]
+    pub(crate) fn hold(&self, holding: &mut Holding, bytes: usize) {
+        if bytes > 0 {
+            return holding
+                .charge
+                .get_or_insert_with(|| self.process.budget.charge(0))
+                .set_in_transit(bytes);
+        }
+        holding.charge = None;
+        let (number, used_at) = &mut *lock(&self.process.transit.turn);
+        if holding.turn.take() == Some(*number) {
+            *used_at = None;
+        }
     }
 
     /// To be called once a tick.
     pub(super) fn tick(&mut self) {
-        self.reserve(std::iter::once(self.own));
+        self.tell_budget();
     }
 
-    /// Subtracts the connections' memory from the limits of these shards, an even part from each that is
-    /// free. Otherwise the clients of one core would displace the items of its own shard. A core that is busy
-    /// updates its shard at its next tick.
-    fn reserve(&mut self, shards: impl Iterator<Item = ShardIndex>) {
-        self.reserved_bytes = self.connection_bytes;
-        let cores = &self.process.cores;
-        let reserved = &cores[self.own.index()].counters.connection_bytes;
-        reserved.set(self.reserved_bytes as u64);
-        let held = cores
-            .iter()
-            .map(|core| core.counters.connection_bytes.get());
-        let others = self.process.scripts.reserved_bytes() + self.process.tracking.bytes();
-        let part = (held.sum::<u64>() + others).div_ceil(u64::from(self.process.config.shards));
-        for shard in shards {
-            let mut tokens = Tokens::new(&self.process.shards);
-            let is_free = shard == self.own || cores[shard.index()].is_in_kernel();
-            if is_free && tokens.try_take(shard) {
-                let bytes = usize::try_from(part).unwrap_or(usize::MAX);
-                tokens.shard(shard).set_connection_bytes(bytes);
+    fn bytes(&self) -> usize {
+        let tracking = if self.own.0 == 0 {
+            self.process.tracking.bytes()
+        } else {
+            0
+        };
+        self.connection_bytes + usize::try_from(tracking).unwrap_or(0)
+    }
+
+    fn tell_budget(&mut self) {
+        self.charge.set(self.bytes());
+        self.process.cores[self.own.index()]
+            .counters
+            .connection_bytes
+            .set(self.connection_bytes as u64);
+        self.is_short = true;
+    }
+
+    /// Whether clients' input must be taken in small steps.
+    #[inline]
+    pub(crate) fn is_tight(&self) -> bool {
+        self.connection_bytes - self.nodes_bytes > OVERDRAFT_BYTES_MAX / 2
+    }
+
+    /// Whether the core must not sleep.
+    pub(super) fn has_work(&self) -> bool {
+        self.is_short
+    }
+
+    /// Whether [`end_turn`](Self::end_turn) or the core has something to do.
+    #[inline]
+    pub(crate) fn needs_care(&self) -> bool {
+        self.is_short || self.reserved.is_some() || !self.waiting.is_empty() || self.must_shed
+    }
+
+    pub(crate) fn end_turn(&mut self) {
+        self.reserved = None;
+        self.is_short = self.is_short
+            && self.process.budget.make_room(0, PAGES_PER_TURN, &mut ())
+                == Err(Shortage::Shrinking);
+    }
+
+    // --- asking ---
+
+    /// Makes room for `bytes` that a client's command is about to take.
+    pub(crate) fn admit(
+        &mut self,
+        (id, holding): (ConnectionId, &mut Holding),
+        bytes: usize,
+        held: &mut dyn Held,
+        now: Time,
+    ) -> Attempt {
+        let budget = &self.process.budget;
+        let (all_bytes, limit) = (budget.in_transit_bytes(), budget.limit());
+        let others_bytes = all_bytes.saturating_sub(holding.bytes());
+        let may_go_on = all_bytes <= limit / TRANSIT_DIVISOR
+            || others_bytes <= limit / 3 && self.process.transit.take_turn(holding, now);
+        match may_go_on.then(|| self.reserve(bytes, held)) {
+            Some(Ok(())) => {
+                holding.waits_since = None;
+                Ok(())
             }
+            // Nobody has anything that it could wait for.
+            Some(Err(Shortage::Full)) if others_bytes == 0 => {
+                holding.waits_since = None;
+                Err(CommandError::OutOfMemory.into())
+            }
+            _ => self.wait((id, holding), WAIT_MS_MAX, now),
         }
+    }
+
+    /// The same for what another node sends. That delays all of its clients, so it does not wait for long.
+    pub(crate) fn admit_frame(
+        &mut self,
+        (id, holding): (ConnectionId, &mut Holding),
+        bytes: usize,
+        held: &mut dyn Held,
+        now: Time,
+    ) -> Attempt {
+        let budget = &self.process.budget;
+        if budget.in_transit_bytes() > budget.limit() / 4 || self.reserve(bytes, held).is_err() {
+            self.starve(now);
+            return self.wait((id, holding), TURN_MS, now);
+        }
+        holding.waits_since = None;
+        Ok(())
+    }
+
+    fn reserve(&mut self, bytes: usize, held: &mut dyn Held) -> Result<(), Shortage> {
+        let charge = self.process.budget.reserve(bytes, held)?;
+        match &mut self.reserved {
+            Some(reserved) => reserved.merge(charge),
+            None => self.reserved = Some(charge),
+        }
+        Ok(())
+    }
+
+    /// Has a connection served again in a moment, unless it has waited for `ms_max`.
+    pub(crate) fn wait(
+        &mut self,
+        (id, holding): (ConnectionId, &mut Holding),
+        ms_max: u64,
+        now: Time,
+    ) -> Attempt {
+        let waited_ms = now
+            .0
+            .saturating_sub(holding.waits_since.get_or_insert(now).0);
+        if waited_ms >= STARVING_MS {
+            self.starve(now);
+        }
+        if waited_ms >= ms_max {
+            let budget = &self.process.budget;
+            let (buffers_bytes, in_transit_bytes) =
+                (budget.buffers_bytes(), budget.in_transit_bytes());
+            tracing::debug!(
+                waited_ms,
+                buffers_bytes,
+                in_transit_bytes,
+                available_bytes = budget.available(),
+                "no memory for a command"
+            );
+            holding.waits_since = None;
+            return Err(CommandError::OutOfMemory.into());
+        }
+        self.waiting.push(id);
+        Err(Event::Memory.into())
+    }
+
+    fn starve(&self, now: Time) {
+        self.process.transit.starving_at.store(now.0, Relaxed);
+    }
+
+    // --- shedding ---
+
+    /// Whether the buffers take more than they may for long.
+    pub(crate) fn are_buffers_large(&self) -> bool {
+        let budget = &self.process.budget;
+        budget.buffers_bytes() > budget.limit() / 2
+            || budget.overdraft_bytes() > 2 * OVERDRAFT_BYTES_MAX && !self.is_short
+    }
+
+    /// Whether clients that make no progress keep memory from others: in buffers, or as leases.
+    pub(crate) fn is_blocked(&self, now: Time) -> bool {
+        let Process {
+            transit,
+            budget,
+            cores,
+            ..
+        } = self.process;
+        let starving_at = transit.starving_at.load(Relaxed);
+        let leased_bytes = || cores.iter().map(|core| core.leased_bytes()).sum::<u64>();
+        starving_at > 0 && now.0 < starving_at + TURN_MS
+            || leased_bytes() > budget.limit() as u64 / 4 * 3
+    }
+
+    /// Tells the other cores how much its largest client holds; true if none of theirs holds more.
+    pub(crate) fn has_largest(&self, bytes: usize) -> bool {
+        let largest = &self.process.transit.largest;
+        largest[self.own.index()].store(bytes, Relaxed);
+        largest.iter().all(|other| other.load(Relaxed) <= bytes)
     }
 }

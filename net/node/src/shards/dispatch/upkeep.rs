@@ -89,6 +89,5 @@ impl<'n> Dispatcher<'n> {
 
 /// One shard's part of the memory limit.
 pub(super) fn shard_bytes(process: &Process) -> usize {
-    let bytes = process.tuning.memory_limit.bytes() / u64::from(process.config.shards);
-    usize::try_from(bytes).unwrap_or(usize::MAX)
+    process.budget.limit() / usize::from(process.config.shards)
 }

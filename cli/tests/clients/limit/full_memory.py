@@ -1,0 +1,85 @@
+"""A full memory tears nothing, and the clients that hold the most are the ones that go."""
+
+import collections
+import contextlib
+import itertools
+
+from checks import check
+from harness import require, wait_until
+from resp import Connection, ErrorReply, encode
+
+MOVE = "local old = redis.call('get', KEYS[1]) redis.call('del', KEYS[1]) return redis.call('set', KEYS[2], old .. ARGV[1])"
+LOCK = "redis.call('set', KEYS[1], 1) redis.call('set', KEYS[2], ARGV[1]) return redis.call('pexpire', KEYS[1], 1e6)"
+
+
+def pipeline(link, commands):
+    link.send(b"".join(encode(*command) for command in commands))
+    return [link.reply() for _ in commands]
+
+
+def fill(link, bytes_count, value="f" * 1_000):
+    """Writes new keys until that much is written, or one is refused."""
+    for batch in range(bytes_count // len(value) // 1_000):
+        if pipeline(link, [("SET", f"fill:{batch}:{n}", value) for n in range(1_000)])[-1] != b"OK":
+            return
+
+
+@check(timeout=60, dispatch=("borrow",), only="fulmar")
+def refused_whole_or_run_whole(context):
+    """Scripts, transactions and MSET under noeviction, until the reserve is used up."""
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        pipeline(link, [("SET", f"from:{n}", n) for n in range(600)])
+        fill(link, 40 << 20)
+        ends = collections.Counter()
+        for n, length in zip(range(600), itertools.cycle((30, 1_000, 3_000, 9_000))):
+            one, two, value = f"one:{n}", f"two:{n}", "v" * length
+            for way, commands in {
+                "script": [("EVAL", LOCK, 2, one, two, value)],
+                "transaction": [("MULTI",), ("SET", one, 1, "EX", 1_000), ("SET", two, value), ("EXEC",)],
+                "MSET": [("MSET", one, 1, two, value)],
+            }.items():
+                reply = pipeline(link, commands)[-1]
+                is_refused = isinstance(reply, ErrorReply)
+                require(not is_refused or "OOM command not allowed" in reply, f"{way}: {reply}")
+                require(link.ok("DEL", one, two) == (0 if is_refused else 2), f"{way} {n} is torn: {reply}")
+                ends[way, is_refused] += 1
+            reply = link.call("EVAL", MOVE, 2, f"from:{n}", f"to:{n}", value)
+            require(link.ok("EXISTS", f"from:{n}", f"to:{n}") == 1, f"value {n} is lost: {reply}")
+            ends["move", reply != b"OK"] += 1
+        require(len(ends) == 8, f"each is both run and refused: {ends}")
+        require(link.call("EVAL", "return redis.call('del', KEYS[1])", 1, "fill:0:0") == 1, "a script can delete")
+        require(pipeline(link, [("MULTI",), ("DEL", "fill:0:1"), ("EXEC",)])[-1] == [1], "so can a transaction")
+        link.ok("CONFIG", "SET", "maxmemory", "48mb")
+        require(link.call("SET", "new", "v" * 8_000_000) == b"OK", "a higher limit holds at once")
+
+
+@check(timeout=60, shards=(4,), dispatch=("borrow",), only="fulmar")
+def new_long_values_displace_old_short_ones(context):
+    """In whichever shard they are. A script takes nothing from the keys, and can walk all of them."""
+    with context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=30) as link:
+        fill(link, 300 << 20, "f" * 800)
+        count = link.ok("DBSIZE")
+        link.ok("EVAL", "return 1", 0)
+        wait_until(lambda: link.ok("DBSIZE") > count * 0.99, 1, "the keys stay")
+        walk = "local n = 0 for _, key in ipairs(redis.call('keys', '*')) do n = n + #key end return n"
+        require(link.ok("EVAL", walk, 0) > 250_000 * 10, "it walks all keys")
+        for n in range(21):
+            link.ok("SET", f"long:{n}", "v" * 5_000_000)
+        require(link.ok("EXISTS", *[f"long:{n}" for n in range(21)]) == 21, "all long values stay")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def the_stuck_subscriber_goes(context):
+    """Not the one that reads. And a pipeline gets all of its own limit, whatever the number of shards."""
+    with (context.serve(max_memory="64MiB", pubsub_output_buffer_limit="0 0 0") as server,
+          contextlib.ExitStack() as stack):
+        stuck, healthy, publisher = (stack.enter_context(Connection(server.port)) for _ in range(3))
+        for link in (stuck, healthy):
+            link.call("SUBSCRIBE", "channel")
+        for _ in range(60):
+            receivers = pipeline(publisher, [("PUBLISH", "channel", "m" * 10_000)] * 100)[-1]
+            for _ in range(100):
+                healthy.frame()
+        require(receivers == 1 and "holds the most" in server.output("stderr"), f"{receivers} receivers")
+    with context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=30) as link:
+        require(len(pipeline(link, [("ECHO", "e" * 10_000)] * 5_500)) == 5_500, "55 MB are sent before any is read")

@@ -1,0 +1,111 @@
+//! Counts a connection's memory, and disconnects a client that holds too much.
+
+use fulmar_engine::Time;
+
+use super::output::OUTPUT_BYTES_MAX;
+use super::{Connection, Phase};
+use crate::shards::dispatch::{Dispatcher, Holding};
+
+/// Buffers for replies take this much in ordinary use.
+const USUAL_OUTPUT_BYTES: usize = 4 * OUTPUT_BYTES_MAX;
+/// A client that has neither sent nor read anything for this long makes no progress.
+const STALLED_MS: u64 = 1_000;
+
+impl Connection {
+    /// Reports its memory to the dispatcher, including bytes that are being sent.
+    pub(crate) fn account(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        let output_bytes =
+            self.output.capacity_bytes() + self.sending.map_or(0, |sending| sending.buffer_bytes);
+        let heap_bytes = self.input.capacity()
+            + output_bytes
+            + self.encryption.buffered_bytes()
+            + self.session.buffered_bytes();
+        if heap_bytes != self.accounted_bytes {
+            self.session
+                .set_buffered_bytes(self.input.len(), self.output.capacity_bytes());
+            dispatcher.memory.account(self.accounted_bytes, heap_bytes);
+            self.accounted_bytes = heap_bytes;
+        }
+        let bytes = self
+            .session
+            .arriving_bytes()
+            .saturating_sub(Holding::FREE_BYTES)
+            + output_bytes.saturating_sub(USUAL_OUTPUT_BYTES);
+        if let Some(client) = self
+            .session
+            .client_mut()
+            .filter(|client| bytes > 0 || !client.holding.is_empty())
+        {
+            dispatcher.memory.hold(&mut client.holding, bytes);
+        }
+    }
+
+    /// Disconnects a client that sends first if too much memory is used for it.
+    pub(super) fn limit_buffers(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        let (commands, replies) = (self.unparsed_bytes(), self.unsent_bytes());
+        let most = dispatcher.process().config.client_buffer_bytes_max;
+        if commands + replies > most {
+            tracing::warn!(
+                client = %self.socket.address(),
+                "disconnected: the client has sent {commands} bytes of commands and has not read {replies} bytes of \
+                 replies, more than the client-output-buffer-limit of {most}"
+            );
+            self.abort();
+        }
+        self.account(dispatcher);
+        dispatcher.memory.must_shed |= dispatcher.memory.are_buffers_large();
+    }
+
+    /// Disconnects a client that has too many unread messages.
+    pub(crate) fn limit_pushes(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        let Some(mailbox) = self.session.mailbox() else {
+            return;
+        };
+        let pushes = &dispatcher.process().pushes;
+        // Long replies have other limits.
+        let unread = self.unsent_bytes().min(self.output.pushed_bytes()) + mailbox.bytes();
+        let (hard, soft) = pushes.bytes_max();
+        let now = dispatcher.now().time;
+        self.too_much_since = (unread > soft).then(|| self.too_much_since.unwrap_or(now));
+        let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
+        let reason = if mailbox.is_overfull() || unread > hard {
+            format!("more than {hard}")
+        } else if self.too_much_since.is_some_and(is_late) {
+            format!("more than {soft} for too long")
+        } else {
+            dispatcher.memory.must_shed |=
+                unread > OUTPUT_BYTES_MAX && dispatcher.memory.are_buffers_large();
+            return;
+        };
+        tracing::warn!(
+            client = %self.socket.address(),
+            "disconnected: the client has not read {unread} bytes of messages, {reason} (client-output-buffer-limit \
+             pubsub)"
+        );
+        self.abort();
+    }
+
+    /// What a client holds, if it may be disconnected for that: it makes no progress, or with `even_growing`, it gets
+    /// more than it reads.
+    pub(crate) fn sheddable_bytes(&self, even_growing: bool, now: Time) -> Option<usize> {
+        let client = self.session.client()?;
+        let is_stalled = now.0 >= self.progress_at.0 + STALLED_MS
+            && self.output.pending_count() == 0
+            && !client.has_parts_in_flight();
+        let is_growing = self.writes_first || self.output.pushed_bytes() > 0;
+        let bytes = self.unsent_bytes() + self.unparsed_bytes() + self.session.arriving_bytes();
+        (bytes > OUTPUT_BYTES_MAX && (is_stalled || is_growing && even_growing)).then_some(bytes)
+    }
+
+    /// Disconnects it for its memory, unless it is closing already.
+    pub(crate) fn shed(&mut self, bytes: usize) {
+        if self.phase != Phase::Aborted {
+            tracing::warn!(
+                client = %self.socket.address(),
+                "disconnected: memory is short, and the client holds the most: {bytes} bytes of commands that are not \
+                 executed and of replies or messages that it has not read"
+            );
+            self.abort();
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! A long value among replies, which is sent from where it lies: from a shard, or from a buffer that its receivers share.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use fulmar_protocol::http::Escaping;
+use fulmar_shard::{Budget, Charge, LEASED_BYTES_MIN, Leased};
+
+/// A long value, and its position between the bytes of replies.
+#[derive(Debug)]
+pub(crate) struct Segment {
+    /// The number of bytes before it.
+    pub(super) at: usize,
+    pub(super) source: Source,
+    pub(super) coding: Coding,
+}
+
+#[derive(Debug)]
+pub(super) enum Source {
+    Leased(Leased),
+    Shared(Arc<Shared>, Range<usize>),
+}
+
+/// What must be done to a value when it is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Coding {
+    None,
+    /// It is in the body of an HTTP response.
+    Escaped(Escaping),
+    /// It is in a reply to another node, at this offset.
+    Framed {
+        request: u32,
+        offset: u64,
+    },
+    /// Only its length was asked for.
+    Omitted,
+}
+
+/// A message, or another node's reply. A long one counts towards the memory limit until its last receiver has read it.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) bytes: Vec<u8>,
+    charge: Option<Charge>,
+}
+
+impl Shared {
+    /// One that is copied for each receiver.
+    pub(crate) fn short(bytes: Vec<u8>) -> Arc<Self> {
+        Arc::new(Self {
+            bytes,
+            charge: None,
+        })
+    }
+
+    pub(crate) fn new(bytes: Vec<u8>, budget: &Arc<Budget>) -> Arc<Self> {
+        let charge = (bytes.len() >= LEASED_BYTES_MIN).then(|| {
+            let mut charge = budget.charge(bytes.len());
+            charge.set_in_transit(bytes.len());
+            charge
+        });
+        Arc::new(Self { bytes, charge })
+    }
+
+    pub(super) fn is_long(&self) -> bool {
+        self.charge.is_some()
+    }
+}
+
+impl Segment {
+    /// Its lease, which must be given back.
+    pub(crate) fn into_lease(self) -> Option<Leased> {
+        match self.source {
+            Source::Leased(leased) => Some(leased),
+            Source::Shared(..) => None,
+        }
+    }
+}
+
+impl Source {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Leased(leased) => leased.lease.value_bytes(),
+            Self::Shared(_, range) => range.len(),
+        }
+    }
+
+    /// Its bytes, piece by piece, from the piece with this index on.
+    pub(super) fn parts_from(&self, first: usize) -> impl Iterator<Item = &[u8]> + Clone {
+        (first..).map_while(|index| match self {
+            Self::Leased(leased) => leased.lease.parts().get(index).map(|span| {
+                // SAFETY: the engine neither changes nor frees these bytes while the lease is held.
+                unsafe { std::slice::from_raw_parts(span.as_ptr(), span.len()) }
+            }),
+            Self::Shared(shared, range) => (index == 0).then(|| &shared.bytes[range.clone()]),
+        })
+    }
+}

@@ -1,0 +1,54 @@
+//! All shards of a node, and how its memory budget reaches their engines.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use fulmar_cluster::ShardIndex;
+use fulmar_engine::Cache;
+use fulmar_shard::{Budget, Engines, Held, Shard};
+
+use super::token::{TokenCell, Tokens};
+
+/// The shards with their tokens.
+pub(crate) struct Cells(Box<[TokenCell]>);
+
+impl Cells {
+    /// The shards get their memory from `budget`.
+    pub(crate) fn new(mut shards: Vec<Shard>, budget: &Arc<Budget>) -> Arc<Self> {
+        shards
+            .iter_mut()
+            .for_each(|shard| shard.budget = Some(Arc::clone(budget)));
+        let cells = Arc::new(Self(shards.into_iter().map(TokenCell::new).collect()));
+        budget.supply(Arc::<Self>::downgrade(&cells));
+        cells
+    }
+}
+
+impl Deref for Cells {
+    type Target = [TokenCell];
+
+    #[inline]
+    fn deref(&self) -> &[TokenCell] {
+        &self.0
+    }
+}
+
+impl Engines for Cells {
+    fn visit(&self, place: usize, work: &mut dyn FnMut(&mut Cache)) {
+        let mut tokens = Tokens::new(self);
+        if tokens.try_take(index_of(place)) {
+            work(&mut tokens.shard(index_of(place)).cache);
+        }
+    }
+}
+
+impl Held for Tokens<'_> {
+    fn engine(&mut self, place: usize) -> Option<&mut Cache> {
+        self.holds(index_of(place))
+            .then(|| &mut self.shard(index_of(place)).cache)
+    }
+}
+
+fn index_of(place: usize) -> ShardIndex {
+    ShardIndex(u16::try_from(place).expect("at most 1,024 shards"))
+}

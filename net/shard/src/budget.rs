@@ -1,0 +1,423 @@
+//! A node's memory: one budget for the items of all shards and for all buffers.
+//!
+//! ```text
+//! limit = the shards' limits + buffers + free
+//! ```
+//! A shard takes free memory before it evicts, and a long buffer is [reserved](Budget::reserve) before it is allocated.
+//! If nothing is free, whoever needs memory makes room: the shard with the oldest items gives up pages.
+//!
+//! Where some items can't be evicted, the last free memory is a reserve. Only writes that belong together and have
+//! [claimed](Budget::claim) it may use it, so that they are refused whole or run whole.
+
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
+
+use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Cache, Eviction, Need, Supply};
+
+/// Buffers may take this much for which the items have not made room yet. It is a part of the process's fixed base.
+pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
+/// The reserve is this fraction of the limit, within these bounds.
+const RESERVE_DIVISOR: usize = 32;
+const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
+/// The most pages that a shard empties before the oldest items are looked for again.
+const PAGES_PER_STEP: usize = 8;
+
+/// The engines of all shards.
+pub trait Engines: Send + Sync {
+    /// Calls `work` with the engine at this index, unless it is in use.
+    fn visit(&self, place: usize, work: &mut dyn FnMut(&mut Cache));
+}
+
+/// The engines that the caller has in use.
+pub trait Held {
+    /// The engine at this index, if it is one of them.
+    fn engine(&mut self, place: usize) -> Option<&mut Cache>;
+}
+
+impl Held for () {
+    fn engine(&mut self, _: usize) -> Option<&mut Cache> {
+        None
+    }
+}
+
+/// Why there is no room for something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// Some room was made, and another call makes more.
+    Shrinking,
+    /// Shards that may have memory are in use.
+    Busy,
+    /// Nothing can be evicted.
+    Full,
+}
+
+/// The memory of a node.
+#[derive(Debug)]
+pub struct Budget {
+    limit: AtomicUsize,
+    /// Negative while buffers are overdrawn, or after the limit was lowered.
+    free: AtomicIsize,
+    buffers: AtomicUsize,
+    /// What long commands, replies and messages take on their way, in buffers or in shards.
+    in_transit: AtomicUsize,
+    /// The policy keeps some items.
+    has_reserve: AtomicBool,
+    claimed: AtomicUsize,
+    /// For each shard, the claims that include it.
+    claims: Box<[AtomicUsize]>,
+    engines: OnceLock<Weak<dyn Engines>>,
+}
+
+/// Memory of buffers, which returns to the budget when this is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct Charge {
+    budget: Arc<Budget>,
+    bytes: usize,
+    in_transit: usize,
+}
+
+/// The right of some shards to use the reserve, until this is dropped.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct Claim(Option<(Arc<Budget>, usize, Vec<usize>)>);
+
+impl Budget {
+    /// A budget of which the shards have nothing yet.
+    pub fn new(limit: usize, shards_count: usize, eviction: Eviction) -> Arc<Self> {
+        let budget = Self {
+            limit: AtomicUsize::new(limit),
+            free: AtomicIsize::new(limit.cast_signed()),
+            buffers: AtomicUsize::new(0),
+            in_transit: AtomicUsize::new(0),
+            has_reserve: AtomicBool::new(false),
+            claimed: AtomicUsize::new(0),
+            claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
+            engines: OnceLock::new(),
+        };
+        budget.set_eviction(eviction);
+        Arc::new(budget)
+    }
+
+    /// Supplies these engines, none of which is in use. They keep only what they need.
+    pub fn supply(self: &Arc<Self>, engines: Weak<dyn Engines>) {
+        self.engines.get_or_init(|| engines);
+        for place in 0..self.shards_count() {
+            self.with(place, &mut (), |cache| {
+                cache.give_up(usize::MAX);
+                self.free.fetch_sub(limit_of(cache).cast_signed(), Relaxed);
+                let budget = Arc::clone(self);
+                cache.set_supply(Box::new(ShardSupply { budget, place }));
+            });
+        }
+    }
+
+    /// The limit of the node.
+    pub fn limit(&self) -> usize {
+        self.limit.load(Relaxed)
+    }
+
+    /// More memory can be used at once. With less, room has to be made.
+    pub fn set_limit(&self, bytes: usize) {
+        let before = self.limit.swap(bytes, Relaxed);
+        self.free
+            .fetch_add(bytes.cast_signed() - before.cast_signed(), Relaxed);
+    }
+
+    /// Keeps a reserve if the policy needs one.
+    pub fn set_eviction(&self, eviction: Eviction) {
+        self.has_reserve.store(!eviction.may_lose(false), Relaxed);
+    }
+
+    /// The memory of all buffers.
+    pub fn buffers_bytes(&self) -> usize {
+        self.buffers.load(Relaxed)
+    }
+
+    /// What long commands, replies and messages take on their way. It ends by itself, so it is worth waiting for.
+    pub fn in_transit_bytes(&self) -> usize {
+        self.in_transit.load(Relaxed)
+    }
+
+    /// What any shard or buffer can take without an eviction; negative if room has to be made.
+    pub fn available(&self) -> isize {
+        self.free.load(Relaxed) - (self.reserve_bytes() + self.claimed.load(Relaxed)).cast_signed()
+    }
+
+    /// The memory of buffers for which the items have not made room.
+    pub fn overdraft_bytes(&self) -> usize {
+        self.available()
+            .min(0)
+            .unsigned_abs()
+            .min(self.buffers_bytes())
+    }
+
+    pub(crate) fn shards_count(&self) -> usize {
+        self.claims.len()
+    }
+
+    fn reserve_bytes(&self) -> usize {
+        if !self.has_reserve.load(Relaxed) {
+            return 0;
+        }
+        let (limit, (least, most)) = (self.limit(), RESERVE_BYTES);
+        (limit / RESERVE_DIVISOR).clamp(least, most).min(limit / 8)
+    }
+
+    // --- buffers ---
+
+    /// Counts buffers that are too short to be reserved first.
+    pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        let mut charge = Charge {
+            budget: Arc::clone(self),
+            bytes: 0,
+            in_transit: 0,
+        };
+        charge.set(bytes);
+        charge
+    }
+
+    /// Reserves memory for a buffer, and makes room for it. All buffers together get three quarters of the limit.
+    ///
+    /// # Errors
+    /// There is no room now.
+    pub fn reserve(
+        self: &Arc<Self>,
+        bytes: usize,
+        held: &mut dyn Held,
+    ) -> Result<Charge, Shortage> {
+        // Charged first, so that two callers can't count on the same free memory.
+        let charge = self.charge(bytes);
+        if self.buffers_bytes() > (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX) {
+            return Err(Shortage::Full);
+        }
+        if self.overdraft_bytes() > OVERDRAFT_BYTES_MAX {
+            let lacking = self.overdraft_bytes().saturating_sub(OVERDRAFT_BYTES_MAX);
+            // After the limit was lowered, the items owe more than that.
+            self.make_room(self.available() + lacking.cast_signed(), usize::MAX, held)?;
+        }
+        Ok(charge)
+    }
+
+    // --- writes that belong together ---
+
+    /// Whether writes can fail for lack of memory, so that those that belong together need a claim.
+    #[inline]
+    pub fn has_reserve(&self) -> bool {
+        self.has_reserve.load(Relaxed)
+    }
+
+    /// Makes sure that the held shards can store `bytes` and half of the reserve; `None` if they can't.
+    pub fn claim(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Option<Claim> {
+        self.claim_down_to(bytes, self.reserve_bytes() / 2, held)
+    }
+
+    /// The same for writes that free memory first, and get a quarter of the reserve.
+    pub fn claim_rest(self: &Arc<Self>, held: &mut dyn Held) -> Option<Claim> {
+        self.claim_down_to(0, self.reserve_bytes() / 4 * 3, held)
+    }
+
+    /// `used_max` is how much of the reserve others may have used.
+    fn claim_down_to(
+        self: &Arc<Self>,
+        bytes: usize,
+        used_max: usize,
+        held: &mut dyn Held,
+    ) -> Option<Claim> {
+        if !self.has_reserve() {
+            return Some(Claim(None));
+        }
+        let places: Vec<_> = (0..self.shards_count())
+            .filter(|&place| held.engine(place).is_some())
+            .collect();
+        // It is a part of a transaction or a script.
+        let is_claimed = |&place: &usize| self.claims[place].load(Relaxed) > 0;
+        if !places.is_empty() && places.iter().all(is_claimed) {
+            return Some(Claim(None));
+        }
+        self.claimed.fetch_add(bytes, Relaxed);
+        for &place in &places {
+            self.claims[place].fetch_add(1, Relaxed);
+        }
+        let claim = Claim(Some((Arc::clone(self), bytes, places)));
+        let least = -(used_max + self.buffers_bytes().min(OVERDRAFT_BYTES_MAX)).cast_signed();
+        self.make_room(least, usize::MAX, held).ok().map(|()| claim)
+    }
+
+    // --- making room ---
+
+    /// Takes memory from the shards until `wanted` is [available](Self::available): first what is free, and then at
+    /// most `pages_max` pages with the oldest items.
+    ///
+    /// # Errors
+    /// There is less.
+    pub fn make_room(
+        &self,
+        wanted: isize,
+        pages_max: usize,
+        held: &mut dyn Held,
+    ) -> Result<(), Shortage> {
+        let lacking = || (wanted - self.available()).max(0).unsigned_abs();
+        let take_free = |cache: &mut Cache| {
+            let bytes = cache.give_up(lacking());
+            self.free.fetch_add(bytes.cast_signed(), Relaxed);
+            bytes > 0
+        };
+        let (mut pages_left, mut by_age, mut exhausted) = (pages_max, Vec::new(), Vec::new());
+        while lacking() > 0 {
+            if pages_left == 0 {
+                return Err(Shortage::Shrinking);
+            }
+            let mut has_taken = false;
+            by_age.clear();
+            for place in (0..self.shards_count()).filter(|place| !exhausted.contains(place)) {
+                self.with(place, held, |cache| {
+                    has_taken |= take_free(cache);
+                    by_age.push((cache.oldest_idle_bytes(), place));
+                });
+            }
+            if has_taken {
+                pages_left -= 1;
+                continue;
+            }
+            let Some(&(_, oldest)) = by_age.iter().max() else {
+                return Err(if exhausted.len() == self.shards_count() {
+                    Shortage::Full
+                } else {
+                    Shortage::Busy
+                });
+            };
+            let pages_count = pages_left
+                .min(PAGES_PER_STEP)
+                .min(lacking().div_ceil(PAGE_BYTES));
+            let empty = |cache: &mut Cache| {
+                (0..pages_count).all(|_| {
+                    cache.empty_page() && (take_free(cache) || cache.evictable_bytes() > 0)
+                })
+            };
+            if self.with(oldest, held, empty) != Some(true) {
+                exhausted.push(oldest);
+            }
+            pages_left -= pages_count;
+        }
+        Ok(())
+    }
+
+    /// Calls `work` with the engine at this index, unless somebody else has it in use.
+    pub(crate) fn with<R>(
+        &self,
+        place: usize,
+        held: &mut dyn Held,
+        work: impl FnOnce(&mut Cache) -> R,
+    ) -> Option<R> {
+        if let Some(cache) = held.engine(place) {
+            return Some(work(cache));
+        }
+        let (mut work, mut result) = (Some(work), None);
+        let engines = self.engines.get()?.upgrade()?;
+        engines.visit(place, &mut |cache| {
+            result = work.take().map(|work| work(cache));
+        });
+        result
+    }
+
+    /// Takes at most `bytes_max`, so that `floor` stays free.
+    fn take(&self, bytes_max: usize, floor: isize) -> usize {
+        let mut taken = 0;
+        let take = |free: isize| {
+            // When little is left, no shard takes what the others will need.
+            let above = (free - floor).max(0).unsigned_abs();
+            taken = (above / (2 * self.shards_count()))
+                .max(PAGE_BYTES)
+                .min(bytes_max);
+            (taken <= above).then(|| free - taken.cast_signed())
+        };
+        self.free
+            .fetch_update(Relaxed, Relaxed, take)
+            .map_or(0, |_| taken)
+    }
+}
+
+impl Charge {
+    /// How much it is.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes it, whether there is room or not.
+    pub fn set(&mut self, bytes: usize) {
+        let more = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
+        self.budget.buffers.fetch_add(more, Relaxed);
+        self.budget.free.fetch_sub(more.cast_signed(), Relaxed);
+    }
+
+    /// How much of the memory in transit is its owner's.
+    pub fn in_transit(&self) -> usize {
+        self.in_transit
+    }
+
+    /// Changes that.
+    pub fn set_in_transit(&mut self, bytes: usize) {
+        let more = bytes.wrapping_sub(std::mem::replace(&mut self.in_transit, bytes));
+        self.budget.in_transit.fetch_add(more, Relaxed);
+    }
+
+    /// Adds the buffers of another to it.
+    pub fn merge(&mut self, mut other: Self) {
+        self.bytes += std::mem::take(&mut other.bytes);
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+        self.set_in_transit(0);
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if let Some((budget, bytes, places)) = &self.0 {
+            budget.claimed.fetch_sub(*bytes, Relaxed);
+            for &place in places {
+                budget.claims[place].fetch_sub(1, Relaxed);
+            }
+        }
+    }
+}
+
+/// The budget as one shard's engine sees it.
+struct ShardSupply {
+    budget: Arc<Budget>,
+    place: usize,
+}
+
+impl Supply for ShardSupply {
+    fn take(&mut self, bytes_max: usize, need: Need) -> usize {
+        let budget = &*self.budget;
+        let floor = (budget.reserve_bytes() + budget.claimed.load(Relaxed)).cast_signed();
+        if need == Need::Growth {
+            return budget.take(bytes_max, floor);
+        }
+        // Buffers come and go, and must not decide whether a write fails.
+        let buffers = budget
+            .buffers_bytes()
+            .min(OVERDRAFT_BYTES_MAX)
+            .cast_signed();
+        let has_claim = budget.claims[self.place].load(Relaxed) > 0;
+        let _ = budget.make_room(PAGE_BYTES.cast_signed() - buffers, usize::MAX, &mut ());
+        budget.take(
+            PAGE_BYTES.min(bytes_max),
+            if has_claim { 0 } else { floor } - buffers,
+        )
+    }
+
+    fn free_bytes(&self) -> usize {
+        self.budget.available().max(0).unsigned_abs()
+    }
+}
+
+pub(crate) fn limit_of(cache: &Cache) -> usize {
+    usize::try_from(cache.stats().memory_bytes_max).expect("64 bits")
+}
