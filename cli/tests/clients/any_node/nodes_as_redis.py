@@ -1,0 +1,99 @@
+"""A plain client of three nodes gets what one redis-server gives, but for the refusals in docs/differences.md."""
+
+import collections
+import contextlib
+import os
+import re
+import time
+
+import differential
+import random_commands
+from checks import check
+from cluster import Cluster
+from harness import CheckFailed, require
+from resp import Connection, Frames, encode
+
+# What a cluster refuses. The rest of such a case would differ, too.
+REFUSED = re.compile(rb"CROSSSLOT |-MOVED |is not allowed in cluster mode|Copying to another database is not allowed")
+# Steps that show that it is a cluster, a cursor, and a script that scans its own node.
+EXEMPT = re.compile(r"\b(CLUSTER|READONLY|READWRITE|ASKING|HELLO|WAIT|databases|SCAN 0|delete by pattern)\b", re.IGNORECASE)
+ON_ONE_NODE = {b"MSETNX", b"LCS", b"BITOP", b"COPY"}
+LEFT_OUT = {b"SELECT", b"MOVE", b"SWAPDB", b"WATCH"}
+WITH_ONE_KEY = {b"SET", b"GET", b"GETSET", b"GETDEL", b"APPEND", b"SETRANGE", b"STRLEN", b"PERSIST", b"SETNX"}
+
+
+def compare(case, referee, subject, protocol):
+    """Returns "same", "refused", or the first difference."""
+    referee.begin(protocol)
+    subject.begin(protocol)
+    for step in case.steps:
+        if step.mode == "sleep":
+            time.sleep(step.data / 1000)
+            continue
+        want, got = referee.run(step), subject.run(step)
+        if want != got and REFUSED.search(repr(got).encode()):
+            return "refused"
+        is_exempt = EXEMPT.search(step.text) or step.text == "EXEC" and EXEMPT.search(case.name)
+        if want != got and not is_exempt:
+            return f"{case.name}: {step.text}\nwant {differential.excerpt(want)}\ngot  {differential.excerpt(got)}"
+    return "same"
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar")
+def cases(context):
+    """The differential cases, each through another node than the last."""
+    with context.serve_referee(max_memory="256MiB") as server, Cluster(context, 3, max_memory="256MiB") as cluster:
+        referee, subjects = differential.Side(server.port), [differential.Side(node.port) for node in cluster.nodes]
+        cluster.wait_still(cluster.nodes[0])
+        ends = collections.Counter()
+        for number, case in enumerate(differential.all_cases(), context.seed):
+            subject = subjects[number % 3]
+            # The second run is for a TTL that ran out while the machine was busy.
+            end = compare(case, referee, subject, 2 + number % 2)
+            ends[compare(case, referee, subject, 2 + number % 2) if "PTTL" in end else end] += 1
+            subject.end()
+        context.note(f"{ends.pop('same')} cases are the same, {ends.pop('refused')} end in a documented refusal")
+        require(not ends, "\n".join(ends))
+
+
+def next_command(generator):
+    """A random command that a cluster does not refuse; some are called by a script."""
+    while True:
+        arguments, how = generator.command()
+        if arguments[0] in LEFT_OUT or arguments[0] == b"COPY" and b"DB" in arguments:
+            continue
+        if arguments[0] in ON_ONE_NODE:
+            tagged = [b"{tag}1", b"{tag}2"]
+            is_key = [word in random_commands.KEYS for word in arguments]
+            arguments = [generator.one(tagged) if is_key[n] else word for n, word in enumerate(arguments)]
+        if arguments[0] in WITH_ONE_KEY and len(arguments) > 1 and generator.random.random() < 0.3:
+            script = b"return redis.pcall('%s', KEYS[1], unpack(ARGV))" % arguments[0]
+            arguments = [b"EVAL", script, b"1", *arguments[1:]]
+        return arguments, how
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar")
+def random_pipelines(context):
+    """One connection to each node, in and out of MULTI and scripts."""
+    generator, total = random_commands.Generator(context.seed), 0
+    with (context.serve_referee() as referee, Cluster(context, 3, hot_copy_ms=0) as cluster,
+          contextlib.ExitStack() as stack):
+        pairs = [[stack.enter_context(Connection(port)) for port in (referee.port, node.port)] for node in cluster.nodes]
+        for link in pairs[2]:
+            link.ok("HELLO", 3)
+        cluster.wait_still(cluster.nodes[0])
+        queued, history = collections.defaultdict(list), collections.defaultdict(list)
+        for _ in range(20_000 if context.long else 1_000):
+            which = generator.random.randrange(3)
+            burst = [next_command(generator) for _ in range(generator.random.randint(1, 20))]
+            payload = b"".join(encode(*arguments) for arguments, _ in burst)
+            want, got = (link.exchange(payload, Frames(len(burst))).frames for link in pairs[which])
+            for (arguments, how), wanted, given in zip(burst, want, got):
+                queued[which] += [how] * (wanted == b"+QUEUED\r\n")
+                history[which].append([word[:20] for word in arguments])
+                if not random_commands.same(wanted, given, how, queued[which]):
+                    at = max(len(os.path.commonprefix([wanted, given])) - 60, 0)
+                    raise CheckFailed(f"want {wanted[at:at + 200]!r}\ngot  {given[at:at + 200]!r}\n"
+                                      + "\n".join(map(str, history[which][-30:])))
+            total += len(burst)
+    context.note(f"{total} commands, seed {context.seed}")
