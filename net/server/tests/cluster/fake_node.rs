@@ -250,34 +250,28 @@ fn half_commands_take_their_share_of_memory_and_no_more() {
     let node = alone();
     // Sixteen of these are all of its memory.
     let (parts_count, part) = ((4 << 20) / PART_BYTES_MAX, vec![b'v'; PART_BYTES_MAX]);
-    let send_part = |fake: &mut FakeNode, number: usize| {
+    let send_part = |fake: &mut FakeNode, request: u32, number: usize| {
         let offset = (number * PART_BYTES_MAX) as u64;
-        fake.say(|encoder| encoder.part(1, offset, &part, number + 1 == parts_count));
+        fake.say(|encoder| encoder.part(request, offset, &part, number + 1 == parts_count));
     };
-    let mut fakes: Vec<_> = (0..16)
-        .map(|_| FakeNode::greet(&node, b"secret", Purpose::Forward, OWN))
-        .collect();
-    for fake in &mut fakes {
-        let head = fake.head(1);
+    let mut fake = FakeNode::greet(&node, b"secret", Purpose::Forward, OWN);
+    let head = fake.head(1);
+    for request in 0..16 {
         let arguments = [
             Blob::Whole(b"SET".as_slice()),
             Blob::Whole(b"key"),
             Blob::InParts(4 << 20),
         ];
-        fake.say(|encoder| encoder.forward(1, &head, &mut arguments.into_iter()));
-        (0..parts_count - 1).for_each(|number| send_part(fake, number));
+        fake.say(|encoder| encoder.forward(request, &head, &mut arguments.into_iter()));
+        (0..parts_count - 1).for_each(|number| send_part(&mut fake, request, number));
         fake.say(|encoder| encoder.ping(7));
         assert_eq!(fake.said(), Said::Pong(7));
     }
-    let is_refused = |fake: &mut FakeNode| {
-        send_part(fake, parts_count - 1);
+    let is_refused = |&request: &u32| {
+        send_part(&mut fake, request, parts_count - 1);
         matches!(fake.said(), Said::Reply(text) if text.starts_with(b"-OOM"))
     };
-    let refused_count = fakes
-        .iter_mut()
-        .map(is_refused)
-        .filter(|&is_refused| is_refused)
-        .count();
+    let refused_count = (0..16).filter(is_refused).count();
     assert!(
         (4..=7).contains(&refused_count),
         "{refused_count} are refused"
