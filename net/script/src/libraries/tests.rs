@@ -175,3 +175,19 @@ fn special_cases_are_as_in_lua() {
         both.compare(call);
     }
 }
+
+#[test]
+fn every_byte_of_a_long_string_is_hashed() {
+    // If all keys had the same hash, a table's order would only depend on the order of insertion.
+    let lua = Lua::new(State::new(1 << 20));
+    let order = |first: u8| {
+        let text = format!(
+            "local numbers, order = {{}}, {{}}
+            for i = 1, 60 do numbers[('x'):rep(998) .. string.char({first} + i) .. 'x'] = i end
+            for _, i in pairs(numbers) do order[#order + 1] = i end
+            return table.concat(order, ' ')"
+        );
+        run(&mut lua.stack(), &text)
+    };
+    assert_ne!(order(0), order(77));
+}
