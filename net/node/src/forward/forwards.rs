@@ -16,7 +16,7 @@
 //! A command that may have been executed is repeated only if that makes no difference. If it does, the client
 //! is told that the outcome is unknown.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
@@ -556,6 +556,29 @@ impl Forwards {
 
     /// Stops waiting for the replies to some commands: they are sent again, or their outcome is unknown.
     fn give_up(&mut self, was_sent: bool, now: Time, is_lost: impl Fn(&Forward) -> bool) {
+        // A write that is repeated must not come after a later one of its client that is not.
+        let mut last_unrepeated = BTreeMap::new();
+        let sent = self
+            .places
+            .iter()
+            .filter_map(|place| place.forward.as_deref());
+        for Forward { destination, .. } in
+            sent.filter(|forward| !forward.is_idempotent && is_lost(forward))
+        {
+            let last = last_unrepeated
+                .entry(destination.connection)
+                .or_insert(destination.target);
+            *last = destination.target.max(*last);
+        }
+        let is_overtaken = |forward: &Forward| {
+            let Destination {
+                connection, target, ..
+            } = forward.destination;
+            forward.may_write()
+                && last_unrepeated
+                    .get(&connection)
+                    .is_some_and(|&last| target < last)
+        };
         for index in 0..self.places.len() {
             let place = &self.places[index];
             if !place.forward.as_deref().is_some_and(&is_lost) {
@@ -567,7 +590,7 @@ impl Forwards {
                 if was_sent {
                     forward.note_lost();
                 }
-                if forward.is_idempotent || !was_sent {
+                if forward.is_idempotent && !is_overtaken(&forward) || !was_sent {
                     self.counts.retried += 1;
                     self.retry_later(forward, now);
                 } else {
@@ -939,6 +962,22 @@ mod tests {
         }
         forwards.expire(Time(FORWARD_MS_MAX));
         assert_eq!((forwards.args_bytes, forwards.count()), (0, 0));
+    }
+
+    #[test]
+    fn a_write_is_not_repeated_behind_a_later_one_that_is_not() {
+        let mut forwards = Forwards::new(100, 1_000_000);
+        for (part, is_idempotent) in [true, false, true].into_iter().enumerate() {
+            let mut write = forward(part, is_idempotent);
+            write.id = CommandId::named("set");
+            insert(&mut forwards, write);
+        }
+        forwards.give_up(true, Time(0), |_| true);
+        assert_eq!(
+            filled(&mut forwards),
+            [(0, Err(Failure::Unknown)), (1, Err(Failure::Unknown))]
+        );
+        assert_eq!(forwards.take_waiting().len(), 1);
     }
 
     #[test]
