@@ -37,7 +37,10 @@ impl Messages {
         number: u64,
         timeline: &Timeline,
     ) -> Verdict {
-        self.overtaken.insert((key.to_owned(), number));
+        // While a range is handed over, its former primary answers reads until it has the new topology.
+        if timeline.is_calm() {
+            self.overtaken.insert((key.to_owned(), number));
+        }
         self.check(&(key.to_owned(), number), timeline)
     }
 
