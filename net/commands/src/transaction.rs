@@ -437,8 +437,12 @@ impl Transaction {
         }) {
             return true;
         }
-        let arguments = || (self.queue.ends.len(), self.queue.bytes.len());
-        self.claim = Keyspace::new(shards, now).claim(arguments).ok();
+        let lengths = self
+            .queue
+            .ends
+            .iter()
+            .scan(0, |start, &end| Some(end - std::mem::replace(start, end)));
+        self.claim = Keyspace::new(shards, now).claim(lengths).ok();
         self.claim.is_some() && self.chains.iter().all(Option::is_some)
     }
 

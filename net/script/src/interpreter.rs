@@ -105,9 +105,11 @@ impl Interpreter {
         state.running.set(None);
         state.ending.set(None);
         let mut recording = state.recording.borrow_mut();
+        let is_error = recording.is_error();
         let result = result.map(|()| recording.replay(reply));
         recording.reset(0);
-        Some(finish(result, reply))
+        let outcome = finish(result, reply);
+        Some(if is_error { Outcome::Failed } else { outcome })
     }
 
     /// Makes the suspended script fail with this error when it is resumed. The script can't catch it.

@@ -64,6 +64,10 @@ impl Recording {
         self.bytes.len() + self.parts.len() * PART_BYTES
     }
 
+    pub(crate) fn is_error(&self) -> bool {
+        matches!(self.parts.first(), Some(Part::Text(TextKind::Error, _)))
+    }
+
     pub(crate) fn is_cut(&self) -> bool {
         self.is_cut
     }

@@ -9,7 +9,7 @@ use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;
 
 use crate::balance::{Balance, Share, Transfer};
-use crate::budget::{Budget, limit_of};
+use crate::budget::{Budget, has_unused, limit_of};
 
 /// The most transfers at a time, so that a shard that fills fast gets memory from several others.
 const TRANSFERS_MAX: usize = 8;
@@ -93,6 +93,9 @@ impl Balancer {
                     limit_of(cache).clamp(even_bytes, self.budget.limit().max(even_bytes)),
                 );
                 cache.observe_used_in_all(in_all);
+                if has_unused(cache) && self.shares.len() > 1 {
+                    self.budget.note_unused();
+                }
                 Share::of(cache)
             });
             self.shares[place] = share.unwrap_or(self.shares[place]);

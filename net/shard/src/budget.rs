@@ -20,6 +20,12 @@ pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
 /// The reserve is this fraction of the limit, within these bounds.
 const RESERVE_DIVISOR: usize = 32;
 const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
+/// What a stored argument takes beside its bytes and their rounding: half of an item's header and index entry.
+const ARGUMENT_OVERHEAD_BYTES: usize = 32;
+/// The values of [`size_of_item`].
+const SIZES_COUNT: usize = 8 * (PAGE_BYTES.ilog2() as usize + 2);
+/// More than a shard writes between two calls of [`Budget::collect_unused`].
+const COLLECTED_BYTES: usize = 2 << 20;
 /// The most pages that a shard empties before the oldest items are looked for again.
 const PAGES_PER_STEP: usize = 8;
 
@@ -63,6 +69,8 @@ pub struct Budget {
     in_transit: AtomicUsize,
     /// The policy keeps some items.
     has_reserve: AtomicBool,
+    /// A shard may have much more than it uses.
+    has_unused: AtomicBool,
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
@@ -92,6 +100,7 @@ impl Budget {
             buffers: AtomicUsize::new(0),
             in_transit: AtomicUsize::new(0),
             has_reserve: AtomicBool::new(false),
+            has_unused: AtomicBool::new(false),
             claimed: AtomicUsize::new(0),
             claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             engines: OnceLock::new(),
@@ -208,14 +217,29 @@ impl Budget {
         self.has_reserve.load(Relaxed)
     }
 
+    /// The most memory that arguments of these lengths need when they are stored. Each size may need a new page in each
+    /// shard.
+    pub fn bytes_to_store(&self, lengths: impl Iterator<Item = usize>) -> usize {
+        let (mut bytes, mut pages_counts) = (0, [0; SIZES_COUNT]);
+        for length in lengths {
+            bytes += length + length / 4 + ARGUMENT_OVERHEAD_BYTES;
+            // Names, options and most keys are that short. Half of the reserve has their pages.
+            if length >= ARGUMENT_OVERHEAD_BYTES {
+                let count = &mut pages_counts[size_of_item(length.min(PAGE_BYTES))];
+                *count = self.shards_count().min(*count + 1);
+            }
+        }
+        bytes + pages_counts.iter().sum::<usize>() * PAGE_BYTES
+    }
+
     /// Makes sure that the held shards can store `bytes` and half of the reserve; `None` if they can't.
     pub fn claim(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Option<Claim> {
         self.claim_down_to(bytes, self.reserve_bytes() / 2, held)
     }
 
     /// The same for writes that free memory first, and get a quarter of the reserve.
-    pub fn claim_rest(self: &Arc<Self>, held: &mut dyn Held) -> Option<Claim> {
-        self.claim_down_to(0, self.reserve_bytes() / 4 * 3, held)
+    pub fn claim_rest(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Option<Claim> {
+        self.claim_down_to(bytes, self.reserve_bytes() / 4 * 3, held)
     }
 
     /// `used_max` is how much of the reserve others may have used.
@@ -246,6 +270,41 @@ impl Budget {
     }
 
     // --- making room ---
+
+    /// Notes that a shard may have much more memory than it uses.
+    pub(crate) fn note_unused(&self) {
+        self.has_unused.store(true, Relaxed);
+    }
+
+    /// Takes some of that back if little is free, so that no other shard evicts meanwhile. To be called between writes.
+    /// It goes step by step, since the shard may need its pages again, and returning them to the system takes time.
+    #[inline]
+    pub fn collect_unused(&self, held: &mut dyn Held) {
+        if self.has_unused.load(Relaxed) && self.available() < COLLECTED_BYTES.cast_signed() {
+            self.collect(held);
+        }
+    }
+
+    #[cold]
+    fn collect(&self, held: &mut dyn Held) {
+        let collect = |cache: &mut Cache| {
+            let bytes = if has_unused(cache) {
+                cache.give_up(COLLECTED_BYTES)
+            } else {
+                0
+            };
+            self.free.fetch_add(bytes.cast_signed(), Relaxed);
+            bytes > 0
+        };
+        let mut may_have_more = false;
+        for place in 0..self.shards_count() {
+            may_have_more |= self.with(place, held, collect) != Some(false);
+            if self.available() >= COLLECTED_BYTES.cast_signed() {
+                return;
+            }
+        }
+        self.has_unused.store(may_have_more, Relaxed);
+    }
 
     /// Takes memory from the shards until `wanted` is [available](Self::available): first what is free, and then at
     /// most `pages_max` pages with the oldest items.
@@ -420,4 +479,15 @@ impl Supply for ShardSupply {
 
 pub(crate) fn limit_of(cache: &Cache) -> usize {
     usize::try_from(cache.stats().memory_bytes_max).expect("64 bits")
+}
+
+/// Whether a shard has more free memory than it would keep for its next writes.
+pub(crate) fn has_unused(cache: &Cache) -> bool {
+    cache.free_bytes() > (limit_of(cache) / 8).max(2 * PAGE_BYTES)
+}
+
+/// Divides lengths of at least 8 about as finely as the slab classes do: eight steps from one power of two to the next.
+fn size_of_item(length: usize) -> usize {
+    let power = length.ilog2() as usize;
+    8 * power + (length >> (power - 3)) - 8
 }

@@ -344,6 +344,7 @@ impl Shard {
             return self.flush(now);
         }
         self.cache.flush_database(database);
+        self.budget.iter().for_each(|budget| budget.note_unused());
     }
 
     /// Deletes all keys.
@@ -352,6 +353,7 @@ impl Shard {
             replica.log_flush_all(now);
         }
         self.cache.flush();
+        self.budget.iter().for_each(|budget| budget.note_unused());
     }
 
     /// Sets the number of accesses per second that make a key hot; 0: no key is.

@@ -27,11 +27,13 @@ def fill(link, bytes_count, value="f" * 1_000):
 @check(timeout=60, dispatch=("borrow",), only="fulmar")
 def refused_whole_or_run_whole(context):
     """Scripts, transactions and MSET under noeviction, until the reserve is used up."""
-    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
-        pipeline(link, [("SET", f"from:{n}", n) for n in range(600)])
+    with context.serve(max_memory="32MiB") as server, Connection(server.port) as link:
+        link.ok("CONFIG", "SET", "maxmemory-policy", "noeviction")
+        link.ok("DEBUG", "SLEEP", 0.2)
+        pipeline(link, [("SET", f"from:{n}", n) for n in range(200)])
         fill(link, 40 << 20)
         ends = collections.Counter()
-        for n, length in zip(range(600), itertools.cycle((30, 1_000, 3_000, 9_000))):
+        for n, length in zip(range(200), itertools.cycle((30, 1_000, 15_000, 15_000, 9_000))):
             one, two, value = f"one:{n}", f"two:{n}", "v" * length
             for way, commands in {
                 "script": [("EVAL", LOCK, 2, one, two, value)],
@@ -46,6 +48,12 @@ def refused_whole_or_run_whole(context):
             reply = link.call("EVAL", MOVE, 2, f"from:{n}", f"to:{n}", value)
             require(link.ok("EXISTS", f"from:{n}", f"to:{n}") == 1, f"value {n} is lost: {reply}")
             ends["move", reply != b"OK"] += 1
+        pairs = [word for n in range(60) for word in (f"size:{n}", "v" * int(1.18 ** n))]
+        store = "for n = 1, #ARGV, 2 do redis.call('set', ARGV[n], ARGV[n + 1]) end"
+        for batch, command in itertools.product(range(1, 12), (("MSET", *pairs), ("EVAL", store, 0, *pairs))):
+            link.ok("DEL", *[f"fill:{batch}:{n}" for n in range(100 * batch)])
+            link.call(*command)
+            require(link.ok("DEL", *pairs[::2]) in (0, 60), f"{command[0]} of many sizes is torn")
         require(len(ends) == 8, f"each is both run and refused: {ends}")
         require(link.call("EVAL", "return redis.call('del', KEYS[1])", 1, "fill:0:0") == 1, "a script can delete")
         require(pipeline(link, [("MULTI",), ("DEL", "fill:0:1"), ("EXEC",)])[-1] == [1], "so can a transaction")

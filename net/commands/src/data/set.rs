@@ -202,9 +202,7 @@ fn check_pairs(call: &mut Call<'_>) -> Replied {
 }
 
 fn store_pairs(call: &mut Call<'_>) -> Replied {
-    let _claim = call
-        .keys
-        .claim(|| (call.args.len(), call.args.iter().map(|arg| arg.len()).sum()))?;
+    let _claim = call.keys.claim(call.args.iter().map(|arg| arg.len()))?;
     let mut position = 0;
     call.keys
         .try_for_each(keys_of_pairs(call.args), |mut entry| {

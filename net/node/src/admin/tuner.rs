@@ -60,8 +60,7 @@ impl Tuner {
 
     /// Sets what is evicted when memory is full, within a tenth of a second.
     pub fn set_eviction(&self, eviction: Eviction) {
-        self.node.process.tuning.set_eviction(eviction);
-        self.node.process.budget.set_eviction(eviction);
+        self.node.process.set_eviction(eviction);
     }
 
     /// Sets the password of the default user. Connected clients stay.
@@ -123,7 +122,7 @@ impl Process {
                 self.config.log.iter().for_each(|log| log.set_level(level));
             }
             ConfigChange::MemoryMax(bytes) => self.set_memory_bytes_max(bytes),
-            ConfigChange::Eviction(eviction) => self.tuning.set_eviction(eviction),
+            ConfigChange::Eviction(eviction) => self.set_eviction(eviction),
             ConfigChange::TlsFile(..) => {}
         }
     }

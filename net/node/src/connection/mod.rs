@@ -315,6 +315,7 @@ impl Connection {
         if let (true, Some(client)) = (self.has_remote_closed, self.session.client_mut()) {
             client.is_input_over = true;
         }
+        dispatcher.memory.prepare_writes();
         self.output.lend(pool);
         let served = self
             .session

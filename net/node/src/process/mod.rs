@@ -256,6 +256,12 @@ impl Process {
         self.tracking.set_memory_bytes_max(bytes);
     }
 
+    /// The shards follow at their next tick.
+    pub(crate) fn set_eviction(&self, eviction: fulmar_engine::Eviction) {
+        self.tuning.set_eviction(eviction);
+        self.budget.set_eviction(eviction);
+    }
+
     /// Whether protected mode keeps clients of other machines out now.
     pub(crate) fn is_closed_to_others(&self) -> bool {
         self.tuning.is_protected.load(Ordering::Relaxed)

@@ -2,8 +2,8 @@
 
 use fulmar_commands::table::{CommandSpec, Flags, find};
 use fulmar_protocol::CommandError;
-use fulmar_script::Digest;
-use fulmar_shard::{Charge, Claim};
+use fulmar_script::{Digest, Script};
+use fulmar_shard::{Budget, Charge, Claim};
 
 use crate::shards::held_shards::HeldShards;
 
@@ -12,14 +12,22 @@ pub(super) struct ScriptMemory {
     charge: Option<Charge>,
     /// It has asked for memory, with or without success.
     is_large: bool,
+    /// What its keys and arguments need if they are stored.
+    input_bytes: usize,
     /// Set by its first write.
     claim: Option<Claim>,
 }
 
 impl ScriptMemory {
-    pub(super) fn new(digest: Digest) -> Self {
+    pub(super) fn new(script: &Script<'_>, budget: &Budget) -> Self {
+        let lengths = script.keys.iter().chain(script.args).map(|word| word.len());
         Self {
-            digest,
+            input_bytes: if budget.has_reserve() {
+                budget.bytes_to_store(lengths)
+            } else {
+                0
+            },
+            digest: script.digest,
             charge: None,
             is_large: false,
             claim: None,
@@ -57,15 +65,19 @@ impl ScriptMemory {
             return Ok(());
         }
         self.claim = match spec.flags.contains(Flags::DENY_OOM) {
-            true => process
-                .budget
-                .claim(args.iter().map(|arg| arg.len()).sum(), shards),
+            true => process.budget.claim(
+                self.input_bytes.max(args.iter().map(|arg| arg.len()).sum()),
+                shards,
+            ),
             // Deleting must always work, since it is the way out.
-            false => process.budget.claim_rest(shards).or_else(|| {
-                let text = process.scripts.text(self.digest.to_string().as_bytes());
-                text.is_some_and(|text| !names_storing_command(&text))
-                    .then(Claim::default)
-            }),
+            false => process
+                .budget
+                .claim_rest(self.input_bytes, shards)
+                .or_else(|| {
+                    let text = process.scripts.text(self.digest.to_string().as_bytes());
+                    text.is_some_and(|text| !names_storing_command(&text))
+                        .then(Claim::default)
+                }),
         };
         self.claim
             .as_ref()

@@ -247,6 +247,9 @@ impl<'n> Dispatcher<'n> {
         output: &mut Output,
     ) -> Attempt {
         let (is_own, in_place) = (shard == self.own, self.runs_in_place(shard, output));
+        if self.memory.is_full {
+            tokens.release_all();
+        }
         if in_place && tokens.try_take(shard) {
             if !is_own {
                 self.counters().borrows.add(1);

@@ -10,7 +10,6 @@ use crate::answer::BYTES_MAX;
 use crate::digest::Digest;
 use crate::lua::{Item, Raised, Returned, Stack, before_zero};
 use crate::number::format_argument;
-use crate::recording::{Part, TextKind};
 use crate::reply::{push_reply, push_tagged};
 
 const NO_ARGUMENT: &str = "ERR Please specify at least one argument for this redis lib call";
@@ -103,10 +102,7 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     let pushed = push_reply(stack, &mut reply.parts());
     state.recorded_bytes.set(0);
     pushed?;
-    let is_error = matches!(
-        reply.parts().next(),
-        Some((Part::Text(TextKind::Error, _), _))
-    );
+    let is_error = reply.is_error();
     reply.reset(0);
     Ok(!is_error)
 }

@@ -19,9 +19,6 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// What a stored argument takes at most beside its bytes and their rounding: half of an item's header and index entry.
-const ARGUMENT_OVERHEAD_BYTES: usize = 32;
-
 /// The keys of the shards that are held, in their selected database and at one time.
 pub struct Keyspace<'s> {
     shards: &'s mut dyn ShardSet,
@@ -132,15 +129,12 @@ impl<'s> Keyspace<'s> {
         Ok(())
     }
 
-    /// Makes sure that the writes that follow don't fail for lack of memory. `arguments` counts theirs, and the bytes of these.
+    /// Makes sure that the writes that follow don't fail for lack of memory, if their arguments have these lengths.
     ///
     /// # Errors
     /// They might.
     #[inline]
-    pub fn claim(
-        &mut self,
-        arguments: impl FnOnce() -> (usize, usize),
-    ) -> Result<Claim, CommandError> {
+    pub fn claim(&mut self, lengths: impl Iterator<Item = usize>) -> Result<Claim, CommandError> {
         let Some(budget) = self
             .shards
             .budget()
@@ -149,10 +143,8 @@ impl<'s> Keyspace<'s> {
         else {
             return Ok(Claim::default());
         };
-        let (count, bytes) = arguments();
-        let bytes = bytes + bytes / 4 + count * ARGUMENT_OVERHEAD_BYTES;
         budget
-            .claim(bytes, self.shards)
+            .claim(budget.bytes_to_store(lengths), self.shards)
             .ok_or(CommandError::OutOfMemory)
     }
 

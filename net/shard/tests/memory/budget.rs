@@ -93,7 +93,7 @@ fn whatever_is_claimed_can_be_written_until_claims_are_refused() {
         (10..30).contains(&claims_count),
         "{claims_count} claims got half of the reserve"
     );
-    assert!(walk.budget.claim_rest(&mut First(&mut cache)).is_some());
+    assert!(walk.budget.claim_rest(0, &mut First(&mut cache)).is_some());
     drop(cache);
     walk.limit_holds();
 }
@@ -133,4 +133,19 @@ fn nothing_is_evicted_while_the_budget_has_free_memory() {
             0
         );
     }
+}
+
+#[test]
+fn one_shard_gets_what_another_has_freed_before_it_evicts() {
+    let mut walk = Walk::new(Setup {
+        limit: 64 * MIB,
+        shards_count: 4,
+        value_bytes_max: MIB,
+        eviction: Eviction::Lru,
+    });
+    (0..70_000).for_each(|number| walk.set(number << 8, 1_000, None));
+    walk.caches.at(0).flush();
+    walk.pass(100.0);
+    (0..50_000).for_each(|number| walk.set((number << 8) + 1, 1_000, None));
+    assert_eq!(walk.caches.at(1).len(), 50_000);
 }

@@ -175,6 +175,7 @@ impl Walk {
         let expiry = deadline_ms.map_or(Expiry::Never, |deadline_ms| Expiry::At(Time(deadline_ms)));
         let bytes = key.to_le_bytes();
         let named = self.key(&bytes);
+        self.budget.collect_unused(&mut ());
         let stored = self
             .caches
             .at(place)

@@ -51,6 +51,7 @@ impl Streamed {
             *place = Some(StagedChain { shard, chain });
         }
         let budget = &context.dispatcher.process().budget;
+        budget.collect_unused(context.tokens);
         if self.last.0 >= WIDE_BYTES_MIN
             && context.tokens.shards_count() > 1
             && !budget.has_reserve()

@@ -18,6 +18,8 @@ use crate::request::{Attempt, Event};
 
 /// The budget is told when the memory of a core's connections has changed by this much.
 const CHARGED_STEP_BYTES: usize = 128 * 1_024;
+/// With less free memory, a connection's next commands may use it up.
+const FULL_BYTES: isize = 2 << 20;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 /// Beyond this fraction of the limit in transit, clients take turns.
@@ -108,6 +110,8 @@ pub(crate) struct Memory<'n> {
     pub(crate) waiting: Vec<ConnectionId>,
     /// The items may have to make room.
     is_short: bool,
+    /// A write fails unless its shard can get memory from the others, so their tokens must not be held.
+    pub(super) is_full: bool,
     /// Clients may have to be disconnected.
     pub(crate) must_shed: bool,
 }
@@ -123,6 +127,7 @@ impl<'n> Memory<'n> {
             reserved: None,
             waiting: Vec::new(),
             is_short: false,
+            is_full: false,
             must_shed: false,
         }
     }
@@ -209,6 +214,14 @@ impl<'n> Memory<'n> {
     }
 
     // --- asking ---
+
+    /// To be called before a connection's commands, while no token is held.
+    #[inline]
+    pub(crate) fn prepare_writes(&mut self) {
+        let budget = &self.process.budget;
+        budget.collect_unused(&mut ());
+        self.is_full = budget.has_reserve() && budget.available() < FULL_BYTES;
+    }
 
     /// Makes room for `bytes` that a client's command is about to take.
     pub(crate) fn admit(
