@@ -7,7 +7,7 @@ use fulmar_sim::{Bug, Plan, run, shrink};
 /// How long fresh seeds are begun.
 const FRESH_TIME: Duration = Duration::from_secs(15);
 /// Seeds that have found a bug.
-const MENDED: [u64; 2] = [217, 5_056];
+const MENDED: [u64; 3] = [217, 5_056, 10_000_625];
 
 fn assert_passes(seed: u64) {
     let report = run(&Plan::new(seed));

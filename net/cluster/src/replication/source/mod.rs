@@ -73,6 +73,8 @@ pub(super) struct Source {
 /// Most refusals that wait to be sent. More can be dropped: the next entries of these ranges are refused
 /// again.
 const REFUSALS_MAX: usize = 64;
+/// Higher than the number of any group of messages in a session.
+const GROUP_AFTER_ALL: u64 = 1 << 62;
 
 impl Source {
     pub(super) fn new(from: Address) -> Self {
@@ -115,7 +117,7 @@ impl Source {
         }
         *is_new = header.session > self.session;
         if *is_new {
-            self.begin_session(header.session);
+            self.begin_session(header);
         }
         if header.number <= self.number {
             return Verdict::Old;
@@ -132,16 +134,19 @@ impl Source {
     pub(super) fn pass_over(&mut self, header: &Header, is_new: &mut bool) -> Verdict {
         *is_new = header.session > self.session;
         if *is_new {
-            self.begin_session(header.session);
+            self.begin_session(header);
         }
         self.is_reset_due = true;
         Verdict::Sealed
     }
 
-    fn begin_session(&mut self, session: u64) {
-        self.session = session;
+    fn begin_session(&mut self, header: &Header) {
+        self.session = header.session;
         self.is_open = true;
-        (self.number, self.acked_number, self.group) = (0, 0, 0);
+        (self.number, self.acked_number) = (0, 0);
+        // A node that was in a branch may have forgotten this session. The primary must not take its request for a
+        // new one as a repetition.
+        self.group = if header.number > 1 { GROUP_AFTER_ALL } else { 0 };
         (self.is_reset_due, self.is_broken) = (false, false);
         self.refusals.clear();
         self.changes = Vec::new();
