@@ -44,6 +44,8 @@ pub enum Need {
 /// A cache asks for this fraction of its limit at a time, and at least for some pages.
 const GROWTH_DIVISOR: usize = 16;
 const GROWTH_BYTES_MIN: usize = 4 * PAGE_BYTES;
+/// Memory is taken before it is needed only if the supply has this many times as much.
+const PLENTY_FACTOR: usize = 4;
 /// The most resident memory that goes back to the system in one call of [`Cache::give_up`].
 const GIVEN_UP_BYTES_MAX: usize = 4 << 20;
 
@@ -111,6 +113,18 @@ impl Cache {
     /// Raises the limit by what the supply gives; false if that is nothing.
     pub(super) fn grow_limit(&mut self, need: Need) -> bool {
         let step_bytes = (self.config.memory_bytes_max / GROWTH_DIVISOR).max(GROWTH_BYTES_MIN);
+        self.grow_limit_by(step_bytes, need)
+    }
+
+    /// Raises the limit before it is reached, if the supply has plenty, so that pages can be made resident ahead.
+    #[cold]
+    pub(super) fn grow_ahead(&mut self, bytes: usize) {
+        if self.supply_bytes() >= PLENTY_FACTOR * bytes {
+            self.grow_limit_by(bytes, Need::Growth);
+        }
+    }
+
+    fn grow_limit_by(&mut self, step_bytes: usize, need: Need) -> bool {
         let bytes_max = step_bytes.min(self.growth_bytes());
         let supply = self.supply.as_mut().filter(|_| bytes_max > 0);
         let bytes = supply.map_or(0, |supply| supply.take(bytes_max, need));

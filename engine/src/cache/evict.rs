@@ -18,6 +18,9 @@ impl Cache {
         if self.evacuation.is_some() && self.slab.free_chunks_count(class) > 0 {
             self.evacuate_for(class.chunk_bytes(), EVACUATED_BY_THE_WAY);
         }
+        if let bytes @ 1.. = self.slab.lacking_bytes_ahead(class) {
+            self.grow_ahead(bytes);
+        }
         match self.slab.allocate(class) {
             Some(handle) => Ok(handle),
             None => self.allocate_by_evicting(class),

@@ -367,11 +367,8 @@ impl PageTable {
         let untouched = self.pages.len();
         let from = untouched.next_multiple_of(HUGE_PAGE_PAGES);
         let end = from + HUGE_PAGE_PAGES;
-        let held_count = self.resident_count.max(self.in_use_count + self.reserve);
-        let is_allowed = held_count + HUGE_PAGE_PAGES <= self.resident_max
-            && AHEAD_PAGES <= self.resident_max / AHEAD_DIVISOR;
         let free_count = self.resident_count - self.in_use_count;
-        if free_count >= AHEAD_PAGES || !is_allowed || end > self.pages_count {
+        if free_count >= AHEAD_PAGES || self.lacking_to_populate() > 0 || end > self.pages_count {
             return None;
         }
         self.pages.resize(end, Page::UNUSED);
@@ -385,6 +382,13 @@ impl PageTable {
         self.withheld_count = HUGE_PAGE_PAGES;
         self.populating = number(from)..number(end);
         Some(number(from))
+    }
+
+    /// By how many pages the limit is too low to make a huge page resident ahead of its use.
+    pub(super) fn lacking_to_populate(&self) -> usize {
+        let held_count = self.resident_count.max(self.in_use_count + self.reserve);
+        let needed_count = (held_count + HUGE_PAGE_PAGES).max(AHEAD_PAGES * AHEAD_DIVISOR);
+        needed_count.saturating_sub(self.resident_max)
     }
 
     pub(super) fn is_populating(&self) -> bool {

@@ -78,6 +78,15 @@ impl Slab {
         }
     }
 
+    /// How much higher the limit must be for that, if the next chunk of `class` needs a page.
+    #[inline]
+    pub(crate) fn lacking_bytes_ahead(&self, class: ClassId) -> usize {
+        match self.pages.partial(class).is_none() && self.populator.is_some() {
+            true => self.pages.lacking_to_populate() * PAGE_BYTES,
+            false => 0,
+        }
+    }
+
     /// Takes over the pages of a finished `Populate`. If the limit fell meanwhile, free pages above it are
     /// given back here.
     fn collect_populated(&mut self) {
