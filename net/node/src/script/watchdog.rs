@@ -12,8 +12,9 @@ use crate::process::locks::lock;
 
 const BUSY_MS: u32 = 5_000;
 const SCRIPT_MS_MAX: u32 = 30_000;
-/// How long a command that waits for a long script counts as waiting. It tries again in each turn of its core.
-const STARVING_US: u64 = 20_000;
+/// How long a command that waits for a long script counts as waiting. It tries again in each turn of its core,
+/// which can take this long on a busy machine.
+const STARVING_US: u64 = 250_000;
 
 pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
@@ -73,6 +74,14 @@ impl Watchdog {
     /// A command on several shards has found one of them with a long script.
     pub(crate) fn mark_starving(&self, clocks: &dyn Clocks) {
         (self.starving_until_us).store(clocks.clock_us() + STARVING_US, Ordering::Relaxed);
+    }
+
+    /// Such a command has got its shards.
+    #[inline]
+    pub(crate) fn end_starving(&self) {
+        if self.starving_until_us.load(Ordering::Relaxed) > 0 {
+            self.starving_until_us.store(0, Ordering::Relaxed);
+        }
     }
 
     #[inline]

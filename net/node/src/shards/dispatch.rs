@@ -459,12 +459,14 @@ impl<'n> Dispatcher<'n> {
         let taken = tokens.try_take_all(shards.iter());
         if !taken {
             self.counters().borrows_failed.add(1);
-            let are_several = shards.iter().nth(1).is_some();
+        }
+        if shards.iter().nth(1).is_some() {
             let watchdog = &self.process.scripts.watchdog;
+            if taken {
+                watchdog.end_starving();
             // The last long script may have ended, but the command still needs its chance.
-            if are_several
-                && (shards.iter().any(|shard| tokens.is_held_long(shard))
-                    || watchdog.is_command_starving(self.host()))
+            } else if shards.iter().any(|shard| tokens.is_held_long(shard))
+                || watchdog.is_command_starving(self.host())
             {
                 watchdog.mark_starving(self.host());
             }
