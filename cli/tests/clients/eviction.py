@@ -67,7 +67,8 @@ def writes_are_refused(context: Context) -> None:
         for _ in range(3):
             time.sleep(0.15)
             # One refusal shows only that one shard is full.
-            while b"OK" in [link.call("SET", f"more:{next(keys)}", long) for _ in range(100)]:
+            # MSET also takes a part of the reserve.
+            while b"OK" in [link.call(name, f"more:{next(keys)}", long) for name in ("SET", "MSET") * 50]:
                 pass
         for command in (("SET", "new", long), ("MSET", "new", long), ("SETNX", "new", long), ("GETSET", "new", long),
                         ("APPEND", "new", long), ("SETRANGE", "new", 5, long), ("GET", "page:0"), ("TTL", "page:0"),

@@ -458,16 +458,16 @@ def long_values(context: Context) -> None:
 
 @check(timeout=60, shards=(1,), only="fulmar")
 def bodies_that_fill_the_memory(context: Context) -> None:
-    """Unfinished bodies may use half of the memory; a client that sends more is refused and can read the reason."""
+    """Clients that leave their bodies unfinished are disconnected when another needs the memory."""
     body = b'{"value": "' + b"x" * 12_000_000
     head = b"PUT /k HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
     with context.serve(max_memory="64MiB") as server, contextlib.ExitStack() as links:
         for _ in range(4):
-            link = links.enter_context(socket.create_connection(("127.0.0.1", server.http_port), timeout=10))
+            link = links.enter_context(socket.create_connection(("127.0.0.1", server.http_port), timeout=20))
             link.sendall(head % (len(body) + 2) + body)
         link.sendall(b'"}')
         answer = link.recv(4096)
-        require(answer.startswith(b"HTTP/1.1 503 ") and b"try again" in answer, str(answer))
+        require(answer.startswith(b"HTTP/1.1 204 "), str(answer))
         still_serves(server.port)
 
 

@@ -155,13 +155,14 @@ def never_read(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def one_long_message_for_many(context: Context) -> None:
-    """A message is not copied for more subscribers than there is memory for."""
+    """All subscribers share one copy of a long message."""
     limit = 128 << 20
     with context.serve(max_memory="128MiB") as server, Connection(server.port) as link, contextlib.ExitStack() as stack:
         for _ in range(100):
             stack.enter_context(subscribe(server.port, "news"))
         equal(link.ok("PUBLISH", "news", bytes(5_000_000)), 100)
-        wait_until(lambda: link.ok("PUBSUB", "NUMSUB", "news")[1] < 50, 10, "most are disconnected")
+        time.sleep(0.5)
+        equal(link.ok("PUBSUB", "NUMSUB", "news")[1], 100, "subscribers")
         most = status_field(server.pid, "VmHWM")
         require(most <= limit + server.base_bytes, f"{most >> 20} MiB")
         equal(str(link.call("PUBLISH", "c" * 16_384, "m")), "ERR argument is too long", "a long channel")

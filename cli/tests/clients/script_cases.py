@@ -646,7 +646,7 @@ HUGE_STEPS = [
     ("local t = {} for i = 1, 500 do t[i] = 'long' end return #redis.call('mget', unpack(t))", "not enough memory"),
     ("return cmsgpack.unpack(('\\1'):rep(8e6))", "too many return values"),
     # What it leaves in KEYS does not raise the limit for its next run.
-    *[(FILL % 25, "filled"), (FILL % 35, "not enough memory")] * 2,
+    *[(FILL % 100, "filled"), (FILL % 140, "not enough memory")] * 2,
     ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
     ("return " + "a or " * 1_000_000 + "a", "takes too much memory or time"),
 ]

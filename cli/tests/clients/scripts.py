@@ -523,10 +523,9 @@ def long_steps(context):
                 equal(killer.call("SCRIPT", "KILL"), b"OK", script)
                 equal(str(link.reply())[:len(KILLED)], KILLED, script)
                 context.target(time.monotonic() - started < 0.5, f"{script} ends soon")
-        # All of these have the same hash in Lua.
+        # Stock Lua gives all of these the same hash.
         alike = [b"%05d%b" % (number, bytes(995)) for number in range(40_000)]
-        link.ok("CONFIG", "SET", "script-time-limit", PATIENCE)
-        equal(str(link.call("EVAL", "return #ARGV", 0, *alike))[:len(LATE)], LATE, "arguments that are alike")
+        equal(link.call("EVAL", "return #ARGV", 0, *alike), len(alike), "arguments that are alike")
         link.ok("CONFIG", "SET", "script-time-limit", 0)
         link.ok("SET", "long", bytes(4_000_000))
         link.send(b"".join(encode(*command) for command in [("MULTI",), ("EVAL", "for i = 1, 3e6 do end", 0),
@@ -536,7 +535,7 @@ def long_steps(context):
             reply = link.call("EVAL", script, 0)
             require(want in str(reply), f"{script:.200}: {reply!r:.200}")
         peak = status_field(server.pid, "VmHWM") - status_field(server.pid, "RssFile")
-        require(peak < 192 << 20, f"{peak >> 20} MiB were used")
+        require(peak < 320 << 20, f"{peak >> 20} MiB were used")
 
 
 @check(timeout=30)

@@ -17,6 +17,8 @@ from resp import Connection, Frames, encode
 REFUSED = re.compile(rb"CROSSSLOT |-MOVED |is not allowed in cluster mode|Copying to another database is not allowed")
 # Steps that show that it is a cluster, a cursor, and a script that scans its own node.
 EXEMPT = re.compile(r"\b(CLUSTER|READONLY|READWRITE|ASKING|HELLO|WAIT|databases|SCAN 0|delete by pattern)\b", re.IGNORECASE)
+# Steps that only see one node: after READONLY, after a script's SCAN, and a script's count of subscribers.
+LOCAL = re.compile(r"READONLY .*KEYS|WordPress.*KEYS|EVAL .*'PUBLISH'")
 ON_ONE_NODE = {b"MSETNX", b"LCS", b"BITOP", b"COPY"}
 LEFT_OUT = {b"SELECT", b"MOVE", b"SWAPDB", b"WATCH"}
 WITH_ONE_KEY = {b"SET", b"GET", b"GETSET", b"GETDEL", b"APPEND", b"SETRANGE", b"STRLEN", b"PERSIST", b"SETNX"}
@@ -34,7 +36,7 @@ def compare(case, referee, subject, protocol):
         if want != got and REFUSED.search(repr(got).encode()):
             return "refused"
         is_exempt = EXEMPT.search(step.text) or step.text == "EXEC" and EXEMPT.search(case.name)
-        if want != got and not is_exempt:
+        if want != got and not is_exempt and not LOCAL.search(f"{case.name}: {step.text}"):
             return f"{case.name}: {step.text}\nwant {differential.excerpt(want)}\ngot  {differential.excerpt(got)}"
     return "same"
 
