@@ -96,7 +96,7 @@ impl Client {
     ) -> Outcome {
         match command {
             ConnectionCommand::Client(_) => {
-                self.publish_transaction();
+                self.publish_activity(context.dispatcher.now());
                 self.registration.describe_load(&mut self.state);
             }
             ConnectionCommand::Reset => context
@@ -176,7 +176,7 @@ pub(super) fn answer_on_node<'n>(
     reply: &mut dyn ReplySink,
 ) -> Outcome {
     let (process, now) = (dispatcher.process(), dispatcher.now());
-    let users_changes = process.access.own_changes();
+    let (users_changes, generation) = (process.access.own_changes(), process.access.generation());
     let outcome = execute_connection(
         command,
         state,
@@ -186,6 +186,9 @@ pub(super) fn answer_on_node<'n>(
     );
     if changes_state(command) {
         registration.publish_client(state);
+    }
+    if process.access.generation() != generation {
+        process.clients.kill_revoked(&process.access.users());
     }
     match (outcome, command) {
         (Outcome::Done, _) if process.cluster.is_some() => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
+use fulmar_shard::Now;
 
 use super::pending::Pending;
 use super::place::ClientMode;
@@ -193,13 +194,9 @@ impl Client {
         let generation = access.generation();
         if self.origin.is_resp() {
             let users = access.users();
-            let user = users.get(self.state.user.name());
-            let Some(user) = user.filter(|user| user.is_same(&self.state.user)) else {
+            let Some(user) = self.registration.renewed(&self.state.user, &users) else {
                 return false;
             };
-            if self.registration.is_killed() || !self.registration.may_hear_all(user) {
-                return false;
-            }
             // It was let in only because this node had yet to learn the cluster's password.
             let connected_ms = dispatcher.now().unix_ms_at(self.state.created);
             if !self.state.has_proven && !user.is_open() && access.was_closed_before(connected_ms) {
@@ -252,8 +249,10 @@ impl Client {
         }
     }
 
+    /// Updates what CLIENT LIST shows of its last command and its transaction.
     #[inline]
-    pub(crate) fn publish_transaction(&self) {
+    pub(crate) fn publish_activity(&self, now: Now) {
+        self.registration.mark_active(now, self.state.last_command);
         let queued = (self.transaction.is_open()).then(|| self.transaction.commands_count());
         (self.registration).publish_transaction(queued, self.transaction.watches_count());
     }

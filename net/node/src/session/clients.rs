@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fulmar_commands::acl::User;
+use fulmar_commands::acl::{User, Users};
 use fulmar_commands::table::{COMMANDS, CommandId};
 use fulmar_engine::Time;
 use fulmar_protocol::resp::RespVersion;
@@ -192,10 +192,30 @@ impl Clients {
 
     /// Marks the clients whose connections must be closed; returns their number.
     pub(crate) fn kill(&self, is_meant: &dyn Fn(&ClientState) -> bool) -> usize {
-        let entries: Vec<Registration> = lock(&self.entries).values().cloned().collect();
+        let entries = self.entries();
         let meant = entries.iter().filter(|entry| is_meant(&entry.state()));
         let new = meant.filter(|entry| !entry.is_killed.swap(true, Ordering::Relaxed));
         new.count()
+    }
+
+    /// The same for the clients that have lost their user, or the right to a subscription.
+    pub(crate) fn kill_revoked(&self, users: &Users) {
+        for entry in self.entries() {
+            let user = Arc::clone(&lock(&entry.state).user);
+            if entry.renewed(&user, users).is_none() {
+                entry.is_killed.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// All clients that have not been killed, by rising id.
+    fn entries(&self) -> Vec<Registration> {
+        let entries = lock(&self.entries);
+        entries
+            .values()
+            .filter(|entry| !entry.is_killed())
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn pause(&self, until: Option<(Time, bool)>) {
@@ -211,8 +231,7 @@ impl Clients {
 
     /// Calls `visit` with each client, by rising id.
     pub(crate) fn visit(&self, visit: &mut dyn FnMut(&ClientState)) {
-        let entries: Vec<Registration> = lock(&self.entries).values().cloned().collect();
-        for entry in entries {
+        for entry in self.entries() {
             visit(&entry.state());
         }
     }
@@ -286,9 +305,12 @@ impl Entry {
         self.is_killed.load(Ordering::Relaxed)
     }
 
-    /// Whether a user may have all subscriptions of this client.
-    pub(crate) fn may_hear_all(&self, user: &User) -> bool {
-        lock(&self.names).are_allowed(user)
+    /// The present version of this client's user; `None` if its connection must be closed.
+    pub(crate) fn renewed<'u>(&self, before: &User, users: &'u Users) -> Option<&'u Arc<User>> {
+        let user = users
+            .get(before.name())
+            .filter(|user| user.is_same(before))?;
+        (!self.is_killed() && lock(&self.names).are_allowed(user)).then_some(user)
     }
 
     /// Updates the copy of the client's settings.

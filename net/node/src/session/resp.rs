@@ -76,9 +76,7 @@ impl RespSession {
             Ok(()) => self.decode(input, &mut consumed, context),
         };
         self.client.invalidate_foreign_keys(context);
-        (self.client.registration)
-            .mark_active(context.dispatcher.now(), self.client.state.last_command);
-        self.client.publish_transaction();
+        self.client.publish_activity(context.dispatcher.now());
         Served { consumed, stop }
     }
 

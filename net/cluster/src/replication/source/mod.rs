@@ -146,7 +146,11 @@ impl Source {
         (self.number, self.acked_number) = (0, 0);
         // A node that was in a branch may have forgotten this session. The primary must not take its request for a
         // new one as a repetition.
-        self.group = if header.number > 1 { GROUP_AFTER_ALL } else { 0 };
+        self.group = if header.number > 1 {
+            GROUP_AFTER_ALL
+        } else {
+            0
+        };
         (self.is_reset_due, self.is_broken) = (false, false);
         self.refusals.clear();
         self.changes = Vec::new();

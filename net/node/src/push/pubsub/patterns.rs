@@ -126,7 +126,7 @@ mod tests {
             ] {
                 let mut found = Vec::new();
                 patterns.visit(channel.as_bytes(), |pattern, subscribers| {
-                    assert_eq!(subscribers.iter().len(), 1);
+                    assert_eq!(subscribers.iter().count(), 1);
                     found.push(String::from_utf8(pattern.to_vec()).expect("text"));
                 });
                 found.sort();

@@ -21,8 +21,9 @@ impl Subscribers {
         self.0.binary_search_by_key(&client.id, |one| one.id)
     }
 
-    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Registration> {
-        self.0.iter()
+    /// Those that have not been killed.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Registration> {
+        self.0.iter().filter(|client| !client.is_killed())
     }
 }
 

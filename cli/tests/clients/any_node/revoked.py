@@ -1,0 +1,20 @@
+"""A client that is killed, or that loses the right to a channel, is gone when the reply comes."""
+
+from checks import check
+from harness import equal, require
+from resp import Connection
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",))
+def gone_at_once(context):
+    """Neither PUBLISH nor CLIENT LIST counts it."""
+    with context.serve() as server, Connection(server.port) as link:
+        for command in ("ACL", "SETUSER", "guest", "resetchannels"), ("CLIENT", "KILL", "USER", "guest"):
+            link.ok("ACL", "SETUSER", "guest", "on", ">secret", "+@all", "&news")
+            with Connection(server.port) as guest:
+                guest.ok("AUTH", "guest", "secret")
+                guest.call("SUBSCRIBE", "news")
+                link.ok(*command)
+                equal(link.ok("PUBLISH", "news", "late"), 0, command[1])
+                clients = link.ok("CLIENT", "LIST")
+                require(b"user=guest" not in clients and b"cmd=client|list" in clients, str(clients))
