@@ -7,11 +7,15 @@
 use std::collections::BTreeMap;
 
 use fulmar_cluster::Range;
+use fulmar_cluster::coordinator::timing::{BACKOFF_MAX_MS, SEAL_MS};
 
 use super::timeline::{Access, Timeline};
 use super::{Verdict, require};
 use crate::clients::Reply;
 use crate::kernel::{MS, StreamId};
+
+/// After a fault, a replica may ignore a primary that was accused in vain, until a decision ends the seal.
+const SEALED_US_MAX: u64 = (SEAL_MS + BACKOFF_MAX_MS) * MS;
 
 /// The writes of each key. The first has the number 1.
 #[derive(Default)]
@@ -180,7 +184,8 @@ impl History {
             Range::of(key.as_bytes()),
             read.sender.at.saturating_sub(read.stale_us)..now,
         );
-        if read.is_at_replica && (timeline.is_memory_full || !timeline.was_harmless(span.clone())) {
+        let with_seals = span.start.saturating_sub(SEALED_US_MAX)..now;
+        if read.is_at_replica && (timeline.is_memory_full || !timeline.was_harmless(with_seals)) {
             return Ok(());
         }
         let access = Access {
