@@ -89,7 +89,9 @@ def cluster_clients(context):
                                         for port in (other.map_port, other.port + 1, other.map_port))
         equal(pipeline(replica, ("READONLY",), ("MULTI",), ("GET", key), ("EXEC",))[-1], [b"v"], "at the replica")
         subscriber.call("SUBSCRIBE", "channel")
+        subscriber.call("PSUBSCRIBE", "other*")
         equal([link.ok("PUBSUB", "NUMSUB", "channel")[1] for link in (primary, replica)], [1, 0], "subscribers")
+        equal([link.ok("PUBSUB", "NUMPAT") for link in (primary, replica)], [1, 0], "patterns")
 
 
 @check(timeout=30, shards=(1,), only="fulmar")

@@ -1,7 +1,7 @@
 """A client that is killed, or that loses the right to a channel, is gone when the reply comes."""
 
 from checks import check
-from harness import equal, require
+from harness import require
 from resp import Connection
 
 
@@ -15,6 +15,6 @@ def gone_at_once(context):
                 guest.ok("AUTH", "guest", "secret")
                 guest.call("SUBSCRIBE", "news")
                 link.ok(*command)
-                equal(link.ok("PUBLISH", "news", "late"), 0, command[1])
+                require(link.ok("PUBLISH", "news", "late") == 0, f"it is counted after {command[1]}")
                 clients = link.ok("CLIENT", "LIST")
                 require(b"user=guest" not in clients and b"cmd=client|list" in clients, str(clients))

@@ -250,6 +250,15 @@ impl PubSub {
         all
     }
 
+    /// The number of patterns that have subscribers.
+    fn patterns_count(&self, endpoint: Endpoint) -> usize {
+        let patterns = lock(&self.patterns);
+        patterns
+            .subscribers()
+            .filter(|all| all.iter().any(|one| one.is_at(endpoint)))
+            .count()
+    }
+
     /// The number of subscribers to a channel, without those to patterns.
     fn subscribers_count(&self, is_sharded: bool, channel: &[u8], endpoint: Endpoint) -> usize {
         let mut part = self.part(channel);

@@ -69,6 +69,11 @@ impl Patterns {
         was_last
     }
 
+    /// The subscribers of each pattern.
+    pub(super) fn subscribers(&self) -> impl Iterator<Item = &Subscribers> {
+        self.by_beginning.values().flat_map(ByName::values)
+    }
+
     /// Calls `visit` with each pattern that matches the channel, and its subscribers.
     pub(super) fn visit(&self, channel: &[u8], mut visit: impl FnMut(&[u8], &Subscribers)) {
         for &length in self

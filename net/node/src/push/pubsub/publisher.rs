@@ -56,7 +56,7 @@ impl Publisher<'_> {
                     ));
                 }
             }
-            PubSubCommand::NumPat => reply.integer(integer(pubsub.counts().patterns)),
+            PubSubCommand::NumPat => reply.integer(integer(pubsub.patterns_count(endpoint))),
             PubSubCommand::Subscribe { .. } | PubSubCommand::Unsubscribe { .. } => {
                 let text = "ERR only a client that is connected here can subscribe";
                 return Err(CommandError::script(text));
