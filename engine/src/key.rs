@@ -22,7 +22,7 @@ impl KeyHasher {
 
     /// The hash of `bytes`. All bits matter: the index uses different ones to find a table, a bucket and an
     /// entry.
-    #[inline]
+    #[inline(always)]
     pub fn hash(&self, bytes: &[u8]) -> u64 {
         let mut state = self.build_hasher();
         state.write(bytes);
@@ -90,6 +90,21 @@ impl<'a> Key<'a> {
         self.bytes
     }
 
+    /// Whether it has these bytes. Usual lengths need no call of `memcmp`.
+    #[inline(always)]
+    pub(crate) fn is(&self, bytes: &[u8]) -> bool {
+        fn have_same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
+            one.first_chunk::<N>() == other.first_chunk()
+                && one.last_chunk::<N>() == other.last_chunk()
+        }
+        self.bytes.len() == bytes.len()
+            && match bytes.len() {
+                8..=16 => have_same_ends::<8>(self.bytes, bytes),
+                17..=32 => have_same_ends::<16>(self.bytes, bytes),
+                _ => self.bytes == bytes,
+            }
+    }
+
     /// The same key in another database.
     #[inline]
     #[must_use]
@@ -122,7 +137,21 @@ impl<'a> Key<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::KeyHasher;
+    use super::{Key, KeyHasher};
+
+    #[test]
+    fn a_key_differs_from_bytes_by_any_one_of_them() {
+        for length in 0..40 {
+            let bytes = vec![b'k'; length];
+            let key = Key::new(&bytes, 0, 0);
+            assert!(key.is(&bytes.clone()) && !key.is(&vec![b'k'; length + 1]));
+            for at in 0..length {
+                let mut other = bytes.clone();
+                other[at] = b'x';
+                assert!(!key.is(&other), "{at} of {length}");
+            }
+        }
+    }
 
     #[test]
     fn hash_depends_on_the_seeds_and_on_every_byte() {

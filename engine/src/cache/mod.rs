@@ -235,11 +235,16 @@ impl Cache {
         self.latest
     }
 
-    #[inline]
+    #[inline(always)]
     fn find(&self, key: &Key<'_>) -> Option<Handle> {
         let slab = &self.slab;
-        let is_match = |handle| key_of(slab, handle) == key.bytes();
-        self.index.find(slab, key.range(), key.hash(), is_match)
+        self.index.find(
+            slab,
+            key.range(),
+            key.hash(),
+            #[inline(always)]
+            move |handle| key.is(key_of(slab, handle)),
+        )
     }
 
     /// The items as the index sees them.
@@ -263,7 +268,7 @@ impl Cache {
 
     /// The class of that list. An item is always in the best fitting class, so its header tells the class
     /// without a look at the page table.
-    #[inline]
+    #[inline(always)]
     fn list_class_of(&self, handle: Handle, meta: Meta) -> ClassId {
         if meta.has(Meta::CHAIN) {
             ClassId::from_index(meta.value_field())

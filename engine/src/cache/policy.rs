@@ -15,16 +15,22 @@ impl Cache {
     }
 
     /// An item is used.
-    #[inline]
+    #[inline(never)]
     pub(super) fn touch_handle(&mut self, handle: Handle) {
+        self.touch_item(handle, self.slab.meta(handle));
+    }
+
+    /// The same for a caller that has read the item's meta word.
+    #[inline(always)]
+    pub(super) fn touch_item(&mut self, handle: Handle, meta: Meta) {
         if self.is_untouched {
             return self.leave_in_place(handle);
         }
-        let meta = self.slab.meta(handle);
         match self.lists.queues() {
             Queues::One => {
                 let list = ListId::new(self.list_class_of(handle, meta), ListKind::First);
-                self.lists.move_to_front(&mut self.slab, list, handle);
+                self.lists
+                    .move_used_to_front(&mut self.slab, list, handle, meta);
             }
             Queues::Fifo => s3_fifo::touch(&mut self.slab, handle, meta),
             Queues::Parted => self.touch_parted(handle),

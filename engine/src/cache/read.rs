@@ -10,19 +10,26 @@ use crate::slab::Handle;
 use crate::time::Time;
 
 /// The most items that are prefetched together: these fit the first-level cache.
-const PREFETCHED_MAX: usize = 32;
+const PREFETCHED_MAX: usize = 16;
 
 impl Cache {
     /// The live item of a key; counts a hit or a miss, and the item as used. An expired item is reclaimed on the spot, and a miss. O(1).
-    #[inline]
+    #[inline(always)]
     pub fn get(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
         let Some(handle) = self.find_or_expire(key, now) else {
             self.stats.misses += 1;
             return None;
         };
+        let meta = self.slab.meta(handle);
         self.stats.hits += 1;
-        self.touch_handle(handle);
-        Some(self.item(handle))
+        self.touch_item(handle, meta);
+        // A use changes only flags that no reader looks at.
+        Some(Item::with_meta(
+            &self.slab,
+            handle,
+            meta,
+            self.wheel.time_ms(),
+        ))
     }
 
     /// The live item of a key; changes nothing. O(1).
@@ -150,15 +157,16 @@ impl Cache {
         for key in keys.clone() {
             self.index.prefetch(&self.slab, key.range(), key.hash());
         }
-        let find = |key: &Key<'_>| {
-            self.index
-                .find(&self.slab, key.range(), key.hash(), |_| true)
-        };
         let (mut candidates, mut count) = ([Handle(0); PREFETCHED_MAX], 0);
-        for handle in keys.filter_map(find).take(PREFETCHED_MAX) {
-            self.slab.prefetch(handle);
-            candidates[count] = handle;
-            count += 1;
+        for key in keys {
+            let found = self
+                .index
+                .find(&self.slab, key.range(), key.hash(), |_| true);
+            if let (Some(handle), Some(place)) = (found, candidates.get_mut(count)) {
+                self.slab.prefetch(handle);
+                *place = handle;
+                count += 1;
+            }
         }
         if self.lists.queues() != Queues::Fifo {
             for &handle in &candidates[..count] {
@@ -168,7 +176,7 @@ impl Cache {
     }
 
     /// The handle of a key's live item. An expired one is reclaimed.
-    #[inline]
+    #[inline(always)]
     pub(super) fn find_or_expire(&mut self, key: &Key<'_>, now: Time) -> Option<Handle> {
         let now = self.observe(now);
         let handle = self.find(key)?;
@@ -176,12 +184,17 @@ impl Cache {
             .deadline(handle)
             .is_some_and(|deadline| now >= deadline)
         {
-            self.report_end(key.range(), handle, End::Expired);
-            self.remove(key, handle);
-            self.stats.expired += 1;
+            self.reclaim_found(key, handle);
             return None;
         }
         Some(handle)
+    }
+
+    #[cold]
+    fn reclaim_found(&mut self, key: &Key<'_>, handle: Handle) {
+        self.report_end(key.range(), handle, End::Expired);
+        self.remove(key, handle);
+        self.stats.expired += 1;
     }
 
     /// An item's deadline.

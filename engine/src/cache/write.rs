@@ -59,6 +59,7 @@ impl Cache {
         }
     }
 
+    #[inline(always)]
     pub(super) fn check_lengths(&self, key: &Key<'_>, value_len: usize) -> Result<(), StoreError> {
         if key.bytes().len() > KEY_BYTES_MAX {
             return Err(StoreError::KeyTooLong);
@@ -86,7 +87,7 @@ impl Cache {
     }
 
     /// Stores a value of checked length in place of `old`, the key's live item.
-    #[inline]
+    #[inline(always)]
     pub(super) fn store(
         &mut self,
         key: &Key<'_>,
@@ -106,6 +107,19 @@ impl Cache {
             self.count_write(true);
             return Ok(());
         }
+        self.store_anew(key, old, value, deadline, (layout, class))
+    }
+
+    /// Stores a short value in a new chunk.
+    #[inline(never)]
+    fn store_anew(
+        &mut self,
+        key: &Key<'_>,
+        old: Option<Handle>,
+        value: &[u8],
+        deadline: Option<Time>,
+        (layout, class): (Layout, ClassId),
+    ) -> Result<(), StoreError> {
         let generation = self.handle_generation;
         let handle = self.allocate(class)?;
         self.slab.set_meta(
@@ -141,6 +155,7 @@ impl Cache {
         Ok(())
     }
 
+    #[inline(always)]
     pub(super) fn count_write(&mut self, replaced: bool) {
         self.stats.sets += 1;
         self.stats.replaced += u64::from(replaced);
@@ -177,6 +192,7 @@ impl Cache {
     }
 
     /// Gives the item at `old` another layout, in its chunk. The caller writes the value.
+    #[inline(always)]
     pub(super) fn overwrite(
         &mut self,
         key: &Key<'_>,
@@ -185,19 +201,19 @@ impl Cache {
         deadline: Option<Time>,
     ) {
         let meta = self.slab.meta(old);
-        let value_len = ItemValue::new(&self.slab, old, meta).len();
-        self.stats.value_bytes -= value_len as u64;
+        debug_assert!(!meta.has(Meta::CHAIN));
+        self.stats.value_bytes -= meta.value_field() as u64;
         self.stats.value_bytes += layout.inline_len as u64;
         let same_extensions = meta.0 & Layout::EXTENSIONS == layout.flags;
         if same_extensions && deadline.is_none_or(|_| self.deadline(old) == deadline) {
-            self.slab
-                .set_meta(old, meta.with_value_field(layout.inline_len));
-        } else {
-            if meta.has(Meta::TTL) {
-                self.end_deadline(key.range(), old);
-            }
-            self.rewrite_header(key, old, layout, deadline);
+            let meta = meta.with_value_field(layout.inline_len);
+            self.slab.set_meta(old, meta);
+            return self.touch_item(old, meta);
         }
+        if meta.has(Meta::TTL) {
+            self.end_deadline(key.range(), old);
+        }
+        self.rewrite_header(key, old, layout, deadline);
         self.touch_handle(old);
     }
 

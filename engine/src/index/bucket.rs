@@ -81,7 +81,22 @@ impl Bucket {
         self.with_tag(NO_ENTRY).next()
     }
 
-    /// Bit `i` is set if tag `i` is `tag`. Compiles to one comparison of 16 bytes.
+    /// Bit `i` is set if tag `i` is `tag`.
+    #[cfg(target_arch = "x86_64")]
+    #[inline]
+    #[expect(clippy::multiple_unsafe_ops_per_block, reason = "it is one comparison")]
+    fn equal(&self, tag: u8) -> u32 {
+        use std::arch::x86_64::{_mm_cmpeq_epi8, _mm_load_si128, _mm_movemask_epi8, _mm_set1_epi8};
+
+        // SAFETY: every x86-64 processor has SSE2, and the tags are 16 bytes at the start of an aligned line.
+        unsafe {
+            let tags = _mm_load_si128(self.tags.as_ptr().cast());
+            _mm_movemask_epi8(_mm_cmpeq_epi8(tags, _mm_set1_epi8(tag.cast_signed())))
+                .cast_unsigned()
+        }
+    }
+
+    #[cfg(not(target_arch = "x86_64"))]
     #[inline]
     fn equal(&self, tag: u8) -> u32 {
         let bits = self.tags.iter().enumerate();

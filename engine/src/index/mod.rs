@@ -105,7 +105,7 @@ impl Index {
 
     /// The entry with this hash for which `is_match` holds. `is_match` is asked only about entries with the
     /// same tag: one in 25 searches for an absent key reads another item.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn find(
         &self,
         slab: &Slab,

@@ -123,8 +123,31 @@ impl Table {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(
+        &self,
+        slab: &Slab,
+        hash: u64,
+        mut is_match: impl FnMut(Handle) -> bool,
+    ) -> Option<Handle> {
+        if self.buckets_count == 0 {
+            return None;
+        }
+        // Nearly always the first entry with its tag in its home bucket is the one, or there is none.
+        let bucket: &Bucket = slab.line(self.start.plus(self.home(place_of(hash))));
+        match bucket
+            .with_tag(tag_of(hash))
+            .next()
+            .map(|slot| bucket.handle(slot))
+        {
+            Some(handle) if is_match(handle) => Some(handle),
+            None if bucket.spilled() == 0 => None,
+            _ => self.search(slab, hash, is_match),
+        }
+    }
+
+    #[inline(never)]
+    fn search(
         &self,
         slab: &Slab,
         hash: u64,
@@ -134,9 +157,10 @@ impl Table {
         let mut at = self.home(place_of(hash));
         for _ in 0..self.buckets_count {
             let bucket: &Bucket = slab.line(self.start.plus(at));
-            let mut handles = bucket.with_tag(tag).map(|slot| bucket.handle(slot));
-            if let Some(handle) = handles.find(|&handle| is_match(handle)) {
-                return Some(handle);
+            for slot in bucket.with_tag(tag) {
+                if is_match(bucket.handle(slot)) {
+                    return Some(bucket.handle(slot));
+                }
             }
             if bucket.spilled() == 0 {
                 return None;

@@ -114,7 +114,7 @@ impl Layout {
     }
 
     /// The layout of the item at `handle`, whose meta word is `meta`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(slab: &Slab, handle: Handle, meta: Meta) -> Self {
         let key_at = usize::from(KEY_AT[((meta.0 >> FLAGS_SHIFT) & 31) as usize]);
         let inline_len = if meta.has(Meta::CHAIN) {
@@ -192,7 +192,7 @@ pub(crate) fn segment_after(slab: &Slab, segment: Handle) -> Option<Handle> {
 }
 
 /// The key of the item at a handle.
-#[inline]
+#[inline(always)]
 pub(crate) fn key_of(slab: &Slab, handle: Handle) -> &[u8] {
     let layout = Layout::of(slab, handle, slab.meta(handle));
     slab.bytes(handle, layout.key_at, layout.key_len)

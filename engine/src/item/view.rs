@@ -21,10 +21,15 @@ pub struct Item<'a> {
 impl<'a> Item<'a> {
     #[inline]
     pub(crate) fn new(slab: &'a Slab, handle: Handle, wheel_ms: u64) -> Self {
+        Self::with_meta(slab, handle, slab.meta(handle), wheel_ms)
+    }
+
+    #[inline]
+    pub(crate) fn with_meta(slab: &'a Slab, handle: Handle, meta: Meta, wheel_ms: u64) -> Self {
         Self {
             slab,
             handle,
-            meta: slab.meta(handle),
+            meta,
             wheel_ms,
         }
     }
@@ -90,7 +95,7 @@ impl<'a> ItemValue<'a> {
         bytes
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(slab: &'a Slab, handle: Handle, meta: Meta) -> Self {
         if meta.has(Meta::CHAIN) {
             let chain = Extensions::chain(slab, handle, meta);

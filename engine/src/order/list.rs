@@ -59,14 +59,20 @@ impl List {
     }
 
     /// Makes an item the most recently used.
-    #[inline]
+    #[inline(always)]
     pub(super) fn move_to_front(&mut self, slab: &mut Slab, handle: Handle) {
         if self.head == handle {
             return;
         }
-        self.unlink(slab, handle);
-        self.count -= 1;
-        self.push_front(slab, handle);
+        // It has a predecessor, and the list has another head.
+        let [previous, next] = slab.replace_links(handle, [Handle::NONE, self.head]);
+        slab.set_next(previous, next);
+        match next.some() {
+            Some(next) => slab.set_previous(next, previous),
+            None => self.tail = previous,
+        }
+        slab.set_previous(self.head, handle);
+        self.head = handle;
     }
 
     /// Replaces `from` by its copy `to`.

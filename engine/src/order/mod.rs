@@ -102,10 +102,26 @@ impl Lists {
     }
 
     /// Moves an item to the front.
-    #[inline]
+    #[inline(never)]
     pub(crate) fn move_to_front(&mut self, slab: &mut Slab, list: ListId, handle: Handle) {
         self.tick(slab, list, handle);
         self.pass_marks(slab, list, handle);
+        self.lists[list.index()].move_to_front(slab, handle);
+    }
+
+    /// The same for a caller that has read the item's meta word. Most uses need no mark.
+    #[inline(always)]
+    pub(crate) fn move_used_to_front(
+        &mut self,
+        slab: &mut Slab,
+        list: ListId,
+        handle: Handle,
+        meta: Meta,
+    ) {
+        if meta.has(Meta::CHAIN | Meta::MARKED) || self.ages.is_due() {
+            return self.move_to_front(slab, list, handle);
+        }
+        self.ages.advance(list.class().chunk_bytes());
         self.lists[list.index()].move_to_front(slab, handle);
     }
 
@@ -171,7 +187,7 @@ impl Lists {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn tick(&mut self, slab: &mut Slab, list: ListId, handle: Handle) {
         if self.ages.is_due() {
             self.mark_heads(slab);

@@ -41,7 +41,7 @@ impl ClassId {
     /// The smallest class whose chunks hold `bytes`; `None` above a page.
     #[inline]
     pub(crate) fn fitting(bytes: usize) -> Option<Self> {
-        match SMALL_CLASSES.get(bytes.div_ceil(8)) {
+        match SMALL_CLASSES.get(bytes.saturating_add(7) / 8) {
             Some(&class) => Some(Self(class)),
             None => Self::fitting_large(bytes),
         }
@@ -54,6 +54,7 @@ impl ClassId {
         Self(above.0.saturating_sub(1))
     }
 
+    #[cold]
     fn fitting_large(bytes: usize) -> Option<Self> {
         (bytes <= PAGE_BYTES).then(|| Self::fitting_const(bytes))
     }

@@ -220,10 +220,10 @@ impl Region {
         unsafe { std::ptr::copy(source, target, bytes_count) }
     }
 
-    /// Asks the processor to load the cache line at `offset`, if it is inside.
+    /// Asks the processor to load the cache line at `offset`. Any offset is allowed.
     #[inline]
     pub(super) fn prefetch(&self, offset: usize) {
-        prefetch_line(self.at(offset, 1).as_ptr());
+        prefetch_line(self.base.as_ptr().wrapping_add(offset));
     }
 
     /// An address that outlives the borrow (invariant 4).

@@ -22,7 +22,7 @@ use crate::limits::{AHEAD_PAGES, PAGE_BYTES};
 use crate::slab::classes::ClassId;
 use crate::slab::handle::{HANDLE_UNIT, Handle};
 use crate::slab::pages::{NO_CHUNK, Page, PageTable};
-use crate::slab::region::{Populate, Region, Span};
+use crate::slab::region::{Plain, Populate, Region, Span};
 
 /// Bytes of side table per page.
 pub(crate) const PAGE_TABLE_ENTRY_BYTES: usize = size_of::<Page>();
@@ -34,6 +34,9 @@ const NEXT_AT: usize = 8;
 const STEPS_AHEAD: u32 = 16;
 /// What debug builds write over freed chunks.
 const POISON: u8 = 0xDB;
+
+// SAFETY: two words without padding, which may be anything.
+unsafe impl Plain for [u32; 2] {}
 
 /// The arena with its pages.
 pub(crate) struct Slab {
@@ -413,6 +416,16 @@ impl Slab {
         self.region.write_u32(handle.offset() + NEXT_AT, to.0);
     }
 
+    /// Replaces both links, and returns the old ones: the first, then the second.
+    #[inline]
+    pub(crate) fn replace_links(&mut self, handle: Handle, links: [Handle; 2]) -> [Handle; 2] {
+        let [words]: &mut [[u32; 2]] = self.region.values_mut(handle.offset() + PREVIOUS_AT, 1)
+        else {
+            unreachable!("one value was asked for");
+        };
+        std::mem::replace(words, links.map(|link| link.0)).map(Handle)
+    }
+
     /// A word at a byte offset inside the chunk.
     #[inline]
     pub(crate) fn word(&self, handle: Handle, at: usize) -> u32 {
@@ -471,8 +484,7 @@ impl Slab {
     #[inline]
     pub(crate) fn prefetch(&self, handle: Handle) {
         self.region.prefetch(handle.offset());
-        self.region
-            .prefetch((handle.offset() + 64).min(self.region.len() - 1));
+        self.region.prefetch(handle.offset() + 64);
     }
 
     /// Prefetches the header of a chunk some steps ahead, on the guess that chunks follow each other at the
@@ -482,18 +494,14 @@ impl Slab {
     pub(crate) fn prefetch_onwards(&self, from: Handle, to: Handle) {
         let step = to.0.wrapping_sub(from.0);
         let guess = Handle(to.0.wrapping_add(step.wrapping_mul(STEPS_AHEAD)));
-        if guess.offset() < self.region.len() {
-            self.region.prefetch(guess.offset());
-        }
+        self.region.prefetch(guess.offset());
     }
 
     /// Starts to load the headers of the chunks that a chunk links to.
     #[inline]
     pub(crate) fn prefetch_neighbours(&self, handle: Handle) {
-        for neighbour in [self.previous(handle), self.next(handle)] {
-            if neighbour.is_chunk() {
-                self.region.prefetch(neighbour.offset());
-            }
+        for neighbour in [self.next(handle), self.previous(handle)] {
+            self.region.prefetch(neighbour.offset());
         }
     }
 
