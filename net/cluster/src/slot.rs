@@ -56,7 +56,7 @@ impl Range {
 
     /// The range by all bytes of `key`, ignoring hash tags. Without a cluster no client depends on slots, so
     /// keys with one tag are spread like others.
-    #[inline]
+    #[inline(always)]
     pub fn of_all_bytes(key: &[u8]) -> Self {
         Slot(checksum(key) % SLOTS_COUNT).range()
     }
@@ -84,22 +84,47 @@ impl Range {
 }
 
 /// Every command computes this. The crate takes 16 bytes at a time, but the rest one after the other, which is
-/// most of a usual key. So the odd bytes come first here, where their table lookups don't depend on each other.
-#[inline]
+/// most of a usual key. Here the lookups of a block of any length don't depend on each other.
+#[inline(always)]
 fn checksum(bytes: &[u8]) -> u16 {
-    let (odd, blocks) = bytes.split_at(bytes.len() % 16);
-    let lookups = odd.iter().rev().zip(CRC.table());
-    let crc = lookups.fold(0, |crc, (&byte, table)| crc ^ table[usize::from(byte)]);
-    if blocks.is_empty() {
-        return crc;
+    let (mut crc, mut rest) = match bytes {
+        [first, rest @ ..] if bytes.len() % 2 == 1 => (CRC.table()[0][usize::from(*first)], rest),
+        _ => (0, bytes),
+    };
+    while add_block::<16>(&mut crc, &mut rest) {}
+    if !rest.is_empty() {
+        add_block::<8>(&mut crc, &mut rest);
+        add_block::<4>(&mut crc, &mut rest);
+        add_block::<2>(&mut crc, &mut rest);
     }
-    let mut digest = CRC.digest_with_initial(crc);
-    digest.update(blocks);
-    digest.finalize()
+    crc
+}
+
+/// Moves the first `N` bytes into a checksum; false if there are fewer.
+#[inline(always)]
+fn add_block<const N: usize>(crc: &mut u16, bytes: &mut &[u8]) -> bool {
+    let Some((block, rest)) = bytes.split_first_chunk::<N>() else {
+        return false;
+    };
+    let carried = crc.to_be_bytes();
+    (*crc, *bytes) = (0, rest);
+    for (at, byte) in block.iter().enumerate() {
+        let byte = byte ^ carried.get(at).unwrap_or(&0);
+        *crc ^= CRC.table()[N - 1 - at][usize::from(byte)];
+    }
+    true
 }
 
 /// The part of a key that is hashed: the bytes between the first `{` and the next `}` if there are any.
+#[inline]
 fn hash_tag(key: &[u8]) -> &[u8] {
+    // Most keys have no tag, and this compares 8 bytes at a time.
+    let has_brace = |word: &[u8; 8]| word.iter().fold(false, |has, &byte| has | (byte == b'{'));
+    if key.last_chunk().is_some_and(|last| !has_brace(last))
+        && !key.as_chunks().0.iter().any(has_brace)
+    {
+        return key;
+    }
     let Some(open) = key.iter().position(|&byte| byte == b'{') else {
         return key;
     };
