@@ -73,7 +73,7 @@ impl Core {
             let Route::One(_, key) = route(spec, argv.args, &placement) else {
                 panic!("there is one shard");
             };
-            let mut shards = Single::new(&mut self.shard, Some(key), placement);
+            let mut shards = Single::new(&mut self.shard, Some(&key), &placement);
             let mut reply = Encoder::new(&mut self.output, RespVersion::Resp2);
             execute(spec, argv, &mut [], &mut shards, self.now, &mut reply);
         }

@@ -38,7 +38,7 @@ pub(crate) struct Values<'c> {
 ///
 /// # Panics
 /// If it is a command on the connection or the node.
-#[inline]
+#[inline(always)]
 pub fn execute(
     spec: &CommandSpec,
     argv: Argv<'_>,
@@ -59,9 +59,7 @@ pub fn execute(
             reply: &mut *reply,
         })
         .map(|()| Outcome::Done),
-        Handler::Script => {
-            parse_eval(spec, argv.args).map(|eval| shards.run_script(&eval, now, reply))
-        }
+        Handler::Script => run_script(spec, argv.args, shards, now, reply),
         Handler::Server(_) => unreachable!("the node answers {}", spec.name),
     };
     for unused in staged.iter_mut().filter_map(Option::take) {
@@ -73,9 +71,20 @@ pub fn execute(
     })
 }
 
+#[inline(never)]
+fn run_script(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    shards: &mut dyn ShardSet,
+    now: Now,
+    reply: &mut dyn ValueSink,
+) -> Result<Outcome, CommandError> {
+    parse_eval(spec, args).map(|eval| shards.run_script(&eval, now, reply))
+}
+
 impl<'c> Values<'c> {
     /// The argument at `position`, in a form that can be stored.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take(&mut self, position: usize) -> Result<Content<'c>, CommandError> {
         match self.argv.value(position).ok_or(CommandError::Syntax)? {
             Value::Bytes(bytes) => Ok(Content::Bytes(bytes)),

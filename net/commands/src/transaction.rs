@@ -118,12 +118,20 @@ impl Transaction {
         self.is_open
     }
 
+    /// Whether it is neither open nor watches a key.
+    #[inline]
+    pub fn is_unused(&self) -> bool {
+        !self.is_open && self.tokens.is_empty()
+    }
+
     /// Number of commands queued.
+    #[inline]
     pub fn commands_count(&self) -> usize {
         self.queue.commands.len()
     }
 
     /// Number of keys watched.
+    #[inline]
     pub fn watches_count(&self) -> usize {
         self.tokens.len()
     }

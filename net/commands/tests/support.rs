@@ -27,15 +27,12 @@ pub(crate) fn answer(args: &[&[u8]]) -> Vec<u8> {
                 (config.ranges_count, config.range_of) = (RANGES_COUNT, range_of.for_engine());
                 let mut shard = Shard::new(ShardIndex(0), config, 1).expect("sane limits");
                 let homes = &HomeTable::even(1);
-                let shards = &mut Single::new(
-                    &mut shard,
-                    None,
-                    Placement {
-                        homes,
-                        hasher,
-                        range_of,
-                    },
-                );
+                let placement = Placement {
+                    homes,
+                    hasher,
+                    range_of,
+                };
+                let shards = &mut Single::new(&mut shard, None, &placement);
                 let now = Now {
                     time: Time(1),
                     unix_ms: 1_700_000_000_000,

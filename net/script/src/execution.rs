@@ -27,8 +27,7 @@ const ARGV: (c_int, &str) = (5, "ARGV");
 const FEW_TEXTS: usize = 8;
 /// The number of scripts that share a table. One that was large once stays slow to check.
 const RUNS_PER_TABLE: u32 = 256;
-/// More strings than this are passed on the fiber. Lua hashes only some bytes of a long string, so creating many that
-/// are alike takes quadratic time.
+/// More strings than this are passed on the fiber, since that may take long.
 const MANY_TEXTS: usize = 64;
 
 /// Builds the sandbox, and fills the bottom of the stack.

@@ -158,15 +158,12 @@ mod tests {
         assert_eq!(shard.primary_len(Database::FIRST), count);
         assert_eq!(shard.stats(NOW).keys_count(), count as u64);
         let (homes, hasher, range_of) = (&HomeTable::even(1), HASHER, RangeOf::Tag);
-        let mut shards = Single::new(
-            &mut shard,
-            None,
-            Placement {
-                homes,
-                hasher,
-                range_of,
-            },
-        );
+        let placement = Placement {
+            homes,
+            hasher,
+            range_of,
+        };
+        let mut shards = Single::new(&mut shard, None, &placement);
         let (mut keys, mut walked) = (crate::Keyspace::new(&mut shards, NOW), 0);
         keys.for_each_key(&mut |_| walked += 1);
         assert_eq!((keys.count(), walked), (count, count));

@@ -257,7 +257,7 @@ impl Shard {
     }
 
     /// Stores a value; a chain is freed if that fails. Without an `event` the caller reports one.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn store(
         &mut self,
         event: Option<KeyEvent>,
@@ -390,7 +390,7 @@ impl Shard {
     }
 
     /// Informs watched keys, listeners and the log of a write, which may have created the key.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn note_write(
         &mut self,
         key: &Key<'_>,
@@ -399,15 +399,20 @@ impl Shard {
         now: Now,
     ) {
         if self.is_observed {
-            self.watches.bump(key);
-            if is_new {
-                self.report(KeyEvent::New, key);
-            }
-            event.iter().for_each(|&event| self.report(event, key));
-            self.note_change(key);
+            self.tell_observers(key, event, is_new);
         }
         self.hot_keys.note(Use::Write, key);
         self.log_write(key, logged, now);
+    }
+
+    #[cold]
+    fn tell_observers(&mut self, key: &Key<'_>, event: Option<KeyEvent>, is_new: bool) {
+        self.watches.bump(key);
+        if is_new {
+            self.report(KeyEvent::New, key);
+        }
+        event.iter().for_each(|&event| self.report(event, key));
+        self.note_change(key);
     }
 
     #[inline]

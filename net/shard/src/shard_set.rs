@@ -106,7 +106,7 @@ pub enum RangeOf {
 
 impl RangeOf {
     /// The range of `key`.
-    #[inline]
+    #[inline(always)]
     pub fn range(self, key: &[u8]) -> Range {
         match self {
             Self::Tag => Range::of(key),
@@ -125,8 +125,13 @@ impl RangeOf {
 
 impl Placement<'_> {
     /// The shard of `key`, and the key with its range and hash. O(length of the key).
-    #[inline]
     pub fn place<'k>(&self, key: &'k [u8]) -> (ShardIndex, Key<'k>) {
+        self.place_inline(key)
+    }
+
+    /// The same without a call, for a loop over many keys.
+    #[inline(always)]
+    pub fn place_inline<'k>(&self, key: &'k [u8]) -> (ShardIndex, Key<'k>) {
         let range = self.range_of.range(key);
         (self.homes.home(range), self.key_in(key, range))
     }
@@ -137,7 +142,7 @@ impl Placement<'_> {
         self.homes.home(self.range_of.range(key))
     }
 
-    #[inline]
+    #[inline(always)]
     fn key_in<'k>(&self, key: &'k [u8], range: Range) -> Key<'k> {
         Key::new(key, range.index(), self.hasher.hash(key))
     }
@@ -148,19 +153,29 @@ impl Placement<'_> {
 /// It remembers the routed key, so that this is not hashed again. Other keys are in the same database.
 pub struct Single<'s, 'k> {
     shard: &'s mut Shard,
-    routed: Option<Key<'k>>,
-    placement: Placement<'s>,
+    routed: Option<&'s Key<'k>>,
+    placement: &'s Placement<'s>,
 }
 
-impl<'s, 'k> Single<'s, 'k> {
+impl<'s, 'r> Single<'s, 'r> {
     /// Uses `shard`. `routed` is the key by which the command was routed.
     #[inline]
-    pub fn new(shard: &'s mut Shard, routed: Option<Key<'k>>, placement: Placement<'s>) -> Self {
+    pub fn new(
+        shard: &'s mut Shard,
+        routed: Option<&'s Key<'r>>,
+        placement: &'s Placement<'s>,
+    ) -> Self {
         Self {
             shard,
             routed,
             placement,
         }
+    }
+
+    #[cold]
+    fn locate_other<'k>(&mut self, key: &'k [u8]) -> (&mut Shard, Key<'k>) {
+        let (shard, key) = self.place(key);
+        (self.at(shard.index()), key)
     }
 }
 
@@ -181,12 +196,19 @@ impl ShardSet for Single<'_, '_> {
 
     #[inline]
     fn place<'k>(&self, key: &'k [u8]) -> (ShardIndex, Key<'k>) {
-        match recognize(self.routed.as_ref(), key) {
+        match recognize(self.routed, key) {
             Some(known) => (self.shard.index(), known),
             None => {
                 let (shard, key) = self.placement.place(key);
                 (shard, key.in_database(self.database()))
             }
+        }
+    }
+
+    fn locate<'k>(&mut self, key: &'k [u8]) -> (&mut Shard, Key<'k>) {
+        match recognize(self.routed, key) {
+            Some(known) => (self.shard, known),
+            None => self.locate_other(key),
         }
     }
 

@@ -84,6 +84,7 @@ fn set(call: &mut Call<'_>) -> Replied {
 }
 
 /// Each option may be repeated, but options of the same kind exclude each other.
+#[inline(never)]
 fn set_with_options(call: &mut Call<'_>) -> Replied {
     let (mut condition, mut wants_old, mut keeps, mut time) =
         (Condition::Always, false, false, None);
@@ -164,7 +165,7 @@ fn set_for(call: &mut Call<'_>, unit: Unit) -> Replied {
 }
 
 /// Gives the first key the value at `position`.
-#[inline]
+#[inline(always)]
 fn store(call: &mut Call<'_>, position: usize, expiry: Expiry) -> Replied {
     let content = call.values.take(position)?;
     (call.keys.entry(call.args[1])).store_string(content, expiry, Some(KeyEvent::Set))

@@ -25,7 +25,7 @@ struct Folded {
 
 impl Folded {
     /// `None` if no command's name has this length.
-    #[inline]
+    #[inline(always)]
     const fn new(name: &[u8]) -> Option<Self> {
         let (first, last) = match *name {
             [a, b] => (a as u64 | (b as u64) << 8, 0),
@@ -75,39 +75,45 @@ static NAMES: [(Folded, bool); CommandId::COUNT] = {
 #[expect(clippy::cast_possible_truncation, reason = "it is an id")]
 static SLOTS: [u16; SLOTS_COUNT] = {
     let mut slots = [NO_COMMAND; SLOTS_COUNT];
-    let mut index = 0;
-    while index < COMMANDS.len() {
+    let mut step = 0;
+    while step < 2 * COMMANDS.len() {
+        // Commands on one key are the most frequent, so they choose first.
+        let (index, is_first_round) = (step % COMMANDS.len(), step < COMMANDS.len());
         let mut slot = NAMES[index].0.slot();
         while slots[slot] != NO_COMMAND {
             slot = (slot + 1) % SLOTS_COUNT;
         }
-        if !COMMANDS[index].is_subcommand() {
+        if !COMMANDS[index].is_subcommand() && COMMANDS[index].has_one_key == is_first_round {
             slots[slot] = index as u16;
         }
-        index += 1;
+        step += 1;
     }
     slots
 };
 
 /// The command or container called `name`, in any case.
-#[inline]
+#[inline(always)]
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     let folded = Folded::new(name)?;
     let mut slot = folded.slot();
     loop {
         let index = usize::from(SLOTS[slot]);
         let (&(other, is_exact), spec) = (NAMES.get(index)?, COMMANDS.get(index)?);
-        if other == folded && (is_exact || spec.name.as_bytes().eq_ignore_ascii_case(name)) {
+        if other == folded && (is_exact || is_named(spec, name)) {
             return Some(spec);
         }
         slot = (slot + 1) % SLOTS_COUNT;
     }
 }
 
+#[cold]
+fn is_named(spec: &CommandSpec, name: &[u8]) -> bool {
+    spec.name.as_bytes().eq_ignore_ascii_case(name)
+}
+
 /// The same, or a subcommand by `container|subcommand`.
 pub fn find_any(name: &[u8]) -> Option<&'static CommandSpec> {
-    let is_named = |spec: &&CommandSpec| spec.name.as_bytes().eq_ignore_ascii_case(name);
-    find(name).or_else(|| COMMANDS.iter().find(is_named))
+    find(name).or_else(|| COMMANDS.iter().find(|spec| is_named(spec, name)))
 }
 
 /// Finds the command that `args` call, name(s) first, and checks their number.
@@ -115,13 +121,13 @@ pub fn find_any(name: &[u8]) -> Option<&'static CommandSpec> {
 /// # Errors
 ///
 /// Unknown command, unknown subcommand, or wrong number of arguments, in this order.
-#[inline]
+#[inline(always)]
 pub fn lookup(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     resolve_partial(args, args.len())
 }
 
 /// [`lookup`] for a command of `args_count` arguments of which only the first ones have arrived.
-#[inline]
+#[inline(always)]
 pub(super) fn resolve_partial(
     args: &[&[u8]],
     args_count: usize,

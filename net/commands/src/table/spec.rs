@@ -118,12 +118,8 @@ impl CommandSpec {
     /// Whether it takes `args_count` arguments, name(s) included.
     #[inline]
     pub fn takes(&self, args_count: usize) -> bool {
-        let wanted = usize::from(self.arity.unsigned_abs());
-        if self.arity >= 0 {
-            args_count == wanted
-        } else {
-            args_count >= wanted
-        }
+        let arity = isize::from(self.arity);
+        args_count.cast_signed() == arity || arity < 0 && args_count >= arity.unsigned_abs()
     }
 
     /// Whether it reads or writes keys, by itself or by a script.

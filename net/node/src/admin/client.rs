@@ -166,6 +166,12 @@ impl ClientState {
         all.channels + all.patterns + all.shard_channels > 0
     }
 
+    /// Whether it accepts the values of replicas, which may be stale.
+    #[inline]
+    pub(crate) fn reads_replicas(&self) -> bool {
+        self.is_readonly || self.endpoint == Endpoint::Replica
+    }
+
     /// Whether it gets messages in the same form as replies, because it speaks RESP2. Then it may send few
     /// commands.
     #[inline]

@@ -224,11 +224,22 @@ impl Connection {
     }
 
     /// Takes the output that is ready, encrypted if TLS is used.
+    #[inline]
     pub(crate) fn take_output(
         &mut self,
         dispatcher: &mut Dispatcher<'_>,
         pool: &mut Pool,
     ) -> Replies {
+        if self.encryption.is_none()
+            && let Some(replies) = self.output.take_bytes()
+        {
+            return replies;
+        }
+        self.take_any_output(dispatcher, pool)
+    }
+
+    #[inline(never)]
+    fn take_any_output(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> Replies {
         let mut take = |is_encrypted| {
             let (replies, unneeded) = self.output.take_sendable(is_encrypted, pool);
             if let Some(leases) = unneeded {

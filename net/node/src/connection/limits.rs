@@ -13,19 +13,30 @@ const STALLED_MS: u64 = 1_000;
 
 impl Connection {
     /// Reports its memory to the dispatcher, including bytes that are being sent.
+    #[inline(always)]
     pub(crate) fn account(&mut self, dispatcher: &mut Dispatcher<'_>) {
         let output_bytes =
             self.output.capacity_bytes() + self.sending.map_or(0, |sending| sending.buffer_bytes);
-        let heap_bytes = self.input.capacity()
-            + output_bytes
-            + self.encryption.buffered_bytes()
-            + self.session.buffered_bytes();
+        let mut heap_bytes = self.input.capacity() + output_bytes;
+        if output_bytes > USUAL_OUTPUT_BYTES
+            || !self.session.is_empty()
+            || !self.encryption.is_none()
+        {
+            heap_bytes += self.account_session(output_bytes, dispatcher);
+        }
         if heap_bytes != self.accounted_bytes {
             self.session
-                .set_buffered_bytes(self.input.len(), self.output.capacity_bytes());
-            dispatcher.memory.account(self.accounted_bytes, heap_bytes);
-            self.accounted_bytes = heap_bytes;
+                .set_buffered_bytes(self.input.len(), output_bytes);
+            dispatcher.memory.account(
+                std::mem::replace(&mut self.accounted_bytes, heap_bytes),
+                heap_bytes,
+            );
         }
+    }
+
+    /// Reports what it has in transit, and returns the memory of its session and its encryption.
+    #[inline(never)]
+    fn account_session(&mut self, output_bytes: usize, dispatcher: &Dispatcher<'_>) -> usize {
         let bytes = self
             .session
             .arriving_bytes()
@@ -38,6 +49,7 @@ impl Connection {
         {
             dispatcher.memory.hold(&mut client.holding, bytes);
         }
+        self.encryption.buffered_bytes() + self.session.buffered_bytes()
     }
 
     /// Disconnects a client that sends first if too much memory is used for it.

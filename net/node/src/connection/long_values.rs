@@ -44,6 +44,7 @@ impl Connection {
     }
 
     /// Notes that `bytes_count` bytes were received into a buffer.
+    #[inline]
     pub(super) fn note_received(&mut self, bytes_count: usize) {
         let is_within_value = self.session.value_bytes_left() > 0;
         let long_values = &mut self.long_values;
@@ -55,6 +56,7 @@ impl Connection {
     }
 
     /// Whether the rest of a long value may be in the socket and can be read from there.
+    #[inline]
     pub(crate) fn may_receive_value(&self) -> bool {
         let is_open = self.phase == Phase::Open && self.moves_to.is_none();
         self.long_values.has_more && !self.receiving && self.input.is_empty() && is_open

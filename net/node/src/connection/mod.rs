@@ -20,7 +20,7 @@ use fulmar_engine::Time;
 use fulmar_protocol::node::{Encoder as NodeEncoder, Goodbye};
 use fulmar_protocol::resp::{Token, next_token};
 use fulmar_protocol::{ReplySink, http};
-use fulmar_shard::{Budget, LEASED_BYTES_MIN, Leased, Now};
+use fulmar_shard::{Budget, LEASED_BYTES_MIN, Now};
 use std::sync::Arc;
 
 pub(crate) use self::encrypted::Encryption;
@@ -40,6 +40,8 @@ use long_values::LongValues;
 const INPUT_BYTES_MAX: usize = 64 * 1_024;
 /// The time in which the input that waited in the socket arrives.
 const CATCH_UP_MS: u64 = 100;
+/// A longer reply that comes late is sent from its own buffer.
+const LONG_REPLY_BYTES: usize = 2 * LEASED_BYTES_MIN;
 
 /// Why a new client is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -306,6 +308,7 @@ impl Connection {
         self.follow(served.stop)
     }
 
+    #[inline(always)]
     fn run_session(
         &mut self,
         input: &[u8],
@@ -325,6 +328,7 @@ impl Connection {
         served
     }
 
+    #[inline]
     fn follow(&mut self, stop: Stop) -> Progress {
         match stop {
             Stop::Again => return Progress::Again,
@@ -337,6 +341,7 @@ impl Connection {
         Progress::Idle
     }
 
+    #[inline]
     fn keep(&mut self, bytes: &[u8], pool: &mut Pool) {
         if bytes.is_empty() || self.phase != Phase::Open {
             return;
@@ -361,6 +366,17 @@ impl Connection {
         let bytes_max = self.session.needed_bytes().max(INPUT_BYTES_MAX);
         let has_room = self.unparsed_bytes() < bytes_max || self.writes_first;
         self.phase == Phase::Open && !self.has_remote_closed && has_room && self.moves_to.is_none()
+    }
+
+    /// Whether it receives without a limit, and has no reason to stop.
+    #[inline]
+    pub(crate) fn is_steady(&self) -> bool {
+        let is_open =
+            self.phase == Phase::Open && !self.has_remote_closed && self.moves_to.is_none();
+        is_open
+            && self.receiving
+            && self.input.is_empty()
+            && self.receive_bytes_max(false).is_none()
     }
 
     // --- from core to core ---
@@ -396,6 +412,7 @@ impl Connection {
 
     // --- output ---
 
+    #[inline]
     pub(crate) fn unsent_bytes(&self) -> usize {
         let sending = self
             .sending
@@ -461,6 +478,7 @@ impl Connection {
         self.sending.is_some()
     }
 
+    #[inline]
     pub(crate) fn start_sending(&mut self, replies: &Replies) {
         debug_assert!(self.sending.is_none());
         self.sending = Some(Sending {
@@ -471,6 +489,7 @@ impl Connection {
     }
 
     /// Notes that `count` more bytes were sent; returns where to continue if there are more.
+    #[inline]
     pub(crate) fn sent_part(&mut self, count: usize) -> Option<usize> {
         self.has_taken |= count > 0;
         let sending = self.sending.as_mut()?;
@@ -544,29 +563,38 @@ impl Connection {
         reply_id: ReplyId,
         form: ReplyForm,
         reply: Result<Vec<u8>, Failure>,
-        dispatcher: &Dispatcher<'_>,
+        dispatcher: &mut Dispatcher<'_>,
     ) -> Progress {
         let mut replies = Replies::default();
         translate(reply, form, &mut replies, &dispatcher.process().budget);
         if replies.bytes.starts_with(b"-") && matches!(form, ReplyForm::Resp(_)) {
             dispatcher.count_error(&replies.bytes);
         }
-        // It contains no leases of this node.
-        drop(self.fill_from_shards(reply_id, replies));
-        self.resume_after_reply()
+        self.fill(reply_id, replies, dispatcher)
     }
 
-    /// Fills in a reply to a command that was executed here after all; returns leases that are not needed any
-    /// more.
-    pub(crate) fn fill_from_shards(
+    /// Fills in a pending reply. A long one is not copied.
+    pub(crate) fn fill(
         &mut self,
         reply_id: ReplyId,
         mut replies: Replies,
-    ) -> impl Iterator<Item = Leased> + use<> {
+        dispatcher: &mut Dispatcher<'_>,
+    ) -> Progress {
+        if replies.bytes.len() > LONG_REPLY_BYTES && !replies.has_leases() {
+            let shared = Shared::new(
+                std::mem::take(&mut replies.bytes),
+                &dispatcher.process().budget,
+            );
+            replies.append_shared(&shared);
+        }
         let values = replies.take_values(&(0..usize::MAX));
-        let filled = self.output.fill(reply_id, &replies.bytes, values);
-        let unwanted = filled.err().unwrap_or_default();
-        unwanted.into_iter().filter_map(Segment::into_lease)
+        if let Err(unwanted) = self.output.fill(reply_id, &replies.bytes, values) {
+            dispatcher
+                .cleanups
+                .release(unwanted.into_iter().filter_map(Segment::into_lease));
+        }
+        self.account(dispatcher);
+        self.resume_after_reply()
     }
 
     /// How its client is redirected; `None` if its commands are forwarded.
@@ -587,25 +615,23 @@ impl Connection {
     }
 
     /// Continues because there is room for replies again.
-    pub(crate) fn resume_after_send(&mut self) -> Progress {
-        let has_room = self.unsent_bytes() < OUTPUT_BYTES_MAX / 2 && !self.output.is_delayed();
-        self.resume(has_room)
+    #[inline]
+    pub(crate) fn resume_after_send(&self) -> Progress {
+        self.resume(|| self.unsent_bytes() < OUTPUT_BYTES_MAX / 2 && !self.output.is_delayed())
     }
 
     /// Continues because another core's reply has come.
-    pub(crate) fn resume_after_reply(&mut self) -> Progress {
-        let has_room = !self.is_full();
-        self.resume(has_room)
+    pub(crate) fn resume_after_reply(&self) -> Progress {
+        self.resume(|| !self.is_full())
     }
 
-    fn resume(&mut self, has_room: bool) -> Progress {
+    #[inline]
+    fn resume(&self, has_room: impl FnOnce() -> bool) -> Progress {
         let has_work =
             !self.input.is_empty() || self.session.has_pending() || self.has_remote_closed;
-        let goes_on = has_work && has_room && self.phase == Phase::Open;
-        if goes_on {
-            Progress::Again
-        } else {
-            Progress::Idle
+        match has_work && has_room() && self.phase == Phase::Open {
+            true => Progress::Again,
+            false => Progress::Idle,
         }
     }
 
@@ -711,12 +737,10 @@ fn translate(
     replies: &mut Replies,
     budget: &Arc<Budget>,
 ) {
-    let is_long = |bytes: &[u8]| bytes.len() > 2 * LEASED_BYTES_MIN;
     match (reply, form) {
-        (Ok(bytes), ReplyForm::Resp(_)) if is_long(&bytes) => {
-            replies.append_shared(&Shared::new(bytes, budget));
-        }
-        (Ok(bytes), ReplyForm::Http(form)) if is_long(&bytes) && bytes.starts_with(b"$") => {
+        (Ok(bytes), ReplyForm::Http(form))
+            if bytes.len() > LONG_REPLY_BYTES && bytes.starts_with(b"$") =>
+        {
             let value = bytes
                 .iter()
                 .position(|&byte| byte == b'\n')

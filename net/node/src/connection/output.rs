@@ -114,6 +114,7 @@ impl Output {
     }
 
     /// Whether commands have to wait until some of the replies are sent, or for a delayed command.
+    #[inline(always)]
     pub(crate) fn is_full(&self) -> bool {
         self.bytes() >= OUTPUT_BYTES_MAX + self.more_bytes || self.is_delayed()
     }
@@ -178,12 +179,14 @@ impl Output {
     }
 
     /// Whether commands are waiting to be tried again. Later commands must not overtake them.
+    #[inline]
     pub(crate) fn is_delayed(&self) -> bool {
         !self.delayed.is_empty() && !self.is_unordered
     }
 
     /// Whether commands are in progress that were sent by an older topology. Later commands may go to another
     /// node, and must not overtake them. `epoch` is that of the current topology.
+    #[inline]
     pub(crate) fn is_between_epochs(&mut self, epoch: Epoch) -> bool {
         if self.pending_count() == 0 {
             self.epoch = epoch;
@@ -192,6 +195,7 @@ impl Output {
     }
 
     /// The number of pending replies that later commands may have to wait for.
+    #[inline]
     pub(crate) fn pending_count(&self) -> usize {
         match self.is_unordered {
             true => self.pending_count - self.delayed.len(),
@@ -205,6 +209,7 @@ impl Output {
     }
 
     /// All unsent bytes, including long values.
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
         let windowed = self
             .windows
@@ -214,6 +219,7 @@ impl Output {
     }
 
     /// The memory that it takes, in bytes.
+    #[inline]
     pub(crate) fn capacity_bytes(&self) -> usize {
         let windowed = self
             .windows
@@ -223,10 +229,12 @@ impl Output {
     }
 
     /// Whether there is something to send.
+    #[inline]
     pub(crate) fn is_ready(&self) -> bool {
         self.has_bytes() && !self.is_held
     }
 
+    #[inline]
     fn has_bytes(&self) -> bool {
         !self.ready.is_empty() || self.chunks_bytes > 0 || self.windows.is_some()
     }
@@ -248,7 +256,7 @@ impl Output {
     }
 
     /// Returns the buffer to the pool if nothing was written.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn give_back_unused(&mut self, pool: &mut Pool) {
         if self.ready.is_empty() {
             pool.give(std::mem::take(&mut self.ready.bytes));
@@ -256,6 +264,16 @@ impl Output {
         if self.pieces.is_empty() && self.blocked.bytes.capacity() > 0 {
             pool.give(std::mem::take(&mut self.blocked.bytes));
         }
+    }
+
+    /// The next replies to send, if they are nothing but bytes.
+    #[inline]
+    pub(crate) fn take_bytes(&mut self) -> Option<Replies> {
+        let is_simple = self.windows.is_none()
+            && self.chunks.is_empty()
+            && !self.is_held
+            && !self.ready.has_leases();
+        is_simple.then(|| std::mem::take(&mut self.ready))
     }
 
     /// The next replies to send, or a window of them if they must be changed on their way. Also returns the leases that

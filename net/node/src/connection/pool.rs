@@ -15,12 +15,14 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
+    #[inline]
     pub(crate) fn take(&mut self) -> Vec<u8> {
         self.spare
             .pop()
             .unwrap_or_else(|| Vec::with_capacity(FRESH_BYTES))
     }
 
+    #[inline]
     pub(crate) fn give(&mut self, mut buffer: Vec<u8>) {
         let worth_keeping = buffer.capacity() > 0 && buffer.capacity() <= KEPT_BYTES_MAX;
         if worth_keeping && self.spare.len() < KEPT_COUNT {

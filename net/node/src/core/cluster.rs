@@ -113,13 +113,13 @@ impl<B: Backend> Core<'_, B> {
                     reply_id,
                     destination.form,
                     Ok(bytes),
-                    &self.dispatcher,
+                    &mut self.dispatcher,
                 ),
                 (Target::Reply(reply_id), Reply::Failed(failure)) => connection.fill_from_node(
                     reply_id,
                     destination.form,
                     Err(failure),
-                    &self.dispatcher,
+                    &mut self.dispatcher,
                 ),
                 (Target::Reply(reply_id), Reply::Returned(forward)) => {
                     let outcome = if waiting.contains(&destination.connection) {
@@ -133,9 +133,7 @@ impl<B: Backend> Core<'_, B> {
                             continue;
                         }
                         Returned::Done(replies) => {
-                            let unwanted = connection.fill_from_shards(reply_id, replies);
-                            self.dispatcher.cleanups.release(unwanted);
-                            connection.resume_after_reply()
+                            connection.fill(reply_id, replies, &mut self.dispatcher)
                         }
                         Returned::Split => {
                             let failed = Err(Failure::NotExecuted);
@@ -143,7 +141,7 @@ impl<B: Backend> Core<'_, B> {
                                 reply_id,
                                 destination.form,
                                 failed,
-                                &self.dispatcher,
+                                &mut self.dispatcher,
                             )
                         }
                         Returned::NotNow => {

@@ -31,11 +31,10 @@ impl<B: Backend> Core<'_, B> {
             while let Some(batch) = self.dispatcher.execute_batched() {
                 self.handle_replies(batch);
             }
-            let resumed = self.ready.split_off(ready_count);
-            if resumed.is_empty() {
+            if self.ready.len() == ready_count {
                 return;
             }
-            for id in resumed {
+            for id in self.ready.split_off(ready_count) {
                 self.serve_again(id);
             }
         }
@@ -48,8 +47,13 @@ impl<B: Backend> Core<'_, B> {
                 Message::Replies(batch) => self.handle_replies(batch),
             }
         }
-        self.dispatcher
-            .execute_batches(&mut self.backlog, BATCHES_AT_A_TIME, &mut self.doorbells);
+        if !self.backlog.is_empty() {
+            (self.dispatcher).execute_batches(
+                &mut self.backlog,
+                BATCHES_AT_A_TIME,
+                &mut self.doorbells,
+            );
+        }
     }
 
     fn handle_replies(&mut self, mut batch: Batch) {
@@ -86,6 +90,7 @@ impl<B: Backend> Core<'_, B> {
         for id in filled {
             if let Some(connection) = self.connections.get_mut(id) {
                 connection.output.give_back_unused(&mut self.pool);
+                connection.account(&mut self.dispatcher);
                 let progress = connection.resume_after_reply();
                 self.follow(id, progress);
             }

@@ -39,7 +39,7 @@ use crate::forward::forwards::{Destination, Reply, Target};
 use crate::host::{Backend, Completion, ConnectionId, ListeningSocket, Operation, failure};
 use crate::process::{CoreHandle, Process};
 use crate::request::{Ended, resume_script};
-use crate::session::prefetch_single_commands;
+use crate::session::{Prefetched, prefetch_single_commands};
 use crate::shards::dispatch::Dispatcher;
 use crate::shards::message::Batch;
 
@@ -47,6 +47,8 @@ use crate::shards::message::Batch;
 const TICK_MS: u64 = 100;
 /// Connections with work left that are served per turn.
 const READY_PER_TURN: usize = 256;
+/// After longer input, which may have many commands, the messages of other cores come first.
+const SHORT_INPUT_BYTES: i32 = 256;
 
 /// A listening socket of this core.
 pub struct Listener {
@@ -288,32 +290,48 @@ impl<'n, B: Backend> Core<'n, B> {
         let mut completions = std::mem::take(&mut self.completions);
         self.network.completions(&mut completions);
         for some in completions.chunks(PREFETCH_KEYS_MAX) {
-            self.prefetch(some);
-            some.iter()
-                .for_each(|&completion| self.handle_completion(completion));
+            let mut keys = [None; PREFETCH_KEYS_MAX];
+            if some
+                .iter()
+                .filter(|one| one.buffer.is_some())
+                .nth(1)
+                .is_some()
+            {
+                self.prefetch(some, &mut keys);
+            }
+            for (&completion, key) in some.iter().zip(&keys) {
+                self.handle_completion(completion, key);
+            }
+            self.serve_other_cores();
         }
         completions.clear();
         self.completions = completions;
     }
 
     /// Lets the requests of several connections wait for memory at the same time.
-    fn prefetch(&self, completions: &[Completion]) {
-        let inputs = completions.iter().filter_map(|completion| {
-            let bytes_count = usize::try_from(completion.result).ok()?;
-            Some(self.network.received(completion.buffer?, bytes_count))
-        });
-        if inputs.clone().nth(1).is_some() {
-            prefetch_single_commands(inputs, &self.dispatcher);
-        }
+    fn prefetch(&self, completions: &[Completion], keys: &mut [Option<Prefetched>]) {
+        let inputs = completions
+            .iter()
+            .zip(keys)
+            .filter_map(|(completion, key)| {
+                let bytes_count = usize::try_from(completion.result).ok()?;
+                Some((self.network.received(completion.buffer?, bytes_count), key))
+            });
+        prefetch_single_commands(inputs, &self.dispatcher);
     }
 
-    fn handle_completion(&mut self, completion: Completion) {
+    #[inline(always)]
+    fn handle_completion(&mut self, completion: Completion, key: &Option<Prefetched>) {
         let id = completion.user_data.id();
         self.is_for_datagrams &= completion.user_data.operation() == Operation::Datagram;
         match completion.user_data.operation() {
             Operation::Receive => {
+                self.dispatcher.prefetched = *key;
                 self.handle_received(id, completion);
-                self.serve_other_cores();
+                self.dispatcher.prefetched = None;
+                if completion.result > SHORT_INPUT_BYTES {
+                    self.serve_other_cores();
+                }
             }
             Operation::Send | Operation::SendNow => self.handle_sent(id, completion.result),
             Operation::Accept => self.handle_accepted(id.index(), completion),
@@ -402,7 +420,9 @@ impl<'n, B: Backend> Core<'n, B> {
         if connection.wants_tick() && !std::mem::replace(&mut connection.is_watched, true) {
             self.slow_readers.push(id);
         }
-        self.settle(id);
+        if !connection.is_steady() || self.dispatcher.memory.is_tight() {
+            self.settle(id);
+        }
     }
 
     /// Starts or stops receiving as the connection needs it, and closes the connection if it is over.
@@ -483,12 +503,7 @@ impl<'n, B: Backend> Core<'n, B> {
         );
         let progress = match target {
             Target::Part(part) => connection.fill_part(part, Reply::Bytes(reply.bytes)),
-            Target::Reply(reply_id) => {
-                self.dispatcher
-                    .cleanups
-                    .release(connection.fill_from_shards(reply_id, reply));
-                connection.resume_after_reply()
-            }
+            Target::Reply(reply_id) => connection.fill(reply_id, reply, &mut self.dispatcher),
         };
         self.follow(id, progress);
     }
@@ -554,7 +569,9 @@ impl<'n, B: Backend> Core<'n, B> {
         self.pool.give(replies.bytes);
         connection.account(&mut self.dispatcher);
         let progress = connection.resume_after_send();
-        self.follow(id, progress);
+        if progress == Progress::Again || connection.has_output() || !connection.is_steady() {
+            self.follow(id, progress);
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! The time that commands see.
 
+use std::cell::Cell;
+
 use fulmar_engine::Time;
 use fulmar_shard::Now;
 
@@ -57,36 +59,36 @@ const COMMANDS_PER_READ: u32 = 64;
 /// The time that a core uses: read at the start of a turn, and from time to time within it.
 pub(crate) struct TurnClock<'n> {
     clock: Clock<'n>,
-    now: Now,
-    commands_left: u32,
+    now: Cell<Now>,
+    commands_left: Cell<u32>,
 }
 
 impl<'n> TurnClock<'n> {
     pub(crate) fn new(clocks: &'n dyn Clocks) -> Self {
         let clock = Clock::new(clocks);
         Self {
-            now: clock.now(),
+            now: Cell::new(clock.now()),
             clock,
-            commands_left: COMMANDS_PER_READ,
+            commands_left: Cell::new(COMMANDS_PER_READ),
         }
     }
 
     #[inline]
     pub(crate) fn now(&self) -> Now {
-        self.now
+        self.now.get()
     }
 
     #[inline]
-    pub(crate) fn read(&mut self) {
-        self.now = self.clock.now();
-        self.commands_left = COMMANDS_PER_READ;
+    pub(crate) fn read(&self) {
+        self.now.set(self.clock.now());
+        self.commands_left.set(COMMANDS_PER_READ);
     }
 
     /// Counts a command.
     #[inline]
-    pub(crate) fn count(&mut self) {
-        self.commands_left -= 1;
-        if self.commands_left == 0 {
+    pub(crate) fn count(&self) {
+        self.commands_left.set(self.commands_left.get() - 1);
+        if self.commands_left.get() == 0 {
             self.read();
         }
     }

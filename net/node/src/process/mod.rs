@@ -493,7 +493,7 @@ impl Default for CommandCounters {
 
 impl CommandCounters {
     /// Counts an executed command.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record(&self, id: CommandId, outcome: Outcome) {
         let counter = &self.0[id.index()];
         counter.calls.add(1);
@@ -503,7 +503,7 @@ impl CommandCounters {
     }
 
     /// How many calls the next one stands for in the statistics; 0 if it is no sample.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn sample_weight(&self, spec: &CommandSpec) -> u64 {
         match is_sampled(spec) {
             true => {

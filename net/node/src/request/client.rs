@@ -168,7 +168,7 @@ impl Client {
         let is_at_replica = self.state.endpoint == Endpoint::Replica;
         ClientMode {
             is_cluster_aware: self.state.is_cluster_client || is_at_replica,
-            reads_replicas: self.state.is_readonly || is_at_replica,
+            reads_replicas: self.state.reads_replicas(),
             is_at_replica,
         }
     }
@@ -258,6 +258,7 @@ impl Client {
     }
 
     /// Whether it has something to do without new input.
+    #[inline]
     pub(crate) fn has_pending(&self) -> bool {
         self.waiting.is_some() || !self.foreign_keys.is_empty() || self.holding.is_waiting()
     }
@@ -272,6 +273,15 @@ impl Client {
             context.tokens,
             now,
         )
+    }
+
+    /// Whether it has no memory to account for.
+    #[inline(always)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_none()
+            && self.holding.is_empty()
+            && self.transaction.is_unused()
+            && self.state.subscriptions.bytes == 0
     }
 
     /// What it has sent of commands that are not executed yet, in buffers and in shards.
@@ -298,7 +308,6 @@ impl Client {
                 .waiting
                 .as_ref()
                 .map_or(0, |waiting| waiting.heap_bytes())
-            + self.writes.as_ref().map_or(0, |_| size_of::<Writes>())
     }
 
     /// Releases what it has in shards and registers.

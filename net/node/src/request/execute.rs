@@ -1,55 +1,97 @@
 //! Executes a request on this node: takes its shards, checks that they serve its keys, and runs it.
 
-use fulmar_cluster::{Range, SLOTS_PER_RANGE};
+use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
 use fulmar_commands::server::{ClientCommand, ClusterCommand, ConnectionCommand, parse_eval};
-use fulmar_commands::table::{CommandId, Merge, Scope};
-use fulmar_commands::{Route, route};
-use fulmar_engine::Database;
+use fulmar_commands::table::{CommandId, Handler, Merge, Scope};
+use fulmar_commands::{Route, SlicedCommand, route};
+use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::{ShardMask, ShardSet};
 
 use super::place::scan_part;
+use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::host::Bug;
-use crate::shards::dispatch::Holding;
-use crate::shards::dispatch::{Call, Dispatcher};
+use crate::shards::dispatch::{Call, Dispatcher, Holding, Sender};
 use crate::shards::token::Tokens;
 
 impl Client {
-    /// `command` is that of a request which is not on data.
-    #[inline]
+    #[inline(always)]
     pub(super) fn execute(
         &mut self,
         request: &mut Request<'_, '_>,
-        command: Option<&ConnectionCommand<'_>>,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let route = match request.first {
-            Some((shard, key)) if request.spec.has_one_key => Route::One(shard, key),
-            _ => route_of(request, context.dispatcher),
-        };
-        let needs_client = self.state.tracking.is_on || self.state.is_no_touch;
-        let Route::One(shard, mut key) = route else {
-            return self.execute_on_held(request, command, &route, context);
-        };
-        if command.is_some()
-            || needs_client
-            || !request.chains.is_empty()
-            || context.aside.is_some()
-        {
-            return self.execute_on_held(request, command, &route, context);
+        match request.first {
+            Some((shard, key)) if request.spec.has_one_key && self.is_movable(request, context) => {
+                self.execute_on_one(request, (*shard, key), context)
+            }
+            _ => self.route_and_execute(request, context),
         }
+    }
+
+    #[inline(never)]
+    fn route_and_execute(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, args) = (request.spec, request.argv.args);
+        let command = match spec.handler {
+            Handler::Server(parse) => Some(parse(args)?),
+            Handler::Data(_) | Handler::Script => None,
+        };
+        // A part of a gathered command is executed at once.
+        if self.origin.can_wait()
+            && context.aside.is_none()
+            && let Some(sliced) = SlicedCommand::begin(spec, args)
+        {
+            context.require_no_pending()?;
+            self.begin(Work::Slices(sliced, 0), request.form);
+            return Ok(());
+        }
+        match route_of(request, context.dispatcher) {
+            Route::One(shard, key) if command.is_none() && self.is_movable(request, context) => {
+                self.execute_on_one(request, (shard, &key), context)
+            }
+            route => self.execute_on_held(request, command.as_ref(), &route, context),
+        }
+    }
+
+    /// Whether another core could execute a command on its shard, since that needs nothing of this client.
+    #[inline(always)]
+    fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
+        !self.state.tracking.is_on
+            && !self.state.is_no_touch
+            && request.chains.is_empty()
+            && context.aside.is_none()
+    }
+
+    #[inline(always)]
+    fn execute_on_one(
+        &self,
+        request: &Request<'_, '_>,
+        (shard, mut key): (ShardIndex, &Key<'_>),
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
         // In a batch for that shard's core it could not be returned in time.
         if matches!(self.origin, Origin::Node { .. }) && context.tokens.is_held_long(shard) {
             return Err(Event::Cluster.into());
         }
+        let moved;
         if self.state.database != Database::FIRST {
-            key = key.in_database(self.state.database);
+            moved = key.in_database(self.state.database);
+            key = &moved;
         }
-        let call = self.call(request);
+        let call = Call {
+            spec: request.spec,
+            argv: &request.argv,
+            form: &request.form,
+            sender: Sender::Client(&self.state),
+        };
         (context.dispatcher).run_on_one(
-            &call,
+            call,
             (shard, key),
             context.id,
             context.tokens,
@@ -57,18 +99,8 @@ impl Client {
         )
     }
 
-    #[inline]
-    fn call<'a>(&'a self, request: &Request<'a, '_>) -> Call<'a> {
-        Call {
-            spec: request.spec,
-            argv: request.argv,
-            access: request.spec.access(self.mode().reads_replicas),
-            form: request.form,
-            client: Some(&self.state),
-        }
-    }
-
     /// Executes a request that no other core can execute, since it needs several shards or its client's state.
+    #[inline(never)]
     fn execute_on_held(
         &mut self,
         request: &mut Request<'_, '_>,
@@ -189,7 +221,13 @@ impl Client {
         mask: &ShardMask,
         context: &mut Context<'_, '_>,
     ) {
-        let (call, mode) = (self.call(request), self.mode());
+        let (argv, form, mode) = (&request.argv, &request.form, self.mode());
+        let call = Call {
+            spec: request.spec,
+            argv,
+            form,
+            sender: Sender::Client(&self.state),
+        };
         let is_untouched = self.state.is_no_touch && call.spec.id != CommandId::TOUCH;
         let leave_untouched = |tokens: &mut Tokens<'_>, is_on| {
             // A long script takes its shards along.
@@ -211,7 +249,7 @@ impl Client {
             shards.scan_part = scan_part(view);
         }
         let replied = context.output.writer().len();
-        dispatcher.execute(&call, request.chains, &mut shards, context.output.replies());
+        dispatcher.execute(call, request.chains, &mut shards, context.output.replies());
         request.chains.clear();
         (dispatcher.process().tracking).track_read(dispatcher.core(), call.spec, call.argv.args);
         if let Some(script) = shards.suspended {
@@ -221,7 +259,7 @@ impl Client {
                 script,
                 mask,
                 self.limited().cloned(),
-                (call.spec.id, call.argv.args, call.form),
+                (call.spec.id, argv.args, *form),
             );
         }
         leave_untouched(context.tokens, false);

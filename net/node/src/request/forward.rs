@@ -20,6 +20,7 @@ use crate::shards::token::Tokens;
 impl Client {
     /// Reserves the place of the reply, and sends the command. A read of a hot key is answered from a copy here, if
     /// there is one and the client accepts slightly outdated values.
+    #[inline(never)]
     pub(super) fn forward(
         &mut self,
         request: &mut Request<'_, '_>,

@@ -4,7 +4,7 @@
 //! here if they are all refused.
 
 use fulmar_commands::Transaction;
-use fulmar_commands::server::{ConnectionCommand, ScriptCommand};
+use fulmar_commands::server::ScriptCommand;
 use fulmar_commands::table::{CommandId, Scope, lookup};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
@@ -23,6 +23,7 @@ use crate::shards::message::ReplyForm;
 
 impl Client {
     #[cold]
+    #[inline(never)]
     pub(super) fn gather(
         &mut self,
         request: &mut Request<'_, '_>,
@@ -204,15 +205,15 @@ impl Client {
             let args = &pieces[0].args.args();
             let request =
                 &mut Request::new(lookup(args)?, Argv { args, staged: &[] }, chains, form);
-            return self.execute(request, None, context);
+            return self.execute(request, context);
         }
         let commands: Vec<_> = pieces.iter().map(|piece| piece.args.args()).collect();
         self.transaction = Transaction::of(
             commands.iter().map(Vec::as_slice),
-            &context.dispatcher.placement(),
+            context.dispatcher.placement(),
         )?;
         let request = &mut Request::exec(chains, form);
-        let attempt = self.execute(request, Some(&ConnectionCommand::Exec), context);
+        let attempt = self.execute(request, context);
         self.transaction = Transaction::default();
         attempt
     }

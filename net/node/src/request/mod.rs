@@ -30,8 +30,7 @@ mod waiting;
 pub(crate) mod writes;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_commands::SlicedCommand;
-use fulmar_commands::table::{CommandId, CommandSpec, Handler};
+use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
@@ -44,7 +43,6 @@ pub(crate) use self::forward::{Returned, execute_returned, try_again};
 use self::place::Place;
 pub(crate) use self::queue::Rights;
 pub(crate) use self::script::{Ended, resume_script};
-use self::waiting::Work;
 use crate::admin::is_queued;
 use crate::shards::message::ReplyForm;
 
@@ -54,8 +52,8 @@ pub(crate) struct Request<'a, 'c> {
     pub(crate) argv: Argv<'a>,
     /// The values that were streamed into shards, one for each staged argument.
     pub(crate) chains: &'c mut Vec<Option<StagedChain>>,
-    /// Its first argument with its shard and hash, if these are known.
-    pub(crate) first: Option<(ShardIndex, Key<'a>)>,
+    /// Its first key with its shard and hash, if these are known. They only count if it is the only key.
+    pub(crate) first: Option<&'a (ShardIndex, Key<'a>)>,
     pub(crate) form: ReplyForm,
 }
 
@@ -112,25 +110,20 @@ impl From<CommandError> for Halt {
 impl Client {
     /// Takes a request as far as it can go now. If it halts, nothing of it was executed. One that takes several steps
     /// has only begun, and is this client's [`Work`].
-    #[inline]
     pub(crate) fn attempt(
         &mut self,
         request: &mut Request<'_, '_>,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let (spec, args) = (request.spec, request.argv.args);
+        let spec = request.spec;
+        if spec.has_one_key && request.first.is_none() {
+            return self.route_and_attempt(request, context);
+        }
         if self.is_restricted {
-            self.admit(spec, args, context)?;
+            self.admit(spec, request.argv.args, context)?;
         }
         if self.transaction.is_open() && is_queued(spec.id) {
             return self.queue(request, context);
-        }
-        let command = match spec.handler {
-            Handler::Server(parse) => Some(parse(args)?),
-            Handler::Data(_) | Handler::Script => None,
-        };
-        if spec.has_one_key && request.first.is_none() {
-            request.first = Some(context.dispatcher.placement().place(args[1]));
         }
         if context.dispatcher.nodes().is_some() {
             let place = self.place(request, context.dispatcher)?;
@@ -143,14 +136,23 @@ impl Client {
                 Place::Several => return self.gather(request, context),
             }
         }
-        if !spec.has_one_key
-            && self.origin.can_wait()
-            && let Some(sliced) = SlicedCommand::begin(spec, args)
-        {
-            context.require_no_pending()?;
-            self.begin(Work::Slices(sliced, 0), request.form);
-            return Ok(());
-        }
-        self.execute(request, command.as_ref(), context)
+        self.execute(request, context)
+    }
+
+    #[inline(never)]
+    fn route_and_attempt(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let first = Some(&context.dispatcher.placement().place(request.argv.args[1]));
+        self.attempt(
+            &mut Request {
+                first,
+                chains: request.chains,
+                ..*request
+            },
+            context,
+        )
     }
 }

@@ -29,7 +29,7 @@ pub(super) enum Place {
 
 impl Client {
     /// The place of a request in a cluster.
-    #[inline]
+    #[inline(never)]
     pub(super) fn place(
         &self,
         request: &Request<'_, '_>,

@@ -20,6 +20,7 @@ use crate::shards::message::ReplyForm;
 
 impl Client {
     #[cold]
+    #[inline(never)]
     pub(super) fn queue(
         &mut self,
         request: &mut Request<'_, '_>,

@@ -18,7 +18,7 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
-        let mask = sliced.shards_needed(&dispatcher.placement());
+        let mask = sliced.shards_needed(dispatcher.placement());
         if !dispatcher.try_take_all(context.tokens, &mask) {
             return Err(Event::Turn.into());
         }

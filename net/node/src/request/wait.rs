@@ -142,7 +142,7 @@ impl Client {
     }
 
     /// Notes the writes of a request that is executed now or soon.
-    #[inline]
+    #[inline(never)]
     pub(super) fn record_writes(
         &mut self,
         request: &super::Request<'_, '_>,

@@ -1,9 +1,8 @@
 //! A client's request that is not done yet: how it is kept, continued, and ended.
 
-use fulmar_cluster::{ShardIndex, Time};
+use fulmar_cluster::Time;
 use fulmar_commands::SlicedCommand;
 use fulmar_commands::table::{CommandId, CommandSpec, lookup};
-use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::StagedChain;
@@ -79,41 +78,41 @@ impl Client {
     ///
     /// # Errors
     /// What it waits for.
-    #[inline]
-    pub(crate) fn submit<'a>(
+    pub(crate) fn submit_args(
         &mut self,
-        (argv, chains): (Argv<'a>, &mut Vec<Option<StagedChain>>),
-        first: Option<(ShardIndex, Key<'a>)>,
+        (argv, chains): (Argv<'_>, &mut Vec<Option<StagedChain>>),
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Result<(), Event> {
-        let spec = match lookup(argv.args) {
-            Ok(spec) => spec,
+        match lookup(argv.args) {
+            Ok(spec) => self.submit(&mut Request::new(spec, argv, chains, form), context),
             Err(error) => {
                 self.refuse(None, &error, (chains, form), context);
-                return Ok(());
+                Ok(())
             }
-        };
-        self.state.last_command = Some(spec.id);
-        let request = &mut Request {
-            spec,
-            argv,
-            chains,
-            first,
-            form,
-        };
+        }
+    }
+
+    /// The same for a command that has been looked up.
+    #[inline(always)]
+    pub(crate) fn submit(
+        &mut self,
+        request: &mut Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Result<(), Event> {
+        self.state.last_command = Some(request.spec.id);
         let attempt = match self.is_monitored {
             true => self.attempt_monitored(request, context),
             false => self.attempt(request, context),
         };
-        match attempt {
-            Ok(())
-                if self.waiting.is_none() && self.news.is_empty() && !self.state.tracking.is_on =>
-            {
-                Ok(())
-            }
-            attempt => self.settle(attempt, request, context),
+        if attempt.is_ok()
+            && self.waiting.is_none()
+            && self.news.is_empty()
+            && !self.state.tracking.is_on
+        {
+            return Ok(());
         }
+        self.settle(attempt, request, context)
     }
 
     /// Handles all ends of a first attempt but the usual one.

@@ -214,9 +214,9 @@ impl Caller<'_, '_, '_> {
         ) {
             return false;
         }
-        let shards: &mut dyn ShardSet = match only {
+        let shards: &mut dyn ShardSet = match &only {
             Some((shard, key)) => {
-                &mut Single::new(self.shards.tokens.shard(shard), Some(key), placement)
+                &mut Single::new(self.shards.tokens.shard(*shard), Some(key), &placement)
             }
             None => self.shards,
         };

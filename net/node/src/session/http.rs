@@ -170,7 +170,7 @@ impl HttpSession {
                         let (argv, form) =
                             (Argv { args, staged: &[] }, message::ReplyForm::Http(form));
                         self.client
-                            .submit((argv, &mut Vec::new()), None, form, context)
+                            .submit_args((argv, &mut Vec::new()), form, context)
                     });
                     submitted.map_or_else(|event| Some(stop_for(event, context)), |()| after(form))
                 }

@@ -4,8 +4,8 @@ pub(crate) mod clients;
 mod http;
 mod inbound_node;
 mod inbound_waits;
-mod lookahead;
 mod outbound_node;
+mod pipeline;
 mod relay;
 mod resp;
 mod stop;
@@ -27,10 +27,11 @@ use outbound_node::OutboundNodeSession;
 use relay::RelaySession;
 use resp::RespSession;
 
-pub(crate) use lookahead::prefetch_single_commands;
+pub(crate) use pipeline::{Prefetched, prefetch_single_commands};
 pub(crate) use stop::{Served, Stop};
 
 /// The protocol state of a connection.
+#[repr(u8)]
 pub(crate) enum Session {
     Resp(RespSession),
     Http(HttpSession),
@@ -145,6 +146,7 @@ impl Session {
     }
 
     /// Its entry in the register, if it speaks RESP.
+    #[inline]
     fn registration(&self) -> Option<&clients::Registration> {
         match self {
             Self::Resp(session) => Some(&session.client.registration),
@@ -217,6 +219,7 @@ impl Session {
     }
 
     /// Whether a command is waiting whose input has been consumed.
+    #[inline]
     pub(crate) fn has_pending(&self) -> bool {
         match self {
             Self::Resp(session) => session.has_pending(),
@@ -224,6 +227,12 @@ impl Session {
             Self::InboundNode(session) => session.has_pending(),
             Self::OutboundNode(_) | Self::Relay(_) => false,
         }
+    }
+
+    /// Whether it certainly has no memory to account for.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(self, Self::Resp(session) if session.is_empty())
     }
 
     /// What a client has sent of commands that are not executed yet, in buffers and in shards.
@@ -248,6 +257,7 @@ impl Session {
     }
 
     /// Updates the size of its client's buffers.
+    #[inline]
     pub(crate) fn set_buffered_bytes(&self, input_bytes: usize, output_bytes: usize) {
         (self.registration()).inspect(|entry| entry.set_buffered_bytes(input_bytes, output_bytes));
     }

@@ -5,14 +5,15 @@ mod streamed;
 use fulmar_commands::server::Replying;
 use fulmar_commands::table::long_argument;
 use fulmar_engine::{Rooms, Time};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Decoded, Decoder, Slices, WireError};
 
 use self::streamed::Streamed;
-use super::lookahead::Lookahead;
+use super::pipeline::Pipeline;
 use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
 };
-use crate::request::{Attempt, Client, Context, Event, Halt};
+use crate::request::{Attempt, Client, Context, Event, Halt, Request};
 use crate::shards::dispatch::{Dispatcher, Holding};
 use crate::shards::message::ReplyForm;
 
@@ -43,11 +44,17 @@ impl RespSession {
         !self.client.state.is_authenticated && now.0 > self.client.state.created.0 + ms
     }
 
+    #[inline]
     pub(crate) fn has_pending(&self) -> bool {
         self.client.has_pending()
     }
 
+    /// Whether it has no memory to account for, as is usual between commands.
     #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.decoder.is_between_commands() && self.client.is_empty()
+    }
+
     pub(crate) fn buffered_bytes(&self) -> usize {
         with_copy(self.decoder.buffered_bytes())
             + self.streamed.heap_bytes()
@@ -62,8 +69,8 @@ impl RespSession {
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         let mut consumed = 0;
         if !self.client.renew(context.dispatcher)
-            || context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
-                && !self.client.state.is_authenticated
+            || !self.client.state.is_authenticated
+                && context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
         {
             context.output.is_held = false;
             let stop = Stop::Close;
@@ -104,21 +111,103 @@ impl RespSession {
     }
 
     /// Decodes and executes the commands in `input`, from `consumed` on.
+    #[inline(always)]
     fn decode(
         &mut self,
         input: &[u8],
         consumed: &mut usize,
         context: &mut Context<'_, '_>,
     ) -> Stop {
-        let mut slices = Slices::new();
-        let mut lookahead = Lookahead::new();
-        // The frames borrow from the decoder while the other fields are used to execute them.
+        let mut steps_count = 0;
+        while steps_count < COMMANDS_PER_TURN {
+            if *consumed == input.len() && self.decoder.is_between_commands() {
+                return Stop::NeedInput;
+            }
+            let mut pipeline = Pipeline::default();
+            if self.decoder.is_between_commands() {
+                pipeline.read(&input[*consumed..]);
+                pipeline.route(context.dispatcher);
+                pipeline.prefetch(self.client.state.database, context);
+            }
+            let chains = &mut Vec::new();
+            for command in pipeline.commands() {
+                if context.output.is_full() {
+                    return Stop::Wait;
+                }
+                *consumed = input.len() - command.bytes_left;
+                let request = &mut Request {
+                    spec: command.spec,
+                    argv: Argv {
+                        args: pipeline.args(command),
+                        staged: &[],
+                    },
+                    chains,
+                    first: pipeline.first_key(command),
+                    form: self.next_form(),
+                };
+                let submitted = self.client.submit(request, context);
+                if let Some(stop) = self.stop_after(submitted, context) {
+                    return stop;
+                }
+            }
+            if pipeline.commands().is_empty()
+                && let Some(stop) = self.decode_step(input, consumed, context)
+            {
+                return stop;
+            }
+            steps_count += pipeline.commands().len().max(1);
+        }
+        Stop::Again
+    }
+
+    #[inline]
+    fn stop_after(
+        &self,
+        submitted: Result<(), Event>,
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        match submitted {
+            Ok(()) => self.client.state.is_closing.then_some(Stop::Close),
+            Err(event) => Some(stop_for(event, context)),
+        }
+    }
+
+    /// Takes one step in a command that is incomplete, long, inline or wrong.
+    #[inline(never)]
+    fn decode_step(
+        &mut self,
+        input: &[u8],
+        consumed: &mut usize,
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        if context.output.is_full() {
+            return Some(Stop::Wait);
+        }
+        if self.decoder.is_inside_command() {
+            match self.prepare_part(
+                self.decoder.buffered_bytes(),
+                input.len() - *consumed,
+                context,
+            ) {
+                Ok(()) => {}
+                Err(Halt::Wait(event)) => return Some(stop_for(event, context)),
+                Err(_) => {
+                    context.dispatcher.cleanups.free(&mut self.streamed.take());
+                    self.decoder
+                        .refuse(fulmar_protocol::CommandError::OutOfMemory);
+                }
+            }
+        }
+        if self.decoder.is_guarded() && self.client.state.is_authenticated {
+            self.decoder.trust(
+                context.dispatcher.process().config.value_bytes_max,
+                long_argument,
+            );
+        }
+        // A frame borrows from the decoder while the other fields are used to execute it.
         let mut decoder = std::mem::replace(&mut self.decoder, Decoder::guarded());
-        let mut decoder_slices = (&mut decoder, &mut slices);
-        let stop = self.decode_with(
-            &mut decoder_slices,
-            &mut lookahead,
-            input,
+        let stop = self.handle(
+            decoder.decode(&input[*consumed..], &mut Slices::new()),
             consumed,
             context,
         );
@@ -127,102 +216,62 @@ impl RespSession {
         stop
     }
 
-    fn decode_with<'i>(
+    fn handle(
         &mut self,
-        (decoder, slices): &mut (&mut Decoder, &mut Slices<'i>),
-        lookahead: &mut Lookahead<'i>,
-        input: &'i [u8],
+        decoded: Decoded<'_>,
         consumed: &mut usize,
         context: &mut Context<'_, '_>,
-    ) -> Stop {
-        for _ in 0..COMMANDS_PER_TURN {
-            if context.output.is_full() {
-                return Stop::Wait;
+    ) -> Option<Stop> {
+        match decoded {
+            Decoded::Need => return Some(Stop::NeedInput),
+            Decoded::Skip { consumed: used } => *consumed += used,
+            Decoded::Command {
+                frame,
+                consumed: used,
+            } => {
+                *consumed += used;
+                let (chains, form) = (&mut self.streamed.take(), self.next_form());
+                let submitted = self
+                    .client
+                    .submit_args((frame.argv(), chains), form, context);
+                return self.stop_after(submitted, context);
             }
-            if decoder.is_inside_command() {
-                match self.prepare_part(decoder.buffered_bytes(), input.len() - *consumed, context)
-                {
-                    Ok(()) => {}
-                    Err(Halt::Wait(event)) => return stop_for(event, context),
-                    Err(_) => {
-                        context.dispatcher.cleanups.free(&mut self.streamed.take());
-                        decoder.refuse(fulmar_protocol::CommandError::OutOfMemory);
-                    }
-                }
+            Decoded::StagedBegin {
+                key,
+                staged,
+                consumed: used,
+            } => {
+                *consumed += used;
+                let shard = context.dispatcher.placement().shard_of(key);
+                self.streamed.begin(shard, staged.bytes_count);
             }
-            if decoder.is_guarded() && self.client.state.is_authenticated {
-                decoder.trust(
-                    context.dispatcher.process().config.value_bytes_max,
-                    long_argument,
-                );
+            Decoded::StagedPart {
+                bytes,
+                consumed: used,
+            } => {
+                *consumed += used;
+                self.streamed.push(bytes, context);
             }
-            match decoder.decode(&input[*consumed..], slices) {
-                Decoded::Need => return Stop::NeedInput,
-                Decoded::Skip { consumed: used } => *consumed += used,
-                Decoded::Command {
-                    frame,
-                    consumed: used,
-                } => {
-                    // A single command has nothing to overlap with.
-                    if lookahead.is_used_up() && *consumed + used < input.len() {
-                        lookahead.prefetch(
-                            &input[*consumed..],
-                            self.client.state.database,
-                            context.dispatcher,
-                            context.tokens,
-                            context.output,
-                        );
-                    }
-                    *consumed += used;
-                    let argv = frame.argv();
-                    let known = argv.args.get(1).and_then(|key| lookahead.known(key));
-                    lookahead.step();
-                    let (chains, form) = (&mut self.streamed.take(), self.next_form());
-                    if let Err(event) = self.client.submit((argv, chains), known, form, context) {
-                        return stop_for(event, context);
-                    }
-                    if self.client.state.is_closing {
-                        return Stop::Close;
-                    }
+            Decoded::Refused {
+                error,
+                consumed: used,
+            } => {
+                *consumed += used;
+                let form = self.next_form();
+                self.client
+                    .refuse(None, &error, (&mut self.streamed.take(), form), context);
+            }
+            Decoded::Error(error) => {
+                context.dispatcher.cleanups.free(&mut self.streamed.take());
+                if error == WireError::Tls {
+                    let client = &self.client.state.address;
+                    tracing::info!(%client, "disconnected: the client uses TLS on a plaintext port");
                 }
-                Decoded::StagedBegin {
-                    key,
-                    staged,
-                    consumed: used,
-                    ..
-                } => {
-                    *consumed += used;
-                    let shard = context.dispatcher.placement().shard_of(key);
-                    self.streamed.begin(shard, staged.bytes_count);
-                }
-                Decoded::StagedPart {
-                    bytes,
-                    consumed: used,
-                } => {
-                    *consumed += used;
-                    self.streamed.push(bytes, context);
-                }
-                Decoded::Refused {
-                    error,
-                    consumed: used,
-                } => {
-                    *consumed += used;
-                    let form = self.next_form();
-                    self.client
-                        .refuse(None, &error, (&mut self.streamed.take(), form), context);
-                }
-                Decoded::Error(error) => {
-                    context.dispatcher.cleanups.free(&mut self.streamed.take());
-                    if error == WireError::Tls {
-                        let client = &self.client.state.address;
-                        tracing::info!(%client, "disconnected: the client uses TLS on a plaintext port");
-                    }
-                    error.write_to(context.output.writer());
-                    return Stop::Close;
-                }
+                error.write_to(context.output.writer());
+                return Some(Stop::Close);
             }
         }
-        Stop::Again
+        None
     }
 
     /// Makes room for the next bytes of a command of which the decoder has `buffered_bytes`.

@@ -3,7 +3,7 @@
 use crate::request::{Context, Event};
 
 /// The most commands of a connection that are executed in one turn.
-pub(super) const COMMANDS_PER_TURN: u32 = 128;
+pub(super) const COMMANDS_PER_TURN: usize = 128;
 /// A client that is not authenticated is disconnected when it leaves more replies unread.
 pub(super) const UNPROVEN_OUTPUT_BYTES_MAX: usize = 16 * 1_024;
 

@@ -53,10 +53,11 @@ use crate::host::Bug;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
 use crate::process::cluster::ControlMessage;
-use crate::process::{Counters, Process};
+use crate::process::{CoreHandle, Counters, Process};
 use crate::push::pubsub::publisher::Publisher;
 use crate::request::{Attempt, Event};
 use crate::script::CoreScripts;
+use crate::session::Prefetched;
 use fulmar_protocol::command::Argv;
 
 /// The most pending replies of one connection.
@@ -71,18 +72,45 @@ const HANDSHAKES_PER_TURN: u32 = 2;
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) spec: &'static CommandSpec,
-    pub(crate) argv: Argv<'a>,
-    pub(crate) access: Access,
-    pub(crate) form: ReplyForm,
-    /// For the slow log; `None` if another core has it.
-    pub(crate) client: Option<&'a ClientState>,
+    pub(crate) argv: &'a Argv<'a>,
+    pub(crate) form: &'a ReplyForm,
+    pub(crate) sender: Sender<'a>,
+}
+
+/// What is known of a command's client.
+#[derive(Clone, Copy)]
+pub(crate) enum Sender<'a> {
+    Client(&'a ClientState),
+    /// It is on another core, and the command may use its shard in this way.
+    OtherCore(Access),
+}
+
+impl<'a> Call<'a> {
+    #[inline]
+    fn access(self) -> Access {
+        match self.sender {
+            Sender::Client(client) => self.spec.access(client.reads_replicas()),
+            Sender::OtherCore(access) => access,
+        }
+    }
+
+    fn client(self) -> Option<&'a ClientState> {
+        match self.sender {
+            Sender::Client(client) => Some(client),
+            Sender::OtherCore(_) => None,
+        }
+    }
 }
 
 /// A core's access to all shards.
 pub(crate) struct Dispatcher<'n> {
     process: &'n Process,
     own: ShardIndex,
+    handle: &'n CoreHandle,
+    placement: Placement<'n>,
     clock: TurnClock<'n>,
+    /// The key of the input that is being received, if that has been routed already.
+    pub(crate) prefetched: Option<Prefetched>,
     pub(crate) scripts: Rc<CoreScripts<'n>>,
     outboxes: Outboxes,
     pub(crate) cleanups: Cleanups<'n>,
@@ -107,6 +135,13 @@ impl<'n> Dispatcher<'n> {
         Self {
             process,
             own,
+            handle: &process.cores[index],
+            placement: Placement {
+                homes: &process.homes,
+                hasher: process.hasher,
+                range_of: config.range_of(),
+            },
+            prefetched: None,
             clock: TurnClock::new(&*process.host),
             scripts: Rc::new(CoreScripts::new(&process.scripts, &*process.host)),
             outboxes: Outboxes::new(process.cores.len()),
@@ -174,15 +209,12 @@ impl<'n> Dispatcher<'n> {
     }
 
     pub(crate) fn counters(&self) -> &'n Counters {
-        &self.process.cores[self.own.index()].counters
+        &self.handle.counters
     }
 
-    pub(crate) fn placement(&self) -> Placement<'n> {
-        Placement {
-            homes: &self.process.homes,
-            hasher: self.process.hasher,
-            range_of: self.process.config.range_of(),
-        }
+    #[inline]
+    pub(crate) fn placement(&self) -> &Placement<'n> {
+        &self.placement
     }
 
     #[inline]
@@ -237,19 +269,19 @@ impl<'n> Dispatcher<'n> {
     }
 
     /// Executes a command on one shard, or sends it to the shard's core. `key` is its first.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn run_on_one(
         &mut self,
-        call: &Call<'_>,
-        (shard, key): (ShardIndex, Key<'_>),
+        call: Call<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
         connection: ConnectionId,
         tokens: &mut Tokens<'n>,
         output: &mut Output,
     ) -> Attempt {
-        let (is_own, in_place) = (shard == self.own, self.runs_in_place(shard, output));
         if self.memory.is_full {
             tokens.release_all();
         }
+        let (is_own, in_place) = (shard == self.own, self.runs_in_place(shard, output));
         if in_place && tokens.try_take(shard) {
             if !is_own {
                 self.counters().borrows.add(1);
@@ -269,11 +301,11 @@ impl<'n> Dispatcher<'n> {
     }
 
     /// Executes such a command, whose shard is held, if this node may.
-    #[inline]
+    #[inline(always)]
     fn execute_on_one(
         &mut self,
-        call: &Call<'_>,
-        (shard, key): (ShardIndex, Key<'_>),
+        call: Call<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
         tokens: &mut Tokens<'n>,
         out: &mut Replies,
     ) -> Attempt {
@@ -281,32 +313,56 @@ impl<'n> Dispatcher<'n> {
             self.check_ownership(
                 call.spec,
                 call.argv.args,
-                call.access,
+                call.access(),
                 Some((shard, key.range())),
                 tokens,
             )?;
         }
         let shard = tokens.shard(shard);
-        let form = self.with_keep(call.form, || key, shard);
-        let shards = &mut Single::new(shard, Some(key), self.placement());
-        self.execute(&Call { form, ..*call }, &mut [], shards, out);
+        let decided;
+        let form = match *call.form {
+            ReplyForm::Node {
+                request,
+                version,
+                keep: Keep::Asked { copy_reads },
+            } => {
+                let keep = self.decide_keep(key, copy_reads, shard);
+                decided = ReplyForm::Node {
+                    request,
+                    version,
+                    keep,
+                };
+                &decided
+            }
+            _ => call.form,
+        };
+        let shards = &mut Single::new(shard, Some(key), &self.placement);
+        self.execute(Call { form, ..call }, &mut [], shards, out);
         Ok(())
     }
 
     /// Executes a command on shards that are held and serve its keys, and counts it unless it is a long script.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn execute(
-        &mut self,
-        call: &Call<'_>,
+        &self,
+        call: Call<'_>,
         chains: &mut [Option<StagedChain>],
-        shards: &mut dyn ShardSet,
+        shards: &mut impl ShardSet,
         out: &mut Replies,
     ) {
-        let (timing, start, now) = (self.start_timing(call), out.bytes.len(), self.now());
-        let outcome = with_sink(call.form, out, |sink| {
-            execute(call.spec, call.argv, chains, shards, now, sink)
-        });
-        if call.spec.scope == Scope::Script && shards.has_suspended_script() {
+        let (timing, start) = (self.start_timing(call), out.bytes.len());
+        let outcome = match *call.form {
+            ReplyForm::Resp(version) => execute(
+                call.spec,
+                *call.argv,
+                chains,
+                shards,
+                self.now(),
+                &mut out.sink(version),
+            ),
+            _ => self.execute_in_form(call, chains, shards, out),
+        };
+        if shards.has_suspended_script() {
             return;
         }
         if timing.is_some()
@@ -316,6 +372,19 @@ impl<'n> Dispatcher<'n> {
             self.record(call, timing, outcome, &out.bytes[start..]);
         }
         self.count(call.spec.id, outcome);
+    }
+
+    #[inline(never)]
+    fn execute_in_form(
+        &self,
+        call: Call<'_>,
+        chains: &mut [Option<StagedChain>],
+        shards: &mut dyn ShardSet,
+        out: &mut Replies,
+    ) -> Outcome {
+        with_sink(*call.form, out, |sink| {
+            execute(call.spec, *call.argv, chains, shards, self.now(), sink)
+        })
     }
 
     /// Answers a command with an error instead of executing it.
@@ -336,36 +405,22 @@ impl<'n> Dispatcher<'n> {
         }
     }
 
-    /// The form of a reply. If another node asks whether it may reuse the reply, `shard` decides it.
-    #[inline]
-    fn with_keep<'k>(
-        &self,
-        form: ReplyForm,
-        key: impl FnOnce() -> Key<'k>,
-        shard: &mut Shard,
-    ) -> ReplyForm {
-        match form {
-            ReplyForm::Node {
-                request,
-                version,
-                keep: Keep::Asked { copy_reads },
-            } => {
-                let ms_max = self.process.tuning.hot_copy_ms();
-                let ms = shard.keep_ms(&key(), copy_reads, ms_max, self.now());
-                ReplyForm::Node {
-                    request,
-                    version,
-                    keep: ms.map_or(Keep::No, |ms| Keep::For { ms }),
-                }
-            }
-            form => form,
-        }
+    /// Whether another node, which has asked for it, may reuse the value of a key.
+    fn decide_keep(&self, key: &Key<'_>, copy_reads: u32, shard: &mut Shard) -> Keep {
+        let ms = shard.keep_ms(
+            key,
+            copy_reads,
+            self.process.tuning.hot_copy_ms(),
+            self.now(),
+        );
+        ms.map_or(Keep::No, |ms| Keep::For { ms })
     }
 
     // --- ownership ---
 
     /// Checks that held shards serve the keys of a command now, and notes which it writes to. `first` is the shard and
     /// the range of its first key, if they are known.
+    #[inline(never)]
     pub(crate) fn check_ownership(
         &mut self,
         spec: &CommandSpec,
@@ -375,18 +430,12 @@ impl<'n> Dispatcher<'n> {
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
         let is_write = access == Access::Write;
-        let mut is_served = serves(
-            tokens,
-            &self.placement(),
-            (spec, args),
-            first,
-            access,
-            |shard| {
-                if is_write {
-                    self.note_written(shard);
-                }
-            },
-        );
+        let placement = self.placement;
+        let mut is_served = serves(tokens, &placement, (spec, args), first, access, |shard| {
+            if is_write {
+                self.note_written(shard);
+            }
+        });
         let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
         if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
             for shard in held(tokens) {
@@ -441,7 +490,7 @@ impl<'n> Dispatcher<'n> {
         HeldShards {
             tokens,
             scripts: Rc::clone(&self.scripts),
-            placement: self.placement(),
+            placement: self.placement,
             databases: self.process.config.selectable(),
             database: Database::FIRST,
             publisher: self.publisher(),

@@ -84,6 +84,8 @@ impl<T> TokenCell<T> {
 pub(crate) struct Tokens<'n, T = Shard> {
     cells: &'n [TokenCell<T>],
     held: [u64; WORDS_COUNT],
+    /// The words from this index on are 0.
+    words_used: usize,
 }
 
 impl<'n, T> Tokens<'n, T> {
@@ -93,17 +95,22 @@ impl<'n, T> Tokens<'n, T> {
         Self {
             cells,
             held: [0; WORDS_COUNT],
+            words_used: 0,
         }
     }
 
     /// Takes a token unless another core has it; true if it is held now.
+    #[inline(always)]
     pub(crate) fn try_take(&mut self, shard: ShardIndex) -> bool {
-        if self.holds(shard) {
-            return true;
-        }
+        self.holds(shard) || self.try_take_other(shard)
+    }
+
+    #[inline(never)]
+    fn try_take_other(&mut self, shard: ShardIndex) -> bool {
         let taken = self.cells[shard.index()].try_take();
         if taken {
             self.held[shard.index() / 64] |= 1 << (shard.index() % 64);
+            self.words_used = self.words_used.max(shard.index() / 64 + 1);
         }
         taken
     }
@@ -124,6 +131,7 @@ impl<'n, T> Tokens<'n, T> {
         true
     }
 
+    #[inline(always)]
     pub(crate) fn holds(&self, shard: ShardIndex) -> bool {
         self.held[shard.index() / 64] & 1 << (shard.index() % 64) != 0
     }
@@ -132,6 +140,7 @@ impl<'n, T> Tokens<'n, T> {
     ///
     /// # Panics
     /// If it is not held.
+    #[inline(always)]
     pub(crate) fn shard(&mut self, shard: ShardIndex) -> &mut T {
         assert!(self.holds(shard), "a shard is reached only with its token");
         let cell = self.cells[shard.index()].owned.0.get();
@@ -172,6 +181,7 @@ impl<'n, T> Tokens<'n, T> {
     /// Moves those of the held tokens that are wanted to a new set.
     pub(crate) fn split_off(&mut self, wanted: impl Iterator<Item = ShardIndex>) -> Self {
         let mut moved = Self::new(self.cells);
+        moved.words_used = self.words_used;
         for shard in wanted {
             let (word, bit) = (shard.index() / 64, 1 << (shard.index() % 64));
             moved.held[word] |= self.held[word] & bit;
@@ -186,12 +196,14 @@ impl<'n, T> Tokens<'n, T> {
     }
 
     /// Releases all held tokens.
+    #[inline]
     pub(crate) fn release_all(&mut self) {
-        for (index, word) in self.held.iter_mut().enumerate() {
-            while *word != 0 {
-                let bit = word.trailing_zeros() as usize;
-                self.cells[index * 64 + bit].release();
-                *word &= *word - 1;
+        while self.words_used > 0 {
+            self.words_used -= 1;
+            let mut word = std::mem::take(&mut self.held[self.words_used]);
+            while word != 0 {
+                self.cells[self.words_used * 64 + word.trailing_zeros() as usize].release();
+                word &= word - 1;
             }
         }
     }

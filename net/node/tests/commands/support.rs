@@ -210,7 +210,7 @@ impl Rig {
                 match route {
                     Route::One(index, key) => {
                         let shard = &mut self.shards[index.index()];
-                        let mut shards = Single::new(shard, Some(key), placement);
+                        let mut shards = Single::new(shard, Some(&key), &placement);
                         execute(spec, *argv, &mut staged, &mut shards, self.now, &mut reply);
                     }
                     route => {

@@ -145,10 +145,18 @@ impl Decoder {
 
     /// Heap memory that an incomplete command takes; 0 for a connection that sends short commands. At most
     /// [`FRAME_BYTES_MAX`](super::FRAME_BYTES_MAX) and a few KiB.
+    #[inline]
     pub fn buffered_bytes(&self) -> usize {
         self.partial
             .as_ref()
             .map_or(0, |partial| size_of::<Partial>() + partial.heap_bytes())
+    }
+
+    /// Whether it has seen nothing of the next command. Then the caller may read that with
+    /// [`split_short`](super::split_short) instead.
+    #[inline]
+    pub fn is_between_commands(&self) -> bool {
+        self.partial.is_none() && self.input_bytes_wanted == 0
     }
 
     /// Whether a part of a command has been consumed and the rest is missing.
@@ -364,19 +372,6 @@ impl Decoder {
             Err(error) => return Scan::Wrong(error),
         };
         validate_inline(&partial.args(), self.limits, Scan::Unquoted { consumed })
-    }
-}
-
-/// If `input` begins with a whole command in the form of an array, its length. Its arguments are written to
-/// `slices`. This is for looking ahead: it changes no state.
-#[inline]
-pub fn peek<'i>(input: &'i [u8], slices: &mut Slices<'i>) -> Option<usize> {
-    if input.first() != Some(&b'*') {
-        return None;
-    }
-    match scan_multibulk(input, slices) {
-        Scan::Complete { consumed } => Some(consumed),
-        _ => None,
     }
 }
 

@@ -12,6 +12,32 @@ pub enum RespVersion {
     Resp3,
 }
 
+/// A string's length and both of its line ends have at most this many bytes.
+const FRAMING_BYTES_MAX: usize = 16;
+
+/// For each small count: room for a type byte and the rest of its line, and in the last byte the line's length.
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "digits and lengths are small"
+)]
+static SHORT_HEADERS: [u64; 1_000] = {
+    let (mut lines, mut count) = ([0; 1_000], 0);
+    while count < lines.len() {
+        let [a, b, c] = [
+            b'0' + (count / 100) as u8,
+            b'0' + (count / 10 % 10) as u8,
+            b'0' + (count % 10) as u8,
+        ];
+        lines[count] = u64::from_le_bytes(match count {
+            0..10 => [0, c, b'\r', b'\n', 0, 0, 0, 4],
+            10..100 => [0, b, c, b'\r', b'\n', 0, 0, 5],
+            _ => [0, a, b, c, b'\r', b'\n', 0, 6],
+        });
+        count += 1;
+    }
+    lines
+};
+
 /// Appends replies to a buffer.
 #[derive(Debug)]
 pub struct Encoder<'a> {
@@ -54,14 +80,21 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    #[inline]
+    #[inline(always)]
     fn header(&mut self, kind: u8, count: usize) {
-        let mut buffer = itoa::Buffer::new();
-        let digits = buffer.format(count);
-        self.out.reserve(digits.len() + 3);
-        self.out.push(kind);
-        self.out.extend_from_slice(digits.as_bytes());
-        self.out.extend_from_slice(b"\r\n");
+        let Some(line) = SHORT_HEADERS.get(count) else {
+            return self.long_header(kind, count);
+        };
+        // A copy of a fixed length needs no call.
+        let line = (line | u64::from(kind)).to_le_bytes();
+        let end = self.out.len() + usize::from(line[7]);
+        self.out.extend_from_slice(&line);
+        self.out.truncate(end);
+    }
+
+    #[inline(never)]
+    fn long_header(&mut self, kind: u8, count: usize) {
+        self.line(kind, itoa::Buffer::new().format(count));
     }
 
     fn line(&mut self, kind: u8, text: &str) {
@@ -113,10 +146,13 @@ impl ReplySink for Encoder<'_> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    #[inline]
+    #[inline(always)]
     fn bulk(&mut self, bytes: &[u8]) {
+        if bytes.len() >= SHORT_HEADERS.len() {
+            // Otherwise the end of its line could double the buffer.
+            self.out.reserve(bytes.len() + FRAMING_BYTES_MAX);
+        }
         self.header(b'$', bytes.len());
-        self.out.reserve(bytes.len() + 2);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }

@@ -10,14 +10,16 @@ mod frame;
 mod header;
 mod inline;
 mod partial;
+mod short;
 mod token;
 
 pub use decoder::GUARDED_ARGUMENTS_MAX;
-pub use decoder::{Decoded, Decoder, peek};
+pub use decoder::{Decoded, Decoder};
 pub use encoder::{Encoder, RespVersion};
 pub use error::WireError;
 pub use frame::{Frame, Slices};
 pub use inline::words;
+pub use short::split_short;
 pub use token::{Token, next_token, next_value};
 
 /// What an argument above [`ARGUMENT_BYTES_MAX`] is.

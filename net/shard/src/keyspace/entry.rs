@@ -132,7 +132,7 @@ impl<'s, 'k> Entry<'s, 'k> {
     }
 
     /// Reads its value into a reply, which is null if it is missing.
-    #[inline]
+    #[inline(always)]
     pub fn reply_string(&mut self, reply: &mut dyn ValueSink) -> Result<(), CommandError> {
         if !self.reply_part(|bytes_count| 0..bytes_count, reply)? {
             reply.null();
@@ -141,15 +141,16 @@ impl<'s, 'k> Entry<'s, 'k> {
     }
 
     /// Reads the part that `range` chooses by the value's length into a reply; false if it is missing.
-    #[inline]
+    #[inline(always)]
     pub fn reply_part(
         &mut self,
         range: impl FnOnce(usize) -> Range<usize>,
         reply: &mut dyn ValueSink,
     ) -> Result<bool, CommandError> {
-        let Some(value) = self.use_string() else {
+        let Some(item) = self.shard.cache.get(&self.key, self.now.time) else {
             return Ok(self.end_read(false));
         };
+        let value = item.value();
         let range = range(value.len());
         match value.as_slice() {
             Some(bytes) if range.len() < SHORT_VALUE_BYTES => reply.bulk(&bytes[range]),
@@ -209,7 +210,7 @@ impl<'s, 'k> Entry<'s, 'k> {
     }
 
     /// Replaces its value. Without an `event` the key counts as new, and the caller reports one.
-    #[inline]
+    #[inline(always)]
     pub fn store_string(
         &mut self,
         content: Content<'_>,

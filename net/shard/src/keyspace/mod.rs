@@ -75,11 +75,11 @@ impl<'s> Keyspace<'s> {
         mut visit: impl FnMut(Entry<'_, 'k>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         loop {
-            let mut placed = PrefetchBatch::new();
+            let mut placed = PrefetchBatch::default();
             for key in keys.by_ref().take(PREFETCH_KEYS_MAX) {
-                placed.push(Some(self.shards.place(key)));
+                placed.push(self.shards.place(key));
             }
-            if placed.count() > 1 {
+            if placed.keys().len() > 1 {
                 placed.for_each_shard(|shard| {
                     self.shards
                         .at(shard.index())
@@ -90,7 +90,7 @@ impl<'s> Keyspace<'s> {
             for &(shard, key) in placed.keys() {
                 visit(Entry::new(self.shards.at(shard.index()), key, self.now))?;
             }
-            if placed.count() < PREFETCH_KEYS_MAX {
+            if placed.keys().len() < PREFETCH_KEYS_MAX {
                 return Ok(());
             }
         }

@@ -33,15 +33,12 @@ pub(super) fn accepts(spec: &CommandSpec, args: &[&[u8]]) -> bool {
         Handler::Script => parse_eval(spec, args).is_ok(),
         Handler::Data(_) => SHARD.with_borrow_mut(|(shard, homes)| {
             let (hasher, range_of) = (HASHER, RangeOf::Tag);
-            let shards = &mut Single::new(
-                shard,
-                None,
-                Placement {
-                    homes,
-                    hasher,
-                    range_of,
-                },
-            );
+            let placement = Placement {
+                homes,
+                hasher,
+                range_of,
+            };
+            let shards = &mut Single::new(shard, None, &placement);
             let mut reply = Vec::new();
             let sink = &mut Encoder::new(&mut reply, RespVersion::Resp2);
             execute(spec, Argv { args, staged: &[] }, &mut [], shards, NOW, sink);

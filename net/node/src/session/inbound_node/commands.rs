@@ -360,7 +360,7 @@ impl InboundNodeSession {
             let mut client = Client::unlisted(origin, context.dispatcher);
             client.stand_in(origin, false, user);
             client.transaction =
-                Transaction::of(commands.into_iter(), &context.dispatcher.placement())?;
+                Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
         }
         let spec = lookup(args)?;

@@ -112,7 +112,7 @@ fn add_ranges(args: &[&[u8]], dispatcher: &Dispatcher<'_>, ranges: &mut RangeSet
     let has_any_key = match spec.scope {
         Scope::Script => parse_eval(spec, args).is_ok_and(|eval| {
             matches!(
-                dispatcher.scripts.route(&eval, &dispatcher.placement()),
+                dispatcher.scripts.route(&eval, dispatcher.placement()),
                 Route::All
             )
         }),

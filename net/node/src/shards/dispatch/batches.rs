@@ -13,7 +13,7 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
 use fulmar_shard::PREFETCH_KEYS_MAX;
 
-use super::{BLOCKED_BYTES_MAX, Call, Dispatcher, PENDING_REPLIES_MAX};
+use super::{BLOCKED_BYTES_MAX, Call, Dispatcher, PENDING_REPLIES_MAX, Sender};
 use crate::config::Dispatch;
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
@@ -115,10 +115,11 @@ impl<'n> Dispatcher<'n> {
     }
 
     /// Adds a command to the batch for another core's shard.
+    #[inline(never)]
     pub(super) fn add_to_batch(
         &mut self,
-        call: &Call<'_>,
-        (shard, key): (ShardIndex, Key<'_>),
+        call: Call<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
         connection: ConnectionId,
         output: &mut Output,
     ) -> Result<(), Event> {
@@ -143,8 +144,8 @@ impl<'n> Dispatcher<'n> {
             id: call.spec.id,
             connection,
             reply_id: output.reserve(),
-            form: call.form,
-            access: call.access,
+            form: *call.form,
+            access: call.access(),
             key: (key.range(), key.hash()),
             args_count: call.argv.args.len(),
         };
@@ -230,16 +231,15 @@ impl<'n> Dispatcher<'n> {
         let (spec, access, form) = (request.id.spec(), request.access, request.form);
         let call = Call {
             spec,
-            argv: Argv { args, staged: &[] },
-            access,
-            form,
-            client: None,
+            argv: &Argv { args, staged: &[] },
+            form: &form,
+            sender: Sender::OtherCore(access),
         };
         let first = match spec.has_one_key {
             true => args[1],
             false => spec.keys_in(args).next().unwrap_or_default(),
         };
-        let Err(halt) = self.execute_on_one(&call, (home, request.key(first)), tokens, replies)
+        let Err(halt) = self.execute_on_one(call, (home, &request.key(first)), tokens, replies)
         else {
             return Attempt::Done;
         };

@@ -102,7 +102,8 @@ pub(crate) struct Memory<'n> {
     connection_bytes: usize,
     /// The part of it that is used for other nodes.
     nodes_bytes: usize,
-    /// What the budget knows of it.
+    /// What it was when the budget was last told.
+    told_bytes: usize,
     charge: Charge,
     /// Room for buffers that are filled in this turn, and counted by its end.
     reserved: Option<Charge>,
@@ -123,6 +124,7 @@ impl<'n> Memory<'n> {
             own,
             connection_bytes: 0,
             nodes_bytes: 0,
+            told_bytes: 0,
             charge: process.budget.charge(0),
             reserved: None,
             waiting: Vec::new(),
@@ -135,9 +137,10 @@ impl<'n> Memory<'n> {
     // --- counting ---
 
     /// Updates the memory of one connection.
+    #[inline]
     pub(crate) fn account(&mut self, before: usize, after: usize) {
         self.connection_bytes = self.connection_bytes + after - before;
-        if self.bytes().abs_diff(self.charge.bytes()) >= CHARGED_STEP_BYTES {
+        if self.connection_bytes.abs_diff(self.told_bytes) >= CHARGED_STEP_BYTES {
             self.tell_budget();
         }
     }
@@ -180,7 +183,9 @@ impl<'n> Memory<'n> {
         self.connection_bytes + usize::try_from(tracking).unwrap_or(0)
     }
 
+    #[cold]
     fn tell_budget(&mut self) {
+        self.told_bytes = self.connection_bytes;
         self.charge.set(self.bytes());
         self.process.cores[self.own.index()]
             .counters

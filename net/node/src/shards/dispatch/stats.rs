@@ -23,12 +23,12 @@ pub(super) struct Timing {
 impl Dispatcher<'_> {
     #[inline]
     pub(super) fn commands(&self) -> &CommandCounters {
-        &self.process.cores[self.own.index()].commands
+        &self.handle.commands
     }
 
     /// Counts a command, and reads the clock if it is time to.
-    #[inline]
-    pub(crate) fn count(&mut self, id: CommandId, outcome: Outcome) {
+    #[inline(always)]
+    pub(crate) fn count(&self, id: CommandId, outcome: Outcome) {
         self.commands().record(id, outcome);
         self.clock.count();
     }
@@ -40,10 +40,10 @@ impl Dispatcher<'_> {
     }
 
     /// Starts to measure a command if it is a sample, or could be slow.
-    #[inline]
-    pub(super) fn start_timing(&self, call: &Call<'_>) -> Option<Timing> {
+    #[inline(always)]
+    pub(super) fn start_timing(&self, call: Call<'_>) -> Option<Timing> {
         let calls = self.commands().sample_weight(call.spec);
-        (calls > 0 || self.process.latency_monitor.may_log(call.spec, &call.argv)).then(|| Timing {
+        (calls > 0 || self.process.latency_monitor.may_log(call.spec, call.argv)).then(|| Timing {
             since_us: self.host().clock_us(),
             calls,
         })
@@ -53,7 +53,7 @@ impl Dispatcher<'_> {
     #[cold]
     pub(super) fn record(
         &self,
-        call: &Call<'_>,
+        call: Call<'_>,
         timing: Option<Timing>,
         outcome: Outcome,
         reply: &[u8],
@@ -71,7 +71,7 @@ impl Dispatcher<'_> {
         {
             let us = self.host().clock_us().saturating_sub(since_us);
             self.commands().record_duration(call.spec.id, us, calls);
-            self.log_if_slow(call.spec.id, call.argv.args, us, call.client);
+            self.log_if_slow(call.spec.id, call.argv.args, us, call.client());
         }
     }
 

@@ -145,21 +145,33 @@ impl Epoll {
     }
 
     /// The socket of a connection. Epoll watches it from its first operation on.
+    #[inline]
     fn socket(&mut self, fd: RawFd, id: ConnectionId) -> Result<&mut Socket, Errno> {
-        let index = id.index();
-        while self.sockets.len() <= index {
+        if !self
+            .sockets
+            .get(id.index())
+            .is_some_and(|socket| socket.id == id && socket.fd == fd)
+        {
+            self.add_socket(fd, id)?;
+        }
+        Ok(&mut self.sockets[id.index()])
+    }
+
+    #[cold]
+    fn add_socket(&mut self, fd: RawFd, id: ConnectionId) -> Result<(), Errno> {
+        while self.sockets.len() <= id.index() {
             self.sockets.push(Socket::new(NO_CONNECTION, -1));
         }
-        let socket = &mut self.sockets[index];
-        if socket.id != id || socket.fd != fd {
-            let data = event_data(Operation::Receive, id);
-            *socket = Socket::new(id, fd);
-            epoll::add(&self.epoll, borrow(fd), data, INPUT).inspect_err(|_| {
-                // The next operation tries it again.
-                socket.fd = -1;
-            })?;
-        }
-        Ok(socket)
+        let socket = &mut self.sockets[id.index()];
+        *socket = Socket::new(id, fd);
+        // After an error the next operation tries it again.
+        epoll::add(
+            &self.epoll,
+            borrow(fd),
+            event_data(Operation::Receive, id),
+            INPUT,
+        )
+        .inspect_err(|_| socket.fd = -1)
     }
 
     fn start_receiving(&mut self, fd: RawFd, id: ConnectionId, once: Option<usize>) {
@@ -331,6 +343,7 @@ impl Epoll {
     ///
     /// # Errors
     /// Epoll can't watch the socket, which matters only for sends that wait for room.
+    #[inline(always)]
     fn keep(
         &mut self,
         fd: RawFd,

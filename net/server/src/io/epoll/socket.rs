@@ -67,6 +67,11 @@ pub(super) fn send_some(fd: RawFd, replies: &Replies, offset: usize) -> Result<u
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         return send(borrow(fd), &replies.bytes[offset..], flags);
     }
+    send_pieces(fd, replies, offset)
+}
+
+#[inline(never)]
+fn send_pieces(fd: RawFd, replies: &Replies, offset: usize) -> Result<usize, Errno> {
     let message = SendMessage::new(replies, offset);
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     // SAFETY: the message's pieces are readable as long as `replies` and their leases exist.
