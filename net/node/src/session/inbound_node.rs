@@ -227,6 +227,15 @@ impl InboundNodeSession {
         };
         match (frame, proven.purpose) {
             (Frame::Goodbye(_), _) => Some(Stop::Close),
+            // Its sender may not know that a late greeting has replaced it, and would find out with its next command.
+            (Frame::Ping { .. }, _)
+                if self
+                    .generation
+                    .as_ref()
+                    .is_some_and(|own| !own.is_current()) =>
+            {
+                Some(Stop::Close)
+            }
             (Frame::Ping { nonce }, _) => {
                 Encoder::new(context.output.writer()).pong(nonce);
                 None

@@ -279,6 +279,21 @@ fn half_commands_take_their_share_of_memory_and_no_more() {
 }
 
 #[test]
+fn a_connection_that_was_replaced_ends_at_its_next_ping() {
+    let node = alone();
+    let [mut older, mut newer] = [(); 2].map(|()| {
+        let mut fake = FakeNode::greet(&node, b"secret", Purpose::Forward, OWN);
+        fake.say(|encoder| encoder.ping(1));
+        assert_eq!(fake.said(), Said::Pong(1));
+        fake
+    });
+    older.say(|encoder| encoder.ping(2));
+    assert!(ends(&mut older.stream));
+    newer.say(|encoder| encoder.ping(2));
+    assert_eq!(newer.said(), Said::Pong(2));
+}
+
+#[test]
 fn a_connection_is_for_its_purpose() {
     let node = alone();
     let mut head = None;
