@@ -144,6 +144,11 @@ impl Budget {
         self.buffers.load(Relaxed)
     }
 
+    /// Whether that is more than an eighth of the limit.
+    pub(crate) fn has_many_buffers(&self) -> bool {
+        self.buffers_bytes() > self.limit() / 8
+    }
+
     /// What long commands, replies and messages take on their way. It ends by itself, so it is worth waiting for.
     pub fn in_transit_bytes(&self) -> usize {
         self.in_transit.load(Relaxed)
@@ -201,12 +206,19 @@ impl Budget {
         if self.buffers_bytes() > (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX) {
             return Err(Shortage::Full);
         }
-        if self.overdraft_bytes() > OVERDRAFT_BYTES_MAX {
-            let lacking = self.overdraft_bytes().saturating_sub(OVERDRAFT_BYTES_MAX);
+        self.limit_overdraft(held).map(|()| charge)
+    }
+
+    /// Makes room for the buffers beyond [`OVERDRAFT_BYTES_MAX`].
+    ///
+    /// # Errors
+    /// There is none now.
+    pub fn limit_overdraft(&self, held: &mut dyn Held) -> Result<(), Shortage> {
+        match self.overdraft_bytes().saturating_sub(OVERDRAFT_BYTES_MAX) {
+            0 => Ok(()),
             // After the limit was lowered, the items owe more than that.
-            self.make_room(self.available() + lacking.cast_signed(), usize::MAX, held)?;
+            lacking => self.make_room(self.available() + lacking.cast_signed(), usize::MAX, held),
         }
-        Ok(charge)
     }
 
     // --- writes that belong together ---

@@ -35,7 +35,7 @@ def exchange(port, request, lines_before, bytes_count, is_encrypted=False):
             require(line, "the connection was closed")
             if line.startswith(REFUSALS) or b"not enough memory" in line:
                 return line.split()[0].decode()
-            require(not line.startswith(b"-"), f"{line[:200]!r}")
+            require(not line.startswith((b"-", b"$-1")), f"{line[:200]!r}")
         while bytes_count > 0:
             got = len(replies.read1(1 << 20))
             require(got, "the reply is incomplete")
@@ -107,7 +107,9 @@ def fill(port, limit, key, value):
             link.send(b"".join(encode("SET", f"{batch}:{n}", "v" * 4_000, "EX", 3_600) for n in range(1_000)))
             for _ in range(1_000):
                 link.frame()
-            link.ok("TOUCH", key, "piece")
+            if link.ok("TOUCH", key, "piece") < 2:
+                # S3-FIFO may evict an item that is alone in its class, although it is used.
+                link.ok("MSET", key, value, "piece", PIECE)
 
 
 def listen(link):
@@ -157,6 +159,17 @@ def at_one_server(context):
                 fill(server.port, size_bytes(limit), "long", value)
                 ends = move(Ways(server, value, "long"), trial[0], trial[2])
                 judge(context, trial, ends, status_field(server.pid, "VmHWM"), size_bytes(limit) + server.base_bytes)
+
+
+@check(timeout=120, shards=(1,), only="fulmar")
+def by_a_crowd(context):
+    """The short buffers of many clients add up, too."""
+    for trial in ("mget", "volatile-lru", 200), ("mset", "noeviction", 200):
+        with context.serve(max_memory="96MiB", eviction=trial[1]) as server:
+            value = b"v" * 10_000_000
+            fill(server.port, 96 << 20, "long", value)
+            ends = move(Ways(server, value, "long"), trial[0], trial[2])
+            judge(context, trial, ends, status_field(server.pid, "VmHWM"), (96 << 20) + server.base_bytes)
 
 
 @check(timeout=600, shards=(1, 2, 8), dispatch=("borrow",), only="fulmar")

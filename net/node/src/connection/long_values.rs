@@ -15,7 +15,7 @@ use crate::shards::dispatch::Dispatcher;
 /// The most bytes that are then received into a buffer: a command up to its value.
 const HEAD_BYTES_MAX: usize = 4 * 1_024;
 /// The same while memory is tight. Otherwise a receive goes on until it is cancelled, and can bring megabytes.
-const TIGHT_BYTES_MAX: usize = 64 * 1_024;
+const TIGHT_BYTES_MAX: usize = 32 * 1_024;
 /// The most bytes behind a value that are received with it: the end of its command.
 const TAIL_BYTES_MAX: usize = 512;
 /// After this many receives without a long value, the connection counts as an ordinary one again.

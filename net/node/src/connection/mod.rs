@@ -6,10 +6,12 @@
 //! [`close`](Connection::close).
 
 mod encrypted;
+mod late_replies;
 mod limits;
 mod long_values;
 pub(crate) mod output;
 pub(crate) mod pool;
+mod refusal;
 pub(crate) mod replies;
 pub(crate) mod segment;
 pub(crate) mod service;
@@ -17,57 +19,25 @@ pub(crate) mod tls;
 mod windows;
 
 use fulmar_engine::Time;
-use fulmar_protocol::node::{Encoder as NodeEncoder, Goodbye};
-use fulmar_protocol::resp::{Token, next_token};
-use fulmar_protocol::{ReplySink, http};
-use fulmar_shard::{Budget, LEASED_BYTES_MIN, Now};
-use std::sync::Arc;
+use fulmar_protocol::node::Goodbye;
+use fulmar_shard::Now;
 
 pub(crate) use self::encrypted::Encryption;
-use self::output::{OUTPUT_BYTES_MAX, Output, ReplyId};
+use self::output::{OUTPUT_BYTES_MAX, Output};
 use self::pool::Pool;
+pub(crate) use self::refusal::Refusal;
 use self::replies::Replies;
-use self::segment::{Segment, Shared};
 use self::service::Service;
-use crate::forward::forwards::{Failure, Redirection, Reply};
+use crate::forward::forwards::Redirection;
 use crate::host::{ConnectionId, Descriptor, Socket};
 use crate::session::{Served, Session, Stop};
-use crate::shards::dispatch::{Dispatcher, with_sink};
-use crate::shards::message::ReplyForm;
+use crate::shards::dispatch::Dispatcher;
 use long_values::LongValues;
 
 /// Receiving stops at this much unparsed input, unless a frame of another node is longer.
 const INPUT_BYTES_MAX: usize = 64 * 1_024;
 /// The time in which the input that waited in the socket arrives.
 const CATCH_UP_MS: u64 = 100;
-/// A longer reply that comes late is sent from its own buffer.
-const LONG_REPLY_BYTES: usize = 2 * LEASED_BYTES_MIN;
-
-/// Why a new client is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
-    TooMany,
-    /// It is on another machine, in protected mode.
-    Protected,
-}
-
-impl Refusal {
-    const fn text(self, service: Service) -> &'static [u8] {
-        match (self, service) {
-            (Self::TooMany, Service::Http) => {
-                b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-            }
-            (Self::TooMany, _) => b"-ERR max number of clients reached\r\n",
-            (Self::Protected, Service::Http) => {
-                b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-            }
-            (Self::Protected, _) => {
-                b"-DENIED protected mode is on and there is no password, so only clients of the server's own machine \
-                  are accepted. Set one there with CONFIG SET requirepass, or allow all with CONFIG SET protected-mode no\r\n"
-            }
-        }
-    }
-}
 
 /// What the core has to do for a connection next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +97,8 @@ pub(crate) struct Connection {
     writes_first: bool,
     /// It is in the core's list of slow readers.
     pub(crate) is_watched: bool,
+    /// More input would only take more of it.
+    waits_for_memory: bool,
     /// It continues at the next tick.
     waits_for_tick: bool,
     /// A receive is in flight.
@@ -179,6 +151,7 @@ impl Connection {
             too_much_since: None,
             writes_first: false,
             is_watched: false,
+            waits_for_memory: false,
             waits_for_tick: false,
             receiving: false,
             receives_once: false,
@@ -188,18 +161,6 @@ impl Connection {
             is_queued: false,
             is_sendable: false,
         }
-    }
-
-    /// Tells a client why it is refused, if the socket has room for it. A client that expects TLS is told
-    /// nothing.
-    pub(crate) fn refuse(socket: &dyn Socket, service: Service, refusal: Refusal) {
-        socket.send_now(refusal.text(service));
-    }
-
-    /// The same for a client that was accepted first.
-    pub(crate) fn turn_away(&mut self) {
-        Self::refuse(&*self.socket, self.service, Refusal::TooMany);
-        self.abort();
     }
 
     pub(crate) fn service(&self) -> Service {
@@ -330,6 +291,12 @@ impl Connection {
 
     #[inline]
     fn follow(&mut self, stop: Stop) -> Progress {
+        self.waits_for_memory = stop == Stop::Wait
+            && !self.input.is_empty()
+            && self
+                .session
+                .client()
+                .is_some_and(|client| client.holding.is_waiting());
         match stop {
             Stop::Again => return Progress::Again,
             Stop::Wait => {}
@@ -364,7 +331,8 @@ impl Connection {
     /// Whether a receive should be in flight.
     pub(crate) fn wants_input(&self) -> bool {
         let bytes_max = self.session.needed_bytes().max(INPUT_BYTES_MAX);
-        let has_room = self.unparsed_bytes() < bytes_max || self.writes_first;
+        let has_room =
+            self.unparsed_bytes() < bytes_max && !self.waits_for_memory || self.writes_first;
         self.phase == Phase::Open && !self.has_remote_closed && has_room && self.moves_to.is_none()
     }
 
@@ -557,46 +525,6 @@ impl Connection {
         self.unsent_bytes()
     }
 
-    /// Fills in a reply from another node, or its error.
-    pub(crate) fn fill_from_node(
-        &mut self,
-        reply_id: ReplyId,
-        form: ReplyForm,
-        reply: Result<Vec<u8>, Failure>,
-        dispatcher: &mut Dispatcher<'_>,
-    ) -> Progress {
-        let mut replies = Replies::default();
-        translate(reply, form, &mut replies, &dispatcher.process().budget);
-        if replies.bytes.starts_with(b"-") && matches!(form, ReplyForm::Resp(_)) {
-            dispatcher.count_error(&replies.bytes);
-        }
-        self.fill(reply_id, replies, dispatcher)
-    }
-
-    /// Fills in a pending reply. A long one is not copied.
-    pub(crate) fn fill(
-        &mut self,
-        reply_id: ReplyId,
-        mut replies: Replies,
-        dispatcher: &mut Dispatcher<'_>,
-    ) -> Progress {
-        if replies.bytes.len() > LONG_REPLY_BYTES && !replies.has_leases() {
-            let shared = Shared::new(
-                std::mem::take(&mut replies.bytes),
-                &dispatcher.process().budget,
-            );
-            replies.append_shared(&shared);
-        }
-        let values = replies.take_values(&(0..usize::MAX));
-        if let Err(unwanted) = self.output.fill(reply_id, &replies.bytes, values) {
-            dispatcher
-                .cleanups
-                .release(unwanted.into_iter().filter_map(Segment::into_lease));
-        }
-        self.account(dispatcher);
-        self.resume_after_reply()
-    }
-
     /// How its client is redirected; `None` if its commands are forwarded.
     pub(crate) fn redirection(&self) -> Option<Redirection> {
         self.session.client()?.redirection()
@@ -604,14 +532,6 @@ impl Connection {
 
     pub(crate) fn client_state(&self) -> Option<&crate::admin::ClientState> {
         Some(&self.session.client()?.state)
-    }
-
-    /// Handles the reply to one part of a command that several nodes execute.
-    pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) -> Progress {
-        if let Some(client) = self.session.client_mut() {
-            client.fill_part(part, reply);
-        }
-        self.resume_after_reply()
     }
 
     /// Continues because there is room for replies again.
@@ -727,49 +647,5 @@ impl Connection {
         dispatcher
             .cleanups
             .release(self.output.discard(pool).into_iter());
-    }
-}
-
-/// Converts another node's reply to the form that the client expects.
-fn translate(
-    reply: Result<Vec<u8>, Failure>,
-    form: ReplyForm,
-    replies: &mut Replies,
-    budget: &Arc<Budget>,
-) {
-    match (reply, form) {
-        (Ok(bytes), ReplyForm::Http(form))
-            if bytes.len() > LONG_REPLY_BYTES && bytes.starts_with(b"$") =>
-        {
-            let value = bytes
-                .iter()
-                .position(|&byte| byte == b'\n')
-                .map_or(0, |at| at + 1)..bytes.len() - 2;
-            replies
-                .http_sink(form)
-                .bulk_shared(Shared::new(bytes, budget), value);
-        }
-        (Ok(bytes), ReplyForm::Resp(_) | ReplyForm::Part(_)) => replies.bytes = bytes,
-        (Ok(_), ReplyForm::Silent) => {}
-        (Ok(bytes), ReplyForm::Node { request, .. }) => {
-            NodeEncoder::new(&mut replies.bytes).whole_reply(request, &bytes);
-        }
-        (Ok(bytes), ReplyForm::Http(form)) => {
-            let mut encoder = http::Encoder::new(form, &mut replies.bytes);
-            match next_token(&mut bytes.as_slice()) {
-                Some(Token::Status(_)) => encoder.ok(),
-                Some(Token::Integer(number)) => encoder.integer(number),
-                Some(Token::Bulk(value)) => encoder.bulk(value),
-                Some(Token::Null) => encoder.null(),
-                Some(Token::Error(text)) => {
-                    let text = String::from_utf8_lossy(text);
-                    encoder.refuse(http::Status::ServiceUnavailable, &text);
-                }
-                _ => encoder.error(&Failure::Unknown.into()),
-            }
-        }
-        (Err(failure), form) => {
-            with_sink(form, replies, |sink| sink.error(&failure.into()));
-        }
     }
 }

@@ -282,17 +282,15 @@ impl RespSession {
         input_bytes: usize,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        if buffered_bytes + self.streamed.bytes_count > Holding::FREE_BYTES
-            && !self.streamed.is_waiting()
+        if self.streamed.is_waiting() {
+            // Its bytes wait for room in their shard.
+        } else if buffered_bytes + self.streamed.bytes_count
+            <= context.dispatcher.memory.free_bytes()
         {
-            self.client.make_room(
-                if self.streamed.bytes_count > buffered_bytes {
-                    0
-                } else {
-                    input_bytes
-                },
-                context,
-            )?;
+            self.client.holding.end_wait();
+        } else {
+            let is_streamed = self.streamed.bytes_count > buffered_bytes;
+            (self.client).make_room(if is_streamed { 0 } else { input_bytes }, context)?;
         }
         self.streamed.prepare(&mut self.client.holding, context)
     }

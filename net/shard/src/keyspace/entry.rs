@@ -167,7 +167,7 @@ impl<'s, 'k> Entry<'s, 'k> {
         reply: &mut dyn ValueSink,
     ) -> Result<(), CommandError> {
         let is_long = range.len() >= LEASED_BYTES_MIN
-            || range.len() >= SHORT_VALUE_BYTES && reply.written().len() >= LONG_REPLY_BYTES;
+            || range.len() >= SHORT_VALUE_BYTES && reply.written().len() >= self.copied_bytes_max();
         if is_long && reply.takes_leases() {
             let mut lease = self.lease();
             lease.narrow(range);
@@ -185,6 +185,19 @@ impl<'s, 'k> Entry<'s, 'k> {
                 .chain(once(behind)),
         );
         Ok(())
+    }
+
+    /// The length of a buffer beyond which no value is copied into it. It is less if many clients have long replies.
+    fn copied_bytes_max(&self) -> usize {
+        match self
+            .shard
+            .budget
+            .as_ref()
+            .is_some_and(|budget| budget.has_many_buffers())
+        {
+            true => LEASED_BYTES_MIN,
+            false => LONG_REPLY_BYTES,
+        }
     }
 
     /// Reserves memory for `count` copies of its value, which is not evicted for them.

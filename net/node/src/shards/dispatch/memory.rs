@@ -225,7 +225,25 @@ impl<'n> Memory<'n> {
     pub(crate) fn prepare_writes(&mut self) {
         let budget = &self.process.budget;
         budget.collect_unused(&mut ());
+        if self.is_short {
+            self.limit_overdraft();
+        }
         self.is_full = budget.has_reserve() && budget.available() < FULL_BYTES;
+    }
+
+    /// Many connections can fill more buffers in one turn than the items make room for at its end.
+    #[cold]
+    fn limit_overdraft(&self) {
+        // If nothing can be evicted, long commands are refused early instead.
+        let _ = self.process.budget.limit_overdraft(&mut ());
+    }
+
+    /// What an incomplete command may hold without asking. It is less while buffers take much beyond the limit.
+    pub(crate) fn free_bytes(&self) -> usize {
+        match self.process.budget.overdraft_bytes() > OVERDRAFT_BYTES_MAX {
+            true => Holding::FREE_BYTES / 4,
+            false => Holding::FREE_BYTES,
+        }
     }
 
     /// Makes room for `bytes` that a client's command is about to take.
@@ -239,6 +257,11 @@ impl<'n> Memory<'n> {
         let budget = &self.process.budget;
         let (all_bytes, limit) = (budget.in_transit_bytes(), budget.limit());
         let others_bytes = all_bytes.saturating_sub(holding.bytes());
+        // Those who wait keep their buffers, and these already take more than can be made up for.
+        if budget.limit_overdraft(held) == Err(Shortage::Full) {
+            holding.waits_since = None;
+            return Err(CommandError::OutOfMemory.into());
+        }
         let may_go_on = all_bytes <= limit / TRANSIT_DIVISOR
             || others_bytes <= limit / 3 && self.process.transit.take_turn(holding, now);
         match may_go_on.then(|| self.reserve(bytes, held)) {
