@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares fulmar with redis-server, memcached and a bare echo server on this machine.
+"""Compares fulmar with Redis, Valkey, memcached and a bare echo server on this machine.
 
     compare.py                                     all scenarios, 5 rounds
     compare.py --only p1 --only p16                some
@@ -8,8 +8,8 @@
     compare.py --echo "target/release/echo {port} {cpu}" --json out.json --check
 
 A scenario's servers run at the same time, pinned; each round measures them in turn with the same client. The main
-metric is server CPU time per operation (/proc), then throughput and percentiles, as ratios to redis-server. Prints a
-Markdown report. `--check` fails unless the limits in scenarios.py hold. Needs two idle cores.
+metric is server CPU time per operation (/proc), then throughput and percentiles, as ratios to the first server. Prints
+a Markdown report. peers.py says where the servers come from. `--check` fails unless the limits in scenarios.py hold. Needs two idle cores.
 """
 
 import argparse

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures memory overhead per item: the growth of a server's VmRSS beyond the size of keys and values.
 
-    memory.py                        2 million items, redis-server and memcached beside fulmar
+    memory.py                        2 million items, Redis, Valkey and memcached beside fulmar
     memory.py --items 200000 --check
 
 Each kind of item gets a fresh server. VmRSS is read at startup, while filling (the peak per item from half full on,
@@ -12,11 +12,11 @@ that many items, followed by three times as many new ones. `--check` fails unles
 import argparse
 import contextlib
 import os
-import shutil
 import sys
 
+import peers
 import report
-from scenarios import MEMCACHED, ONE, REDIS
+from scenarios import MEMCACHED, NEWEST, ONE
 from subjects import ROOT, fill, start_by_port
 
 from harness import Server, rss_bytes  # noqa: E402 (subjects adds its directory to sys.path)
@@ -36,9 +36,9 @@ def started(subject, memory_mib, options):
     """A server with this limit, and without snapshots."""
     if subject.kind == "fulmar":
         return Server.start(options.fulmar, shards=1, cpus="0", max_memory=f"{memory_mib}MiB")
-    if subject.kind == "redis":
-        return Server.start(shutil.which("redis-server"))
-    return start_by_port(subject, shutil.which("memcached"), "0", memory_mib)
+    if subject.is_redis:
+        return Server.start(peers.binary(subject.kind))
+    return start_by_port(subject, peers.binary("memcached"), "0", memory_mib)
 
 
 @contextlib.contextmanager
@@ -110,9 +110,8 @@ def main():
     print("|---|---|---|---|---|")
     is_ok = True
     for kind in KINDS:
-        for subject in (ONE, REDIS, MEMCACHED):
-            if subject is not ONE and not shutil.which(f"{subject.kind}-server") \
-                    and not shutil.which(subject.kind):
+        for subject in (ONE, *NEWEST, MEMCACHED):
+            if subject is not ONE and not peers.binary(subject.kind):
                 continue
             figures = [*filled(subject, kind, options)]
             if subject is ONE:

@@ -2,11 +2,10 @@
 
 import os
 import platform
-import shutil
 import statistics
 
-from scenarios import CONTROL, MEAN_LIMITS, RATIO_LIMITS, RISE_LIMITS
-from subjects import version
+from scenarios import BETTER, CONTROL, MEAN_LIMITS, NEWEST, RATIO_LIMITS, RISE_LIMITS
+from subjects import binary_of, version
 
 
 def median(rounds, field):
@@ -22,9 +21,8 @@ def machine(options):
         memory_gib = int(file.readline().split()[1]) / 2**20
     lines = [f"{os.cpu_count()} x {models[0] if models else platform.machine()}, "
              f"{memory_gib:.0f} GiB, Linux {platform.release()}"]
-    for kind, binary in (("redis", shutil.which("redis-server")),
-                         ("memcached", shutil.which("memcached")), ("fulmar", options.fulmar)):
-        if found := version(kind, binary):
+    for kind in ("redis8", "valkey", "redis", "memcached", "fulmar"):
+        if found := version(kind, binary_of(kind, options)):
             lines.append(found)
     # Other processes that ran in the last minute shared caches and cores with the benchmark.
     lines.append(f"load average at the end of the run {os.getloadavg()[0]:.1f}")
@@ -77,6 +75,9 @@ def verdicts(all_results):
 
     def compared(scenario, subject, base, operation, what):
         results = all_results.get(scenario, {})
+        if base == BETTER:
+            measured = [peer for peer in NEWEST if (peer, operation) in results]
+            base = min(measured, key=lambda peer: median(results[peer, operation], "cpu_us"), default=None)
         if (subject, operation) not in results or (base, operation) not in results:
             return None
         value, against = (median(results[one, operation], "cpu_us") for one in (subject, base))

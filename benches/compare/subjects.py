@@ -3,11 +3,11 @@
 Starting, stopping and /proc are shared with the black-box checks (cli/tests/clients/harness.py).
 """
 
+import argparse
 import contextlib
 import os
 import re
 import shlex
-import shutil
 import socket
 import subprocess
 import sys
@@ -18,6 +18,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(HERE))
 sys.path.insert(0, os.path.join(ROOT, "cli/tests/clients"))
 
+import peers  # noqa: E402
 from certificates import Certificates  # noqa: E402
 from harness import Server, cpu_ns, free_port  # noqa: E402
 from resp import Connection  # noqa: E402
@@ -61,10 +62,14 @@ class Running:
         return totals
 
 
+def binary_of(kind: str, options: argparse.Namespace) -> str | None:
+    """The program, or the echo's command."""
+    return getattr(options, kind) if kind in ("fulmar", "echo") else peers.binary(kind)
+
+
 def start(subject, cpus, options, certificates: Certificates | None = None):
     """Starts a subject on the given CPUs and stores all keys in it; returns None if its binary is missing."""
-    binary = {"redis": shutil.which("redis-server"), "memcached": shutil.which("memcached"),
-              "fulmar": options.fulmar, "echo": options.echo}[subject.kind]
+    binary = binary_of(subject.kind, options)
     if not binary or (subject.kind == "fulmar" and not os.access(binary, os.X_OK)):
         print(f"  {subject.name}: no binary, left out", file=sys.stderr)
         return None
@@ -79,8 +84,9 @@ def start(subject, cpus, options, certificates: Certificates | None = None):
         if subject.shards > 1:
             chosen["dispatch"] = subject.dispatch
         server = Server.start(binary, **chosen, **tls)
-    elif subject.kind == "redis":
-        server = Server.start(binary, wrapper=("taskset", "-c", cpus), **tls)
+    elif subject.is_redis:
+        threads = {"io_threads": subject.shards} if subject.shards > 1 else {}
+        server = Server.start(binary, wrapper=("taskset", "-c", cpus), **threads, **tls)
     else:
         server = start_by_port(subject, binary, cpus)
     if subject.kind != "echo":

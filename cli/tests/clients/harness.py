@@ -205,7 +205,8 @@ def redis_command(binary, options):
                     "--maxmemory-policy", "allkeys-lru", "--maxmemory-samples", "10"]
     if options.get("requirepass"):
         command += ["--requirepass", options["requirepass"]]
-    for name in ("maxclients", "aclfile", "tls_port", "tls_cert_file", "tls_key_file", "tls_ca_cert_file", "tls_auth_clients"):
+    for name in ("maxclients", "aclfile", "io_threads", "tls_port", "tls_cert_file", "tls_key_file", "tls_ca_cert_file",
+                 "tls_auth_clients"):
         if options.get(name):
             command += ["--" + name.replace("_", "-"), str(options[name])]
     return command, port
