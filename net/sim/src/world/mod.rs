@@ -296,9 +296,16 @@ impl<'n> World<'n> {
 
     fn drain(&mut self, machine: usize) {
         let others_count = self.members().iter().filter(|one| !one.is_draining).count();
+        // The last member takes all keys with it, even if another node is about to join.
+        let is_last = |process: &Process<'_>| {
+            process
+                .node
+                .cluster()
+                .is_some_and(|view| view.topology().members().len() == 1)
+        };
         if let Some(process) = self.processes[machine]
             .as_mut()
-            .filter(|_| others_count > 1)
+            .filter(|process| others_count > 1 && !is_last(process))
         {
             process.is_draining = true;
             process.node.leave();
