@@ -2,7 +2,7 @@
 //! CONFIG, INFO, TIME and others.
 //!
 //! Pure like the rest: [`ClientState`] is the state of one connection, and [`Node`] provides what only the
-//! process knows. [`Transaction`](fulmar_shard::Transaction) answers MULTI, EXEC, DISCARD, WATCH and UNWATCH,
+//! process knows. [`Transaction`](fulmar_commands::Transaction) answers MULTI, EXEC, DISCARD, WATCH and UNWATCH,
 //! because they hold shards.
 
 mod acl;

@@ -271,9 +271,9 @@ fn route_of<'a>(request: &Request<'a, '_>, dispatcher: &Dispatcher<'_>) -> Route
     let (spec, args, placement) = (request.spec, request.argv.args, dispatcher.placement());
     match spec.scope {
         Scope::Script => parse_eval(spec, args).map_or(Route::Connection, |eval| {
-            dispatcher.scripts.route(&eval, &placement)
+            dispatcher.scripts.route(&eval, placement)
         }),
-        _ => route(spec, args, &placement),
+        _ => route(spec, args, placement),
     }
 }
 

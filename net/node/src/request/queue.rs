@@ -38,7 +38,7 @@ impl Client {
             self.make_room(request.argv.args.iter().map(|arg| arg.len()).sum(), context)?;
         }
         let placement = context.dispatcher.placement();
-        (self.transaction).queue(request.spec, &request.argv, request.chains, &placement)?;
+        (self.transaction).queue(request.spec, &request.argv, request.chains, placement)?;
         context.dispatcher.cleanups.free(request.chains);
         with_sink(request.form, context.output.replies(), |sink| {
             sink.status("QUEUED");

@@ -118,7 +118,7 @@ impl Client {
             && !own.is_enough()
         {
             let placement = context.dispatcher.placement();
-            let shards = own.shards(&placement);
+            let shards = own.shards(placement);
             if !context.dispatcher.try_take_all(context.tokens, &shards) {
                 let now = context.dispatcher.now().cluster_time();
                 let is_late = waiting
@@ -130,7 +130,7 @@ impl Client {
                     Err(Event::Turn.into())
                 };
             }
-            own.check(&placement, context.tokens);
+            own.check(placement, context.tokens);
         }
         waiting.ask(writes.epoch(), &mut self.parts_count, context);
         let now = context.dispatcher.now().cluster_time();
