@@ -29,6 +29,7 @@ import re
 import socket
 import sys
 import time
+import traceback
 from collections.abc import Callable
 from functools import partial
 
@@ -253,7 +254,10 @@ def run_stepwise(case, referee, subject, protocol):
 def run_undisturbed(context: Context, case: Case, run: Callable[[], list[str]]) -> list[str]:
     """The differences that `run` finds. It runs again if the machine stalled meanwhile, since TTLs then differ."""
     started = time.monotonic()
-    differences = run()
+    try:
+        differences = run()
+    except CheckFailed as failure:
+        raise CheckFailed(f"{case.name}: {failure}\n{traceback.format_exc()}") from failure
     seconds = time.monotonic() - started - sum(step.data / 1000 for step in case.steps if step.mode == "sleep")
     # A reply that never comes takes the whole time-out, and is no stall.
     if differences and STALL_SECONDS < seconds < REPLY_SECONDS_MAX:
