@@ -58,6 +58,8 @@ pub(crate) struct Entry {
     watched_keys: AtomicUsize,
     /// An index into the command table, or beyond it.
     last_command: AtomicUsize,
+    /// It is being served, or had unfinished commands when it was last served.
+    is_busy: AtomicBool,
     /// Messages to this client from other connections.
     pub(crate) mailbox: Mailbox,
     /// Bytes received but not yet executed, and bytes of replies not yet sent.
@@ -208,12 +210,12 @@ impl Clients {
         }
     }
 
-    /// All clients that have not been killed, by rising id.
+    /// All clients by rising id, except for killed ones of which no command can be executed any more.
     fn entries(&self) -> Vec<Registration> {
         let entries = lock(&self.entries);
         entries
             .values()
-            .filter(|entry| !entry.is_killed())
+            .filter(|entry| !entry.is_killed() || entry.is_busy.load(Ordering::Relaxed))
             .cloned()
             .collect()
     }
@@ -244,6 +246,7 @@ impl Entry {
             queued: AtomicUsize::new(0),
             watched_keys: AtomicUsize::new(0),
             last_command: AtomicUsize::new(usize::MAX),
+            is_busy: AtomicBool::new(false),
             mailbox: Mailbox::default(),
             input_bytes: AtomicUsize::new(0),
             output_bytes: AtomicUsize::new(0),
@@ -264,6 +267,11 @@ impl Entry {
         if let Some(id) = last_command {
             self.last_command.store(id.index(), Ordering::Relaxed);
         }
+    }
+
+    #[inline]
+    pub(crate) fn set_busy(&self, is_busy: bool) {
+        self.is_busy.store(is_busy, Ordering::Relaxed);
     }
 
     /// Updates the number of bytes that wait in the connection.

@@ -68,6 +68,7 @@ impl RespSession {
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         let mut consumed = 0;
+        self.client.registration.set_busy(true);
         if !self.client.renew(context.dispatcher)
             || !self.client.state.is_authenticated
                 && context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
@@ -84,6 +85,8 @@ impl RespSession {
         };
         self.client.invalidate_foreign_keys(context);
         self.client.publish_activity(context.dispatcher.now());
+        let is_busy = context.output.pending_count() > 0 || self.client.has_pending();
+        self.client.registration.set_busy(is_busy);
         Served { consumed, stop }
     }
 
