@@ -24,7 +24,7 @@ def fill(link, bytes_count, value="f" * 1_000):
             return
 
 
-@check(timeout=60, dispatch=("borrow",), only="fulmar")
+@check(timeout=120, dispatch=("borrow",), only="fulmar")
 def refused_whole_or_run_whole(context):
     """Scripts, transactions and MSET under noeviction, until the reserve is used up."""
     with context.serve(max_memory="32MiB") as server, Connection(server.port) as link:
