@@ -30,7 +30,7 @@ import socket
 import sys
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 import generated_cases
@@ -232,16 +232,21 @@ def is_broken(replies):
                for reply in replies)
 
 
-def run_stepwise(case, referee, subject, protocol):
-    """The differences of one case, each step sent to both servers in turn."""
-    differences = []
+def replies_of_both(case: Case, referee: Side, subject: Side, protocol: int) -> Iterator[tuple]:
+    """Sends each step to both servers in turn, and yields it with the referee's and the subject's replies."""
     referee.begin(protocol)
     subject.begin(protocol)
     for step in case.steps:
         if step.mode == "sleep":
             time.sleep(step.data / 1000)
-            continue
-        want, got = referee.run(step), subject.run(step)
+        else:
+            yield step, referee.run(step), subject.run(step)
+
+
+def run_stepwise(case, referee, subject, protocol):
+    """The differences of one case, step by step."""
+    differences = []
+    for step, want, got in replies_of_both(case, referee, subject, protocol):
         require(want[0][:1] != ("no reply",), f"the referee does not answer {step.text}")
         if want != got:
             differences.append(f"{case.name} [RESP{protocol}]: {step.text}\n"

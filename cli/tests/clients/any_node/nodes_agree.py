@@ -5,11 +5,8 @@ import contextlib
 from checks import check
 from cluster import Cluster, fields
 from harness import Server, require
+from redis_py import equal
 from resp import Connection, ErrorReply, encode
-
-
-def equal(got, want, what):
-    require(got == want, f"{what}: got {got!r}, want {want!r}")
 
 
 def pipeline(link, *commands):

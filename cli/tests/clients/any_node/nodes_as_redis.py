@@ -4,7 +4,6 @@ import collections
 import contextlib
 import os
 import re
-import time
 
 import differential
 import random_commands
@@ -26,13 +25,7 @@ WITH_ONE_KEY = {b"SET", b"GET", b"GETSET", b"GETDEL", b"APPEND", b"SETRANGE", b"
 
 def compare(case, referee, subject, protocol):
     """Returns "same", "refused", or the first difference."""
-    referee.begin(protocol)
-    subject.begin(protocol)
-    for step in case.steps:
-        if step.mode == "sleep":
-            time.sleep(step.data / 1000)
-            continue
-        want, got = referee.run(step), subject.run(step)
+    for step, want, got in differential.replies_of_both(case, referee, subject, protocol):
         if want != got and REFUSED.search(repr(got).encode()):
             return "refused"
         is_exempt = EXEMPT.search(step.text) or step.text == "EXEC" and EXEMPT.search(case.name)
