@@ -68,6 +68,9 @@ impl Cache {
                 }
                 continue;
             }
+            if class.chunks_per_page() == 1 && self.spare_long_value(class) {
+                continue;
+            }
             if self.evict_next(class) {
                 evictions_left = evictions_left.saturating_sub(1);
                 continue;
@@ -86,6 +89,16 @@ impl Cache {
                 return Err(StoreError::OutOfMemory);
             }
         }
+    }
+
+    /// Gets a page elsewhere for a class whose next victim is a long value; false if no other class has older items.
+    /// One page is not enough while the cache is above a lowered limit.
+    fn spare_long_value(&mut self, class: ClassId) -> bool {
+        if self.evacuation.is_none() {
+            self.look_for_page_now(class);
+        }
+        self.evacuation.is_some() && self.give_up_page()
+            || self.slab.has_free_page() && self.slab.unassign_page()
     }
 
     /// Whether a page can be emptied to make up for one of the reserve. If not, the reserve is kept for the index

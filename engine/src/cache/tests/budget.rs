@@ -79,6 +79,23 @@ impl Supply for Pool {
 
 /// Both a value that the limit can't hold at all, and one whose segments take the last pages.
 #[test]
+fn a_new_long_value_stays_while_old_items_make_up_for_a_lowered_limit() {
+    let mut cache = Cache::new(Config::new(16 * MIB, HASHER)).expect("address space");
+    fill(&mut cache, Time(1));
+    let long = vec![2; MIB];
+    let set_long = |cache: &mut Cache, name| {
+        let stored = cache.set(&key(name), &long, Expiry::Never, Time(1));
+        stored.expect("fits");
+    };
+    set_long(&mut cache, b"first");
+    cache.set_memory_bytes_max(14 * MIB);
+    assert!(cache.is_above_limit());
+    set_long(&mut cache, b"second");
+    assert!(cache.peek(&key(b"first"), Time(1)).is_some());
+    cache.check_integrity();
+}
+
+#[test]
 fn the_limit_rises_by_what_the_supply_gives() {
     let mut config = Config::new(4 * MIB, HASHER);
     config.growth_bytes_max = 16 * MIB;
