@@ -17,8 +17,9 @@ const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause cluster
     quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
     subscribe swapdb unsubscribe wait watch";
 
-/// As a time to live, none of these ends within a run.
 const NUMBERS: [&str; 6] = ["0", "-1", "-7", "100000", "250000", "9223372036854775807"];
+/// Times that are over or too far away. No other time to live ends within a run.
+const LIMITS: [&str; 4] = ["0", "-1", "-7", "9223372036854775807"];
 /// For commands without times.
 const SMALL_NUMBERS: [&str; 5] = ["1", "2", "7", "1.5", "#3"];
 const OPTIONS: &str = "NX XX GT LT GET KEEPTTL EX PX PERSIST IFEQ REPLACE BYTE BIT AND OR XOR NOT SET INCRBY OVERFLOW SAT FAIL u8 i5 LEN \
@@ -174,6 +175,11 @@ fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Co
                 pick(&mut client.rng, &VALUES)
             }
             0 if !has_times => pick(&mut client.rng, &SMALL_NUMBERS),
+            // With the same time twice, GT and LT depend on whether a millisecond has passed.
+            0 | 1 if has_times && client.one_in(3) => {
+                &client.rng.u32(100_000..100_000_000).to_string()
+            }
+            0 | 1 if has_times => pick(&mut client.rng, &LIMITS),
             0 | 1 => pick(&mut client.rng, &NUMBERS),
             _ => {
                 let count = OPTIONS.split(' ').count();
