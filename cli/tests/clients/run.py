@@ -35,6 +35,8 @@ SKIP_EXIT_CODE = 77
 POLL_SECONDS = 0.02
 # For checks that run alongside cluster checks: a third of the default scheduling weight.
 NICENESS = 5
+# In the short form, a check with this timeout or more runs in its last configuration only.
+SLOW_SECONDS = 120
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
 
 
@@ -97,10 +99,10 @@ def selected(options, module):
             continue
         if any(word in check.name for word in options.skip):
             continue
-        for configuration in wanted:
-            is_spared = check.shards is None and check.dispatch is None and configuration == spared
-            if check.wants(configuration, redis) and not is_spared:
-                yield check, configuration
+        is_unrestricted = check.shards is None and check.dispatch is None
+        chosen = [one for one in wanted if check.wants(one, redis) and not (is_unrestricted and one == spared)]
+        is_slow = check.timeout >= SLOW_SECONDS and not options.long
+        yield from ((check, configuration) for configuration in (chosen[-1:] if is_slow else chosen))
 
 
 class Job:
@@ -210,14 +212,14 @@ def drain(places, options):
 
 
 def run_all(pairs, options, counts):
-    """Runs checks, reports and counts the results, and returns the titles of the failed ones."""
+    """Runs checks, reports and counts the results, and returns the failed ones."""
     failed = []
     with contextlib.closing(judged(pairs, options)) as results:
         for verdict, title, seconds, text in results:
             counts[verdict] += 1
             report(verdict, title, seconds, text)
             if verdict == "FAIL":
-                failed.append(title)
+                failed.append((verdict, title, seconds, text))
                 if options.fail_fast:
                     break
     return failed
@@ -252,7 +254,11 @@ def main(arguments=None, module=None):
     print(f"server {options.server}, seed {options.seed}, {len(pairs)} checks", flush=True)
     failed = run_all(pairs, options, counts := collections.Counter())
     if failed:
-        print(f"failed: {', '.join(failed)}\nrepeat with --seed {options.seed}")
+        # Once more, since logs of CI are read from their end.
+        print("\nthe failed checks again:")
+        for result in failed:
+            report(*result)
+        print(f"repeat with --seed {options.seed}")
     skipped = f", {counts['skip']} skipped" if counts["skip"] else ""
     print(f"{counts['ok']} passed, {counts['FAIL']} failed{skipped}")
     return 1 if counts["FAIL"] or not counts["ok"] else 0
