@@ -91,3 +91,19 @@ def the_stuck_subscriber_goes(context):
         require(receivers == 1 and "holds the most" in server.output("stderr"), f"{receivers} receivers")
     with context.serve(max_memory="256MiB") as server, Connection(server.port, timeout=30) as link:
         require(len(pipeline(link, [("ECHO", "e" * 10_000)] * 5_500)) == 5_500, "55 MB are sent before any is read")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_client_with_no_evict_goes_last(context):
+    """Although it holds more than the other one."""
+    with (context.serve(max_memory="64MiB", pubsub_output_buffer_limit="0 0 0") as server,
+          contextlib.ExitStack() as stack):
+        spared, other, publisher = (stack.enter_context(Connection(server.port)) for _ in range(3))
+        spared.ok("CLIENT", "NO-EVICT", "ON")
+        spared.send(encode("SUBSCRIBE", "both", "spared"))
+        other.call("SUBSCRIBE", "both")
+        wait_until(lambda: publisher.ok("PUBLISH", "spared", "") == 1, 15, "it has subscribed")
+        pipeline(publisher, [("PUBLISH", "spared", "m" * 10_000)] * 800)
+        both = [("PUBLISH", "both", "m" * 10_000)] * 20
+        wait_until(lambda: pipeline(publisher, both)[-1] < 2, 30, "one of them is disconnected")
+        require(publisher.ok("PUBLISH", "spared", "") == 1, "the wrong one is disconnected")

@@ -82,7 +82,7 @@ pub struct ClientState {
     pub replying: Replying,
     /// It speaks TLS.
     pub is_encrypted: bool,
-    /// CLIENT NO-EVICT ON. It has no effect, since clients are not evicted.
+    /// CLIENT NO-EVICT ON: it is the last to be disconnected when memory is short.
     pub is_no_evict: bool,
     /// CLIENT NO-TOUCH ON: its commands don't count as uses of the keys.
     pub is_no_touch: bool,

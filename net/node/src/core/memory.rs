@@ -70,16 +70,14 @@ impl<B: Backend> Core<'_, B> {
             self.slow_readers.clone()
         };
         let held = |id| {
-            Some((
-                self.connections
-                    .get_mut(id)?
-                    .sheddable_bytes(are_large || !is_needed, now)?,
-                id,
-            ))
+            let connection = self.connections.get_mut(id)?;
+            let bytes = connection.sheddable_bytes(are_large || !is_needed, now)?;
+            let is_spared = connection.client_state()?.is_no_evict;
+            Some((if is_spared { 1 } else { bytes }, bytes, id))
         };
         let largest = ids.into_iter().filter_map(held).max();
-        if memory.has_largest(largest.map_or(0, |(bytes, _)| bytes))
-            && let Some((bytes, id)) = largest.filter(|_| is_needed)
+        if memory.has_largest(largest.map_or(0, |(rank, ..)| rank))
+            && let Some((_, bytes, id)) = largest.filter(|_| is_needed)
         {
             self.connections
                 .get_mut(id)
