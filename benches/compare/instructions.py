@@ -2,6 +2,7 @@
 """Counts the server's user-space instructions for a GET and a SET, with valgrind's callgrind.
 
     instructions.py target/release/fulmar            the counts; the profiles stay in the printed folder
+    instructions.py --cluster BINARY                 of two nodes: a forwarded GET, and a SET with a replica
     instructions.py --check BINARY                   fails if a count is 3 % above that in instructions.json
     instructions.py --record BINARY                  writes that file
 
@@ -10,6 +11,7 @@ are those of the build that .ci/run makes, and hold for one compiler and archite
 """
 
 import argparse
+import binascii
 import contextlib
 import ctypes
 import json
@@ -46,20 +48,30 @@ def forbid_prctl() -> None:
         raise OSError("seccomp is not available")
 
 
+def free_port() -> int:
+    """The next one is free, too: a node of a cluster needs it for its replicas."""
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as probe, contextlib.suppress(OSError):
+            port = int(probe.getsockname()[1])
+            socket.create_server(("127.0.0.1", port + 1)).close()
+            return port
+
+
 class Subject:
     """A server of one shard under callgrind, and its clients. It uses epoll, since valgrind has no io_uring."""
 
-    def __init__(self, binary: str, folder: Path, stack: contextlib.ExitStack) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
-        self.folder, self.dumps_count, self.next_key = folder, 0, 0
+    def __init__(self, binary: str, folder: Path, stack: contextlib.ExitStack, *flags: str) -> None:
+        self.port, self.folder, self.dumps_count, self.next_key = free_port(), folder, 0, 0
+        self.keys = [b"key:%012d" % number for number in range(KEYS_COUNT)]
+        folder.mkdir(exist_ok=True)
         self.process = subprocess.Popen(
-            ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={folder}/profile", binary, "serve",
-             "--port", str(port), "--http-port", "0", "--shards", "1", "--io", "epoll", "--max-memory", "64MiB"],
-            stdout=subprocess.DEVNULL, preexec_fn=forbid_prctl)  # noqa: PLW1509 (there is no other thread)
+            ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={folder}/profile", binary, "serve", "--port",
+             str(self.port), "--http-port", "0", "--shards", "1", "--io", "epoll", "--max-memory", "64MiB", *flags],
+            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL if flags else None,
+            preexec_fn=forbid_prctl)  # noqa: PLW1509 (there is no other thread)
         stack.callback(self.process.wait)
         stack.callback(self.process.kill)
-        self.links = [stack.enter_context(self.connect(port)) for _ in range(CONNECTIONS_COUNT)]
+        self.links = [stack.enter_context(self.connect(self.port)) for _ in range(CONNECTIONS_COUNT)]
 
     def connect(self, port: int) -> socket.socket:
         deadline = time.monotonic() + 300
@@ -78,8 +90,8 @@ class Subject:
         self.process.send_signal(signal.SIGCONT)
 
     def command(self, name: bytes) -> bytes:
-        self.next_key = (self.next_key + 7_919) % KEYS_COUNT
-        words = [name, b"key:%012d" % self.next_key] + [VALUE] * (name == b"SET")
+        self.next_key = (self.next_key + 7_919) % len(self.keys)
+        words = [name, self.keys[self.next_key]] + [VALUE] * (name == b"SET")
         return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
     def run(self, name: bytes, depth: int, rounds: int) -> None:
@@ -95,15 +107,28 @@ class Subject:
                         sys.exit(f"{name!r} was answered with {part!r}")
                     missing = missing[len(part):]
 
-    def count(self, name: bytes, depth: int, rounds: int) -> int:
-        """Instructions per command."""
-        self.control("--zero")
+    def fill(self) -> None:
+        self.run(b"SET", 16, len(self.keys) // (16 * CONNECTIONS_COUNT) + 1)
+
+    def count(self, name: bytes, depth: int, rounds: int, *others: "Subject") -> int:
+        """Instructions per command, with those of other nodes."""
+        for node in (self, *others):
+            node.control("--zero")
         self.run(name, depth, rounds)
+        return round(sum(node.dump() for node in (self, *others)) / (depth * rounds * CONNECTIONS_COUNT))
+
+    def dump(self) -> int:
         self.control("--dump")
         self.dumps_count += 1
         profile = (self.folder / f"profile.{self.dumps_count}").read_text()
-        total = sum(map(int, re.findall(r"(?m)^totals: (\d+)", profile)))
-        return round(total / (depth * rounds * CONNECTIONS_COUNT))
+        return sum(map(int, re.findall(r"(?m)^totals: (\d+)", profile)))
+
+    def own_slots(self) -> set[int]:
+        with self.connect(self.port) as link:
+            link.sendall(b"CLUSTER NODES\r\nQUIT\r\n")
+            own = re.search(rb"myself,master.* connected(.*)", link.makefile("rb").read())
+        runs = re.findall(rb"(\d+)-(\d+)", own[1] if own else b"")
+        return {slot for first, last in runs for slot in range(int(first), int(last) + 1)}
 
     def control(self, flag: str) -> None:
         subprocess.run(["callgrind_control", flag, str(self.process.pid)], capture_output=True, check=True)
@@ -112,18 +137,40 @@ class Subject:
 def measure(binary: str, folder: Path) -> dict[str, int]:
     with contextlib.ExitStack() as stack:
         subject = Subject(binary, folder, stack)
-        subject.run(b"SET", 16, KEYS_COUNT // (16 * CONNECTIONS_COUNT) + 1)
+        subject.fill()
         return {f"{load[0].decode()}, P={load[1]}": subject.count(*load) for load in LOADS}
+
+
+def measure_cluster(binary: str, folder: Path) -> dict[str, int]:
+    with contextlib.ExitStack() as stack:
+        def start(name: str, port: int, *flags: str) -> Subject:
+            return Subject(binary, folder / name, stack, "--cluster", "--cluster-port", str(port), "--cluster-client-port", "0",
+                           "--node-dir", f"{folder}/{name}/node", *flags)
+
+        seed = free_port()
+        asked, other = start("asked", seed), start("other", free_port(), "--join", f"127.0.0.1:{seed}")
+        deadline = time.monotonic() + 300
+        while not len(slots := asked.own_slots()) == len(other.own_slots()) == 8_192:
+            if time.monotonic() > deadline:
+                sys.exit("the nodes do not share the slots")
+            time.sleep(1)
+        asked.fill()
+        own = {key for key in asked.keys if binascii.crc_hqx(key, 0) % 16_384 in slots}
+        asked.keys = sorted(set(asked.keys) - own)
+        forwarded = asked.count(b"GET", 16, 200, other)
+        asked.keys = sorted(own)
+        return {"forwarded GET, P=16": forwarded, "replicated SET, P=16": asked.count(b"SET", 16, 200, other)}
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
-    parser.add_argument("--check", action="store_true")
-    parser.add_argument("--record", action="store_true")
+    modes = parser.add_mutually_exclusive_group()
+    for mode in ("--cluster", "--check", "--record"):
+        modes.add_argument(mode, action="store_true")
     options = parser.parse_args()
     folder = Path(tempfile.mkdtemp(prefix="fulmar-instructions-"))
-    counts = measure(options.binary, folder)
+    counts = (measure_cluster if options.cluster else measure)(options.binary, folder)
     print(*(f"{load}: {count}" for load, count in counts.items()), f"profiles: {folder}", sep="\n")
     if not (options.check or options.record):
         return 0
