@@ -55,6 +55,11 @@ impl Connection {
                 .cleanups
                 .release(unwanted.into_iter().filter_map(Segment::into_lease));
         }
+        self.resume_after_filling(dispatcher)
+    }
+
+    /// Continues because pending replies were filled in.
+    pub(crate) fn resume_after_filling(&mut self, dispatcher: &mut Dispatcher<'_>) -> Progress {
         // Its client had nothing to read until now.
         self.progress_at = dispatcher.now().time;
         self.account(dispatcher);

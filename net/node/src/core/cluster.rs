@@ -8,10 +8,9 @@ use super::connecting::Dialled;
 use crate::connection::service::Service;
 use crate::connection::tls::Purpose;
 use crate::connection::{Connection, Encryption, Progress};
-use crate::forward::forwards::{Failure, Reply, Target};
+use crate::forward::forwards::Target;
 use crate::host::{Backend, Completion, ConnectionId, Operation, Socket};
 use crate::link::links::{LinkAction, Remote};
-use crate::request::{Returned, execute_returned};
 
 /// The most nodes that have connected to one core and are not authenticated; others are refused.
 const UNAUTHENTICATED_MAX: usize = 64;
@@ -100,62 +99,8 @@ impl<B: Backend> Core<'_, B> {
                 connection.output.mark_delayed(reply_id);
             }
         }
-        // Returned commands of one connection are executed in their order.
-        let mut waiting: Vec<ConnectionId> = Vec::new();
-        for filled in filled {
-            let destination = filled.destination;
-            let Some(connection) = self.connections.get_mut(destination.connection) else {
-                continue;
-            };
-            let progress = match (destination.target, filled.reply) {
-                (Target::Part(part), reply) => connection.fill_part(part, reply),
-                (Target::Reply(reply_id), Reply::Bytes(bytes)) => connection.fill_from_node(
-                    reply_id,
-                    destination.form,
-                    Ok(bytes),
-                    &mut self.dispatcher,
-                ),
-                (Target::Reply(reply_id), Reply::Failed(failure)) => connection.fill_from_node(
-                    reply_id,
-                    destination.form,
-                    Err(failure),
-                    &mut self.dispatcher,
-                ),
-                (Target::Reply(reply_id), Reply::Returned(forward)) => {
-                    let outcome = if waiting.contains(&destination.connection) {
-                        Returned::NotNow
-                    } else {
-                        execute_returned(&forward, &mut self.dispatcher)
-                    };
-                    match outcome {
-                        Returned::Detached => {
-                            waiting.push(destination.connection);
-                            continue;
-                        }
-                        Returned::Done(replies) => {
-                            connection.fill(reply_id, replies, &mut self.dispatcher)
-                        }
-                        Returned::Split => {
-                            let failed = Err(Failure::NotExecuted);
-                            connection.fill_from_node(
-                                reply_id,
-                                destination.form,
-                                failed,
-                                &mut self.dispatcher,
-                            )
-                        }
-                        Returned::NotNow => {
-                            waiting.push(destination.connection);
-                            if let Some(nodes) = self.dispatcher.nodes_mut() {
-                                nodes.keep(forward);
-                            }
-                            continue;
-                        }
-                    }
-                }
-            };
-            self.follow(destination.connection, progress);
-        }
+        self.fill_short_replies();
+        self.fill_replies(filled);
         for id in woken {
             self.follow(id, Progress::Again);
         }

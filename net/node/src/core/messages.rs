@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::connection::segment::Segment;
-use crate::host::Backend;
+use crate::host::{Backend, ConnectionId};
 use crate::request::try_again;
 use crate::shards::message::{Answer, Batch, Message};
 
@@ -87,13 +87,15 @@ impl<B: Backend> Core<'_, B> {
             }
         });
         self.dispatcher.take_back(batch);
-        for id in filled {
-            if let Some(connection) = self.connections.get_mut(id) {
-                connection.output.give_back_unused(&mut self.pool);
-                connection.account(&mut self.dispatcher);
-                let progress = connection.resume_after_reply();
-                self.follow(id, progress);
-            }
+        filled.into_iter().for_each(|id| self.follow_replies(id));
+    }
+
+    /// Does what a connection needs after some of its pending replies were filled in.
+    pub(super) fn follow_replies(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.output.give_back_unused(&mut self.pool);
+            let progress = connection.resume_after_filling(&mut self.dispatcher);
+            self.follow(id, progress);
         }
     }
 

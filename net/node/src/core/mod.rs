@@ -14,6 +14,7 @@ mod expiry_pacer;
 mod memory;
 mod messages;
 mod pushes;
+mod remote_replies;
 mod spread;
 mod ticks;
 mod waiting;

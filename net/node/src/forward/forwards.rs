@@ -26,6 +26,7 @@ use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
 
+use super::short_replies::ShortReplies;
 use crate::admin::MapPorts;
 use crate::connection::output::ReplyId;
 use crate::host::{Bug, ConnectionId, Sabotage};
@@ -46,6 +47,8 @@ pub(crate) const DEFERRED_MS_MAX: u64 = 2_500;
 /// something changes.
 const RETRY_MS_MIN: u64 = 20;
 const RETRY_MS_MAX: u64 = 50;
+/// The most allocations of finished commands that are kept for later ones.
+const SPARE_MAX: usize = 1_024;
 
 /// Identifies a forwarded command. An id is reused only after its slot was used 2^16 times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,6 +192,9 @@ pub(crate) struct Forwards {
     /// Commands that are sent again when the topology or a link has changed.
     waiting: VecDeque<Box<Forward>>,
     filled: Vec<Filled>,
+    pub(super) short_replies: ShortReplies,
+    #[expect(clippy::vec_box, reason = "the boxes are what is kept")]
+    spare: Vec<Box<Forward>>,
     /// The clients whose commands have begun to wait since the last call.
     delayed: Vec<Destination>,
     /// Commands on a detour that a direct link has replaced, and their clients.
@@ -238,10 +244,9 @@ impl Forward {
         }
     }
 
-    /// The same command with an earlier deadline.
-    pub(crate) fn due_by(mut self, deadline: Time) -> Self {
+    /// Makes its deadline earlier.
+    pub(crate) fn due_by(&mut self, deadline: Time) {
         self.deadline = self.deadline.min(deadline);
-        self
     }
 
     /// The number of this attempt, in which only those count that reached an owner with the same topology but
@@ -285,6 +290,8 @@ impl Forwards {
             free: Vec::new(),
             waiting: VecDeque::new(),
             filled: Vec::new(),
+            short_replies: ShortReplies::default(),
+            spare: Vec::new(),
             delayed: Vec::new(),
             on_old_detours: Vec::new(),
             failed: Vec::new(),
@@ -309,6 +316,16 @@ impl Forwards {
     /// Whether there is room for `count` further commands.
     pub(crate) fn has_room(&self, count: usize) -> bool {
         self.count() + count <= FORWARDS_MAX && self.args_bytes < self.args_bytes_max
+    }
+
+    /// The command in a box that has been used before, if there is one.
+    #[inline]
+    pub(crate) fn boxed(&mut self, forward: Forward) -> Box<Forward> {
+        let Some(mut spare) = self.spare.pop() else {
+            return Box::new(forward);
+        };
+        *spare = forward;
+        spare
     }
 
     /// Counts a command that is about to be sent, or to wait, for the first time.
@@ -432,6 +449,11 @@ impl Forwards {
     fn extend(&mut self, id: RequestId, bytes: &[u8], is_last: bool) {
         if is_last {
             if let Some(mut forward) = self.take(id) {
+                if forward.reply.is_empty()
+                    && self.short_replies.try_push(&forward.destination, bytes)
+                {
+                    return self.recycle(forward);
+                }
                 forward.reply.extend_from_slice(bytes);
                 let reply = std::mem::take(&mut forward.reply);
                 // An error says nothing about an earlier attempt.
@@ -452,6 +474,15 @@ impl Forwards {
         {
             forward.reply.extend_from_slice(bytes);
             self.replies_bytes += bytes.len();
+        }
+    }
+
+    /// Removes a command whose reply has been passed on.
+    fn recycle(&mut self, forward: Box<Forward>) {
+        self.args_bytes -= forward.args.heap_bytes();
+        if self.spare.len() < SPARE_MAX && forward.args.is_inline() && forward.reply.capacity() == 0
+        {
+            self.spare.push(forward);
         }
     }
 

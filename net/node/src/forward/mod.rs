@@ -16,4 +16,5 @@ mod hot_copies;
 pub(crate) mod lateness;
 mod patience;
 pub(crate) mod remote_nodes;
+pub(crate) mod short_replies;
 pub(crate) mod transaction_codec;

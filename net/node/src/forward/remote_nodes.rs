@@ -21,6 +21,7 @@ use super::forwards::{
 use super::frames as command;
 use super::hot_copies::{HotCopies, SentRead};
 use super::patience::Patience;
+use super::short_replies::ShortReplies;
 use crate::host::{Bug, ConnectionId};
 use crate::link::greeting::LocalNode;
 use crate::link::links::{Ended, LinkAction, LinkName, Links, Remote};
@@ -317,9 +318,11 @@ impl<'n> RemoteNodes<'n> {
     }
 
     /// Sends a command to another node, now or as soon as that can be reached.
+    #[inline]
     pub(crate) fn forward(&mut self, forward: Forward) {
         let client = forward.destination.connection;
-        let forward = self.within_budget(forward);
+        let mut forward = self.forwards.boxed(forward);
+        self.keep_within_budget(&mut forward);
         self.forwards.enter(&forward);
         let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
         if self
@@ -329,7 +332,7 @@ impl<'n> RemoteNodes<'n> {
             return self.forwards.fail(&forward, Failure::NotExecuted);
         }
         self.note_written(&forward);
-        if let Some(forward) = self.send(Box::new(forward)) {
+        if let Some(forward) = self.send(forward) {
             self.forwards.retry_later(forward, self.now);
         }
     }
@@ -339,9 +342,9 @@ impl<'n> RemoteNodes<'n> {
         self.patience.start(client, self.now)
     }
 
-    fn within_budget(&self, forward: Forward) -> Forward {
+    fn keep_within_budget(&self, forward: &mut Forward) {
         let since = self.waits_since(forward.destination.connection);
-        forward.due_by(since.plus_ms(FORWARD_MS_MAX))
+        forward.due_by(since.plus_ms(FORWARD_MS_MAX));
     }
 
     /// Parts of a client's command, which may wait until `deadline`, have come back unexecuted.
@@ -357,7 +360,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// Keeps a command that can't be executed here yet. It fails if there is no room.
     pub(crate) fn keep(&mut self, mut forward: Box<Forward>) {
-        *forward = self.within_budget(*forward);
+        self.keep_within_budget(&mut forward);
         let has_room = self.forwards.has_room(1);
         self.forwards.enter(&forward);
         if has_room {
@@ -567,6 +570,10 @@ impl<'n> RemoteNodes<'n> {
     /// The clients whose commands have begun to wait.
     pub(crate) fn take_delayed(&mut self) -> Vec<Destination> {
         self.forwards.take_delayed()
+    }
+
+    pub(crate) fn short_replies(&mut self) -> &mut ShortReplies {
+        &mut self.forwards.short_replies
     }
 
     pub(crate) fn take_filled(&mut self) -> Vec<Filled> {

@@ -2,7 +2,7 @@
 
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
 use fulmar_commands::server::{ClientCommand, ClusterCommand, ConnectionCommand, parse_eval};
-use fulmar_commands::table::{CommandId, Handler, Merge, Scope};
+use fulmar_commands::table::{CommandId, CommandSpec, Handler, Merge, Scope};
 use fulmar_commands::{Route, SlicedCommand, route};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
@@ -198,20 +198,14 @@ impl Client {
         {
             return Ok(());
         }
+        let mut check = |spec: &CommandSpec, args: &[&[u8]], allows_stale| {
+            dispatcher.check_ownership(spec, args, spec.access(allows_stale), None, context.tokens)
+        };
         if !is_exec {
-            let allows_stale = spec.is_on_data() && self.mode().reads_replicas;
-            return dispatcher.check_ownership(
-                spec,
-                args,
-                spec.access(allows_stale),
-                None,
-                context.tokens,
-            );
+            return check(spec, args, spec.is_on_data() && self.mode().reads_replicas);
         }
         let allows_stale = self.queue_mode().reads_replicas;
-        self.transaction.commands().try_for_each(|(spec, args)| {
-            dispatcher.check_ownership(spec, &args, spec.access(allows_stale), None, context.tokens)
-        })
+        (self.transaction.commands()).try_for_each(|(spec, args)| check(spec, &args, allows_stale))
     }
 
     /// Runs a command on data or a script, with the client's settings.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::{NodeId, Range};
 use fulmar_commands::acl::User;
-use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, Outcome};
 
@@ -52,7 +52,20 @@ impl Client {
             target: Target::Reply(context.output.reserve()),
             form: request.form,
         };
-        let mut forward = forward_of(spec, args, copy, (destination, node), context.dispatcher);
+        let range = match request.first {
+            Some((_, key)) if spec.has_one_key => Range::from_index(key.range()),
+            _ => spec.keys_in(args).next().map(Range::of),
+        };
+        let may_repeat = spec.may_repeat(args);
+        let mut forward = Forward::new(
+            destination,
+            spec.id,
+            copy,
+            may_repeat,
+            node,
+            range,
+            context.now(),
+        );
         forward.may_read_replica = mode.reads_replicas;
         forward.user = self.script_user().filter(|_| spec.scope == Scope::Script);
         context.dispatcher.count(spec.id, Outcome::Done);
@@ -82,28 +95,6 @@ fn answer_from_hot_copy(request: &Request<'_, '_>, context: &mut Context<'_, '_>
     true
 }
 
-fn forward_of(
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    copy: Pending,
-    (destination, node): (Destination, NodeId),
-    dispatcher: &Dispatcher<'_>,
-) -> Forward {
-    let (range, now) = (
-        spec.keys_in(args).next().map(Range::of),
-        dispatcher.now().cluster_time(),
-    );
-    Forward::new(
-        destination,
-        spec.id,
-        copy,
-        spec.may_repeat(args),
-        node,
-        range,
-        now,
-    )
-}
-
 /// Keeps a command that another core did not execute because its keys were moving. It is executed here,
 /// forwarded or redirected once they have moved.
 pub(crate) fn try_again(
@@ -123,12 +114,16 @@ pub(crate) fn try_again(
         .expect("keys change hands only in a cluster")
         .shared()
         .own;
-    let mut forward = forward_of(
-        request.id.spec(),
-        args,
+    let (spec, now) = (request.id.spec(), dispatcher.now().cluster_time());
+    let range = spec.keys_in(args).next().map(Range::of);
+    let mut forward = Forward::new(
+        destination,
+        spec.id,
         Pending::of(args),
-        (destination, own),
-        dispatcher,
+        spec.may_repeat(args),
+        own,
+        range,
+        now,
     );
     forward.may_read_replica = request.access == Access::ReadStale;
     forward.redirection = redirection.filter(|_| !forward.may_read_replica);
@@ -171,13 +166,9 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
     };
     let attempt = forward.args.with_argv(|&argv| {
         // EVALSHA was spelled out, so the id is not its own.
-        let spec = fulmar_commands::table::lookup(argv.args)?;
-        context.aside(target, |context| {
-            client.attempt(
-                &mut Request::new(spec, argv, &mut Vec::new(), form),
-                context,
-            )
-        })
+        let chains = &mut Vec::new();
+        let request = &mut Request::parse(argv, chains, form)?;
+        context.aside(target, |context| client.attempt(request, context))
     });
     match attempt {
         Ok(replies) if replies.is_empty() && !matches!(form, message::ReplyForm::Silent) => {

@@ -5,7 +5,7 @@
 
 use fulmar_commands::Transaction;
 use fulmar_commands::server::ScriptCommand;
-use fulmar_commands::table::{CommandId, Scope, lookup};
+use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::Encoder;
@@ -170,8 +170,9 @@ impl Client {
                         now,
                     );
                     forward.user = self.script_user().filter(|_| part.has_script);
+                    forward.due_by(gather.deadline());
                     if let Some(nodes) = context.dispatcher.nodes_mut() {
-                        nodes.forward(forward.due_by(gather.deadline()));
+                        nodes.forward(forward);
                     }
                 }
                 Ok(())
@@ -203,8 +204,7 @@ impl Client {
         let chains = &mut Vec::new();
         if !is_queue {
             let args = &pieces[0].args.args();
-            let request =
-                &mut Request::new(lookup(args)?, Argv { args, staged: &[] }, chains, form);
+            let request = &mut Request::parse(Argv { args, staged: &[] }, chains, form)?;
             return self.execute(request, context);
         }
         let commands: Vec<_> = pieces.iter().map(|piece| piece.args.args()).collect();
@@ -216,18 +216,5 @@ impl Client {
         let attempt = self.execute(request, context);
         self.transaction = Transaction::default();
         attempt
-    }
-}
-
-impl<'c> Request<'static, 'c> {
-    pub(crate) fn exec(
-        chains: &'c mut Vec<Option<fulmar_shard::StagedChain>>,
-        form: ReplyForm,
-    ) -> Self {
-        let argv = Argv {
-            args: &[b"EXEC"],
-            staged: &[],
-        };
-        Self::new(CommandId::EXEC.spec(), argv, chains, form)
     }
 }

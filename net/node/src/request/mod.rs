@@ -30,7 +30,7 @@ mod waiting;
 pub(crate) mod writes;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_commands::table::{CommandId, CommandSpec};
+use fulmar_commands::table::{CommandId, CommandSpec, lookup};
 use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
@@ -57,7 +57,40 @@ pub(crate) struct Request<'a, 'c> {
     pub(crate) form: ReplyForm,
 }
 
-impl Request<'_, '_> {
+impl<'a, 'c> Request<'a, 'c> {
+    /// Looks a command up that was not in a pipeline.
+    #[inline]
+    pub(crate) fn parse(
+        argv: Argv<'a>,
+        chains: &'c mut Vec<Option<StagedChain>>,
+        form: ReplyForm,
+    ) -> Result<Self, CommandError> {
+        Ok(Self::new(lookup(argv.args)?, argv, chains, form))
+    }
+
+    pub(crate) fn exec(chains: &'c mut Vec<Option<StagedChain>>, form: ReplyForm) -> Self {
+        let argv = Argv {
+            args: &[b"EXEC"],
+            staged: &[],
+        };
+        Self::new(CommandId::EXEC.spec(), argv, chains, form)
+    }
+
+    pub(crate) fn new(
+        spec: &'static CommandSpec,
+        argv: Argv<'a>,
+        chains: &'c mut Vec<Option<StagedChain>>,
+        form: ReplyForm,
+    ) -> Self {
+        Self {
+            spec,
+            argv,
+            chains,
+            first: None,
+            form,
+        }
+    }
+
     /// The length of its arguments, staged or not.
     fn bytes_count(&self) -> usize {
         let Argv { args, staged } = self.argv;

@@ -3,15 +3,20 @@
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{Argv, StagedArgument};
 use fulmar_shard::StagedChain;
+use smallvec::SmallVec;
 
 use super::{Attempt, Context, Request};
+
+/// A command within these limits needs no allocation. Each forwarded one is copied.
+const INLINE_BYTES_MAX: usize = 96;
+const INLINE_ARGS_MAX: usize = 5;
 
 /// The arguments and streamed values of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
-    bytes: Vec<u8>,
+    bytes: SmallVec<[u8; INLINE_BYTES_MAX]>,
     /// The end of each argument in `bytes`.
-    ends: Vec<usize>,
+    ends: SmallVec<[usize; INLINE_ARGS_MAX]>,
     staged: Vec<StagedArgument>,
     /// The streamed values, one per entry of `staged`.
     pub(crate) chains: Vec<Option<StagedChain>>,
@@ -29,7 +34,11 @@ impl Pending {
 
     /// Copies arguments of which none is staged.
     pub(crate) fn of(args: &[&[u8]]) -> Self {
-        let mut pending = Self::with_room(args, 0);
+        let mut pending = Self::default();
+        pending
+            .bytes
+            .reserve_exact(args.iter().map(|arg| arg.len()).sum());
+        pending.ends.reserve_exact(args.len());
         for arg in args {
             pending.bytes.extend_from_slice(arg);
             pending.ends.push(pending.bytes.len());
@@ -57,7 +66,7 @@ impl Pending {
                 .map(|one| one.shard)
                 .collect(),
         )?;
-        let mut pending = Self::with_room(args, staged.iter().map(|one| one.bytes_count).sum());
+        let (mut bytes, mut ends) = (Vec::with_capacity(request.bytes_count()), SmallVec::new());
         let mut values = staged
             .iter()
             .zip(request.chains.drain(..).flatten())
@@ -67,36 +76,32 @@ impl Pending {
                 Some((_, value)) => context
                     .tokens
                     .shard(value.shard)
-                    .unstage_to(value, &mut pending.bytes),
-                None => pending.bytes.extend_from_slice(arg),
+                    .unstage_to(value, &mut bytes),
+                None => bytes.extend_from_slice(arg),
             }
-            pending.ends.push(pending.bytes.len());
+            ends.push(bytes.len());
         }
-        Ok(pending)
-    }
-
-    fn with_room(args: &[&[u8]], more_bytes: usize) -> Self {
-        Self {
-            bytes: Vec::with_capacity(args.iter().map(|arg| arg.len()).sum::<usize>() + more_bytes),
-            ends: Vec::with_capacity(args.len()),
+        Ok(Self {
+            bytes: bytes.into(),
+            ends,
             ..Self::default()
-        }
+        })
     }
 
     pub(crate) fn args(&self) -> Vec<&[u8]> {
-        let starts = std::iter::once(&0).chain(&self.ends);
-        (self
-            .ends
-            .iter()
-            .zip(starts)
-            .map(|(&end, &start)| &self.bytes[start..end]))
-        .collect()
+        self.iter().collect()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let (bytes, mut start) = (&self.bytes[..], 0);
+        (self.ends.iter()).map(move |&end| &bytes[std::mem::replace(&mut start, end)..end])
     }
 
     /// Calls `use_argv` with the arguments.
     pub(crate) fn with_argv<R>(&self, use_argv: impl FnOnce(&Argv<'_>) -> R) -> R {
+        let args: SmallVec<[_; INLINE_ARGS_MAX]> = self.iter().collect();
         use_argv(&Argv {
-            args: &self.args(),
+            args: &args,
             staged: &self.staged,
         })
     }
@@ -114,6 +119,11 @@ impl Pending {
                 .iter()
                 .map(|staged| staged.bytes_count)
                 .sum::<usize>()
+    }
+
+    /// Whether its arguments have no allocation.
+    pub(crate) fn is_inline(&self) -> bool {
+        !self.bytes.spilled() && !self.ends.spilled()
     }
 
     /// Its memory outside of the shards.

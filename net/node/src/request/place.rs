@@ -39,14 +39,20 @@ impl Client {
             return Ok(Place::Here);
         };
         let (spec, args) = (request.spec, request.argv.args);
-        // Most commands have one key of this node, whose range is known.
+        // Most commands have one key, whose range is known. It is this node's, or their client is a plain one.
         if let (true, Some((_, key)), Some(view)) = (spec.has_one_key, &request.first, nodes.view())
             && let Some(range) = Range::from_index(key.range())
-            && view.owner(range) == Owner::Own
             && nodes.shared().serving() == Serving::Everything
-            && !self.is_behind(view)
         {
-            return Ok(Place::Here);
+            match view.owner(range) {
+                Owner::Own if !self.is_behind(view) => return Ok(Place::Here),
+                Owner::Node(node)
+                    if self.origin.can_wait() && self.mode() == ClientMode::default() =>
+                {
+                    return Ok(Place::Node(node));
+                }
+                _ => {}
+            }
         }
         match spec.id {
             _ if spec.is_on_data() => {

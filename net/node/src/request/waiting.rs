@@ -2,7 +2,7 @@
 
 use fulmar_cluster::Time;
 use fulmar_commands::SlicedCommand;
-use fulmar_commands::table::{CommandId, CommandSpec, lookup};
+use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::StagedChain;
@@ -84,8 +84,8 @@ impl Client {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Result<(), Event> {
-        match lookup(argv.args) {
-            Ok(spec) => self.submit(&mut Request::new(spec, argv, chains, form), context),
+        match Request::parse(argv, chains, form) {
+            Ok(mut request) => self.submit(&mut request, context),
             Err(error) => {
                 self.refuse(None, &error, (chains, form), context);
                 Ok(())
@@ -291,22 +291,5 @@ impl Waiting {
         let deadline = || context.waits_since().plus_ms(FORWARD_MS_MAX);
         matches!(self.work, Work::Request(..))
             && context.now() >= *self.deadline.get_or_insert_with(deadline)
-    }
-}
-
-impl<'a, 'c> Request<'a, 'c> {
-    pub(crate) fn new(
-        spec: &'static CommandSpec,
-        argv: Argv<'a>,
-        chains: &'c mut Vec<Option<StagedChain>>,
-        form: ReplyForm,
-    ) -> Self {
-        Self {
-            spec,
-            argv,
-            chains,
-            first: None,
-            form,
-        }
     }
 }

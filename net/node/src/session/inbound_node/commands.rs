@@ -5,7 +5,7 @@
 
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
-use fulmar_commands::table::{CommandId, Scope, lookup};
+use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     AS_USER, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments, OutOfStep,
@@ -363,23 +363,20 @@ impl InboundNodeSession {
                 Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
         }
-        let spec = lookup(args)?;
+        let request = &mut Request::parse(Argv { args, staged: &[] }, chains, forwarded.form())?;
+        let spec = request.spec;
         if !spec.is_on_data() || spec.scope == Scope::AllShards && !is_local {
             return Err(Halt::Return(ForwardStatus::Refused));
         }
         // Without a quorum the value could be outdated by any amount of time.
-        let form = match spec.id == CommandId::GET
+        if spec.id == CommandId::GET
             && !options.may_read_replica
             && serving(context) == Serving::Everything
         {
-            true => forwarded.keepable_form(),
-            false => forwarded.form(),
-        };
+            request.form = forwarded.keepable_form();
+        }
         self.client.stand_in(origin, options.may_read_replica, user);
-        (self.client).attempt(
-            &mut Request::new(spec, Argv { args, staged: &[] }, chains, form),
-            context,
-        )
+        self.client.attempt(request, context)
     }
 }
 

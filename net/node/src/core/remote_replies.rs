@@ -1,0 +1,78 @@
+//! Passes what has become of forwarded commands to their connections.
+
+use super::Core;
+use crate::forward::forwards::{Destination, Failure, Filled, Reply, Target};
+use crate::host::{Backend, ConnectionId};
+use crate::request::{Returned, execute_returned};
+
+impl<B: Backend> Core<'_, B> {
+    pub(super) fn fill_short_replies(&mut self) {
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
+            return;
+        };
+        let mut short = std::mem::take(nodes.short_replies());
+        short.drain(|id, replies| {
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.output.lend(&mut self.pool);
+                for (reply_id, reply) in replies {
+                    // It fails only if the command has been given up.
+                    let _ = connection.output.fill(reply_id, reply, Vec::new());
+                }
+                self.follow_replies(id);
+            }
+        });
+        if let Some(nodes) = self.dispatcher.nodes_mut() {
+            *nodes.short_replies() = short;
+        }
+    }
+
+    pub(super) fn fill_replies(&mut self, all: Vec<Filled>) {
+        // Returned commands of one connection are executed in their order.
+        let mut waiting: Vec<ConnectionId> = Vec::new();
+        for Filled { destination, reply } in all {
+            let Destination {
+                connection: id,
+                target,
+                form,
+            } = destination;
+            let (Some(connection), dispatcher) =
+                (self.connections.get_mut(id), &mut self.dispatcher)
+            else {
+                continue;
+            };
+            let progress = match (target, reply) {
+                (Target::Part(part), reply) => connection.fill_part(part, reply),
+                (Target::Reply(reply_id), Reply::Bytes(bytes)) => {
+                    connection.fill_from_node(reply_id, form, Ok(bytes), dispatcher)
+                }
+                (Target::Reply(reply_id), Reply::Failed(failure)) => {
+                    connection.fill_from_node(reply_id, form, Err(failure), dispatcher)
+                }
+                (Target::Reply(reply_id), Reply::Returned(forward)) => {
+                    let is_next = !waiting.contains(&id);
+                    match is_next.then(|| execute_returned(&forward, dispatcher)) {
+                        Some(Returned::Done(replies)) => {
+                            connection.fill(reply_id, replies, dispatcher)
+                        }
+                        Some(Returned::Split) => connection.fill_from_node(
+                            reply_id,
+                            form,
+                            Err(Failure::NotExecuted),
+                            dispatcher,
+                        ),
+                        later => {
+                            waiting.push(id);
+                            if let (None | Some(Returned::NotNow), Some(nodes)) =
+                                (later, dispatcher.nodes_mut())
+                            {
+                                nodes.keep(forward);
+                            }
+                            continue;
+                        }
+                    }
+                }
+            };
+            self.follow(id, progress);
+        }
+    }
+}
