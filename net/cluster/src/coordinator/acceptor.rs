@@ -7,7 +7,7 @@ use super::timing::SEAL_MS;
 use super::{Coordinator, Event, SealedPosition};
 use crate::decision::{Ballot, Vote};
 use crate::message::{Accused, Message, Position};
-use crate::{NodeId, Range, Time, Topology};
+use crate::{Incarnation, NodeId, Range, Time, Topology};
 
 /// The vote, and what it obliges this node to.
 #[derive(Debug)]
@@ -53,15 +53,35 @@ impl Acceptor {
     pub(super) fn vote(&self) -> &Vote {
         &self.vote
     }
-
-    /// Whether an attempt has left a promise or seal that only another decision can end.
-    pub(super) fn is_stale(&self, now: Time) -> bool {
-        let since = self.unsettled_since;
-        since.is_some_and(|since| now.ms_since(since) > SEAL_MS)
-    }
 }
 
 impl Coordinator {
+    /// Whether an attempt has left a promise or seal that only another decision can end. A sealed member's writes are
+    /// not replicated here, so there is no waiting once it is known to live.
+    pub(super) fn has_stale_promise(&self, topology: &Topology) -> bool {
+        let Acceptor {
+            sealed,
+            unsettled_since,
+            ..
+        } = &self.acceptor;
+        let lives = |&id: &NodeId| {
+            let member = topology.member(id);
+            member.is_some_and(|member| self.alive_ms_ago(id, member.incarnation).is_some())
+        };
+        unsettled_since.is_some_and(|since| self.now.ms_since(since) > SEAL_MS)
+            || !sealed.is_empty() && sealed.iter().all(lives)
+    }
+
+    /// How many ms ago this start of a member was heard with a quorum, unless it is silent.
+    fn alive_ms_ago(&self, id: NodeId, incarnation: Incarnation) -> Option<u16> {
+        if id == self.me {
+            return (incarnation == self.incarnation()).then_some(0);
+        }
+        let contact = self.liveness.get(id)?;
+        let lives = contact.incarnation == incarnation && contact.has_quorum;
+        lives.then(|| self.liveness.heard_ms_ago(id, self.now))?
+    }
+
     pub(super) fn receive_prepare(&mut self, from: NodeId, ballot: Ballot, accused: &[Accused]) {
         self.schedule.note_ballot(ballot);
         let promised = self.acceptor.vote.promised;
@@ -120,18 +140,10 @@ impl Coordinator {
                 self.liveness.admits(accused.id, restarted, self.now);
             }
         }
-        let heard_ms_ago = |accused: &Accused| {
-            if accused.id == self.me {
-                return (accused.incarnation == self.incarnation()).then_some(0);
-            }
-            let contact = self.liveness.get(accused.id)?;
-            let lives = contact.incarnation == accused.incarnation && contact.has_quorum;
-            lives.then(|| self.liveness.heard_ms_ago(accused.id, self.now))?
-        };
         // The one that was heard last: once it is silent, all others are, too.
         let living = accused
             .iter()
-            .filter_map(|one| Some((one.id, heard_ms_ago(one)?)));
+            .filter_map(|one| Some((one.id, self.alive_ms_ago(one.id, one.incarnation)?)));
         living.min_by_key(|&(_, ms)| ms)
     }
 

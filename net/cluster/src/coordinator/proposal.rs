@@ -277,7 +277,7 @@ impl Coordinator {
     fn reasons(&self, topology: &Topology) -> Reasons {
         let now = self.now;
         let mut reasons = Reasons {
-            is_stale: self.acceptor.is_stale(now) || self.is_write_pause_late(),
+            is_stale: self.has_stale_promise(topology) || self.is_write_pause_late(),
             is_healing: self.is_healing(topology),
             ..Reasons::default()
         };

@@ -267,6 +267,32 @@ fn who_promised_lets_the_other_have_its_time() {
 }
 
 #[test]
+fn a_seal_is_ended_soon_when_the_accused_is_heard_again() {
+    let mut coordinator = follower(Minority::Serve);
+    coordinator.handle_message(START.plus_ms(1), envelope(3, accuse(1)));
+    events(&mut coordinator);
+    let is_prepare = |(_, message): &(u64, Message)| matches!(message, Message::Prepare { .. });
+    let proposes = (50..=1_000)
+        .step_by(50)
+        .map(|ms| START.plus_ms(ms))
+        .any(|now| {
+            [1, 3]
+                .into_iter()
+                .for_each(|id| hear(&mut coordinator, id, now, now));
+            coordinator.handle_timeout(now);
+            let mut all = events(&mut coordinator);
+            for event in &all {
+                if let Event::Persist { serial, .. } = event {
+                    coordinator.handle_persisted(now, *serial);
+                }
+            }
+            all.extend(events(&mut coordinator));
+            sent(&all).iter().any(is_prepare)
+        });
+    assert!(proposes);
+}
+
+#[test]
 fn messages_for_an_earlier_start_are_not_handled() {
     let mut coordinator = follower(Minority::Serve);
     let mut late = envelope(3, accuse(1));
