@@ -7,6 +7,11 @@ use crate::{RANGES_COUNT, Range};
 pub struct ShardIndex(pub u16);
 
 impl ShardIndex {
+    /// The home of `range` in a node with `shards_count` shards, which get the ranges in turn.
+    pub const fn home_of(range: Range, shards_count: u16) -> Self {
+        Self(range.index() % shards_count)
+    }
+
     /// As an index into a slice of shards.
     pub const fn index(self) -> usize {
         self.0 as usize
@@ -29,10 +34,8 @@ impl HomeTable {
     pub fn even(shards_count: u16) -> Self {
         assert!(shards_count > 0);
         assert!(shards_count <= RANGES_COUNT);
-        let home = |range: usize| {
-            let shard = range % usize::from(shards_count);
-            ShardIndex(u16::try_from(shard).expect("a shard's index is below RANGES_COUNT"))
-        };
+        let mut ranges = Range::all();
+        let home = |_| ShardIndex::home_of(ranges.next().expect("one for each"), shards_count);
         Self {
             homes: Box::new(std::array::from_fn(home)),
             shards_count,

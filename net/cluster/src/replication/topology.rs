@@ -16,17 +16,11 @@ use super::{Address, PrimaryTerm, RemoteCore, Replication, Store};
 use crate::topology::{Copies, Member};
 use crate::{NodeId, Range, RangeSet, Seq, ShardIndex, Term, Topology};
 
-/// The home of `range` in a node with `cores` cores: ranges are assigned round-robin, as
-/// [`HomeTable::even`](crate::HomeTable::even) does.
-fn home_at(cores: u16, range: Range) -> ShardIndex {
-    ShardIndex(range.index() % cores)
-}
-
 fn address(member: &Member, range: Range) -> Address {
     Address {
         core: RemoteCore {
             node: member.id,
-            core: home_at(member.cores, range),
+            core: ShardIndex::home_of(range, member.cores),
         },
         incarnation: member.incarnation,
     }
@@ -190,20 +184,6 @@ impl Replication {
             if !self.sources.iter().any(|source| source.from == from) {
                 self.sources.push(Source::new(from));
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::home_at;
-    use crate::{HomeTable, Range};
-
-    #[test]
-    fn homes_are_those_of_the_even_table() {
-        for cores in [1, 2, 3, 48] {
-            let homes = HomeTable::even(cores);
-            assert!(Range::all().all(|range| home_at(cores, range) == homes.home(range)));
         }
     }
 }
