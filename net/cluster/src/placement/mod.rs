@@ -7,8 +7,9 @@
 //! ```text
 //! topology --target--> where everything should be
 //!          --next_table--> one step: learners added, complete ones made replicas, primaries handed
-//!                          over, surplus copies dropped; None when the target is reached
+//!                          over, surplus copies dropped
 //! ```
+//! Once the target is reached, further steps exchange primaryships, so that each node's are even over its cores.
 //!
 //! # What the target promises
 //! 1. A range has `replicas_wanted + 1` copies, or one on each member if they are fewer.
@@ -19,6 +20,7 @@
 //!    where they are not.
 
 mod assignment;
+mod cores;
 mod exchange;
 mod holders;
 mod plan;

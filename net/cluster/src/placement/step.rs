@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use crate::topology::{COPIES_MAX, CopyList};
 use crate::{Copies, NodeId, Range, Topology};
 
+use super::cores::even_out;
 use super::target;
 
 /// Most learners that a node has at a time, by default.
@@ -71,7 +72,16 @@ pub fn next_table(
     add_learners(&mut table, &wanted, limits.learners_per_node_max);
     let mut ranges = topology.ranges().zip(&table);
     let is_changed = ranges.any(|((_, copies), next)| copies != next);
-    is_changed.then_some(Step { table, handovers })
+    let is_reached = || {
+        table
+            .iter()
+            .zip(&wanted)
+            .all(|(copies, wanted)| copies.is_same_as(wanted))
+    };
+    match is_changed {
+        true => Some(Step { table, handovers }),
+        false => is_reached().then(|| even_out(topology, limits.handovers_max))?,
+    }
 }
 
 /// Does what is possible now with the existing copies of one range.

@@ -4,7 +4,9 @@ use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop, prop_oneof, p
 
 use super::{LEARNERS_PER_NODE_MAX, Limits, Shortage, next_table, target};
 use crate::topology::Parts;
-use crate::{ClusterId, Copies, Incarnation, Member, NodeId, RANGES_COUNT, Range, Topology, Zone};
+use crate::{
+    ClusterId, Copies, Incarnation, Member, NodeId, RANGES_COUNT, Range, ShardIndex, Topology, Zone,
+};
 
 /// Far more steps than any change of these tests should take.
 const STEPS_MAX: usize = 2_000;
@@ -524,4 +526,38 @@ fn sorted(topology: &Topology) -> Vec<Copies> {
         copies.replicas.sort_by_key(|&node| topology.rank(node));
     }
     table
+}
+
+#[test]
+fn primaries_are_spread_over_the_cores_of_each_node() {
+    for (nodes, cores, replicas) in [(50, 16, 1), (20, 32, 1), (50, 8, 2), (5, 64, 1)] {
+        let mut cluster = Cluster::grown(nodes, replicas);
+        cluster.decide(|parts| {
+            parts
+                .members
+                .iter_mut()
+                .for_each(|member| member.cores = cores)
+        });
+        let busiest = |topology: &Topology| {
+            let mut loads = std::collections::BTreeMap::new();
+            for (range, copies) in topology.ranges() {
+                *loads
+                    .entry((copies.primary, ShardIndex::home_of(range, cores)))
+                    .or_insert(0) += 1;
+            }
+            loads.into_values().max().expect("there are ranges")
+        };
+        let (before, share) = (
+            busiest(&cluster.topology),
+            usize::from(RANGES_COUNT).div_ceil(nodes * usize::from(cores)),
+        );
+        let moved = cluster.settle(Limits::default());
+        println!(
+            "{nodes} nodes of {cores} cores: from {before} to {share} by {} hand-overs",
+            moved.handovers
+        );
+        assert!(before > share);
+        assert_eq!((busiest(&cluster.topology), moved.learners), (share, 0));
+        cluster.check_target();
+    }
 }
