@@ -21,6 +21,7 @@
 //! they are sent without waiting for room (`MSG_DONTWAIT`: the kernel tries once, while it takes the entry),
 //! and they have a completion only if not all was sent. The rest is then sent by an operation that waits.
 
+mod batching;
 mod buffers;
 mod check;
 
@@ -31,17 +32,20 @@ use std::time::{Duration, Instant};
 
 use fulmar_node::Replies;
 use fulmar_node::host::{
-    Backend, BufferId, Completion, ConnectionId, Operation, Socket, TIMERS, UserData, timer_index,
+    Backend, BufferId, Clocks, Completion, ConnectionId, Operation, Socket, TIMERS, UserData,
+    timer_index,
 };
 use io_uring::squeue::{Entry, Flags};
-use io_uring::types::{CancelBuilder, Fd, TimeoutFlags, Timespec};
+use io_uring::types::{CancelBuilder, Fd, SubmitArgs, TimeoutFlags, Timespec};
 use io_uring::{IoUring, cqueue, opcode};
 use socket2::SockAddr;
 
 use super::send_message::SendMessage;
 use super::sockets::KernelSocket;
 use super::{SHORT_BYTES_MAX, accepted};
+use crate::System;
 use crate::start::error::StartError;
+use batching::{Batching, Times, WAIT_US_MAX};
 use buffers::{BUFFER_GROUP, BUFFERS_COUNT, BufferRing};
 
 /// The size of the submission queue. If it is full, its entries are submitted early.
@@ -70,6 +74,8 @@ pub struct Ring {
     timers: Box<[Timespec; TIMERS.len()]>,
     connecting: Vec<(ConnectionId, Box<SockAddr>)>,
     in_flight: usize,
+    batching: Batching,
+    created: Instant,
 }
 
 impl Ring {
@@ -116,6 +122,8 @@ impl Ring {
             timers: Box::new([Timespec::new(); TIMERS.len()]),
             connecting: Vec::new(),
             in_flight: 0,
+            batching: Batching::default(),
+            created: Instant::now(),
         })
     }
 
@@ -214,12 +222,7 @@ impl Ring {
                 .submitter()
                 .enter::<libc::sigset_t>(to_submit, wanted, GETEVENTS, None)
         };
-        match entered {
-            Ok(_) => Ok(()),
-            // A signal, a full completion queue, or memory pressure: the next turn continues.
-            Err(error) if is_transient(&error) => Ok(()),
-            Err(error) => Err(error),
-        }
+        ignore_transient(entered)
     }
 }
 
@@ -334,6 +337,15 @@ impl Backend for Ring {
 
     fn wait(&mut self) -> io::Result<()> {
         let is_idle = self.io.completion().is_empty() && !self.has_late_sends;
+        let wanted = self.batching.wanted(|| Times {
+            passed: self.created.elapsed(),
+            running: System::default().cpu_time(),
+        });
+        // Linux has that since 6.12.
+        if is_idle && wanted > 1 && self.io.params().is_feature_min_timeout() {
+            let args = SubmitArgs::new().min_wait_usec(WAIT_US_MAX);
+            return ignore_transient(self.io.submitter().submit_with_args(wanted as usize, &args));
+        }
         self.enter(usize::from(is_idle))
     }
 
@@ -351,6 +363,9 @@ impl Backend for Ring {
             );
             if is_receive && entry.result() == -libc::ENOBUFS {
                 self.buffers.note_starved();
+            }
+            if user_data.operation() == Operation::Receive {
+                self.batching.note_read(user_data.id());
             }
             match user_data.operation() {
                 // An operation of another ring, or a failed one of this ring.
@@ -413,11 +428,13 @@ impl Backend for Ring {
     }
 }
 
-fn is_transient(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error(),
-        Some(libc::EINTR | libc::EAGAIN | libc::EBUSY)
-    )
+/// After a signal, a time-out, a full completion queue, or memory pressure, the next turn continues.
+fn ignore_transient(entered: io::Result<usize>) -> io::Result<()> {
+    let code = entered.as_ref().err().and_then(io::Error::raw_os_error);
+    match code {
+        Some(libc::EINTR | libc::ETIME | libc::EAGAIN | libc::EBUSY) => Ok(()),
+        _ => entered.map(drop),
+    }
 }
 
 #[cfg(test)]
