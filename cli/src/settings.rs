@@ -250,6 +250,9 @@ pub(crate) struct Settings {
     /// Port advertised to cluster clients; 0 advertises the RESP port [default: the RESP port + 10001]
     #[arg(long, value_name = "PORT", env = "FULMAR_CLUSTER_CLIENT_PORT")]
     cluster_client_port: Option<u16>,
+    /// Advertise each core to cluster clients as a primary, at the ports after --cluster-client-port; implies --cluster
+    #[arg(long, env = "FULMAR_CORE_PORTS")]
+    core_ports: bool,
     /// Nodes to join, by host and cluster port; a name stands for all its addresses. If omitted, a new node creates its
     /// own cluster
     #[arg(
@@ -486,7 +489,7 @@ impl Settings {
             shards,
             cpus,
             are_pinned: settings.cpus.is_some(),
-            databases: if settings.cluster { 1 } else { databases },
+            databases: if settings.is_cluster() { 1 } else { databases },
             memory_bytes_max,
             value_bytes_max: usize::try_from(value_size.0).expect("at most 512 MiB"),
             return_after_ms: (return_after != 0).then(|| u64::from(return_after) * 1_000),
@@ -670,6 +673,7 @@ impl Settings {
             cluster: self.cluster || file.cluster,
             cluster_port: self.cluster_port.or(file.cluster_port),
             cluster_client_port: self.cluster_client_port.or(file.cluster_client_port),
+            core_ports: self.core_ports || file.core_ports,
             join: self.join.or(file.join),
             bootstrap_expect: self.bootstrap_expect.or(file.bootstrap_expect),
             replicas: self.replicas.or(file.replicas),

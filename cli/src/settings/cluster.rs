@@ -53,9 +53,14 @@ pub(crate) enum ClusterSettingsError {
 }
 
 impl Settings {
+    /// A single server has a slot map only as a cluster of one.
+    pub(super) fn is_cluster(&self) -> bool {
+        self.cluster || self.core_ports
+    }
+
     /// The configuration of the cluster, if the node is to belong to one.
     pub(super) fn cluster_config(&self) -> Result<Option<ClusterConfig>, ClusterSettingsError> {
-        if !self.cluster {
+        if !self.is_cluster() {
             return self.refuse_cluster_flags().map(|()| None);
         }
         let bind = self.bind().first().ip();
@@ -90,6 +95,7 @@ impl Settings {
             announce_host,
             announce_port,
             client_port: self.cluster_client_port,
+            has_core_ports: self.core_ports,
             join,
             bootstrap_expect: expect,
             replicas,

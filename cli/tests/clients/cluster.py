@@ -49,7 +49,7 @@ def slot_of(key):
 
 
 def free_block():
-    """The first of ten loopback ports, of which the first five are free for TCP and UDP.
+    """The first of ten loopback ports, of which the first seven are free for TCP and UDP.
 
     No block is returned twice: a node binds its ports only when it starts, so an earlier block may look free.
     """
@@ -57,7 +57,7 @@ def free_block():
     for first in random.sample(left, len(left)):
         with contextlib.ExitStack() as probes, contextlib.suppress(OSError):
             for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                for port in range(first, first + 5):
+                for port in range(first, first + 7):
                     probe = probes.enter_context(socket.socket(socket.AF_INET, kind))
                     probe.bind(("127.0.0.1", port))
             GIVEN.add(first)
@@ -147,7 +147,7 @@ class Node:
         command = [cluster.binary, "serve", "--cluster"]
         for name, value in flags.items():
             if value is not None:
-                command += ["--" + name.replace("_", "-"), str(value)]
+                command += ["--" + name.replace("_", "-"), *([] if value is True else [str(value)])]
         return command
 
     def start(self, wait=True):
@@ -383,7 +383,8 @@ class Cluster:
     def node_at(self, host, port):
         """The node with this address, on any of its RESP ports."""
         for node in self.nodes:
-            if node.host == host and port in (node.port, node.replica_port, node.client_port):
+            cores = range(node.client_port + 1, node.client_port + 3) if self.flags.get("core_ports") else ()
+            if node.host == host and port in (node.port, node.replica_port, node.client_port, *cores):
                 return node
         raise CheckFailed(f"{host}:{port} is no node of this cluster")
 

@@ -43,6 +43,11 @@ pub trait ShardSet: Held {
     /// The number of shards of the node. Commands on whole shards hold all of them.
     fn count(&self) -> usize;
 
+    /// The indexes of the shards that commands on all keys mean.
+    fn visible(&self) -> std::ops::Range<usize> {
+        0..self.count()
+    }
+
     /// The shard with this index in the node, below [`count`](Self::count).
     ///
     /// # Panics

@@ -22,7 +22,8 @@ pub struct Identity {
     /// Distinguishes the node's starts.
     pub incarnation: Incarnation,
     /// Holds what later releases have added: [`CLIENT_PORT`](Self::CLIENT_PORT), [`NODE_TLS`](Self::NODE_TLS),
-    /// [`RESP_REPLACED`](Self::RESP_REPLACED), and in the lower half the port for TLS. To the first release it is just a number. Between them it is counted up.
+    /// [`RESP_REPLACED`](Self::RESP_REPLACED), [`CORE_PORTS`](Self::CORE_PORTS), and in the lower half the port for TLS.
+    /// To the first release it is just a number. Between them it is counted up.
     pub revision: u32,
     /// Where it listens for nodes, TCP and UDP.
     pub cluster_address: SocketAddr,
@@ -54,6 +55,18 @@ impl Identity {
     /// one below `replica_read_port`.
     pub const RESP_REPLACED: u32 = 1 << 29;
 
+    /// This one tells that each core has a port for cluster clients. They follow the one for the whole node.
+    pub const CORE_PORTS: u32 = 1 << 28;
+
+    /// The number of cores that have a port of their own: all or none.
+    pub fn core_ports_count(&self) -> u16 {
+        if self.revision & Self::CORE_PORTS == 0 {
+            0
+        } else {
+            self.cores
+        }
+    }
+
     /// The real RESP port, if `resp_port` is another.
     pub fn replaced_resp_port(&self) -> Option<u16> {
         let is_replaced = self.revision & Self::RESP_REPLACED != 0;
@@ -69,7 +82,7 @@ impl Identity {
     /// The next revision, which tells the same.
     pub(super) fn next_revision(&self) -> Option<u32> {
         let next = self.revision.checked_add(1 << u16::BITS)?;
-        ((next ^ self.revision) & Self::RESP_REPLACED == 0).then_some(next)
+        ((next ^ self.revision) & Self::CORE_PORTS == 0).then_some(next)
     }
 
     /// The port for cluster clients, if it has one.

@@ -4,6 +4,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number;
 
 use super::ConnectionCommand as Command;
+use super::cluster::FULMAR;
 use super::{ClientAttribute, ClientCommand, ClientFilter, ClientKind, Replying, help};
 use crate::arguments::is;
 use crate::table::declare::*;
@@ -15,6 +16,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.4.0", "Depends on subcommand.", "A container for client connection commands"),
     server(("client|id", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Id)))
         .docs("5.0.0", "O(1)", "Returns the client ID for the current connection"),
+    server(("client|core", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Core)))
+        .ruled_like("client|id")
+        .tips(&["nondeterministic_output"])
+        .docs(FULMAR, "O(1)", "Returns the core that serves the connection, and the number of cores"),
     server(("client|setname", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::SetName { name: client_name(args[2])? })))
         .docs("2.6.9", "O(1)", "Set the current connection name"),

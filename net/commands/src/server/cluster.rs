@@ -11,7 +11,7 @@ use crate::table::declare::*;
 const CLUSTER_OPERATOR: Flags = Flags::ADMIN.and(Flags::STALE);
 const CLUSTER_CHANGE: Flags = CLUSTER_OPERATOR.and(Flags::NO_ASYNC_LOADING);
 /// The `since` of commands that Redis does not have.
-const FULMAR: &str = "";
+pub(super) const FULMAR: &str = "";
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[

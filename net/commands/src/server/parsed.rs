@@ -234,6 +234,8 @@ pub enum ClientCommand<'a> {
     NoEvict { on: bool },
     /// CLIENT KILL
     Kill(ClientFilter<'a>),
+    /// CLIENT CORE
+    Core,
     /// CLIENT NO-TOUCH ON|OFF
     NoTouch { on: bool },
     /// CLIENT PAUSE milliseconds \[WRITE|ALL\]

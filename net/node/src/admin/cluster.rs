@@ -6,8 +6,10 @@
 //!
 //! ```text
 //! endpoint's id:  cccccccccccccccc nnnnnnnnnnnnnnnn rrrrrrrr   40 hexadecimal digits
-//!                 cluster          node             role: 0 primary, 1 replica
+//!                 cluster          node             role: 0 primary, 1 replica, 2 + index: a core
 //! ```
+//!
+//! With `--core-ports`, each core is on the map as a primary in the place of its node.
 //!
 //! `operate.rs` and `status.rs` have commands for operators that Redis lacks.
 //!
@@ -24,7 +26,7 @@ mod view;
 
 use std::sync::Arc;
 
-use fulmar_cluster::{SLOTS_COUNT, SLOTS_PER_RANGE, Slot};
+use fulmar_cluster::{SLOTS_COUNT, SLOTS_PER_RANGE, ShardIndex, Slot};
 use fulmar_commands::server::ClusterCommand;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
@@ -99,7 +101,7 @@ pub(super) fn answer(
             view.reply_map(map, client.endpoint, reply);
         }
         ClusterCommand::MyId => {
-            let id = view.endpoint_id(view.own, client.endpoint);
+            let id = view.endpoint_id(view.own, view.own_view.listed(client.endpoint));
             reply.bulk(id.to_string().as_bytes());
         }
         ClusterCommand::Info => {
@@ -127,12 +129,13 @@ pub(super) fn answer(
             reply.integer(i64::from(!is_heard));
         }
         ClusterCommand::Replicas { id } => match find(&view, id)? {
-            (rank, Endpoint::Primary) => view.reply_replicas(rank, client.endpoint, reply),
             (_, Endpoint::Replica) => return Err(CommandError::NotAMaster),
+            (_, Endpoint::Core(ShardIndex(1..))) => reply.array(0),
+            (rank, _) => view.reply_replicas(rank, client.endpoint, reply),
         },
         ClusterCommand::Failover { argv } => {
             let mode = failover_mode(argv)?;
-            if client.endpoint == Endpoint::Primary {
+            if client.endpoint != Endpoint::Replica {
                 return Err(CommandError::FailoverNotReplica);
             }
             node.fail_over(mode)?;

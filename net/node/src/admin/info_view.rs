@@ -68,6 +68,13 @@ impl<'v, 'n> InfoView<'v, 'n> {
 }
 
 impl Node for InfoView<'_, '_> {
+    fn core(&self) -> [u16; 2] {
+        [
+            self.dispatcher.own_shard().0,
+            self.dispatcher.process().config.shards,
+        ]
+    }
+
     fn shut_down(&mut self, is_now: bool) {
         match is_now {
             true => self.dispatcher.process().stop(),

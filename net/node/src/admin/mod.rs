@@ -258,6 +258,12 @@ fn answer_client(
 ) -> Result<(), CommandError> {
     match *command {
         ClientCommand::Id => reply.integer(client.id.cast_signed()),
+        ClientCommand::Core => {
+            reply.array(2);
+            node.core()
+                .into_iter()
+                .for_each(|number| reply.integer(number.into()));
+        }
         ClientCommand::SetName { name } => {
             client.name = name.into();
             reply.ok();
@@ -362,18 +368,14 @@ fn reply_hello(client: &ClientState, is_cluster: bool, reply: &mut dyn ReplySink
     reply.bulk(b"id");
     reply.integer(client.id.cast_signed());
     reply_text_pair("mode", info::mode(is_cluster), reply);
-    let role = match client.endpoint {
-        Endpoint::Primary => "master",
-        Endpoint::Replica => "replica",
-    };
-    reply_text_pair("role", role, reply);
+    reply_text_pair("role", client.endpoint.role(), reply);
     reply.bulk(b"modules");
     reply.array(0);
 }
 
 /// Replication is by range, so there is no offset, and no one primary or list of replicas.
 fn reply_role(client: &ClientState, reply: &mut dyn ReplySink) {
-    if client.endpoint == Endpoint::Primary {
+    if client.endpoint != Endpoint::Replica {
         reply.array(3);
         reply.bulk(b"master");
         reply.integer(0);

@@ -28,6 +28,11 @@ pub trait Node {
     /// Properties of the process.
     fn facts(&self) -> NodeFacts;
 
+    /// The index of the core that serves the connection, and the number of cores.
+    fn core(&self) -> [u16; 2] {
+        [0, 1]
+    }
+
     /// The configuration.
     fn config(&self) -> NodeConfig;
 

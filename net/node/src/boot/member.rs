@@ -92,6 +92,11 @@ impl MemberParts {
                 .client_port
                 .filter(|&port| port != told_port)
                 .map(offset),
+            cores_count: if cluster.has_core_ports {
+                config.shards
+            } else {
+                0
+            },
             // The port for cluster clients accepts TLS, too.
             tls: ports.tls.map(|port| offset(asked_port.unwrap_or(port))),
             replica: offset(self.replica_port),
@@ -120,6 +125,11 @@ impl MemberParts {
             revision: ports.cluster_clients.map_or(0, |_| Identity::CLIENT_PORT)
                 | ports.replaced_resp.map_or(0, |_| Identity::RESP_REPLACED)
                 | if has_node_tls { Identity::NODE_TLS } else { 0 }
+                | if cluster.has_core_ports {
+                    Identity::CORE_PORTS
+                } else {
+                    0
+                }
                 | ports.tls.map_or(0, u32::from),
             cluster_address: SocketAddr::new(ip, self.cluster_port),
             announce_host: HostName::new(announced).map_err(|_| BootError::HostName)?,

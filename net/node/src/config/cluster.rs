@@ -29,6 +29,8 @@ pub struct ClusterConfig {
     /// Port for cluster clients; `None`: [`CLIENT_PORT_OFFSET`](fulmar_cluster::membership::CLIENT_PORT_OFFSET) above
     /// RESP if that is free and `announce_port` is not given, 0: none.
     pub client_port: Option<u16>,
+    /// Each core is a primary on the map, with a port of its own behind that one.
+    pub has_core_ports: bool,
     /// The cluster addresses of nodes to join; none: this node founds a cluster.
     pub join: Vec<Endpoint>,
     /// The number of nodes that must be present before the first of `join` founds the cluster.

@@ -351,7 +351,18 @@ impl Connection {
 
     /// Whether it can move to another core once it has no work in progress. Slow readers stay.
     pub(crate) fn may_move(&self) -> bool {
-        self.phase == Phase::Open && !self.has_remote_closed && !self.is_watched
+        let is_tied = self
+            .session
+            .client()
+            .is_none_or(|client| client.has_used_links);
+        self.phase == Phase::Open && !self.has_remote_closed && !self.is_watched && !is_tied
+    }
+
+    /// Notes that something of its client may have gone to another node.
+    pub(crate) fn tie_to_core(&mut self) {
+        if let Some(client) = self.session.client_mut() {
+            client.has_used_links = true;
+        }
     }
 
     /// Whether it has no work in progress, so that another core can continue with it.

@@ -9,6 +9,8 @@ pub enum Port {
     Resp,
     /// RESP for clients that know the cluster's map.
     ClusterClient,
+    /// The same for the keys of one core, which alone listens there.
+    Core,
     /// RESP for reads of replicas.
     Replica,
     /// HTTP.
@@ -22,6 +24,7 @@ impl From<Port> for Service {
         match port {
             Port::Resp => Self::Resp,
             Port::ClusterClient => Self::ClusterClient,
+            Port::Core => Self::Core,
             Port::Replica => Self::Replica,
             Port::Http => Self::Http,
             Port::Node => Self::InboundNode,
@@ -36,6 +39,8 @@ pub(crate) enum Service {
     Resp,
     /// RESP for clients that know the cluster's map.
     ClusterClient,
+    /// The same for the keys of the core that has accepted it.
+    Core,
     /// RESP for an operator of a full server, with only commands about the server.
     Operator,
     /// RESP at the endpoint for reads of replicas.
@@ -57,7 +62,7 @@ impl Service {
     pub(crate) fn understands_tls(self) -> bool {
         matches!(
             self,
-            Self::ClusterClient | Self::Replica | Self::InboundNode
+            Self::ClusterClient | Self::Core | Self::Replica | Self::InboundNode
         )
     }
 
@@ -66,6 +71,7 @@ impl Service {
         match self {
             Self::Resp
             | Self::ClusterClient
+            | Self::Core
             | Self::Operator
             | Self::Replica
             | Self::Http

@@ -65,6 +65,7 @@ impl<B: Backend> Core<'_, B> {
                 Answer::NotExecuted(args) => {
                     if let Some(connection) = self.connections.get_mut(id) {
                         connection.output.mark_delayed(request.reply_id);
+                        connection.tie_to_core();
                         let redirection = connection.redirection();
                         try_again(request, args, redirection, &mut self.dispatcher);
                     }

@@ -13,6 +13,7 @@ mod draining;
 mod expiry_pacer;
 mod memory;
 mod messages;
+mod moves;
 mod pushes;
 mod remote_replies;
 mod spread;
@@ -135,8 +136,12 @@ pub struct Core<'n, B> {
     is_memory_timer_set: bool,
     connecting: Connecting,
     waits: Waits,
-    /// `None`: each core keeps its clients.
+    /// `None`: all cores serve clients.
     spread: Option<Spread>,
+    /// Connections that are being moved.
+    moving: Vec<ConnectionId>,
+    /// Reads from sockets since the last tick.
+    reads_count: u64,
     /// Connections that other nodes have opened.
     inbound: Vec<ConnectionId>,
     /// The coordinator and membership, on the first core of a node in a cluster.
@@ -189,7 +194,11 @@ impl<'n, B: Backend> Core<'n, B> {
             is_memory_timer_set: false,
             connecting: Connecting::default(),
             waits: Waits::default(),
-            spread: process.moves_clients().then(|| Spread::new(&*process.host)),
+            spread: process
+                .serves_by_load()
+                .then(|| Spread::new(&*process.host)),
+            moving: Vec::new(),
+            reads_count: 0,
             inbound: Vec::new(),
             control,
             users_generation: process.access.generation(),
@@ -359,6 +368,7 @@ impl<'n, B: Backend> Core<'n, B> {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.receiving = completion.more;
             if let Some(buffer) = completion.buffer {
+                self.reads_count += 1;
                 self.handle.counters.received_bytes.add(bytes_count as u64);
                 let received = self.network.received(buffer, bytes_count);
                 let mut progress =
@@ -438,6 +448,7 @@ impl<'n, B: Backend> Core<'n, B> {
             }
             return;
         }
+        connection.moves_to = connection.moves_to.filter(|_| connection.may_move());
         if let Some(core) = connection.moves_to.filter(|_| connection.is_quiet()) {
             return self.move_away(id, core);
         }
@@ -502,6 +513,10 @@ impl<'n, B: Backend> Core<'n, B> {
             us,
             connection.client_state(),
         );
+        // It may have published messages.
+        if self.process.cluster.is_some() {
+            connection.tie_to_core();
+        }
         let progress = match target {
             Target::Part(part) => connection.fill_part(part, Reply::Bytes(reply.bytes)),
             Target::Reply(reply_id) => connection.fill(reply_id, reply, &mut self.dispatcher),

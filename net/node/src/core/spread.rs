@@ -9,22 +9,17 @@
 //!   reports how much CPU time it used                     reads all reports
 //!   moves connections to cores with less load             decides how many cores serve
 //! ```
-//! A connection moves while it has no work in progress: its receive is cancelled, and the other core starts a
-//! new one.
 
 mod serving;
 pub(crate) mod state;
 
-use super::arrivals::Arrival;
+use super::moves::MOVES_PER_TICK;
 use super::{Core, TICK_MS};
-use crate::connection::Connection;
-use crate::host::{Backend, ConnectionId};
+use crate::host::Backend;
 use crate::process::CoreHandle;
 
 /// Connections don't move between cores whose loads differ by less than this, in thousandths of the time.
 const UNEVEN: u32 = 300;
-/// The most connections that one core moves per tick.
-const MOVES_PER_TICK: usize = 64;
 /// After some were moved, the loads are not compared for this many ticks.
 const REST_TICKS: u32 = 2;
 
@@ -60,7 +55,6 @@ impl<B: Backend> Core<'_, B> {
 
     /// Marks some connections to be moved as soon as they have no work in progress.
     fn move_some(&mut self) {
-        self.keep_the_rest();
         let Some((count, to)) = self.excess() else {
             return;
         };
@@ -75,27 +69,9 @@ impl<B: Backend> Core<'_, B> {
         let count = count.min(MOVES_PER_TICK);
         let (ids, next) = self.connections.some_ids(spread.next, count);
         spread.next = next;
-        spread.moving.clone_from(&ids);
         let serving = self.process.serving();
         for (turn, id) in ids.into_iter().enumerate() {
-            if let Some(connection) = self.connections.get_mut(id).filter(|one| one.may_move()) {
-                connection.moves_to = Some(to.unwrap_or(turn % serving));
-                self.settle(id);
-            }
-        }
-    }
-
-    /// Those that could not move within a tick stay on this core.
-    fn keep_the_rest(&mut self) {
-        let moving = self
-            .spread
-            .as_mut()
-            .map(|spread| std::mem::take(&mut spread.moving));
-        for id in moving.unwrap_or_default() {
-            if let Some(connection) = self.connections.get_mut(id) {
-                connection.moves_to = None;
-                self.settle(id);
-            }
+            self.begin_move(id, to.unwrap_or(turn % serving));
         }
     }
 
@@ -113,30 +89,5 @@ impl<B: Backend> Core<'_, B> {
         // This many would make both loads equal if all connections were equally busy.
         let moved = count * excess as usize / (2 * own_load.max(1) as usize);
         (excess >= UNEVEN).then_some((moved, Some(least)))
-    }
-
-    /// Moves a connection without work in progress to another core.
-    pub(super) fn move_away(&mut self, id: ConnectionId, core: usize) {
-        let connection = self.connections.remove(id);
-        let mut connection = connection.expect("who settles it has found it");
-        self.network.release(connection.fd(), id);
-        connection.leave_core(&mut self.dispatcher);
-        self.send_to(core, Arrival::Moved(connection));
-    }
-
-    /// Continues with a connection of another core.
-    pub(super) fn take_over(&mut self, connection: Box<Connection>) {
-        let id = self.connections.insert(|id| {
-            let mut connection = connection;
-            connection.join_core(id, &mut self.dispatcher);
-            connection
-        });
-        if self.draining_ticks.is_some()
-            && let Some(connection) = self.connections.get_mut(id)
-        {
-            let progress = connection.finish(&mut self.dispatcher, &mut self.pool);
-            return self.follow(id, progress);
-        }
-        self.settle(id);
     }
 }

@@ -43,7 +43,7 @@ impl<B: Backend> Core<'_, B> {
             self.renew_users();
             self.close_idle();
             self.refuse_silent_operator();
-            self.spread();
+            self.move_connections();
         }
     }
 

@@ -89,6 +89,8 @@ pub(crate) struct CoreHandle {
     awaits_acks: AtomicBool,
     /// The load of the core at its last tick, in thousandths of the time.
     load: AtomicU32,
+    /// Its reads from sockets during its last tick, corrected for connections that have moved since.
+    reads: AtomicU64,
     doorbell: AtomicI32,
     pub(crate) counters: Counters,
     pub(crate) commands: CommandCounters,
@@ -217,7 +219,7 @@ impl Process {
             latency_monitor: LatencyMonitor::default(),
             errors: crate::stats::errors::Errors::default(),
             cluster: parts.cluster,
-            serving: AtomicUsize::new(if moves_clients(&parts.config) {
+            serving: AtomicUsize::new(if serves_by_load(&parts.config) {
                 1
             } else {
                 cores_count
@@ -244,9 +246,9 @@ impl Process {
         (sum, sum_us)
     }
 
-    /// Whether clients are moved between cores, so that only as many cores serve as the load needs.
-    pub(crate) fn moves_clients(&self) -> bool {
-        moves_clients(&self.config)
+    /// Whether only as many cores serve clients as the load needs.
+    pub(crate) fn serves_by_load(&self) -> bool {
+        serves_by_load(&self.config)
     }
 
     /// Sets the memory limit, which [`MemoryLimit::refusal`](crate::config::memory_limit::MemoryLimit::refusal) has allowed.
@@ -332,9 +334,9 @@ impl Process {
     }
 }
 
-/// Clients are not moved if the server has its CPUs for itself, nor in a cluster, where cores replicate the
-/// writes to their shards.
-fn moves_clients(config: &Config) -> bool {
+/// All cores serve if the server has its CPUs for itself, and in a cluster, where they replicate the writes to their
+/// shards anyway.
+fn serves_by_load(config: &Config) -> bool {
     let borrows = config.dispatch == Dispatch::Borrow;
     borrows && !config.are_pinned && config.cluster.is_none()
 }
@@ -352,6 +354,7 @@ impl CoreHandle {
             is_notified: AtomicBool::new(false),
             awaits_acks: AtomicBool::new(false),
             load: AtomicU32::new(0),
+            reads: AtomicU64::new(0),
             doorbell: AtomicI32::new(-1),
             counters: Counters::default(),
             commands: CommandCounters::default(),
@@ -399,6 +402,14 @@ impl CoreHandle {
 
     pub(crate) fn set_load(&self, load: u32) {
         self.load.store(load, Ordering::Relaxed);
+    }
+
+    pub(crate) fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_reads(&self, count: u64) {
+        self.reads.store(count, Ordering::Relaxed);
     }
 
     fn must_be_rung(&self) -> bool {

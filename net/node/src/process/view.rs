@@ -271,6 +271,7 @@ pub(crate) mod tests {
             resp: 1,
             replaced_resp: None,
             cluster_clients: None,
+            cores_count: 0,
             tls: None,
             replica: 2,
             http: None,

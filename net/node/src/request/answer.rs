@@ -1,7 +1,7 @@
 //! Answers commands on the connection, on its transaction, and on the node.
 
 use fulmar_commands::server::{
-    ClientCommand, ClusterCommand, ConnectionCommand, PubSubCommand, Replying,
+    ClientCommand, ClusterCommand, ClusterMap, ConnectionCommand, PubSubCommand, Replying,
 };
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::ReplySink;
@@ -104,7 +104,7 @@ impl Client {
                 .cleanups
                 .end_transaction(self.transaction.abandon()),
             ConnectionCommand::Cluster(ClusterCommand::Map(map))
-                if self.state.endpoint == Endpoint::Primary =>
+                if self.state.endpoint == Endpoint::Primary || *map != ClusterMap::Nodes =>
             {
                 let view = context
                     .dispatcher

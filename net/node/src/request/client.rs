@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use fulmar_cluster::Epoch;
+use fulmar_cluster::{Epoch, ShardIndex};
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
 use fulmar_shard::Now;
@@ -77,6 +77,9 @@ pub(crate) struct Client {
     pub(super) is_paused: bool,
     /// There are clients that use MONITOR.
     pub(super) is_monitored: bool,
+    /// It must stay on its core: another one's links could overtake its messages, and that core's hot copies may be
+    /// older than its writes.
+    pub(crate) has_used_links: bool,
     /// It has closed its sending side.
     pub(crate) is_input_over: bool,
 }
@@ -93,10 +96,12 @@ impl Client {
         let user = Arc::clone(process.access.users().default_user());
         let (mut state, registration) =
             (process.clients).register(socket.address(), user, dispatcher.now());
-        if service == Service::Replica {
-            state.endpoint = Endpoint::Replica;
-        }
-        state.is_cluster_client = service == Service::ClusterClient;
+        state.endpoint = match service {
+            Service::Replica => Endpoint::Replica,
+            Service::Core => Endpoint::Core(dispatcher.own_shard()),
+            _ => Endpoint::Primary,
+        };
+        state.is_cluster_client = matches!(service, Service::ClusterClient | Service::Core);
         registration.publish_client(&state);
         let origin = match service {
             Service::Operator => Origin::Operator,
@@ -144,6 +149,7 @@ impl Client {
             is_limited: false,
             is_paused: false,
             is_monitored: false,
+            has_used_links: false,
             is_input_over: false,
         }
     }
@@ -170,6 +176,14 @@ impl Client {
             is_cluster_aware: self.state.is_cluster_client || is_at_replica,
             reads_replicas: self.state.reads_replicas(),
             is_at_replica,
+        }
+    }
+
+    /// The shard that its commands on all keys mean, if they don't mean all.
+    pub(super) fn only_shard(&self) -> Option<ShardIndex> {
+        match self.state.endpoint {
+            Endpoint::Core(shard) if self.state.is_cluster_client => Some(shard),
+            _ => None,
         }
     }
 

@@ -151,6 +151,15 @@ impl Client {
             None => self.execute_data(request, &mask, context),
             Some(command) => self.answer(request, command, context)?,
         }
+        if context.dispatcher.nodes().is_some()
+            && (spec.is_publish() || is_exec || spec.scope == Scope::Script)
+        {
+            let (pubsub, core) = (
+                &context.dispatcher.process().pubsub,
+                context.dispatcher.core(),
+            );
+            self.has_used_links |= pubsub.has_outgoing(core);
+        }
         if is_exec && executing.is_none() && self.state.tracking.is_on {
             // Tracking began in the transaction, so it has missed the reads after that.
             tracking.invalidate(self.state.id, None);
@@ -236,6 +245,7 @@ impl Client {
         let mut shards = dispatcher.shards(context.tokens, self.limited());
         shards.select(self.state.database);
         (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
+        shards.only = self.only_shard();
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
             && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())
@@ -249,12 +259,7 @@ impl Client {
         if let Some(script) = shards.suspended {
             // The reply to another node has a frame even if it is empty.
             context.output.writer().truncate(replied);
-            context.detach(
-                script,
-                mask,
-                self.limited().cloned(),
-                (call.spec.id, argv.args, *form),
-            );
+            context.detach(script, mask, self, (call.spec.id, argv.args, *form));
         }
         leave_untouched(context.tokens, false);
     }

@@ -163,6 +163,7 @@ impl Client {
             if spec.is_write() || spec.id == CommandId::EXEC {
                 self.record_writes(request, context.dispatcher);
             }
+            self.has_used_links |= place != Place::Here;
             match place {
                 Place::Here => {}
                 Place::Node(node) => return self.forward(request, node, context),

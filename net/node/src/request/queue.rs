@@ -57,6 +57,7 @@ impl Client {
         shards.select(self.state.database);
         shards.allows_stale = self.queue_mode().reads_replicas;
         shards.may_suspend = self.transaction.can_be_suspended();
+        shards.only = self.only_shard();
         let rights = match (self.origin.is_resp(), context.aside) {
             (true, None) => Rights::Unchecked,
             (true, Some(_)) => Rights::CheckedOnData,
@@ -88,12 +89,8 @@ impl Client {
                     rights,
                 };
                 let needed = rest.transaction.shards_needed(shards.count());
-                let long = context.detach(
-                    script,
-                    &needed,
-                    limited.clone(),
-                    (CommandId::EXEC, &[b"EXEC"], form),
-                );
+                let long =
+                    context.detach(script, &needed, self, (CommandId::EXEC, &[b"EXEC"], form));
                 (long.reply, long.rest) = (begun, Some(Box::new(rest)));
             } else {
                 context.output.replies().append_all(form.frame(begun));

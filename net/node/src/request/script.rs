@@ -5,10 +5,9 @@ use std::time::Duration;
 use fulmar_commands::table::CommandId;
 use fulmar_shard::ShardMask;
 
-use super::Context;
 use super::pending::Pending;
 use super::queue::continue_queue;
-use crate::admin::ClientState;
+use super::{Client, Context};
 use crate::connection::replies::Replies;
 use crate::forward::forwards::{Destination, Target};
 use crate::script::Suspended;
@@ -21,12 +20,12 @@ const LONG_STEP: Duration = Duration::from_micros(100);
 const REST_PER_STEP: u32 = 300;
 
 impl<'n> Context<'_, 'n> {
-    /// Gives a suspended script its shards, and the place of its command's reply. `client` limits its rights.
+    /// Gives a suspended script its shards, and the place of its command's reply.
     pub(super) fn detach(
         &mut self,
         script: Box<Suspended>,
         shards: &ShardMask,
-        client: Option<ClientState>,
+        client: &Client,
         (id, args, form): (CommandId, &[&[u8]], ReplyForm),
     ) -> &mut LongScript<'n> {
         let target = self.aside.unwrap_or_else(|| {
@@ -37,7 +36,8 @@ impl<'n> Context<'_, 'n> {
         let long = LongScript {
             script,
             tokens: self.tokens.split_off(shards.iter()),
-            client,
+            client: client.limited().cloned(),
+            only: client.only_shard(),
             origin: ScriptOrigin {
                 id,
                 args: Pending::of(args),
@@ -85,6 +85,7 @@ fn run_slice<'n>(
     let may_rest = long.tokens.held().next().is_none();
     let due = may_rest.then(|| host.cpu_time() + Duration::from_micros(slice_us));
     let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
+    shards.only = long.only;
     let form = long.origin.destination.form;
     let resumed = with_sink(form.unframed(), &mut long.reply, |sink| {
         long.script.resume(slice_us, &mut shards, sink)

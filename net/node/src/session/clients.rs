@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use fulmar_cluster::ShardIndex;
 use fulmar_commands::acl::{User, Users};
 use fulmar_commands::table::{COMMANDS, CommandId};
 use fulmar_engine::Time;
@@ -71,7 +72,8 @@ pub(crate) struct Entry {
     is_killed: AtomicBool,
     /// It is no cluster client.
     is_plain: AtomicBool,
-    is_at_replica: AtomicBool,
+    /// The number of its [`Endpoint`].
+    endpoint: AtomicU32,
     /// The client's id.
     pub(crate) id: u64,
     state: Mutex<ClientState>,
@@ -253,7 +255,7 @@ impl Entry {
             is_redirect_broken: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
             is_plain: AtomicBool::new(true),
-            is_at_replica: AtomicBool::new(false),
+            endpoint: AtomicU32::new(Endpoint::Primary.number()),
             id: state.id,
             state: Mutex::new(state),
             names: Mutex::default(),
@@ -324,7 +326,8 @@ impl Entry {
     /// Updates the copy of the client's settings.
     pub(crate) fn publish_client(&self, state: &ClientState) {
         let is_at_replica = state.endpoint == Endpoint::Replica;
-        self.is_at_replica.store(is_at_replica, Ordering::Relaxed);
+        self.endpoint
+            .store(state.endpoint.number(), Ordering::Relaxed);
         self.is_plain.store(
             !is_at_replica && !state.is_cluster_client,
             Ordering::Relaxed,
@@ -337,7 +340,13 @@ impl Entry {
     }
 
     pub(crate) fn is_at(&self, endpoint: Endpoint) -> bool {
-        self.is_at_replica.load(Ordering::Relaxed) == (endpoint == Endpoint::Replica)
+        self.endpoint.load(Ordering::Relaxed) == endpoint.number()
+    }
+
+    /// Whether it takes its endpoint for the primary of another shard only.
+    pub(crate) fn is_at_other_core(&self, shard: ShardIndex) -> bool {
+        let endpoint = Endpoint::of_number(self.endpoint.load(Ordering::Relaxed));
+        matches!(endpoint, Some(Endpoint::Core(own)) if own != shard) && !self.is_plain()
     }
 
     pub(crate) fn last_active(&self) -> Time {

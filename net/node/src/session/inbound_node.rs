@@ -321,9 +321,10 @@ impl InboundNodeSession {
         };
         let process = context.dispatcher.process();
         if (self.generation.as_ref()).is_some_and(ConnectionGeneration::accept_published) {
-            process
-                .pubsub
-                .publish_here(&process.pushes, &message, Publication::is_event(whole));
+            let is_event = Publication::is_event(whole);
+            (process.pubsub).publish_here(&process.pushes, &message, |client| {
+                !is_event || client.is_plain()
+            });
         }
         None
     }

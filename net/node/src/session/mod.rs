@@ -1,5 +1,6 @@
 //! The protocol of a connection: turns its bytes into commands and passes them to `request`.
 
+pub(crate) mod affinity;
 pub(crate) mod clients;
 mod http;
 mod inbound_node;
@@ -46,11 +47,13 @@ pub(crate) enum Session {
 impl Session {
     pub(crate) fn new(service: Service, socket: &dyn Socket, dispatcher: &Dispatcher<'_>) -> Self {
         match service {
-            Service::Resp | Service::ClusterClient | Service::Operator | Service::Replica => {
-                Self::Resp(RespSession::new(Client::connected(
-                    socket, service, dispatcher,
-                )))
-            }
+            Service::Resp
+            | Service::ClusterClient
+            | Service::Core
+            | Service::Operator
+            | Service::Replica => Self::Resp(RespSession::new(Client::connected(
+                socket, service, dispatcher,
+            ))),
             Service::InboundNode => {
                 // It is only logged.
                 let address = socket.remote_address();

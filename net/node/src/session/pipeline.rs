@@ -110,6 +110,12 @@ impl<'i> Pipeline<'i> {
         }
     }
 
+    /// The shard of its last key.
+    #[inline]
+    pub(super) fn last_shard(&self) -> Option<ShardIndex> {
+        self.keys.keys().last().map(|&(shard, _)| shard)
+    }
+
     #[inline]
     pub(super) fn commands(&self) -> &[Command] {
         &self.commands

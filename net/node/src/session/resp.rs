@@ -9,6 +9,7 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Decoded, Decoder, Slices, WireError};
 
 use self::streamed::Streamed;
+use super::affinity::Affinity;
 use super::pipeline::Pipeline;
 use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
@@ -21,6 +22,7 @@ use crate::shards::message::ReplyForm;
 pub(crate) struct RespSession {
     decoder: Decoder,
     streamed: Streamed,
+    affinity: Affinity,
     pub(super) client: Client,
 }
 
@@ -29,6 +31,7 @@ impl RespSession {
         Self {
             decoder: Decoder::guarded(),
             streamed: Streamed::default(),
+            affinity: Affinity::NONE,
             client,
         }
     }
@@ -131,6 +134,11 @@ impl RespSession {
                 pipeline.read(&input[*consumed..]);
                 pipeline.route(context.dispatcher);
                 pipeline.prefetch(self.client.state.database, context);
+                if let Some(shard) = pipeline.last_shard()
+                    && self.affinity.observe(shard)
+                {
+                    context.dispatcher.note_affinity(context.id, shard);
+                }
             }
             let chains = &mut Vec::new();
             for command in pipeline.commands() {

@@ -201,6 +201,10 @@ impl<'n> Dispatcher<'n> {
         self.own.index()
     }
 
+    pub(crate) fn own_shard(&self) -> ShardIndex {
+        self.own
+    }
+
     pub(crate) fn publisher(&self) -> Publisher<'n> {
         Publisher {
             process: self.process,
@@ -497,6 +501,7 @@ impl<'n> Dispatcher<'n> {
             client,
             allows_stale: false,
             scan_part: ScanPart::ALL,
+            only: None,
             may_suspend: false,
             long_since_us: None,
             suspended: None,

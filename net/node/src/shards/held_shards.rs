@@ -1,5 +1,6 @@
 //! The shards of a command that needs several, of a transaction, or of a script.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use fulmar_cluster::{HomeTable, ShardIndex};
@@ -30,6 +31,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     /// Scripts may read the values of replicas.
     pub(crate) allows_stale: bool,
     pub(crate) scan_part: ScanPart,
+    /// Commands on all keys mean this shard alone.
+    pub(crate) only: Option<ShardIndex>,
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
     pub(crate) suspended: Option<Box<Suspended>>,
@@ -71,6 +74,11 @@ impl ShardSet for HeldShards<'_, '_> {
     fn reply_bytes_max(&self) -> usize {
         let config = &self.publisher.process.config;
         config.client_buffer_bytes_max.max(QUEUE_BYTES_MAX)
+    }
+
+    fn visible(&self) -> Range<usize> {
+        self.only
+            .map_or_else(|| 0..self.count(), |shard| shard.index()..shard.index() + 1)
     }
 
     fn scan_part(&self) -> ScanPart {

@@ -129,6 +129,7 @@ fn member(number: u16, is_heard: bool) -> MemberView {
         resp: 7_000 + 10 * number,
         replaced_resp: None,
         cluster_clients: None,
+        cores_count: 0,
         tls: None,
         replica: 7_001 + 10 * number,
         http: None,

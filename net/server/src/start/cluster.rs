@@ -29,12 +29,22 @@ pub(super) fn prepare(
     // With mapped ports, this additional port may not be mapped.
     let is_mapped = cluster.announce_port.is_some();
     let wanted = cluster.client_port.or_else(|| is_mapped.then_some(0));
+    let client_port = listeners.add_for_cluster_clients(wanted, resp_port)?;
+    if cluster.has_core_ports {
+        let has_room = |port: &u16| port.checked_add(config.shards).is_some();
+        listeners.add_for_cores(
+            client_port
+                .filter(has_room)
+                .ok_or(ClusterStartError::NoCorePorts)?
+                + 1,
+        )?;
+    }
     Ok(MemberParts {
         state: prepared.state,
         remembered: prepared.directory.remembered(),
         cluster_port: prepared.port,
         replica_port,
-        client_port: listeners.add_for_cluster_clients(wanted, resp_port)?,
+        client_port,
         udp: Box::new(KernelSocket(prepared.udp)),
         disk: Box::new(DiskWriter::start(prepared.directory).map_err(ClusterStartError::Thread)?),
     })

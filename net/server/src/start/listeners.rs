@@ -104,6 +104,17 @@ impl Listeners {
         }
     }
 
+    /// Lets each core listen on a port of its own, from `first` on.
+    pub(super) fn add_for_cores(&mut self, first: u16) -> Result<(), StartError> {
+        for (core, port) in self.by_core.iter_mut().zip(first..=u16::MAX) {
+            let (sockets, _) = listen_at_all(&self.places, port, 1)
+                .map_err(|(address, error)| StartError::Listen { address, error })?;
+            let listener = |socket| Listener::new(Box::new(KernelSocket(socket)), Port::Core);
+            core.extend(sockets.into_iter().flatten().map(listener));
+        }
+        Ok(())
+    }
+
     /// Listens on the Unix socket, if one is configured. The first core accepts its connections for all.
     pub(super) fn add_unix_socket(
         &mut self,

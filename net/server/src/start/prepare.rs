@@ -25,6 +25,11 @@ pub enum ClusterStartError {
         "no port is left for replica reads, which use the port after --port; --port must be below 65535"
     )]
     NoReplicaPort,
+    /// The ports of the cores have none to follow.
+    #[error(
+        "--core-ports needs a port for cluster clients, and one for each core above it; set --cluster-client-port"
+    )]
+    NoCorePorts,
     /// Another process uses the directory, and two must not have the same identity.
     #[error("the node directory {path} is in use by another process", path = .0.display())]
     DirectoryInUse(PathBuf),

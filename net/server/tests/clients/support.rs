@@ -35,6 +35,7 @@ impl Running {
             announce_host: Ipv4Addr::LOCALHOST.to_string(),
             announce_port: None,
             client_port: Some(0),
+            has_core_ports: false,
             join: join.into_iter().map(Into::into).collect(),
             bootstrap_expect: None,
             replicas: 1,

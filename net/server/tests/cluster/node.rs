@@ -96,6 +96,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
             announce_host: "127.0.0.1".to_owned(),
             announce_port: None,
             client_port: Some(0),
+            has_core_ports: false,
             join: join.into_iter().map(Into::into).collect(),
             bootstrap_expect: None,
             replicas: 1,

@@ -100,26 +100,28 @@ impl Keyspace<'_> {
     /// The number of keys.
     pub fn count(&mut self) -> usize {
         let database = self.shards.database();
-        let shards = 0..self.shards.count();
+        let shards = self.shards.visible();
         let counts = shards.map(|index| self.shards.at(index).primary_len(database));
         counts.sum()
     }
 
     /// A random key; `None` if there is none.
     pub fn random_key(&mut self) -> Option<Vec<u8>> {
-        let (shards_count, database) = (self.shards.count(), self.database());
+        let (visible, database) = (self.shards.visible(), self.database());
         let random = self.shards.at(0).next_random();
         // Weighted by size: the shard that has the nth of all items.
         let mut nth = usize::try_from(random.checked_rem(self.count() as u64)?).ok()?;
-        let mut first = 0;
+        let mut first = visible.start;
         while let Some(rest) = nth.checked_sub(self.shards.at(first).primary_len(database)) {
             (nth, first) = (rest, first + 1);
         }
         // If the shard has only expired items, the next one answers.
-        (first..shards_count).chain(0..first).find_map(|index| {
-            let item = self.shards.at(index).random_primary(database, self.now)?;
-            Some(item.key().to_vec())
-        })
+        (first..visible.end)
+            .chain(visible.start..first)
+            .find_map(|index| {
+                let item = self.shards.at(index).random_primary(database, self.now)?;
+                Some(item.key().to_vec())
+            })
     }
 
     /// Visits all keys, in the same order as long as nothing changes.
@@ -137,7 +139,11 @@ impl Keyspace<'_> {
         (index, cursor): (ShardIndex, u64),
         visit: &mut dyn FnMut(&[u8]),
     ) -> Option<(ShardIndex, u64)> {
-        let (shards_count, database) = (self.shards.count(), self.database());
+        let (visible, database) = (self.shards.visible(), self.database());
+        let next_shard = (index.index() + 1 < visible.end).then_some((ShardIndex(index.0 + 1), 0));
+        if !visible.contains(&index.index()) {
+            return next_shard;
+        }
         let shard = &*self.shards.at(index.index());
         let mut visit_item = |item: Item<'_>| {
             if shard.is_primary_key(item.key()) {
@@ -145,7 +151,7 @@ impl Keyspace<'_> {
             }
         };
         match (shard.cache).walk(database, cursor, WALK_ITEMS, self.now.time, &mut visit_item) {
-            0 => (index.index() + 1 < shards_count).then_some((ShardIndex(index.0 + 1), 0)),
+            0 => next_shard,
             next => Some((index, next)),
         }
     }
@@ -162,16 +168,15 @@ impl Keyspace<'_> {
         if cursor % (1 << part.bits) != part.member {
             return (0, KeyList::default());
         }
-        let (shards_count, database) = (self.shards.count(), self.shards.database());
+        let (visible, database) = (self.shards.visible(), self.shards.database());
         let mut found = KeyList::default();
         let mut engine_cursor = cursor >> part.bits;
         let range = Range::from_index(range_of_cursor(engine_cursor));
         // A cursor that was made up can point to any place.
-        let mut index = range.map_or(shards_count, |range| {
-            self.shards.homes().home(range).index()
-        });
+        let home = range.map_or(visible.end, |range| self.shards.homes().home(range).index());
+        let mut index = home.max(visible.start);
         let mut examined = 0;
-        while index < shards_count && examined < limit {
+        while index < visible.end && examined < limit {
             let shard = &*self.shards.at(index);
             let mut visited = 0;
             let rest = limit - examined;
@@ -192,11 +197,11 @@ impl Keyspace<'_> {
             // A shard without items counts, too, so that the number of shards per call is bounded.
             examined += visited.max(1);
         }
-        if engine_cursor == 0 && index < shards_count {
+        if engine_cursor == 0 && index < visible.end {
             engine_cursor = self.own_cursor(index, cursor_of_range(1));
         }
         let next = match part.member + 1 {
-            _ if index < shards_count => engine_cursor << part.bits | part.member,
+            _ if index < visible.end => engine_cursor << part.bits | part.member,
             next if next < part.members_count => next,
             _ => 0,
         };
@@ -223,7 +228,7 @@ impl Keyspace<'_> {
     /// Deletes the keys of the selected database.
     pub fn flush_database(&mut self) {
         let database = self.database();
-        for index in 0..self.shards.count() {
+        for index in self.shards.visible() {
             self.shards.at(index).flush_database(database, self.now);
         }
         self.invalidate_all();
@@ -231,7 +236,7 @@ impl Keyspace<'_> {
 
     /// Deletes the keys of all databases.
     pub fn flush_all(&mut self) {
-        for index in 0..self.shards.count() {
+        for index in self.shards.visible() {
             self.shards.at(index).flush(self.now);
         }
         self.invalidate_all();

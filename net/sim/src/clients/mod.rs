@@ -138,6 +138,7 @@ pub(crate) fn port_number(port: Port) -> u16 {
         Port::Http => 8_379,
         Port::Node => 16_379,
         Port::ClusterClient => 16_380,
+        Port::Core => 16_381,
     }
 }
 

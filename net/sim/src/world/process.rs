@@ -235,6 +235,7 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
         announce_host: address.ip().to_string(),
         announce_port: None,
         client_port: None,
+        has_core_ports: false,
         join: match launch.seed {
             Some(seed) if !setup.has_name && is_founder => vec![seed.into()],
             None if !setup.has_name && is_founder => Vec::new(),

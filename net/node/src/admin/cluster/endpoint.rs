@@ -1,18 +1,48 @@
-//! The two endpoints that each member has on the map, with their ids and ports.
+//! The endpoints that each member has on the map, with their ids and ports.
 
 use std::fmt;
 use std::sync::Arc;
 
-use fulmar_cluster::{ClusterId, NodeId};
+use fulmar_cluster::{ClusterId, NodeId, Range, ShardIndex};
 
-/// One of the two endpoints of a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// One of the endpoints of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Endpoint {
     /// Serves the ranges whose primary it is.
     #[default]
-    Primary = 0,
+    Primary,
     /// Serves reads of its replicas.
-    Replica = 1,
+    Replica,
+    /// Stands on the map for the primary's ranges in this shard, if the node has a port for each core.
+    Core(ShardIndex),
+}
+
+impl Endpoint {
+    /// The end of its id.
+    pub(crate) fn number(self) -> u32 {
+        match self {
+            Self::Primary => 0,
+            Self::Replica => 1,
+            Self::Core(shard) => 2 + u32::from(shard.0),
+        }
+    }
+
+    pub(crate) fn of_number(number: u32) -> Option<Self> {
+        Some(match number {
+            0 => Self::Primary,
+            1 => Self::Replica,
+            _ => Self::Core(ShardIndex(u16::try_from(number - 2).ok()?)),
+        })
+    }
+
+    /// Its role in Redis's words.
+    pub(crate) fn role(self) -> &'static str {
+        if self == Self::Replica {
+            "replica"
+        } else {
+            "master"
+        }
+    }
 }
 
 /// The id of an endpoint: `Display` writes its 40 digits.
@@ -22,7 +52,7 @@ pub struct EndpointId {
     pub cluster: ClusterId,
     /// The node.
     pub node: NodeId,
-    /// One of the node's two endpoints.
+    /// One of the node's endpoints.
     pub endpoint: Endpoint,
 }
 
@@ -41,18 +71,14 @@ impl EndpointId {
         Some(Self {
             cluster: ClusterId(number(&text[..16])?),
             node: NodeId(number(&text[16..32])?),
-            endpoint: match number(&text[32..])? {
-                0 => Endpoint::Primary,
-                1 => Endpoint::Replica,
-                _ => return None,
-            },
+            endpoint: Endpoint::of_number(number(&text[32..])?.try_into().ok()?)?,
         })
     }
 }
 
 impl fmt::Display for EndpointId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let role = self.endpoint as u32;
+        let role = self.endpoint.number();
         write!(f, "{}{}{role:08x}", self.cluster, self.node)
     }
 }
@@ -63,8 +89,8 @@ pub struct MemberView {
     host: Arc<str>,
     ports: MemberPorts,
     is_heard: bool,
-    primary_address: Arc<str>,
-    replica_address: Arc<str>,
+    /// Of each endpoint, by its number.
+    addresses: Arc<[Arc<str>]>,
 }
 
 /// The ports of a member.
@@ -76,6 +102,8 @@ pub struct MemberPorts {
     pub replaced_resp: Option<u16>,
     /// RESP for cluster clients. If present, the map has this port instead of `resp`.
     pub cluster_clients: Option<u16>,
+    /// The number of ports for single cores, which follow the one on the map.
+    pub cores_count: u16,
     /// RESP over TLS, if there is such a port.
     pub tls: Option<u16>,
     /// RESP, for reads of replicas.
@@ -86,6 +114,18 @@ pub struct MemberPorts {
     pub cluster: u16,
 }
 
+impl MemberPorts {
+    /// The port of an endpoint.
+    pub fn of(self, endpoint: Endpoint) -> u16 {
+        let primary = self.cluster_clients.unwrap_or(self.resp);
+        match endpoint {
+            Endpoint::Primary => primary,
+            Endpoint::Replica => self.replica,
+            Endpoint::Core(shard) => primary.wrapping_add(1 + shard.0),
+        }
+    }
+}
+
 impl MemberView {
     /// A member that announces this host name or address. If it is empty, clients use the one that they are
     /// connected to.
@@ -94,10 +134,10 @@ impl MemberView {
     /// If the host has control characters or blanks.
     pub fn new(host: Arc<str>, ports: MemberPorts, is_heard: bool) -> Self {
         assert!(host.bytes().all(|byte| byte.is_ascii_graphic()));
-        let address = |port| format!("{host}:{port}").into();
+        let endpoints = (0..2 + u32::from(ports.cores_count)).filter_map(Endpoint::of_number);
+        let address = |endpoint| format!("{host}:{}", ports.of(endpoint)).into();
         Self {
-            primary_address: address(ports.cluster_clients.unwrap_or(ports.resp)),
-            replica_address: address(ports.replica),
+            addresses: endpoints.map(address).collect(),
             host,
             ports,
             is_heard,
@@ -118,6 +158,7 @@ impl MemberView {
         let ports = MemberPorts {
             resp: self.ports.replaced_resp.unwrap_or(self.ports.resp),
             cluster_clients: None,
+            cores_count: 0,
             ..self.ports
         };
         Self::new(Arc::clone(&self.host), ports, self.is_heard)
@@ -126,6 +167,7 @@ impl MemberView {
     /// Leaves the port for cluster clients out of the map.
     pub(super) fn hide_client_port(&mut self) {
         if self.ports.cluster_clients.take().is_some() {
+            self.ports.cores_count = 0;
             *self = Self::new(Arc::clone(&self.host), self.ports, self.is_heard);
         }
     }
@@ -152,16 +194,31 @@ impl MemberView {
 
     /// `host:port` of an endpoint.
     pub fn address(&self, endpoint: Endpoint) -> &Arc<str> {
-        match endpoint {
-            Endpoint::Primary => &self.primary_address,
-            Endpoint::Replica => &self.replica_address,
+        &self.addresses[endpoint.number() as usize]
+    }
+
+    /// The endpoints that the map names as primaries.
+    pub(super) fn primaries(&self) -> impl Iterator<Item = Endpoint> + use<> {
+        let whole = (self.ports.cores_count == 0).then_some(Endpoint::Primary);
+        whole
+            .into_iter()
+            .chain((0..self.ports.cores_count).map(|index| Endpoint::Core(ShardIndex(index))))
+    }
+
+    /// The one of them for a range.
+    pub(super) fn primary_of(&self, range: Range) -> Endpoint {
+        match self.ports.cores_count {
+            0 => Endpoint::Primary,
+            count => Endpoint::Core(ShardIndex::home_of(range, count)),
         }
     }
 
-    pub(super) fn port(&self, endpoint: Endpoint) -> u16 {
-        match endpoint {
-            Endpoint::Primary => self.ports.cluster_clients.unwrap_or(self.ports.resp),
-            Endpoint::Replica => self.ports.replica,
+    /// The endpoint that stands for this one on the map: for the whole node it may be its first core.
+    pub(super) fn listed(&self, endpoint: Endpoint) -> Endpoint {
+        match (endpoint, self.ports.cores_count) {
+            (Endpoint::Primary, 1..) => Endpoint::Core(ShardIndex(0)),
+            (Endpoint::Core(_), 0) => Endpoint::Primary,
+            _ => endpoint,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! CLUSTER NODES, SHARDS and SLOTS: the map of slots and nodes in three forms.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
 use fulmar_cluster::NodeId;
@@ -8,7 +9,7 @@ use fulmar_protocol::ReplySink;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 
 use super::view::Slots;
-use super::{ClusterView, Endpoint, MemberView};
+use super::{ClusterView, Endpoint, EndpointId, MemberView};
 use crate::admin::reply_text_pair;
 
 impl ClusterView {
@@ -56,19 +57,17 @@ impl ClusterView {
 
     fn reply_slots(&self, reply: &mut dyn ReplySink) {
         // An endpoint's id is formatted once, not for each run of slots.
-        let members = self.topology.members().iter();
-        let names: Vec<[String; 2]> = members
-            .map(|member| {
-                let roles = [Endpoint::Primary, Endpoint::Replica];
-                roles.map(|role| self.endpoint_id(member.id, role).to_string())
-            })
-            .collect();
-        let reply_endpoint = |rank: u16, endpoint: Endpoint, reply: &mut dyn ReplySink| {
+        let mut names = BTreeMap::new();
+        let mut reply_endpoint = |rank: u16, endpoint: Endpoint, reply: &mut dyn ReplySink| {
             let member = &self.members[usize::from(rank)];
             reply.array(4);
             reply.bulk(member.host().as_bytes());
-            reply.integer(member.port(endpoint).into());
-            reply.bulk(names[usize::from(rank)][endpoint as usize].as_bytes());
+            reply.integer(member.ports().of(endpoint).into());
+            let id = || {
+                self.endpoint_id(self.topology.members()[usize::from(rank)].id, endpoint)
+                    .to_string()
+            };
+            reply.bulk(names.entry((rank, endpoint)).or_insert_with(id).as_bytes());
             reply.map(0);
         };
         let runs = self.runs(|one, other| one == other);
@@ -77,7 +76,7 @@ impl ClusterView {
             reply.array(3 + holders.replicas().count());
             reply.integer(slots.first.into());
             reply.integer(slots.last.into());
-            reply_endpoint(holders.primary, Endpoint::Primary, reply);
+            reply_endpoint(holders.primary, holders.endpoint, reply);
             for rank in holders.replicas() {
                 reply_endpoint(rank, Endpoint::Replica, reply);
             }
@@ -85,9 +84,9 @@ impl ClusterView {
     }
 
     fn reply_shards(&self, reply: &mut dyn ReplySink) {
-        let followed = self.followed();
-        reply.array(self.members.len());
-        for (rank, runs) in self.slots_by_primary().into_iter().enumerate() {
+        let (followed, by_primary) = (self.followed(), self.slots_by_primary());
+        reply.array(by_primary.len());
+        for ((rank, endpoint), runs) in by_primary {
             reply.map(2);
             reply.bulk(b"slots");
             reply.array(2 * runs.len());
@@ -95,11 +94,13 @@ impl ClusterView {
                 reply.integer(slots.first.into());
                 reply.integer(slots.last.into());
             }
-            let follows = |(_, followed): &(usize, &Option<usize>)| **followed == Some(rank);
+            let is_first = endpoint == self.members[rank].listed(Endpoint::Primary);
+            let follows =
+                |(_, followed): &(usize, &Option<usize>)| is_first && **followed == Some(rank);
             let replicas = followed.iter().enumerate().filter(follows);
             reply.bulk(b"nodes");
             reply.array(1 + replicas.clone().count());
-            self.reply_node(rank, Endpoint::Primary, reply);
+            self.reply_node(rank, endpoint, reply);
             replicas.for_each(|(replica, _)| self.reply_node(replica, Endpoint::Replica, reply));
         }
     }
@@ -110,14 +111,10 @@ impl ClusterView {
         reply.map(7);
         reply_text_pair("id", &self.endpoint_id(node, endpoint).to_string(), reply);
         reply.bulk(b"port");
-        reply.integer(member.port(endpoint).into());
+        reply.integer(member.ports().of(endpoint).into());
         reply_text_pair("ip", member.host(), reply);
         reply_text_pair("endpoint", member.host(), reply);
-        let role = match endpoint {
-            Endpoint::Primary => "master",
-            Endpoint::Replica => "replica",
-        };
-        reply_text_pair("role", role, reply);
+        reply_text_pair("role", endpoint.role(), reply);
         // Offsets are counted by range, so a node has none.
         reply.bulk(b"replication-offset");
         reply.integer(0);
@@ -126,9 +123,9 @@ impl ClusterView {
     }
 
     fn write_nodes(&self, asked: Endpoint, out: &mut String) -> fmt::Result {
-        let named = self.topology.members().iter().zip(&self.members);
-        for ((node, member), runs) in named.zip(self.slots_by_primary()) {
-            self.write_node((node.id, member), Endpoint::Primary, None, asked, out)?;
+        for ((rank, endpoint), runs) in self.slots_by_primary() {
+            let node = (self.topology.members()[rank].id, &self.members[rank]);
+            self.write_node(node, endpoint, None, asked, out)?;
             for Slots { first, last } in runs {
                 write!(out, " {first}-{last}")?;
             }
@@ -142,7 +139,13 @@ impl ClusterView {
         }
         if self.topology.member(self.own).is_none() {
             let own = (self.own, &self.own_view);
-            self.write_node(own, Endpoint::Primary, None, asked, out)?;
+            self.write_node(
+                own,
+                self.own_view.listed(Endpoint::Primary),
+                None,
+                asked,
+                out,
+            )?;
             out.push('\n');
         }
         Ok(())
@@ -156,8 +159,15 @@ impl ClusterView {
         out: &mut String,
     ) -> fmt::Result {
         let id = |rank: usize| self.topology.members()[rank].id;
-        let replica = (id(replica), &self.members[replica]);
-        self.write_node(replica, Endpoint::Replica, Some(id(primary)), asked, out)
+        let followed =
+            self.endpoint_id(id(primary), self.members[primary].listed(Endpoint::Primary));
+        self.write_node(
+            (id(replica), &self.members[replica]),
+            Endpoint::Replica,
+            Some(followed),
+            asked,
+            out,
+        )
     }
 
     /// Writes a line of CLUSTER NODES without its slots, as seen by the endpoint `asked` of this node. Times
@@ -166,18 +176,18 @@ impl ClusterView {
         &self,
         (node, member): (NodeId, &MemberView),
         endpoint: Endpoint,
-        followed: Option<NodeId>,
+        followed: Option<EndpointId>,
         asked: Endpoint,
         out: &mut String,
     ) -> fmt::Result {
         let (id, address) = (self.endpoint_id(node, endpoint), member.address(endpoint));
         write!(out, "{id} {address}@{} ", member.ports().cluster)?;
         let is_own = node == self.own;
-        if is_own && endpoint == asked {
+        if is_own && endpoint == member.listed(asked) {
             out.push_str("myself,");
         }
         out.push_str(match endpoint {
-            Endpoint::Primary => "master",
+            Endpoint::Primary | Endpoint::Core(_) => "master",
             Endpoint::Replica => "slave",
         });
         let is_heard = is_own || member.is_heard();
@@ -185,10 +195,12 @@ impl ClusterView {
             out.push_str(",fail?");
         }
         match followed {
-            Some(primary) => write!(out, " {}", self.endpoint_id(primary, Endpoint::Primary))?,
+            Some(primary) => write!(out, " {primary}")?,
             None => out.push_str(" -"),
         }
-        let epoch = self.config_epoch(followed.unwrap_or(node)).0;
+        let epoch = self
+            .config_epoch(followed.map_or(node, |primary| primary.node))
+            .0;
         let link = if is_heard {
             "connected"
         } else {

@@ -17,7 +17,7 @@ impl ClusterView {
         let slots_ok = ranges_ok * usize::from(SLOTS_PER_RANGE);
         let slots_silent = usize::from(SLOTS_COUNT) - slots_ok;
         let size = self.slots_by_primary();
-        let size = size.iter().filter(|slots| !slots.is_empty()).count();
+        let size = size.values().filter(|slots| !slots.is_empty()).count();
         let is_ok = self.status.is_serving && !self.status.refuses_writes;
         let state = if is_ok { "ok" } else { "fail" };
         write!(out, "cluster_state:{state}\r\n")?;

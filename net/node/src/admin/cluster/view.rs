@@ -1,5 +1,6 @@
 //! A snapshot of the cluster, and what is derived from it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use fulmar_cluster::topology::REPLICAS_MAX;
@@ -40,6 +41,8 @@ pub struct ClusterView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Holders {
     pub(super) primary: u16,
+    /// The endpoint of the primary.
+    pub(super) endpoint: Endpoint,
     /// Those that are alive, by seniority; unused entries are [`NOBODY`](Self::NOBODY).
     replicas: [u16; REPLICAS_MAX as usize],
 }
@@ -90,7 +93,7 @@ impl ClusterView {
             members.iter_mut().for_each(MemberView::hide_client_port);
             own_view.hide_client_port();
         }
-        let holders = topology.ranges().map(|(_, copies)| {
+        let holders = topology.ranges().map(|(range, copies)| {
             let rank = |node| {
                 let rank = topology.rank(node).expect("holders are members");
                 u16::try_from(rank).expect("members are few")
@@ -102,8 +105,10 @@ impl ClusterView {
                 *place = rank;
             }
             replicas.sort_unstable();
+            let primary = rank(copies.primary);
             Holders {
-                primary: rank(copies.primary),
+                primary,
+                endpoint: members[usize::from(primary)].primary_of(range),
                 replicas,
             }
         });
@@ -128,6 +133,9 @@ impl ClusterView {
                 MapPorts::Encrypted => *member = member.encrypted(),
                 MapPorts::Resp => *member = member.with_resp_port(),
             }
+        }
+        for holders in &mut view.holders {
+            holders.endpoint = view.members[usize::from(holders.primary)].listed(holders.endpoint);
         }
         view
     }
@@ -183,7 +191,7 @@ impl ClusterView {
         let member = &self.members[usize::from(holders.primary)];
         CommandError::Moved {
             slot,
-            address: Arc::clone(member.address(Endpoint::Primary)),
+            address: Arc::clone(member.address(holders.endpoint)),
         }
     }
 
@@ -209,11 +217,23 @@ impl ClusterView {
         runs
     }
 
-    /// The slots of each primary, by the member's index.
-    pub(super) fn slots_by_primary(&self) -> Vec<Vec<Slots>> {
-        let mut by_primary = vec![Vec::new(); self.members.len()];
-        for (slots, holders) in self.runs(|one, other| one.primary == other.primary) {
-            by_primary[usize::from(holders.primary)].push(slots);
+    /// The slots of each primary on the map, by its member's index and its endpoint.
+    pub(super) fn slots_by_primary(&self) -> BTreeMap<(usize, Endpoint), Vec<Slots>> {
+        let mut by_primary = BTreeMap::new();
+        for (rank, member) in self.members.iter().enumerate() {
+            by_primary.extend(
+                member
+                    .primaries()
+                    .map(|endpoint| ((rank, endpoint), Vec::new())),
+            );
+        }
+        for (slots, holders) in
+            self.runs(|one, other| (one.primary, one.endpoint) == (other.primary, other.endpoint))
+        {
+            by_primary
+                .entry((holders.primary.into(), holders.endpoint))
+                .or_default()
+                .push(slots);
         }
         by_primary
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::serving::Serving;
-use crate::host::{Clocks, ConnectionId};
+use crate::host::Clocks;
 
 /// A core's state for moving connections.
 pub(in crate::core) struct Spread {
@@ -11,8 +11,6 @@ pub(in crate::core) struct Spread {
     measured: (u64, Duration),
     /// Only used on the first core.
     pub(super) serving: Serving,
-    /// Connections that are being moved.
-    pub(super) moving: Vec<ConnectionId>,
     /// Where the next search for movable connections begins.
     pub(super) next: usize,
     pub(super) ticks_to_rest: u32,
@@ -23,7 +21,6 @@ impl Spread {
         Self {
             measured: (clocks.clock_us(), clocks.busy_time()),
             serving: Serving::default(),
-            moving: Vec::new(),
             next: 0,
             ticks_to_rest: 0,
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
-use fulmar_cluster::{Epoch, NodeId, Range, Time};
+use fulmar_cluster::{Epoch, NodeId, Range, ShardIndex, Time};
 use fulmar_commands::server::ChannelKind;
 use fulmar_engine::Database;
 use fulmar_protocol::command::Publication;
@@ -94,13 +94,14 @@ impl KeyEvents {
     pub(crate) fn listen(self: &Arc<Self>, shard: &mut Shard) {
         let is_wanted = self.classes().are_enabled() || self.listened().are_enabled();
         if is_wanted != shard.has_key_listener() {
-            let own = Arc::clone(self);
-            let listener = move |event, database, key: &[u8]| own.publish(event, database, key);
+            let (own, index) = (Arc::clone(self), shard.index());
+            let listener =
+                move |event, database, key: &[u8]| own.publish(event, (index, database), key);
             shard.set_key_listener(is_wanted.then(|| Arc::new(listener) as _));
         }
     }
 
-    fn publish(&self, event: KeyEvent, database: Database, key: &[u8]) {
+    fn publish(&self, event: KeyEvent, (shard, database): (ShardIndex, Database), key: &[u8]) {
         let (here, elsewhere) = (
             self.classes().channels_of(event),
             self.listened().channels_of(event),
@@ -123,7 +124,10 @@ impl KeyEvents {
                 message,
             };
             if here[index] {
-                self.pubsub.publish_here(&self.pushes, &publication, false);
+                self.pubsub
+                    .publish_here(&self.pushes, &publication, |client| {
+                        !client.is_at_other_core(shard)
+                    });
             }
             if elsewhere[index] {
                 let (mut remote, mut bytes) = (lock(&self.remote), Vec::new());

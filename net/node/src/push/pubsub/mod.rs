@@ -155,12 +155,12 @@ impl PubSub {
 
     // --- messages ---
 
-    /// Sends a message to the subscribers at this node, or only to its plain clients; returns their number.
+    /// Sends a message to the subscribers at this node that it is meant for; returns their number.
     pub(crate) fn publish_here(
         &self,
         pushes: &Pushes,
         message: &Publication<'_>,
-        is_for_plain: bool,
+        is_meant: impl Fn(&Registration) -> bool,
     ) -> usize {
         let has_some = |kind| self.count(kind).load(Ordering::Relaxed) > 0;
         let (kind, heads) = match message.is_sharded {
@@ -175,10 +175,7 @@ impl PubSub {
         let mut count = 0;
         let mut send = |heads, words: &[&[u8]], subscribers: &Subscribers| {
             let rest = Shared::new(encode(words), &self.budget);
-            for client in subscribers
-                .iter()
-                .filter(|client| !is_for_plain || client.is_plain())
-            {
+            for client in subscribers.iter().filter(|client| is_meant(client)) {
                 let push = Push {
                     heads,
                     rest: Arc::clone(&rest),
@@ -214,6 +211,10 @@ impl PubSub {
         while let Some(part) = parts.next() {
             encoder.published(part, parts.peek().is_none());
         }
+    }
+
+    pub(crate) fn has_outgoing(&self, core: usize) -> bool {
+        !lock(&self.outgoing[core]).is_empty()
     }
 
     /// The frames that a core has for other nodes.

@@ -21,11 +21,11 @@ impl Publisher<'_> {
         if self.process.cluster.is_some() {
             pubsub.publish_remotely(self.core, message);
         }
-        pubsub.publish_here(pushes, message, false)
+        pubsub.publish_here(pushes, message, |_| true)
     }
 
-    /// Answers a command that is not about the client's own subscriptions. Cluster clients take a node's two
-    /// endpoints for two servers, so each shows only its own subscribers.
+    /// Answers a command that is not about the client's own subscriptions. Cluster clients take a node's
+    /// endpoints for separate servers, so each shows only its own subscribers.
     ///
     /// # Errors
     /// It is about them.

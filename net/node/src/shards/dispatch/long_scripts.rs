@@ -31,6 +31,8 @@ pub(crate) struct LongScript<'n> {
     pub(crate) tokens: Tokens<'n>,
     /// The client, if its user may not do everything.
     pub(crate) client: Option<ClientState>,
+    /// The shard that its commands on all keys mean, if they don't mean all.
+    pub(crate) only: Option<fulmar_cluster::ShardIndex>,
     pub(crate) origin: ScriptOrigin,
     /// The part of the reply in RESP that is there so far.
     pub(crate) reply: Replies,
