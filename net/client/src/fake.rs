@@ -140,6 +140,7 @@ async fn serve(mut stream: TcpStream, state: &State) {
             let command = words.join(" ").replace("CLUSTER PLAIN", "PING");
             let action = match command.as_str() {
                 "READONLY" | "READWRITE" | "CLIENT INFO" => Action::reply("+OK\r\n"),
+                "CLIENT CORE" => Action::reply("*2\r\n:0\r\n:1\r\n"),
                 "PING" if !matches!((state.script)("PING"), Action::Ignore) => {
                     Action::reply("+PONG\r\n")
                 }

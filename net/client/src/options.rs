@@ -40,6 +40,7 @@ pub struct Options {
     pub(crate) reply_timeout: Duration,
     pub(crate) ping_interval: Duration,
     pub(crate) connections_per_node: usize,
+    pub(crate) has_connection_per_core: bool,
     pub(crate) queue_max: usize,
     pub(crate) retries_max: u32,
     pub(crate) backoff_min: Duration,
@@ -76,6 +77,7 @@ impl Default for Options {
             reply_timeout: Duration::from_secs(1),
             ping_interval: Duration::from_secs(5),
             connections_per_node: 2,
+            has_connection_per_core: true,
             queue_max: 1_024,
             retries_max: 16,
             backoff_min: Duration::from_millis(10),
@@ -178,15 +180,17 @@ impl Options {
         self
     }
 
-    /// The number of connections to each node, 1 to 64, by default 2. They are shared: each can carry many
-    /// calls at the same time. More of them only help if one core of the client can't handle the traffic of
-    /// one.
+    /// The number of connections to each node, 1 to 64. They are shared: each can carry many calls at the same time.
+    ///
+    /// By default there is one for each core of the node, which gets the calls for that core's keys, and two for
+    /// pipelines that mix them. Set a number if many clients would exceed the node's `maxclients` that way.
     ///
     /// The same number of connections is opened when needed for hot keys and commands without a key, and
     /// again for reads of replicas.
     #[must_use]
     pub fn connections_per_node(mut self, count: usize) -> Self {
         self.connections_per_node = count.clamp(1, 64);
+        self.has_connection_per_core = false;
         self
     }
 

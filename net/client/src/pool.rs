@@ -16,13 +16,20 @@ use crate::error::{ConnectError, Error, ErrorKind};
 use crate::lock::lock;
 use crate::name::Name;
 use crate::options::Options;
+use crate::slot::core_of;
+
+/// A node with more cores gets no connection for each.
+const CORES_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Pool {
     name: Name,
     role: Role,
+    /// Those for any command, and then one for each core.
     places: Box<[Mutex<Place>]>,
     next: AtomicUsize,
+    /// The number of cores of the node, as it last told it.
+    cores_count: AtomicUsize,
     options: Arc<Options>,
     connection_lost: Arc<Notify>,
 }
@@ -49,20 +56,45 @@ impl Pool {
         options: Arc<Options>,
         connection_lost: Arc<Notify>,
     ) -> Self {
-        let places = (0..options.connections_per_node).map(|_| Mutex::default());
+        let is_per_core = role == Role::Routed && options.has_connection_per_core;
+        let count = options.connections_per_node + if is_per_core { CORES_MAX } else { 0 };
+        let places = (0..count).map(|_| Mutex::default());
         Self {
             name: Name::new(address),
             role,
             places: places.collect(),
             next: AtomicUsize::new(0),
+            cores_count: AtomicUsize::new(0),
             options,
             connection_lost,
         }
     }
 
-    /// An open connection; they take turns. Waits for at most one attempt to open one.
+    /// An open connection for any command; they take turns.
     pub(crate) async fn connection(self: &Arc<Self>) -> Result<Connection, Error> {
-        let index = self.next.fetch_add(1, Ordering::Relaxed) % self.places.len();
+        self.connection_for(&[]).await
+    }
+
+    /// The index of the connection for the core that has all these slots, if there is one.
+    fn place_of(&self, slots: &[u16]) -> Option<usize> {
+        let (first, count) = (
+            self.options.connections_per_node,
+            self.cores_count.load(Ordering::Relaxed),
+        );
+        let has_places = count > 1 && first + count <= self.places.len();
+        let mut cores = slots.iter().map(|&slot| core_of(slot, count));
+        let core = has_places.then(|| cores.next())??;
+        cores.all(|other| other == core).then_some(first + core)
+    }
+
+    /// An open connection for commands on these slots. The node moves one that has only commands for one core there.
+    /// Waits for at most one attempt to open one.
+    pub(crate) async fn connection_for(
+        self: &Arc<Self>,
+        slots: &[u16],
+    ) -> Result<Connection, Error> {
+        let any = || self.next.fetch_add(1, Ordering::Relaxed) % self.options.connections_per_node;
+        let index = self.place_of(slots).unwrap_or_else(any);
         if let Some(connection) = self.open_at(index) {
             return Ok(connection);
         }
@@ -112,6 +144,10 @@ impl Pool {
             let connection_lost = Arc::clone(&pool.connection_lost);
             let opened =
                 Connection::open(&pool.name, pool.role, &pool.options, connection_lost).await;
+            if let Ok(connection) = &opened {
+                pool.cores_count
+                    .store(connection.cores_count, Ordering::Relaxed);
+            }
             lock(&pool.places[index]).end(&opened, &pool.options);
             result.send_replace(Some(opened));
         });

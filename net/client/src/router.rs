@@ -175,7 +175,13 @@ impl Router {
         let must_wait = |call: &Call| call.attempts.must_wait_for(&target.address, target.has_map);
         let connection = match calls.iter().any(must_wait) {
             true => Err(Outcome::AwaitsFence),
-            false => self.connection(target, deadline).await,
+            false => {
+                let slots: Vec<u16> = calls
+                    .iter()
+                    .filter_map(|call| call.request.slot())
+                    .collect();
+                self.connection(target, &slots, deadline).await
+            }
         };
         let connection = match connection {
             Ok(connection) => connection,
@@ -211,7 +217,10 @@ impl Router {
     }
 
     async fn attempt(&self, request: &Request, target: &Target, deadline: Instant) -> Outcome {
-        let connection = match self.connection(target, deadline).await {
+        let connection = match self
+            .connection(target, request.slot().as_slice(), deadline)
+            .await
+        {
             Ok(connection) => connection,
             Err(outcome) => return outcome,
         };
@@ -229,10 +238,11 @@ impl Router {
     async fn connection(
         &self,
         target: &Target,
+        slots: &[u16],
         deadline: Instant,
     ) -> std::result::Result<Connection, Outcome> {
         let pool = self.nodes.pool(&target.address, target.role);
-        match timeout_at(deadline, pool.connection()).await {
+        match timeout_at(deadline, pool.connection_for(slots)).await {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => Err(Outcome::Unreachable(error)),
             Err(_) => Err(Outcome::TimedOut { was_sent: false }),

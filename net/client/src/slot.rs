@@ -15,6 +15,11 @@ pub(crate) fn slot_of(key: &[u8]) -> u16 {
     CRC.checksum(hash_tag(key).unwrap_or(key)) % SLOTS_COUNT
 }
 
+/// The core that has a slot in a node with this many: they get runs of eight in turn.
+pub(crate) fn core_of(slot: u16, cores_count: usize) -> usize {
+    usize::from(slot / 8) % cores_count
+}
+
 /// The bytes between the first `{` and the next `}`, if there are any.
 pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let open = memchr::memchr(b'{', key)?;
@@ -28,7 +33,7 @@ mod tests {
     use proptest::prelude::{any, prop};
     use proptest::{prop_assert_eq, prop_oneof, proptest};
 
-    use super::slot_of;
+    use super::{core_of, slot_of};
 
     proptest! {
         #[test]
@@ -36,6 +41,8 @@ mod tests {
             key in prop::collection::vec(prop_oneof![any::<u8>(), proptest::sample::select(b"{}".as_slice())], 0..24)
         ) {
             prop_assert_eq!(slot_of(&key), fulmar_cluster::Slot::of(&key).number());
+            let home = fulmar_cluster::ShardIndex::home_of(fulmar_cluster::Range::of(&key), 6);
+            prop_assert_eq!(core_of(slot_of(&key), 6), home.index());
         }
     }
 }

@@ -54,7 +54,7 @@ impl Role {
     /// knows the map.
     fn greeting(self) -> &'static [&'static str] {
         match self {
-            Self::Routed => &["READONLY", "READWRITE", "CLIENT INFO"],
+            Self::Routed => &["READONLY", "READWRITE", "CLIENT CORE", "CLIENT INFO"],
             Self::Replica => &["READONLY"],
             Self::Plain => &["CLUSTER PLAIN"],
             Self::Tracking => &["READONLY", "READWRITE", "HELLO 3", "CLIENT TRACKING ON"],
@@ -148,6 +148,8 @@ pub(crate) struct Connection {
     /// The connection's number in the local cache; `None` if the server does not report changes.
     pub(crate) tracked_as: Option<u64>,
     pub(crate) fence: Fence,
+    /// The number of cores of its node; 0 if that is not known.
+    pub(crate) cores_count: usize,
 }
 
 impl Connection {
@@ -171,6 +173,11 @@ impl Connection {
             requests,
             tracked_as,
             fence: Fence::default(),
+            cores_count: replies
+                .get(2)
+                .filter(|_| role == Role::Routed)
+                .and_then(cores_count_in)
+                .unwrap_or(0),
         };
         let (fence, name, options) = (connection.fence.clone(), name.clone(), options.clone());
         tokio::spawn(async move {
@@ -213,6 +220,19 @@ impl Connection {
             }),
         }
     }
+}
+
+/// From the reply to CLIENT CORE.
+fn cores_count_in(reply: &Value) -> Option<usize> {
+    reply
+        .clone()
+        .into_array()
+        .ok()?
+        .pop()?
+        .into_integer()
+        .ok()?
+        .try_into()
+        .ok()
 }
 
 #[cfg(test)]
