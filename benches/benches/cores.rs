@@ -1,10 +1,10 @@
 //! Measures what a second core adds when clients need no CPU: the commands per second of one core and of two.
 //!
 //! `cargo bench -p fulmar-benches --bench cores`. The cores get their requests from memory
-//! (`fulmar_benches::memory_backend`), and each has its own CPU. They execute GETs and SETs for keys of all
-//! shards alike, so each of two cores uses the other's shard for half of them. Two separate nodes of one core
-//! each show what the machine allows, since CPUs may share a core, and all share the memory. All three are
-//! measured in turn, and the ratios are those of the medians.
+//! (`fulmar_benches::memory_backend`), and each has its own CPU. They execute GETs and SETs either for keys of all
+//! shards alike, so that each of two cores uses the other's shard for half of them, or only for their own. Two separate
+//! nodes of one core each show what the machine allows, since CPUs may share a core, and all share the memory. All four
+//! are measured in turn, and the ratios are those of the medians.
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use fulmar_benches::VALUE;
 use fulmar_benches::memory_backend::{Feed, run};
+use fulmar_cluster::{Range, ShardIndex};
 use fulmar_server::{Config, Dispatch, Eviction, Io, machine};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -76,15 +77,25 @@ fn request(commands: impl Iterator<Item = (u32, bool)>) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// First all keys once, a part by each core, and then random ones.
-fn feed(index: u32, cores: u32, pipeline: usize, keys: u32) -> Feed {
+/// Which keys a core's clients ask for.
+#[derive(Clone, Copy)]
+enum Keys {
+    Any,
+    Own,
+}
+
+/// First the keys of its shard once, and then random ones.
+fn feed(index: u16, cores: u16, pipeline: usize, (keys, asked): (u32, Keys)) -> Feed {
     let mut random = SmallRng::seed_from_u64(index.into());
-    let own: Vec<u32> = (index..keys).step_by(cores as usize).collect();
+    let home =
+        |key: &u32| ShardIndex::home_of(Range::of(format!("key:{key:06x}").as_bytes()), cores);
+    let own: Vec<u32> = (0..keys).filter(|key| home(key).0 == index).collect();
     let mut any = || {
-        (
-            random.random_range(0..keys),
-            random.random_range(0..=GETS_PER_SET) == 0,
-        )
+        let key = match asked {
+            Keys::Any => random.random_range(0..keys),
+            Keys::Own => own[random.random_range(0..own.len())],
+        };
+        (key, random.random_range(0..=GETS_PER_SET) == 0)
     };
     Feed {
         first: own
@@ -98,15 +109,29 @@ fn feed(index: u32, cores: u32, pipeline: usize, keys: u32) -> Feed {
 }
 
 /// Commands per second of cores that share a node.
-fn together(cores: u32, cpus: &[usize], pipeline: usize, keys: u32, duration: Duration) -> f64 {
+fn together(
+    cores: u16,
+    cpus: &[usize],
+    pipeline: usize,
+    keys: (u32, Keys),
+    duration: Duration,
+) -> f64 {
     let feeds = (0..cores).map(|index| feed(index, cores, pipeline, keys));
-    let config = config(u16::try_from(cores).expect("1 or 2"), cpus.to_vec());
+    let config = config(cores, cpus.to_vec());
     run(config, feeds.collect(), duration * 2, duration).expect("the cores start")
 }
 
 /// Commands per second of two nodes of one core each, which is what the machine allows.
 fn apart(cpus: &[usize], pipeline: usize, keys: u32, duration: Duration) -> f64 {
-    let one = |cpu: usize| together(1, &cpus[cpu % cpus.len()..], pipeline, keys / 2, duration);
+    let one = |cpu: usize| {
+        together(
+            1,
+            &cpus[cpu % cpus.len()..],
+            pipeline,
+            (keys / 2, Keys::Any),
+            duration,
+        )
+    };
     thread::scope(|scope| {
         let other = scope.spawn(|| one(1));
         one(0) + other.join().expect("it serves")
@@ -123,21 +148,22 @@ fn main() {
     };
     let duration = Duration::from_secs_f64(seconds);
     for pipeline in [1, 16] {
-        let mut speeds = [Vec::new(), Vec::new(), Vec::new()];
+        let mut speeds: [Vec<f64>; 4] = Default::default();
         for _ in 0..rounds {
-            speeds[0].push(together(1, &cpus, pipeline, keys, duration));
-            speeds[1].push(together(2, &cpus, pipeline, keys, duration));
-            speeds[2].push(apart(&cpus, pipeline, keys, duration));
+            speeds[0].push(together(1, &cpus, pipeline, (keys, Keys::Any), duration));
+            speeds[1].push(together(2, &cpus, pipeline, (keys, Keys::Any), duration));
+            speeds[2].push(together(2, &cpus, pipeline, (keys, Keys::Own), duration));
+            speeds[3].push(apart(&cpus, pipeline, keys, duration));
         }
-        let [one, two, apart] = speeds.map(|mut speeds| {
+        let [one, mixed, own, apart] = speeds.map(|mut speeds| {
             speeds.sort_by(f64::total_cmp);
             speeds[speeds.len() / 2]
         });
         println!(
-            "{pipeline} commands at a time: one core {one:.0}/s, two {two:.0}/s ({:.2} times as many), \
-             two that share nothing {apart:.0}/s ({:.2})",
-            two / one,
-            apart / one
+            "{pipeline} commands at a time: one core {one:.0}/s, two separate nodes {apart:.0}/s; two cores with mixed \
+             keys {mixed:.0}/s ({:.2} of that), with their own {own:.0}/s ({:.2})",
+            mixed / apart,
+            own / apart
         );
     }
 }
