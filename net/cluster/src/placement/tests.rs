@@ -533,10 +533,9 @@ fn primaries_are_spread_over_the_cores_of_each_node() {
     for (nodes, cores, replicas) in [(50, 16, 1), (20, 32, 1), (50, 8, 2), (5, 64, 1)] {
         let mut cluster = Cluster::grown(nodes, replicas);
         cluster.decide(|parts| {
-            parts
-                .members
-                .iter_mut()
-                .for_each(|member| member.cores = cores)
+            for member in &mut parts.members {
+                member.cores = cores;
+            }
         });
         let busiest = |topology: &Topology| {
             let mut loads = std::collections::BTreeMap::new();

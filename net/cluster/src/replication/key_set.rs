@@ -2,6 +2,7 @@
 
 use ahash::RandomState;
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 
 use super::{Log, LogOffset};
 use crate::Range;
@@ -49,11 +50,10 @@ impl KeySet {
     ) -> bool {
         let hash = self.hasher.hash_one(key);
         let is_key = |&(other, at): &(u64, LogOffset)| other == hash && is_at(log, at, range, key);
-        if self.table.find(hash, is_key).is_some() {
+        let Entry::Vacant(place) = self.table.entry(hash, is_key, |&(hash, _)| hash) else {
             return false;
-        }
-        self.table
-            .insert_unique(hash, (hash, offset), |&(hash, _)| hash);
+        };
+        place.insert((hash, offset));
         true
     }
 }

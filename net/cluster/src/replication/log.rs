@@ -173,14 +173,13 @@ impl Log {
     #[inline]
     pub fn at(&self, offset: LogOffset) -> Option<(LogEntry<'_>, LogOffset)> {
         assert!(offset.0 >= self.oldest, "the cursor fell out of the log");
-        let mut offset = offset.0;
-        if offset < self.head && self.is_skip(offset) {
-            offset += self.rest(offset);
+        let (mut offset, mut place) = (offset.0, self.place(offset.0));
+        if offset < self.head && self.is_skip(place) {
+            offset += (self.ring.len() - std::mem::take(&mut place)) as u64;
         }
         if offset >= self.head {
             return None;
         }
-        let place = self.place(offset);
         let header = &self.ring[place..place + HEADER_BYTES];
         let range = Range::from_index(u16::from_le_bytes([header[0], header[1]]))
             .expect("it was appended as a range");
@@ -227,13 +226,10 @@ impl Log {
         (self.ring.len() - self.place(offset)) as u64
     }
 
-    /// Whether the rest of the ring is skipped at `offset`. Less than a header is, always.
-    fn is_skip(&self, offset: u64) -> bool {
-        if self.rest(offset) < HEADER_BYTES as u64 {
-            return true;
-        }
-        let place = self.place(offset);
-        u16::from_le_bytes([self.ring[place], self.ring[place + 1]]) == SKIP
+    /// Whether the rest of the ring is skipped at `place`. Less than a header is, always.
+    fn is_skip(&self, place: usize) -> bool {
+        let header = self.ring[place..].first_chunk::<HEADER_BYTES>();
+        header.is_none_or(|header| u16::from_le_bytes([header[0], header[1]]) == SKIP)
     }
 
     /// Makes room for an entry of this size at the head.

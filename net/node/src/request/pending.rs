@@ -99,7 +99,8 @@ impl Pending {
 
     /// Calls `use_argv` with the arguments.
     pub(crate) fn with_argv<R>(&self, use_argv: impl FnOnce(&Argv<'_>) -> R) -> R {
-        let args: SmallVec<[_; INLINE_ARGS_MAX]> = self.iter().collect();
+        let mut args = SmallVec::<[_; INLINE_ARGS_MAX]>::with_capacity(self.count());
+        self.iter().for_each(|arg| args.push(arg));
         use_argv(&Argv {
             args: &args,
             staged: &self.staged,
