@@ -53,6 +53,10 @@ pub(crate) fn check_mark(mark: &str, echo: &Reply) -> Verdict {
 pub(crate) fn check_error(timeline: &Timeline, reply: &Reply, span: Range<u64>) -> Verdict {
     let has_reason = match reply.failure() {
         Some(Failure::Unavailable) => !timeline.was_calm(span) || timeline.has_long_scripts,
+        // Some nodes had room for their part of it.
+        Some(Failure::Unknown) if matches!(reply, Reply::Error(text) if text.contains("OOM")) => {
+            timeline.is_memory_full
+        }
         Some(Failure::Unknown) => !timeline.was_harmless(span) || timeline.has_long_scripts,
         Some(Failure::OutOfMemory) => timeline.is_memory_full,
         Some(Failure::Refused | Failure::Own) | None => true,

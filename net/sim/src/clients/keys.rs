@@ -387,7 +387,6 @@ pub(super) fn end_read(client: &Client, read: &Read, reply: &Reply) {
 
 /// Passes a step's results to the checkers, and adds its acknowledged writes to `written`.
 fn judge(client: &Client, step: Step, last: &Reply, written: &mut Vec<(String, u64)>) {
-    let has_several = step.accesses.len() > 1;
     for (index, access) in step.accesses.into_iter().enumerate() {
         let reply = if step.has_elements && last.failure().is_none() {
             &last.items()[index]
@@ -397,8 +396,6 @@ fn judge(client: &Client, step: Step, last: &Reply, written: &mut Vec<(String, u
         let outcome = match reply.failure() {
             None => Outcome::Done,
             Some(Failure::Unknown) => Outcome::Unknown,
-            // MSET keeps the pairs that had room.
-            Some(Failure::OutOfMemory) if has_several => Outcome::Unknown,
             Some(Failure::Unavailable | Failure::Refused | Failure::OutOfMemory) => {
                 Outcome::NotExecuted
             }

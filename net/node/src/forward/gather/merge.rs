@@ -4,6 +4,10 @@ use fulmar_commands::table::{CommandSpec, Merge};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
 
+/// The error that a part has got follows.
+const PARTLY_EXECUTED: &[u8] =
+    b"-ERR outcome is unknown: it may have been executed for some of its keys; for others: ";
+
 /// A command, and the replies that its pieces have got.
 #[derive(Debug)]
 pub(super) struct Whole {
@@ -51,11 +55,13 @@ impl Whole {
         let unknown = encode(&CommandError::OutcomeUnknown);
         let is_begun = self.spec.is_write() && (self.may_be_begun || !others.is_empty());
         let is_unknown = self.is_unsure && self.spec.is_write()
-            || (errors.iter())
-                .any(|(_, error)| *error == unknown || is_begun && says_not_executed(error));
+            || errors.iter().any(|(_, error)| *error == unknown);
         let start = out.len();
         let merged = match (&errors[..], &others[..], self.spec.merge()) {
             _ if is_unknown => None,
+            ([(_, error), ..], ..) if is_begun && says_not_executed(error) => {
+                return out.extend([PARTLY_EXECUTED, &error[1..]].concat());
+            }
             ([(_, reply), ..], ..)
             | ([], [(_, reply)], _)
             | ([], [(_, reply), ..], Some(Merge::Ok)) => {
@@ -130,7 +136,13 @@ pub(super) fn encode(error: &CommandError) -> Vec<u8> {
 
 /// Whether clients take a reply to mean that nothing was executed.
 pub(super) fn says_not_executed(reply: &[u8]) -> bool {
-    [&b"-BUSY "[..], b"-TRYAGAIN", b"-CLUSTERDOWN "]
-        .iter()
-        .any(|code| reply.starts_with(code))
+    [
+        &b"-BUSY "[..],
+        b"-TRYAGAIN",
+        b"-CLUSTERDOWN ",
+        b"-OOM ",
+        b"-EXECABORT ",
+    ]
+    .iter()
+    .any(|code| reply.starts_with(code))
 }

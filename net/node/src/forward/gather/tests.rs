@@ -144,6 +144,7 @@ fn nothing_happens_here_if_the_other_nodes_fail() {
         (false, Reply::Failed(Failure::NotExecuted), "-TRYAGAIN"),
         (true, Reply::Failed(Failure::Down), "-CLUSTERDOWN"),
         (true, bytes("-BUSY~script"), "-BUSY"),
+        (false, bytes("-OOM~full"), "-OOM"),
         (
             false,
             Reply::Failed(Failure::Unknown),
@@ -171,6 +172,19 @@ fn a_write_that_was_executed_in_part_is_not_reported_as_not_executed() {
     let reply = reply(&mut gather, 0);
     assert!(
         reply.starts_with("*3 -ERR outcome is unknown") && reply.contains(" :1 -BUSY"),
+        "{reply}"
+    );
+}
+
+#[test]
+fn nor_is_one_that_only_this_node_has_no_memory_for() {
+    let mut gather = gather(false, &["MSET foo 1 a 2"]);
+    send(&mut gather, 0);
+    gather.fill(1, bytes("+OK"));
+    run_own(&mut gather, "-OOM~full");
+    let reply = reply(&mut gather, 0);
+    assert!(
+        reply.starts_with("-ERR outcome is unknown") && reply.contains("OOM"),
         "{reply}"
     );
 }
