@@ -10,6 +10,8 @@ use crate::shards::dispatch::{Dispatcher, Holding};
 const USUAL_OUTPUT_BYTES: usize = 4 * OUTPUT_BYTES_MAX;
 /// A client that has neither sent nor read anything for this long makes no progress.
 const STALLED_MS: u64 = 1_000;
+/// The same with NO-EVICT, so that those who have stopped a little later go first.
+const SPARED_STALLED_MS: u64 = 3_000;
 
 impl Connection {
     /// Reports its memory to the dispatcher, including bytes that are being sent.
@@ -101,7 +103,12 @@ impl Connection {
     /// more than it reads.
     pub(crate) fn sheddable_bytes(&self, even_growing: bool, now: Time) -> Option<usize> {
         let client = self.session.client()?;
-        let is_stalled = now.0 >= self.progress_at.0 + STALLED_MS
+        let stalled_ms = if client.state.is_no_evict {
+            SPARED_STALLED_MS
+        } else {
+            STALLED_MS
+        };
+        let is_stalled = now.0 >= self.progress_at.0 + stalled_ms
             && self.output.pending_count() == 0
             && !client.has_parts_in_flight();
         let is_growing = self.writes_first || self.output.pushed_bytes() > 0;
