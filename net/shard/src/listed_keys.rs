@@ -1,9 +1,10 @@
 //! The items of a shard that DBSIZE, KEYS, SCAN, RANDOMKEY and INFO include.
 //!
-//! Without replication these are all items. With it they are those of ranges whose primary is this node: its
-//! replicas are counted by their primaries.
+//! Without replication these are all items. With it they are those of the ranges in which this node has one role: as a
+//! rule, its replicas are counted by their primaries.
 
 use fulmar_cluster::Range;
+use fulmar_cluster::replication::{Replication, Role};
 use fulmar_engine::{Database, Item};
 
 use crate::{KeyCounts, Now, Shard};
@@ -12,20 +13,19 @@ use crate::{KeyCounts, Now, Shard};
 const TTL_SAMPLE_ITEMS: usize = 64;
 
 impl Shard {
-    /// Whether this node is the primary of a key.
+    /// Whether this node has this role for a key.
     #[inline]
-    pub fn is_primary_key(&self, key: &[u8]) -> bool {
+    pub fn has_key_as(&self, role: Role, key: &[u8]) -> bool {
         self.replication()
-            .is_none_or(|replication| replication.is_primary(Range::of(key)))
+            .is_none_or(|replication| has_role(replication, role, Range::of(key)))
     }
 
     /// Number of items of a database in such ranges, including expired ones that aren't reclaimed yet. O(1),
     /// or O(ranges) with replication or several databases. With replication there is one database.
-    pub fn primary_len(&self, database: Database) -> usize {
+    pub fn len_as(&self, role: Role, database: Database) -> usize {
         match self.replication() {
             None => self.cache.database_len(database),
-            Some(replication) => replication
-                .primary_ranges()
+            Some(replication) => ranges_of(replication, role)
                 .map(|range| self.cache.range_len(range.index()))
                 .sum(),
         }
@@ -34,7 +34,7 @@ impl Shard {
     /// The counts of a database for INFO.
     pub(crate) fn count_keys(&self, database: Database, now: Now) -> KeyCounts {
         let (keys, deadlines) = (
-            self.primary_len(database),
+            self.len_as(Role::Primary, database),
             self.cache.database_deadlines(database),
         );
         let with_deadline = match self.replication() {
@@ -69,13 +69,13 @@ impl Shard {
 
     /// A random live item of a database in such ranges. The work is bounded, so it may find none when nearly
     /// all items have expired and are not reclaimed yet.
-    pub fn random_primary(&mut self, database: Database, now: Now) -> Option<Item<'_>> {
+    pub fn random_as(&mut self, role: Role, database: Database, now: Now) -> Option<Item<'_>> {
         let random = self.next_random();
         let Some(replication) = self.replication() else {
             return self.cache.random(database, random, now.time);
         };
         let count = |range: Range| self.cache.range_len(range.index());
-        let total: usize = replication.primary_ranges().map(count).sum();
+        let total: usize = ranges_of(replication, role).map(count).sum();
         // Weighted by size: the range that has the nth of all items. If all its items are expired, the next
         // one answers.
         let mut nth = usize::try_from(random % total.max(1) as u64).expect("below a usize");
@@ -84,8 +84,8 @@ impl Shard {
             nth -= if is_before { count(*range) } else { nth };
             is_before
         };
-        let behind = replication.primary_ranges().skip_while(is_behind);
-        let mut ranges = behind.chain(replication.primary_ranges());
+        let behind = ranges_of(replication, role).skip_while(is_behind);
+        let mut ranges = behind.chain(ranges_of(replication, role));
         ranges.find_map(|range| {
             self.cache
                 .random_of_range(range.index(), random.rotate_left(32), now.time)
@@ -93,9 +93,29 @@ impl Shard {
     }
 }
 
+#[inline]
+fn has_role(replication: &Replication, role: Role, range: Range) -> bool {
+    match role {
+        Role::Primary => replication.is_primary(range),
+        _ => replication.role(range) == role,
+    }
+}
+
+/// The primary's are listed already, since every tick counts them.
+fn ranges_of(replication: &Replication, role: Role) -> impl Iterator<Item = Range> {
+    let listed = (role == Role::Primary).then(|| replication.primary_ranges());
+    let found = listed
+        .is_none()
+        .then(|| Range::all().filter(move |&range| has_role(replication, role, range)));
+    listed
+        .into_iter()
+        .flatten()
+        .chain(found.into_iter().flatten())
+}
+
 #[cfg(test)]
 mod tests {
-    use fulmar_cluster::replication::{Limits, Replication};
+    use fulmar_cluster::replication::{Limits, Replication, Role};
     use fulmar_cluster::topology::Parts;
     use fulmar_cluster::{
         ClusterId, HomeTable, Incarnation, Member, NodeId, RANGES_COUNT, Range, ShardIndex,
@@ -155,7 +175,7 @@ mod tests {
         let mut shard = shard();
         let is_own = |number: &u32| Range::of(&number.to_le_bytes()).index().is_multiple_of(3);
         let count = (0..40_000).filter(is_own).count();
-        assert_eq!(shard.primary_len(Database::FIRST), count);
+        assert_eq!(shard.len_as(Role::Primary, Database::FIRST), count);
         assert_eq!(shard.stats(NOW).keys_count(), count as u64);
         let (homes, hasher, range_of) = (&HomeTable::even(1), HASHER, RangeOf::Tag);
         let placement = Placement {
@@ -171,7 +191,7 @@ mod tests {
         assert!((100..600).contains(&scanned), "{scanned}");
         let mut random = std::collections::BTreeSet::new();
         for _ in 0..500 {
-            let found = shard.random_primary(Database::FIRST, NOW);
+            let found = shard.random_as(Role::Primary, Database::FIRST, NOW);
             let key = found.expect("there are some").key();
             assert_eq!(Range::of(key).index() % 3, 0);
             random.insert(key.to_vec());

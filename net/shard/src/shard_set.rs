@@ -1,5 +1,6 @@
 //! The shards whose tokens the caller holds, as commands use them.
 
+use fulmar_cluster::replication::Role;
 use fulmar_cluster::{HomeTable, Range, ShardIndex};
 use fulmar_engine::{Database, Key, KeyHasher};
 
@@ -46,6 +47,11 @@ pub trait ShardSet: Held {
     /// The indexes of the shards that commands on all keys mean.
     fn visible(&self) -> std::ops::Range<usize> {
         0..self.count()
+    }
+
+    /// The role that this node has for the keys that they read.
+    fn role(&self) -> Role {
+        Role::Primary
     }
 
     /// The shard with this index in the node, below [`count`](Self::count).

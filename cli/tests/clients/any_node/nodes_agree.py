@@ -3,7 +3,7 @@
 import contextlib
 
 from checks import check
-from cluster import Cluster, fields
+from cluster import Cluster, fields, slot_of
 from harness import Server, require
 from redis_py import equal
 from resp import Connection, ErrorReply, encode
@@ -119,3 +119,18 @@ def tools(context):
             equal(server.wait(10), 0, "the exit code of SHUTDOWN")
     finally:
         server.kill()
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_replica_lists_its_own_keys(context):
+    """Those for which the slot map names it, since clients that prefer replicas scan there."""
+    keys = [f"key:{number}".encode() for number in range(300)]
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link:
+        cluster.wait_still(cluster.nodes[0])
+        equal(pipeline(link, *[("SET", key, 1) for key in keys], ("WAIT", 1, 15_000))[-1], 1, "WAIT")
+        holders = cluster.holders()
+        for node in cluster.nodes:
+            own = sorted(key for key in keys if node in holders[slot_of(key)][1:])
+            with Connection(node.replica_port) as replica:
+                equal([sorted(replica.ok("KEYS", "*")), sorted(replica.ok("SCAN", 0, "COUNT", 10_000)[1])], [own, own], "keys")
+                require(replica.ok("DBSIZE") == len(own) and replica.ok("RANDOMKEY") in own, "DBSIZE and RANDOMKEY")

@@ -56,6 +56,10 @@ def serves_redis_py(context, count):
         (first, first_keys), (second, second_keys), *others = each_core_has_its_keys(cluster, stack)
         for link, keys in others[-1:]:
             equal(first.call("GET", keys[0]), f"MOVED {slot_of(keys[0])} 127.0.0.1:{link.socket.getpeername()[1]}", "MOVED")
+        seed = stack.enter_context(node.connect())
+        own = next(line for line in seed.ok("CLUSTER", "NODES").decode().splitlines() if "myself" in line)
+        require(f":{node.client_port + 1}@" in own, own)
+        equal(seed.ok("DBSIZE"), stack.enter_context(Connection(node.client_port + 1)).ok("DBSIZE"), "the keys of the core that a connection is told it is at")
         subscriber = stack.enter_context(Connection(first.socket.getpeername()[1]))
         subscriber.call("SUBSCRIBE", "__keyevent@0__:set")
         equal([link.ok("PUBSUB", "NUMSUB", "__keyevent@0__:set")[1] for link in (first, second)], [1, 0], "NUMSUB")

@@ -97,7 +97,7 @@ pub(super) fn answer(
     }
     match *command {
         ClusterCommand::Map(map) => {
-            client.is_cluster_client = true;
+            view.note_map_read(map, client);
             view.reply_map(map, client.endpoint, reply);
         }
         ClusterCommand::MyId => {
@@ -201,7 +201,11 @@ fn find(view: &ClusterView, text: &[u8]) -> Result<(Option<usize>, Endpoint), Co
     let unknown = || CommandError::unknown_node(text);
     let id = EndpointId::parse(text).ok_or_else(unknown)?;
     let rank = view.topology.rank(id.node);
-    let is_known = rank.is_some() || id.node == view.own;
+    let member = rank
+        .map(|rank| &view.members[rank])
+        .or_else(|| (id.node == view.own).then_some(&view.own_view));
+    let is_known = member
+        .is_some_and(|member| id.endpoint.number() < 2 + u32::from(member.ports().cores_count));
     if is_known && id.cluster == view.topology.cluster() {
         Ok((rank, id.endpoint))
     } else {

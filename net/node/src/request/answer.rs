@@ -111,7 +111,8 @@ impl Client {
                     .nodes()
                     .and_then(|nodes| nodes.shared().views.current());
                 if let (Some(view), ReplyForm::Resp(version)) = (view, form) {
-                    self.state.is_cluster_client = true;
+                    view.cluster_for(self.state.map_ports())
+                        .note_map_read(*map, &mut self.state);
                     self.registration.publish_client(&self.state);
                     (context.output.writer()).extend_from_slice(view.map(
                         *map,
@@ -248,7 +249,7 @@ fn changes_state(command: &ConnectionCommand<'_>) -> bool {
             )
             | ConnectionCommand::Monitor
             | ConnectionCommand::ReadOnly
-            | ConnectionCommand::Cluster(ClusterCommand::Plain)
+            | ConnectionCommand::Cluster(ClusterCommand::Plain | ClusterCommand::Map(_))
             | ConnectionCommand::Reset
             | ConnectionCommand::Select { .. }
     )

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use fulmar_cluster::{Epoch, ShardIndex};
+use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
 use fulmar_shard::Now;
@@ -179,11 +179,11 @@ impl Client {
         }
     }
 
-    /// The shard that its commands on all keys mean, if they don't mean all.
-    pub(super) fn only_shard(&self) -> Option<ShardIndex> {
-        match self.state.endpoint {
-            Endpoint::Core(shard) if self.state.is_cluster_client => Some(shard),
-            _ => None,
+    /// The endpoint whose keys its commands on all keys mean.
+    pub(super) fn endpoint(&self) -> Endpoint {
+        match self.mode().is_cluster_aware {
+            true => self.state.endpoint,
+            false => Endpoint::Primary,
         }
     }
 

@@ -245,7 +245,7 @@ impl Client {
         let mut shards = dispatcher.shards(context.tokens, self.limited());
         shards.select(self.state.database);
         (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
-        shards.only = self.only_shard();
+        shards.endpoint = self.endpoint();
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
             && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())

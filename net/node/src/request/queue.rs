@@ -57,7 +57,7 @@ impl Client {
         shards.select(self.state.database);
         shards.allows_stale = self.queue_mode().reads_replicas;
         shards.may_suspend = self.transaction.can_be_suspended();
-        shards.only = self.only_shard();
+        shards.endpoint = self.endpoint();
         let rights = match (self.origin.is_resp(), context.aside) {
             (true, None) => Rights::Unchecked,
             (true, Some(_)) => Rights::CheckedOnData,

@@ -37,7 +37,7 @@ impl<'n> Context<'_, 'n> {
             script,
             tokens: self.tokens.split_off(shards.iter()),
             client: client.limited().cloned(),
-            only: client.only_shard(),
+            endpoint: client.endpoint(),
             origin: ScriptOrigin {
                 id,
                 args: Pending::of(args),
@@ -85,7 +85,7 @@ fn run_slice<'n>(
     let may_rest = long.tokens.held().next().is_none();
     let due = may_rest.then(|| host.cpu_time() + Duration::from_micros(slice_us));
     let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
-    shards.only = long.only;
+    shards.endpoint = long.endpoint;
     let form = long.origin.destination.form;
     let resumed = with_sink(form.unframed(), &mut long.reply, |sink| {
         long.script.resume(slice_us, &mut shards, sink)

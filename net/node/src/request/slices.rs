@@ -46,7 +46,7 @@ impl Client {
         }
         let mut shards = dispatcher.shards(context.tokens, None);
         shards.select(self.state.database);
-        shards.only = self.only_shard();
+        shards.endpoint = self.endpoint();
         let is_over = with_sink(form, context.output.replies(), |sink| {
             sliced.step(&mut shards, dispatcher.now(), sink)
         });

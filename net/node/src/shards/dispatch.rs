@@ -43,7 +43,7 @@ pub(crate) use self::wakeups::Wakeups;
 use super::held_shards::{HeldShards, serves};
 use super::message::{Keep, ReplyForm};
 use super::token::Tokens;
-use crate::admin::ClientState;
+use crate::admin::{ClientState, Endpoint};
 use crate::config::Dispatch;
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
@@ -501,7 +501,7 @@ impl<'n> Dispatcher<'n> {
             client,
             allows_stale: false,
             scan_part: ScanPart::ALL,
-            only: None,
+            endpoint: Endpoint::Primary,
             may_suspend: false,
             long_since_us: None,
             suspended: None,

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use fulmar_cluster::replication::Role;
 use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_commands::QUEUE_BYTES_MAX;
 use fulmar_commands::table::CommandSpec;
@@ -12,7 +13,7 @@ use fulmar_shard::{Access, Budget, Held};
 use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet, ValueSink};
 
 use super::token::Tokens;
-use crate::admin::ClientState;
+use crate::admin::{ClientState, Endpoint};
 use crate::push::pubsub::publisher::Publisher;
 use crate::script::{CoreScripts, Started, Suspended};
 
@@ -31,8 +32,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     /// Scripts may read the values of replicas.
     pub(crate) allows_stale: bool,
     pub(crate) scan_part: ScanPart,
-    /// Commands on all keys mean this shard alone.
-    pub(crate) only: Option<ShardIndex>,
+    /// Commands on all keys mean those of this endpoint.
+    pub(crate) endpoint: Endpoint,
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
     pub(crate) suspended: Option<Box<Suspended>>,
@@ -77,8 +78,18 @@ impl ShardSet for HeldShards<'_, '_> {
     }
 
     fn visible(&self) -> Range<usize> {
-        self.only
-            .map_or_else(|| 0..self.count(), |shard| shard.index()..shard.index() + 1)
+        match self.endpoint {
+            Endpoint::Core(shard) => shard.index()..shard.index() + 1,
+            Endpoint::Primary | Endpoint::Replica => 0..self.count(),
+        }
+    }
+
+    fn role(&self) -> Role {
+        if self.endpoint == Endpoint::Replica {
+            Role::Replica
+        } else {
+            Role::Primary
+        }
     }
 
     fn scan_part(&self) -> ScanPart {

@@ -106,6 +106,10 @@ impl Listeners {
 
     /// Lets each core listen on a port of its own, from `first` on.
     pub(super) fn add_for_cores(&mut self, first: u16) -> Result<(), StartError> {
+        tracing::info!(
+            "the cores listen at the ports {first} to {}",
+            usize::from(first) + self.by_core.len() - 1
+        );
         for (core, port) in self.by_core.iter_mut().zip(first..=u16::MAX) {
             let (sockets, _) = listen_at_all(&self.places, port, 1)
                 .map_err(|(address, error)| StartError::Listen { address, error })?;

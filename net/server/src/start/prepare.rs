@@ -27,7 +27,7 @@ pub enum ClusterStartError {
     NoReplicaPort,
     /// The ports of the cores have none to follow.
     #[error(
-        "--core-ports needs a port for cluster clients, and one for each core above it; set --cluster-client-port"
+        "--core-ports needs a --cluster-client-port other than 0, and one port for each core above it, up to 65535"
     )]
     NoCorePorts,
     /// Another process uses the directory, and two must not have the same identity.

@@ -99,27 +99,28 @@ impl KeyList {
 impl Keyspace<'_> {
     /// The number of keys.
     pub fn count(&mut self) -> usize {
-        let database = self.shards.database();
+        let (database, role) = (self.shards.database(), self.shards.role());
         let shards = self.shards.visible();
-        let counts = shards.map(|index| self.shards.at(index).primary_len(database));
+        let counts = shards.map(|index| self.shards.at(index).len_as(role, database));
         counts.sum()
     }
 
     /// A random key; `None` if there is none.
     pub fn random_key(&mut self) -> Option<Vec<u8>> {
-        let (visible, database) = (self.shards.visible(), self.database());
+        let (visible, role, database) =
+            (self.shards.visible(), self.shards.role(), self.database());
         let random = self.shards.at(0).next_random();
         // Weighted by size: the shard that has the nth of all items.
         let mut nth = usize::try_from(random.checked_rem(self.count() as u64)?).ok()?;
         let mut first = visible.start;
-        while let Some(rest) = nth.checked_sub(self.shards.at(first).primary_len(database)) {
+        while let Some(rest) = nth.checked_sub(self.shards.at(first).len_as(role, database)) {
             (nth, first) = (rest, first + 1);
         }
         // If the shard has only expired items, the next one answers.
         (first..visible.end)
             .chain(visible.start..first)
             .find_map(|index| {
-                let item = self.shards.at(index).random_primary(database, self.now)?;
+                let item = self.shards.at(index).random_as(role, database, self.now)?;
                 Some(item.key().to_vec())
             })
     }
@@ -139,14 +140,15 @@ impl Keyspace<'_> {
         (index, cursor): (ShardIndex, u64),
         visit: &mut dyn FnMut(&[u8]),
     ) -> Option<(ShardIndex, u64)> {
-        let (visible, database) = (self.shards.visible(), self.database());
+        let (visible, role, database) =
+            (self.shards.visible(), self.shards.role(), self.database());
         let next_shard = (index.index() + 1 < visible.end).then_some((ShardIndex(index.0 + 1), 0));
         if !visible.contains(&index.index()) {
             return next_shard;
         }
         let shard = &*self.shards.at(index.index());
         let mut visit_item = |item: Item<'_>| {
-            if shard.is_primary_key(item.key()) {
+            if shard.has_key_as(role, item.key()) {
                 visit(item.key());
             }
         };
@@ -168,7 +170,8 @@ impl Keyspace<'_> {
         if cursor % (1 << part.bits) != part.member {
             return (0, KeyList::default());
         }
-        let (visible, database) = (self.shards.visible(), self.shards.database());
+        let (visible, role, database) =
+            (self.shards.visible(), self.shards.role(), self.database());
         let mut found = KeyList::default();
         let mut engine_cursor = cursor >> part.bits;
         let range = Range::from_index(range_of_cursor(engine_cursor));
@@ -183,7 +186,7 @@ impl Keyspace<'_> {
             let time = self.now.time;
             let mut visit = |item: Item<'_>| {
                 visited += 1;
-                if is_wanted(item.key()) && shard.is_primary_key(item.key()) {
+                if is_wanted(item.key()) && shard.has_key_as(role, item.key()) {
                     found.push(item.key());
                 }
             };

@@ -10,7 +10,7 @@ use fulmar_protocol::resp::{Encoder, RespVersion};
 
 use super::view::Slots;
 use super::{ClusterView, Endpoint, EndpointId, MemberView};
-use crate::admin::reply_text_pair;
+use crate::admin::{ClientState, reply_text_pair};
 
 impl ClusterView {
     /// One of the maps, encoded as the primary endpoint returns it. It can be kept as long as this view is
@@ -20,6 +20,15 @@ impl ClusterView {
         let mut reply = Encoder::new(&mut out, version);
         self.reply_map(map, Endpoint::Primary, &mut reply);
         out
+    }
+
+    /// Makes a client a cluster client. It takes the node that CLUSTER NODES calls "myself" for the one that it is
+    /// connected to, which may be a single core.
+    pub(crate) fn note_map_read(&self, map: ClusterMap, client: &mut ClientState) {
+        client.is_cluster_client = true;
+        if map == ClusterMap::Nodes {
+            client.endpoint = self.own_view.listed(client.endpoint);
+        }
     }
 
     pub(super) fn reply_map(&self, map: ClusterMap, asked: Endpoint, reply: &mut dyn ReplySink) {

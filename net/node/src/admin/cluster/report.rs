@@ -16,8 +16,8 @@ impl ClusterView {
         let ranges_ok = self.holders.iter().filter(is_served).count();
         let slots_ok = ranges_ok * usize::from(SLOTS_PER_RANGE);
         let slots_silent = usize::from(SLOTS_COUNT) - slots_ok;
-        let size = self.slots_by_primary();
-        let size = size.values().filter(|slots| !slots.is_empty()).count();
+        let primaries = self.slots_by_primary();
+        let size = primaries.values().filter(|slots| !slots.is_empty()).count();
         let is_ok = self.status.is_serving && !self.status.refuses_writes;
         let state = if is_ok { "ok" } else { "fail" };
         write!(out, "cluster_state:{state}\r\n")?;
@@ -25,7 +25,7 @@ impl ClusterView {
         write!(out, "cluster_slots_ok:{slots_ok}\r\n")?;
         write!(out, "cluster_slots_pfail:{slots_silent}\r\n")?;
         write!(out, "cluster_slots_fail:0\r\n")?;
-        write!(out, "cluster_known_nodes:{}\r\n", self.members.len())?;
+        write!(out, "cluster_known_nodes:{}\r\n", primaries.len())?;
         write!(out, "cluster_size:{size}\r\n")?;
         write!(out, "cluster_current_epoch:{}\r\n", self.topology.epoch().0)?;
         let own_epoch = self.config_epoch(self.own);

@@ -9,7 +9,7 @@ use fulmar_commands::Transaction;
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Database;
 
-use crate::admin::ClientState;
+use crate::admin::{ClientState, Endpoint};
 use crate::connection::replies::Replies;
 use crate::host::Clocks;
 use crate::process::Process;
@@ -31,8 +31,8 @@ pub(crate) struct LongScript<'n> {
     pub(crate) tokens: Tokens<'n>,
     /// The client, if its user may not do everything.
     pub(crate) client: Option<ClientState>,
-    /// The shard that its commands on all keys mean, if they don't mean all.
-    pub(crate) only: Option<fulmar_cluster::ShardIndex>,
+    /// Its commands on all keys mean those of this endpoint.
+    pub(crate) endpoint: Endpoint,
     pub(crate) origin: ScriptOrigin,
     /// The part of the reply in RESP that is there so far.
     pub(crate) reply: Replies,
