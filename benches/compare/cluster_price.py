@@ -9,6 +9,7 @@ affects all equally:
     own         one of two nodes, no replicas, keys that it owns: a client that follows MOVED
     forwarded   the same nodes, keys that the other owns: any other client
     replicated  one of two nodes, one replica, keys that it owns
+    valkey, redis8   their clusters of a primary and its replica, if peers.py finds them
 
 CPU is utime + stime from /proc, per node: the one that the client talks to, and the other. Each node's idle CPU use is
 subtracted and printed.
@@ -25,6 +26,7 @@ import tempfile
 import time
 
 import closed_loop
+import peers
 
 TICKS = os.sysconf("SC_CLK_TCK")
 KEYS = 20000
@@ -46,10 +48,13 @@ def crc16(data):
 class Server:
     """One node."""
 
-    def __init__(self, binary, directory, port, cpu, *flags):
+    def __init__(self, binary, directory, port, cpu, *flags, is_peer=False):
         self.port = port
         command = [binary, "serve", "--port", str(port), "--http-port", "0", "--shards", "1",
                    "--cpus", str(cpu), "--max-memory", "256MiB", *flags]
+        if is_peer:
+            command = ["taskset", "-c", str(cpu), binary, "--port", str(port), "--bind", "127.0.0.1", "--save", "",
+                       "--maxmemory", "256mb", "--maxmemory-policy", "allkeys-lru", *flags]
         log = open(directory / f"{port}.log", "wb")
         self.process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
         until = time.monotonic() + 20
@@ -108,6 +113,25 @@ def pair(binary, directory, port, replicas):
     return first, second
 
 
+def peer_pair(binary: str, directory: pathlib.Path, port: int) -> tuple[Server, Server]:
+    """Starts a peer's cluster of a primary and its replica."""
+    def start(port: int, cpu: int) -> Server:
+        return Server(binary, directory, port, cpu, "--cluster-enabled", "yes", "--cluster-config-file", f"{port}.conf",
+                      "--dbfilename", f"{port}.rdb", "--repl-diskless-sync-delay", "0", is_peer=True)
+
+    primary, replica = start(port, 0), start(port + 2, 1)
+    primary.ask("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+    replica.ask("CLUSTER", "MEET", "127.0.0.1", str(port))
+    name, until = primary.ask("CLUSTER", "MYID").split()[1].decode(), time.monotonic() + 60
+    while b"master_link_status:up" not in replica.ask("INFO", "replication"):
+        if time.monotonic() > until:
+            raise SystemExit("the peer's replica does not follow")
+        if b"role:master" in replica.ask("INFO", "replication"):
+            replica.ask("CLUSTER", "REPLICATE", name)
+        time.sleep(0.5)
+    return primary, replica
+
+
 def keys_of(slots):
     """Keys of equal length in these slots."""
     keys, number = [], 0
@@ -131,6 +155,7 @@ def main():
     parser.add_argument("binary")
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--value-bytes", type=int, default=32)
+    parser.add_argument("--pipeline", type=int, choices=REQUESTS, help="only this depth")
     parser.add_argument("--port", type=int, default=7600)
     options = parser.parse_args()
     binary = os.path.abspath(options.binary)
@@ -148,6 +173,10 @@ def main():
             subjects = {"single": ((single,), keys_of(None)), "own": (plain, own),
                         "forwarded": (plain, other),
                         "replicated": (doubled, keys_of(doubled[0].slots()))}
+            for offset, kind in enumerate(peers.NEWEST):
+                if peer := peers.binary(kind):
+                    servers += peer_pair(peer, directory, options.port + 30 + 10 * offset)
+                    subjects[kind] = (servers[-2:], keys_of(None))
             measure(subjects, options)
         finally:
             for server in servers:
@@ -176,7 +205,8 @@ def measure(subjects, options):
         for operation in ("get", "set"):
             for pipeline, requests in REQUESTS.items():
                 for name, (nodes, keys) in subjects.items():
-                    if name == "replicated" and operation == "get":
+                    is_left_out = name in ("replicated", *peers.NEWEST) and operation == "get"
+                    if is_left_out or options.pipeline not in (None, pipeline):
                         continue
                     before = [node.cpu_seconds() for node in nodes]
                     started = time.monotonic()
