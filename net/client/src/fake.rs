@@ -60,6 +60,7 @@ struct State {
     commands: Mutex<Vec<String>>,
     open: AtomicUsize,
     accepted: AtomicUsize,
+    cores_count: AtomicUsize,
 }
 
 impl FakeServer {
@@ -78,6 +79,7 @@ impl FakeServer {
             commands: Mutex::default(),
             open: AtomicUsize::new(0),
             accepted: AtomicUsize::new(0),
+            cores_count: AtomicUsize::new(1),
         });
         let task = tokio::spawn(accept(listener, Arc::clone(&state)));
         Self {
@@ -90,6 +92,10 @@ impl FakeServer {
     /// All commands received, except handshakes and PINGs.
     pub(crate) fn commands(&self) -> Vec<String> {
         lock(&self.state.commands).clone()
+    }
+
+    pub(crate) fn set_cores_count(&self, count: usize) {
+        self.state.cores_count.store(count, Ordering::SeqCst);
     }
 
     pub(crate) fn open(&self) -> usize {
@@ -140,7 +146,10 @@ async fn serve(mut stream: TcpStream, state: &State) {
             let command = words.join(" ").replace("CLUSTER PLAIN", "PING");
             let action = match command.as_str() {
                 "READONLY" | "READWRITE" | "CLIENT INFO" => Action::reply("+OK\r\n"),
-                "CLIENT CORE" => Action::reply("*2\r\n:0\r\n:1\r\n"),
+                "CLIENT CORE" => Action::reply(format!(
+                    "*2\r\n:0\r\n:{}\r\n",
+                    state.cores_count.load(Ordering::SeqCst)
+                )),
                 "PING" if !matches!((state.script)("PING"), Action::Ignore) => {
                     Action::reply("+PONG\r\n")
                 }

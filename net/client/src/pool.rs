@@ -224,6 +224,34 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn each_core_gets_a_connection_unless_their_number_is_set() {
+        let server = FakeServer::start(Action::bulk).await;
+        server.set_cores_count(3);
+        let routed = |options| {
+            Arc::new(Pool::new(
+                server.address.as_str().into(),
+                Role::Routed,
+                Arc::new(options),
+                Arc::default(),
+            ))
+        };
+        let (pool, fixed) = (
+            routed(Options::default()),
+            routed(Options::default().connections_per_node(2)),
+        );
+        for pool in [&pool, &fixed] {
+            pool.connection().await.expect("it listens");
+        }
+        let places = [&[0, 24][..], &[8], &[23], &[0, 8], &[]].map(|slots| pool.place_of(slots));
+        assert_eq!(places, [Some(2), Some(3), Some(4), None, None]);
+        assert_eq!(fixed.place_of(&[8]), None);
+        pool.connection_for(&[8])
+            .await
+            .expect("another one is open");
+        until(|| pool.open_at(3).is_some()).await;
+    }
+
+    #[tokio::test]
     async fn a_connection_that_ends_is_opened_again() {
         let server = FakeServer::start(|_| Action::Close).await;
         let pool = pool(&server.address, Options::default().connections_per_node(1));
