@@ -4,6 +4,7 @@
 
 mod between;
 mod cluster;
+mod collections;
 mod counters;
 mod faults;
 mod interface;

@@ -165,6 +165,10 @@ impl Command {
         self
     }
 
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
     /// The encoded command, if it is allowed on shared connections.
     pub(crate) fn encode(self) -> Result<Request> {
         let asks_for_map = MAPS.iter().any(|map| {

@@ -112,7 +112,7 @@ fn milliseconds(ttl: Duration) -> i64 {
 }
 
 /// The error for a reply that does not fit the command. A write was executed in any case.
-fn unexpected(value: &Value, kind: Kind) -> Error {
+pub(crate) fn unexpected(value: &Value, kind: Kind) -> Error {
     Error::new(ErrorKind::UnexpectedReply(value.type_name())).doubtful_if(kind != Kind::Read)
 }
 

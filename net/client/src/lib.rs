@@ -75,6 +75,7 @@ mod backoff;
 mod batch;
 pub mod blocking;
 mod client;
+mod collections;
 mod command;
 mod commands;
 mod compute;
@@ -105,6 +106,7 @@ mod value;
 
 pub use batch::{BatchOptions, Batcher, BufferedWrite, FlushError, WriteFailure};
 pub use client::Client;
+pub use collections::{Call, Hash, List, Page, Set, SortedSet};
 pub use command::{Command, Kind};
 pub use commands::{SetOptions, Ttl};
 pub use counter::Counter;

@@ -28,6 +28,7 @@ use tokio::runtime;
 use tokio::task::block_in_place;
 
 use crate::batch::BatchOptions;
+use crate::collections::Call;
 use crate::command::Command;
 use crate::commands::{SetOptions, Ttl};
 use crate::error::{ComputeError, ConnectError, Error, ErrorKind, Result};
@@ -164,6 +165,11 @@ impl Client {
     /// Appends to the value at a key.
     pub fn append(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<usize> {
         self.runtime.run(self.client.append(key, value))
+    }
+
+    /// Executes a command on a hash, a set, a sorted set or a list.
+    pub fn call<T>(&self, call: Call<T>) -> Result<T> {
+        self.runtime.run(self.client.call(call))
     }
 
     /// Executes any command.
