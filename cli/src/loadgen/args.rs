@@ -5,7 +5,7 @@
 use crate::login::Login;
 use crate::units::{parse_duration, parse_duration_nonzero};
 use crate::wire::Protocol;
-use crate::workload::{Distribution, Rate, ValueSizes};
+use crate::workload::{Distribution, Rate, Type, ValueSizes};
 use clap::Parser;
 use clap::error::ErrorKind;
 use clap_complete::Shell;
@@ -101,6 +101,19 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 100_000,
           value_parser = clap::value_parser!(u64).range(1..=u64::MAX / 2))]
     pub(crate) keys: u64,
+
+    /// Type of the keys. Reports call its write SET and its read GET.
+    #[arg(long = "type", value_enum, default_value_t = Type::String)]
+    pub(crate) kind: Type,
+
+    /// With --type: number of elements in each key. Fields and members are as long as keys.
+    #[arg(long, value_name = "N", default_value_t = 10,
+          value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) elements: u64,
+
+    /// With --type: each read returns several elements instead of one.
+    #[arg(long)]
+    pub(crate) ranges: bool,
 
     /// Key size in bytes.
     #[arg(long, value_name = "BYTES", default_value = "16",

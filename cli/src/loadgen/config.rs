@@ -4,8 +4,8 @@ use crate::args::{Args, Ratio};
 use crate::certificates::Certificates;
 use crate::login::Login;
 use crate::units::{grouped, nanos};
-use crate::wire::{Operation, Protocol, Requests, Ttl};
-use crate::workload::{KEY_BYTES_MAX, KeyChooser, KeyFormat, Rate, Values};
+use crate::wire::{Operation, Protocol, Requests, Ttl, put_words};
+use crate::workload::{Collections, KEY_BYTES_MAX, KeyChooser, KeyFormat, Rate, Type, Values};
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,8 +42,10 @@ pub(crate) struct Config {
     pub(crate) timeout_ns: u64,
     /// How long after the end late requests may be sent, in nanoseconds.
     pub(crate) grace_ns: u64,
-    /// Distinct keys.
+    /// Distinct keys; of collections, the elements of all keys.
     pub(crate) keys: u64,
+    /// The requests, unless the keys are strings.
+    pub(crate) collections: Option<Collections>,
     /// A human-readable summary of the key count, key size and value sizes.
     pub(crate) data: String,
     /// Whether every key is written first.
@@ -137,6 +139,11 @@ impl Config {
         }
         let key_bytes = usize::try_from(args.key_size).expect("checked against KEY_BYTES_MAX");
         let key_format = KeyFormat::new(key_bytes, args.keys)?;
+        let collections = collections(&args, key_bytes)?;
+        let elements = collections.as_ref().map_or(1, |each| each.elements);
+        let keys = (args.keys.checked_mul(elements))
+            .filter(|&count| count <= u64::MAX / 2)
+            .ok_or("--keys times --elements is too large")?;
         let ttl = args.ttl.map(Ttl::new).transpose()?;
         let duration = match (args.duration, args.requests) {
             (None, None) => Some(DURATION_DEFAULT),
@@ -155,19 +162,15 @@ impl Config {
             warmup_ns: nanos(args.warmup),
             timeout_ns: nanos(args.timeout),
             grace_ns: nanos(args.grace),
-            keys: args.keys,
-            data: format!(
-                "{} keys of {} bytes, values of {}",
-                grouped(args.keys),
-                args.key_size,
-                args.value_size
-            ),
+            keys,
+            collections,
+            data: describe_data(&args),
             prefill: args.prefill,
             certificates: login.certificates()?,
             login,
             verify: args.verify,
             seed: args.seed,
-            key_chooser: KeyChooser::new(args.keys, args.distribution, args.seed).with_hot(
+            key_chooser: KeyChooser::new(keys, args.distribution, args.seed).with_hot(
                 args.hot_keys,
                 args.hot_share,
                 args.hot_shift.map(nanos),
@@ -190,6 +193,20 @@ impl Config {
     /// The number of a thread's connections, or of its callers if it uses the client library.
     pub(crate) fn share_of(&self, thread: usize) -> usize {
         self.connections / self.threads + usize::from(thread < self.connections % self.threads)
+    }
+
+    /// Appends the request for the key, or the element, with this number.
+    pub(crate) fn encode(&self, operation: Operation, number: u64, out: &mut Vec<u8>) {
+        let (encoder, value) = (&self.request_encoder, || self.values.of(number));
+        match (operation, &self.collections) {
+            (Operation::Get, None) => encoder.get(number, out),
+            (Operation::Set, None) => encoder.set(number, &value(), out),
+            (Operation::Get, Some(each)) => each.read(number, |words| put_words(each, words, out)),
+            (Operation::Set, Some(each)) => {
+                each.write(number, &value(), |words| put_words(each, words, out));
+            }
+            (Operation::Incr, _) => encoder.increment(number, out),
+        }
     }
 
     /// Each HOST:PORT.
@@ -266,6 +283,44 @@ impl OperationChooser {
             _ => Operation::Incr,
         }
     }
+}
+
+fn collections(args: &Args, key_bytes: usize) -> Result<Option<Collections>, String> {
+    if args.kind == Type::String {
+        return match args.ranges {
+            true => Err("--ranges needs a --type other than string".to_owned()),
+            false => Ok(None),
+        };
+    }
+    if args.protocol == Protocol::Http || args.ttl.is_some() || args.batch.is_some() {
+        return Err("--protocol http, --ttl and --batch need --type string".to_owned());
+    }
+    if args.verify && (args.kind != Type::Hash || args.ranges) {
+        return Err("--verify checks strings, and hashes without --ranges".to_owned());
+    }
+    Ok(Some(Collections {
+        kind: args.kind,
+        elements: args.elements,
+        reads_ranges: args.ranges,
+        seed: args.seed,
+        names: KeyFormat::new(key_bytes, args.keys.max(args.elements))?,
+    }))
+}
+
+fn describe_data(args: &Args) -> String {
+    let (elements, sizes) = (grouped(args.elements), &args.value_size);
+    let content = match args.kind {
+        Type::String => format!("values of {sizes}"),
+        Type::Hash => format!("hashes of {elements} values of {sizes}"),
+        Type::Set => format!("sets of {elements} members"),
+        Type::SortedSet => format!("sorted sets of {elements} members"),
+        Type::List => format!("lists of {elements} values of {sizes}"),
+    };
+    format!(
+        "{} keys of {} bytes, {content}",
+        grouped(args.keys),
+        args.key_size
+    )
 }
 
 fn check_target(target: &str) -> Result<(), String> {

@@ -5,7 +5,7 @@
 
 use crate::report::Tally;
 use crate::wire::{Decoder, Operation, Protocol, Reply, WireError};
-use crate::workload::Values;
+use crate::workload::{Collections, Values};
 use std::collections::VecDeque;
 
 /// Why a request is sent, which determines what is recorded.
@@ -42,6 +42,12 @@ pub(super) enum Verdict {
     WrongValue,
     /// Anything else.
     Error,
+}
+
+impl Verdict {
+    pub(super) fn of_read(is_hit: bool) -> Self {
+        if is_hit { Self::Hit } else { Self::Miss }
+    }
 }
 
 impl InFlight {
@@ -87,6 +93,8 @@ pub(super) struct Exchange {
     verify: bool,
     /// Whether a piece of the value being received was wrong.
     value_wrong: bool,
+    /// Set unless the keys are strings.
+    pub(super) collections: Option<Collections>,
 }
 
 impl Exchange {
@@ -97,6 +105,7 @@ impl Exchange {
             in_flight: VecDeque::with_capacity(depth),
             verify,
             value_wrong: false,
+            collections: None,
         }
     }
 
@@ -156,10 +165,16 @@ impl Exchange {
         tally: &mut Tally,
     ) {
         let value_wrong = std::mem::take(&mut self.value_wrong);
-        let verdict = match (request.operation, reply) {
-            (Operation::Set, Reply::Done) | (Operation::Incr, Reply::Integer) => Verdict::Done,
-            (Operation::Get, Reply::Missing) => Verdict::Miss,
-            (Operation::Get, Reply::Value { len }) => {
+        let verdict = match (request.operation, reply, &self.collections) {
+            (Operation::Set, Reply::Done, None)
+            | (Operation::Set, Reply::Integer(_), Some(_))
+            | (Operation::Incr, Reply::Integer(_), _) => Verdict::Done,
+            (Operation::Get, Reply::Missing, _) => Verdict::Miss,
+            (Operation::Get, Reply::Array { count }, Some(_)) => Verdict::of_read(count > 0),
+            (Operation::Get, Reply::Integer(number), Some(collections)) => {
+                Verdict::of_read(collections.is_hit(number))
+            }
+            (Operation::Get, Reply::Value { len }, _) => {
                 let is_right =
                     !self.verify || (!value_wrong && len == values.of(request.key).len());
                 if is_right {
@@ -187,7 +202,8 @@ impl Exchange {
                 tally.count_error_text("wrong value");
             }
             Reply::Value { .. } => tally.count_error_text(&unexpected("a value")),
-            Reply::Integer => tally.count_error_text(&unexpected("an integer")),
+            Reply::Integer(_) => tally.count_error_text(&unexpected("an integer")),
+            Reply::Array { .. } => tally.count_error_text(&unexpected("an array")),
             Reply::Missing => tally.count_error_text(&unexpected("a null")),
             Reply::Done => tally.count_error_text(&unexpected("OK")),
             Reply::Other(what) => tally.count_error_text(&unexpected(what)),

@@ -15,8 +15,10 @@ use super::{Event, Failure, LoadEnd, Meter, Phase, Purpose, Shared, Source};
 use crate::certificates::Certificates;
 use crate::config::{Config, Library};
 use crate::wire::{COUNTER_PREFIX, Operation};
-use fulmar_client::Tls;
-use fulmar_client::{BatchOptions, Batcher, Client, Counter, Error, Options, SetOptions};
+use crate::workload::{Collections, Type, Words};
+use fulmar_client::{
+    BatchOptions, Batcher, Client, Command, Counter, Error, Kind, Options, SetOptions, Tls, Value,
+};
 use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::io;
@@ -249,20 +251,17 @@ impl Callers {
     /// Makes a call and evaluates its result.
     async fn call(&self, request: &InFlight) -> Result<Verdict, Error> {
         let config = &self.worker.config;
+        if let Some(collections) = &config.collections
+            && request.operation != Operation::Incr
+        {
+            return self.call_on_collection(collections, request).await;
+        }
         let mut key = Vec::new();
         match (request.operation, &self.batcher) {
             (Operation::Get, _) => {
                 config.request_encoder.write_key(request.key, &mut key);
                 let value = self.client.get(&key).await?;
-                let expected = config.values.of(request.key);
-                let is_right = |value: &[u8]| {
-                    !config.verify || (value.len() == expected.len() && expected.matches(0, value))
-                };
-                Ok(match value {
-                    Some(value) if is_right(&value) => Verdict::Hit,
-                    Some(_) => Verdict::WrongValue,
-                    None => Verdict::Miss,
-                })
+                Ok(value.map_or(Verdict::Miss, |value| self.judge(request, &value)))
             }
             (Operation::Set, batcher) => {
                 config.request_encoder.write_key(request.key, &mut key);
@@ -284,6 +283,53 @@ impl Callers {
                 key.extend_from_slice(itoa::Buffer::new().format(request.key).as_bytes());
                 self.increment(&key).await.map(|()| Verdict::Done)
             }
+        }
+    }
+
+    async fn call_on_collection(
+        &self,
+        collections: &Collections,
+        request: &InFlight,
+    ) -> Result<Verdict, Error> {
+        let command = |kind: Kind, (name, words): Words<'_>| {
+            let mut words = words.iter().map(|&word| {
+                let mut bytes = Vec::new();
+                collections.put(word, &mut bytes);
+                bytes
+            });
+            let command = Command::new(kind, name).key(words.next().unwrap_or_default());
+            words.fold(command, Command::arg)
+        };
+        if request.operation == Operation::Set {
+            let kind = match collections.kind {
+                Type::List => Kind::Write,
+                _ => Kind::IdempotentWrite,
+            };
+            let value = self.worker.config.values.of(request.key);
+            let write = collections.write(request.key, &value, |words| command(kind, words));
+            return self.client.command(write).await.map(|_| Verdict::Done);
+        }
+        let kind = if collections.pops() {
+            Kind::Write
+        } else {
+            Kind::Read
+        };
+        let read = collections.read(request.key, |words| command(kind, words));
+        Ok(match self.client.command(read).await? {
+            Value::Bytes(value) => self.judge(request, &value),
+            Value::Integer(number) => Verdict::of_read(collections.is_hit(number)),
+            Value::Array(elements) => Verdict::of_read(!elements.is_empty()),
+            _ => Verdict::Miss,
+        })
+    }
+
+    /// The verdict on a value that was read.
+    fn judge(&self, request: &InFlight, value: &[u8]) -> Verdict {
+        let config = &self.worker.config;
+        let expected = config.values.of(request.key);
+        match !config.verify || (value.len() == expected.len() && expected.matches(0, value)) {
+            true => Verdict::Hit,
+            false => Verdict::WrongValue,
         }
     }
 

@@ -16,7 +16,6 @@ use super::{
     Connection, Event, Exchange, Failure, LoadEnd, Meter, Phase, Purpose, Shared, Source, Timer,
 };
 use crate::config::Config;
-use crate::wire::Operation;
 use mio::{Events, Poll, Token};
 use std::collections::VecDeque;
 use std::io;
@@ -213,7 +212,8 @@ impl Worker {
             false => self.config.pipeline,
         };
         let protocol = self.config.request_encoder.protocol();
-        let exchange = Exchange::new(protocol, self.config.verify, depth);
+        let mut exchange = Exchange::new(protocol, self.config.verify, depth);
+        exchange.collections.clone_from(&self.config.collections);
         let token = Token(self.connections.len());
         let registry = self.poll.registry();
         // Addresses are assigned round-robin across the connections of all threads.
@@ -418,18 +418,7 @@ impl Worker {
             let Some(request) = load.source.next(now, config, &self.shared.budget) else {
                 break;
             };
-            match request.operation {
-                Operation::Get => config.request_encoder.get(request.key, &mut self.batch),
-                Operation::Incr => config
-                    .request_encoder
-                    .increment(request.key, &mut self.batch),
-                Operation::Set => {
-                    let value = config.values.of(request.key);
-                    config
-                        .request_encoder
-                        .set(request.key, &value, &mut self.batch);
-                }
-            }
+            config.encode(request.operation, request.key, &mut self.batch);
             if load.is_open_loop && request.purpose == Purpose::Measure {
                 self.meter.tally.send_delays.record(now - request.start_ns);
             }

@@ -9,7 +9,7 @@ mod requests;
 mod resp;
 
 pub(crate) use decoder::Decoder;
-pub(crate) use requests::{COUNTER_PREFIX, Requests, Ttl};
+pub(crate) use requests::{COUNTER_PREFIX, Requests, Ttl, put_words};
 
 /// Longest part of an error's text that is kept, in bytes.
 pub(crate) const ERROR_TEXT_BYTES_MAX: usize = 128;
@@ -64,8 +64,10 @@ pub(crate) enum Reply {
     Done,
     /// A value of `len` bytes, which were handed to the sink as they came.
     Value { len: usize },
-    /// A counter's new value.
-    Integer,
+    /// A counter's new value, a count or a rank.
+    Integer(i64),
+    /// An array of `count` values.
+    Array { count: usize },
     /// There is no such key.
     Missing,
     /// The target replied with an error; the message is the decoder's `text()`.

@@ -1,7 +1,7 @@
 //! Requests as bytes. Everything that is the same in all requests is encoded once, at the start.
 
 use super::Protocol;
-use crate::workload::{KeyFormat, Value};
+use crate::workload::{Collections, KeyFormat, Value, Words};
 use std::time::Duration;
 
 /// A time to live, in milliseconds (at least 1).
@@ -152,6 +152,27 @@ impl Requests {
         value.write(out);
         out.extend_from_slice(&self.set_after_value);
     }
+}
+
+/// Appends a request on a collection. RESP only.
+pub(crate) fn put_words(collections: &Collections, (name, words): Words<'_>, out: &mut Vec<u8>) {
+    let put_header = |start: &[u8], number: usize, out: &mut Vec<u8>| {
+        for part in [
+            start,
+            itoa::Buffer::new().format(number).as_bytes(),
+            b"\r\n",
+        ] {
+            out.extend_from_slice(part);
+        }
+    };
+    put_header(b"*", 1 + words.len(), out);
+    put_header(b"$", name.len(), out);
+    out.extend_from_slice(name.as_bytes());
+    for &word in words {
+        put_header(b"\r\n$", collections.bytes_of(word), out);
+        collections.put(word, out);
+    }
+    out.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]

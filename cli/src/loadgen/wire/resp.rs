@@ -1,7 +1,9 @@
 //! RESP2 replies, parsed from pieces of any size.
 //!
-//! Only replies to GET, SET and INCR are understood: simple strings, errors, integers, bulk strings and nulls (also
-//! RESP3's `_`). A value's bytes go to the caller's sink as they arrive, never to a buffer; only the start of one line
+//! Only replies to loadgen's commands are understood: simple strings, errors, integers, bulk strings, flat arrays and
+//! nulls (also RESP3's `_`).
+//!
+//! A value's bytes go to the caller's sink as they arrive, never to a buffer; only the start of one line
 //! is kept between pieces.
 
 use super::{ERROR_TEXT_BYTES_MAX, REPLY_BYTES_MAX, Reply, WireError};
@@ -25,6 +27,8 @@ enum State {
 #[derive(Debug)]
 pub(super) struct ReplyParser {
     state: State,
+    /// The length of the array that is being parsed, and the number of its elements that are still to come.
+    array: (usize, usize),
     line: [u8; LINE_BYTES_MAX],
     /// Bytes of the current line seen so far; those above the array's length are not kept.
     line_len: usize,
@@ -37,6 +41,7 @@ impl ReplyParser {
     pub(super) fn new() -> Self {
         Self {
             state: State::Line,
+            array: (0, 0),
             line: [0; LINE_BYTES_MAX],
             line_len: 0,
             line_last: 0,
@@ -69,7 +74,8 @@ impl ReplyParser {
                         return Ok((input.len(), None));
                     };
                     used += end + 1;
-                    if let Some(reply) = self.end_line(&rest[..end])? {
+                    let reply = self.end_line(&rest[..end])?;
+                    if let Some(reply) = reply.and_then(|reply| self.complete(reply)) {
                         return Ok((used, Some(reply)));
                     }
                 }
@@ -96,11 +102,24 @@ impl ReplyParser {
                         return Err(WireError::ValueEnd);
                     }
                     self.state = State::Line;
-                    return Ok((used + 1, Some(Reply::Value { len })));
+                    used += 1;
+                    if let Some(reply) = self.complete(Reply::Value { len }) {
+                        return Ok((used, Some(reply)));
+                    }
                 }
             }
         }
         Ok((used, None))
+    }
+
+    /// The reply that ends with `part`, unless more elements of its array follow.
+    fn complete(&mut self, part: Reply) -> Option<Reply> {
+        let (count, left) = &mut self.array;
+        if *left == 0 {
+            return Some(part);
+        }
+        *left -= 1;
+        (*left == 0).then_some(Reply::Array { count: *count })
     }
 
     /// Buffers a piece of an incomplete line.
@@ -145,10 +164,7 @@ impl ReplyParser {
             _ => {}
         }
         match kind {
-            b':' => {
-                parse_integer(rest)?;
-                Ok(Some(Reply::Integer))
-            }
+            b':' => Ok(Some(Reply::Integer(parse_integer(rest)?))),
             b'$' if rest == b"-1" => Ok(Some(Reply::Missing)),
             b'$' => {
                 let len = usize::try_from(parse_integer(rest)?).map_err(|_| WireError::Number)?;
@@ -163,6 +179,11 @@ impl ReplyParser {
                 Ok(None)
             }
             b'*' if rest == b"-1" => Ok(Some(Reply::Missing)),
+            b'*' if self.array.1 == 0 => {
+                let count = usize::try_from(parse_integer(rest)?).map_err(|_| WireError::Number)?;
+                self.array = (count, count);
+                Ok((count == 0).then_some(Reply::Array { count }))
+            }
             b'_' if rest.is_empty() => Ok(Some(Reply::Missing)),
             _ => Err(WireError::ReplyType(kind)),
         }
@@ -252,17 +273,19 @@ mod tests {
     fn every_reply_survives_every_split() {
         let stream =
             b"+OK\r\n$5\r\nhello\r\n$-1\r\n$0\r\n\r\n-ERR no\r\n:-12\r\n_\r\n*-1\r\n+PONG\r\n\
-            $4\r\n\r\n\r\n\r\n+OK\r\n";
+            *2\r\n$1\r\na\r\n$-1\r\n*0\r\n$4\r\n\r\n\r\n\r\n+OK\r\n";
         let expected = vec![
             seen(Reply::Done, b"", b""),
             seen(Reply::Value { len: 5 }, b"hello", b""),
             seen(Reply::Missing, b"", b""),
             seen(Reply::Value { len: 0 }, b"", b""),
             seen(Reply::Error, b"", b"ERR no"),
-            seen(Reply::Integer, b"", b""),
+            seen(Reply::Integer(-12), b"", b""),
             seen(Reply::Missing, b"", b""),
             seen(Reply::Missing, b"", b""),
             seen(Reply::Other("a simple string"), b"", b""),
+            seen(Reply::Array { count: 2 }, b"a", b""),
+            seen(Reply::Array { count: 0 }, b"", b""),
             seen(Reply::Value { len: 4 }, b"\r\n\r\n", b""),
             seen(Reply::Done, b"", b""),
         ];
@@ -296,7 +319,7 @@ mod tests {
             (b":9223372036854775808\r\n", WireError::Number),
             (b"$3\r\nabcd\r\n", WireError::ValueEnd),
             (b"$3\r\nabc\rx", WireError::ValueEnd),
-            (b"*2\r\n", WireError::ReplyType(b'*')),
+            (b"*2\r\n*1\r\n", WireError::ReplyType(b'*')),
             (b"HTTP/1.1 200 OK\r\n", WireError::ReplyType(b'H')),
             (too_long.as_bytes(), WireError::TooLong),
             (long_number.as_bytes(), WireError::Number),

@@ -1,11 +1,13 @@
 //! The workload: which keys, which values, when. Pure; nothing here knows of sockets, clocks or reports.
 
+mod collections;
 mod keys;
 mod schedule;
 mod sizes;
 mod values;
 mod zipf;
 
+pub(crate) use collections::{Collections, Type, Words};
 pub(crate) use keys::{Distribution, KEY_BYTES_MAX, KeyChooser, KeyFormat};
 pub(crate) use schedule::{Rate, Schedule};
 pub(crate) use sizes::ValueSizes;
