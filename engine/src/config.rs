@@ -4,7 +4,9 @@ use thiserror::Error;
 
 use crate::eviction::Eviction;
 use crate::key::KeyHasher;
-use crate::limits::{DATABASES_COUNT_MAX, PAGE_BYTES, RANGES_COUNT_MAX, VALUE_BYTES_MAX};
+use crate::limits::{
+    DATABASES_COUNT_MAX, ELEMENTS_MAX, PAGE_BYTES, RANGES_COUNT_MAX, VALUE_BYTES_MAX,
+};
 use crate::version::Version;
 
 /// Bytes of the largest arena: a handle is a u32 that counts units of 8 bytes, and the handles of the last 64
@@ -27,6 +29,8 @@ pub struct Config {
     pub return_after_ms: Option<u64>,
     /// Longest value, in bytes; at most `VALUE_BYTES_MAX`.
     pub value_bytes_max: usize,
+    /// Most elements of a large collection; cut to `ELEMENTS_MAX`.
+    pub elements_max: usize,
     /// Which items are evicted when memory is needed.
     pub eviction: Eviction,
     /// Number of databases that keys can be in, 1 to `DATABASES_COUNT_MAX`. Those without items cost nothing.
@@ -52,6 +56,7 @@ impl Config {
             growth_bytes_max: memory_bytes_max,
             return_after_ms: None,
             value_bytes_max: 64 << 20,
+            elements_max: ELEMENTS_MAX,
             eviction: Eviction::Lru,
             databases_count: 1,
             ranges_count: 1,

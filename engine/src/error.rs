@@ -17,6 +17,12 @@ pub enum StoreError {
     /// value needs up to five). All other items may have been evicted, this key's old one too.
     #[error("no memory, even with every other item evicted")]
     OutOfMemory,
+    /// The key has a value of another type. Normal; nothing changed.
+    #[error("the key has a value of another type")]
+    WrongType,
+    /// The collection has `Config::elements_max` elements. Normal; nothing changed.
+    #[error("the collection has as many elements as the limit allows")]
+    TooManyElements,
 }
 
 /// Why a counter wasn't changed.

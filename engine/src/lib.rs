@@ -1,4 +1,4 @@
-//! Fulmar's storage engine: a single-owner cache of byte strings with exact LRU (or S3-FIFO) and TTL.
+//! Fulmar's storage engine: a single-owner cache of byte strings and collections, with exact LRU (or S3-FIFO) and TTL.
 //!
 //! It is one core's memory: no thread, no lock, no atomic, no clock, no socket. `now` comes in
 //! as an argument, and every result is a function of the calls before.
@@ -10,14 +10,14 @@
 //!             |      |
 //!             |      v
 //!             +--> Slab         handle -> chunk in a 64 KiB page of one arena
-//!             |      header | extensions | key | value       (or segments of a long value)
+//!             |      header | extensions | key | value       (or segments of a long value, or a tree)
 //!             +--> Lists        the order in which items go, per slab class, links in the headers
 //!             +--> Wheel        deadlines, links inside the TTL extension
 //! ```
 //!
 //! # Invariants
-//! 1. Every chunk is exactly one of: free, item, segment of a long value, zombie (a leased item
-//!    that left the index).
+//! 1. Every chunk is exactly one of: free, item, segment of a long value, node or blob of a tree, zombie (a pinned
+//!    item outside of the index).
 //! 2. An item is in the index once, in one list of its largest chunk's class once, and in the
 //!    wheel once if it has a deadline.
 //! 3. Resident pages, index, wheel, side tables and reserved bytes together stay at or below
@@ -39,6 +39,7 @@
 //! ```
 
 mod cache;
+mod collection;
 mod config;
 mod error;
 mod eviction;
@@ -55,7 +56,8 @@ mod time;
 mod version;
 mod wheel;
 
-pub use cache::{Cache, Chain, End, Lease, Need, Rooms, Supply, Swap};
+pub use cache::{Cache, Chain, Draft, Editor, End, Lease, Need, Put, Rooms, Supply, Swap};
+pub use collection::{Collection, CollectionType, Direction, Element, Text};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};
 pub use error::{IncrError, StoreError};
 pub use eviction::Eviction;

@@ -14,6 +14,24 @@ pub const INLINE_ITEM_BYTES_MAX: usize = 4096;
 /// A value up to this length lies in its item's chunk however long the key is, so that numbers are always in one piece.
 pub const SHORT_VALUE_BYTES_MAX: usize = 64;
 
+/// A collection with more elements, or with more bytes in its packed form, is a tree. The bytes leave room in one chunk for
+/// an ordinary key.
+pub const PACKED_ELEMENTS_MAX: usize = 128;
+/// See [`PACKED_ELEMENTS_MAX`].
+pub const PACKED_BYTES_MAX: usize = INLINE_ITEM_BYTES_MAX - 256;
+
+/// Most elements that `Config::elements_max` may allow in one collection.
+pub const ELEMENTS_MAX: usize = 1_000_000_000;
+
+/// Bytes of a tree's node.
+pub const NODE_BYTES: usize = 1024;
+
+/// Chunks of dead trees that are freed at a time, apart from `Cache::advance`: a page of nodes.
+pub const DEAD_CHUNKS_PER_STEP: usize = PAGE_BYTES / NODE_BYTES;
+
+/// Moving a node counts as this many chunks, since it has many links.
+pub const CHUNKS_PER_NODE: usize = 4;
+
 /// Bytes in a page, the unit in which memory moves between slab classes and the system.
 pub const PAGE_BYTES: usize = 64 * 1024;
 
@@ -97,5 +115,6 @@ pub const DATABASES_COUNT_MAX: u8 = 31;
 
 const _: () = assert!(KEY_BYTES_MAX < 1 << 14);
 const _: () = assert!(VALUE_BYTES_MAX < u32::MAX as usize);
-const _: () = assert!(INLINE_ITEM_BYTES_MAX < 1 << 13);
-const _: () = assert!(SHORT_VALUE_BYTES_MAX < 1 << 13);
+const _: () = assert!(INLINE_ITEM_BYTES_MAX <= 1 << 12);
+const _: () = assert!(SHORT_VALUE_BYTES_MAX < 1 << 12);
+const _: () = assert!(ELEMENTS_MAX < i32::MAX as usize);

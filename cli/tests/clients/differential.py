@@ -383,9 +383,10 @@ def dumps_are_restored(context):
                         # Redis compresses nothing that short.
                         require(target.ok("DUMP", "k") == payload, f"{value!r} is dumped in two ways")
             referee.ok("DEL", "k")
-            referee.ok("RPUSH", "k", "a")
+            referee.ok("XADD", "k", "*", "a", "b")
             got = subject.call("RESTORE", "list", 0, referee.ok("DUMP", "k"))
-            require(got == "ERR Bad data format: only strings can be restored here", repr(got))
+            require(got == "ERR Bad data format: only strings, hashes, sets, sorted sets and lists can be restored here",
+                    repr(got))
 
 
 @check(timeout=20, only="fulmar")

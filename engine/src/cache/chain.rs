@@ -22,6 +22,7 @@
 use crate::cache::Cache;
 use crate::cache::Need;
 use crate::cache::write::Resolved;
+use crate::collection::tree::give_roots;
 use crate::error::StoreError;
 use crate::item::{Extensions, Layout, Meta, Parts, SEGMENT_HEADER_BYTES, Segments, segment_after};
 use crate::key::Key;
@@ -58,6 +59,8 @@ pub struct Chain {
     pub(super) segments: Segments,
     /// The least length that it will have, as far as known.
     expected_len: usize,
+    /// It will have exactly that length, so its last segment need not be cut.
+    is_exact: bool,
     /// A new segment has room for at most this fraction of the present length beyond the bytes that are known
     /// to come.
     growth_divisor: usize,
@@ -78,6 +81,7 @@ impl Chain {
         Self {
             segments,
             expected_len: 0,
+            is_exact: false,
             growth_divisor,
         }
     }
@@ -99,6 +103,14 @@ impl Cache {
         Chain {
             expected_len,
             ..Chain::of(Segments::NONE, GROWTH_DIVISOR)
+        }
+    }
+
+    /// An empty chain that will get exactly `len` bytes.
+    pub(super) fn chain_exact(&mut self, len: usize) -> Chain {
+        Chain {
+            is_exact: true,
+            ..self.chain_begin(len)
         }
     }
 
@@ -408,9 +420,12 @@ impl Cache {
         result.map(|_| ())
     }
 
-    /// Links a chain of segments to an item.
+    /// Links a chain of segments, or the roots of a tree, to an item.
     pub(super) fn give_segments(&mut self, handle: Handle, segments: Segments) {
         let meta = self.slab.meta(handle);
+        if meta.is_tree() {
+            return give_roots(&mut self.slab, handle, segments);
+        }
         Extensions::set_chain(&mut self.slab, handle, meta, segments);
         self.slab.set_previous(segments.first, handle);
         self.slab.set_next(segments.last, handle);
@@ -454,13 +469,19 @@ impl Cache {
     /// segments when no whole page can be had.
     fn add_segment(&mut self, chain: &mut Chain, remaining: usize) -> Result<(), StoreError> {
         let expected = chain.expected_len.saturating_sub(chain.len());
-        let wanted = { remaining.max(expected) }.max(chain.len() / chain.growth_divisor);
+        let wanted = match chain.is_exact {
+            true => expected,
+            false => { remaining.max(expected) }.max(chain.len() / chain.growth_divisor),
+        };
         let mut result = Err(StoreError::OutOfMemory);
         for class in SEGMENT_CLASSES {
             if payload_bytes_max(class) > wanted && class != ClassId::SEGMENT_SMALL {
                 continue;
             }
-            result = self.allocate(class);
+            result = self.allocate(match chain.is_exact {
+                true => class.min(piece_class(wanted, 0)),
+                false => class,
+            });
             if result.is_ok() {
                 break;
             }

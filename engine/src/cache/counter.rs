@@ -1,8 +1,7 @@
 //! Counters: values that are the decimal text of an `i64`.
 
 use crate::cache::Cache;
-use crate::error::IncrError;
-use crate::item::ItemValue;
+use crate::error::{IncrError, StoreError};
 use crate::key::Key;
 use crate::time::Time;
 
@@ -20,7 +19,7 @@ impl Cache {
         let current = match old {
             None => 0,
             Some(handle) => {
-                let value = ItemValue::new(&self.slab, handle, self.slab.meta(handle));
+                let value = self.item(handle).string().ok_or(StoreError::WrongType)?;
                 value
                     .as_slice()
                     .and_then(parse)

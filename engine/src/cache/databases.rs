@@ -54,9 +54,9 @@ impl Cache {
     }
 
     /// Makes room for a write that would be refused otherwise: a policy may keep flushed items, too. False if there
-    /// are none.
+    /// are neither such items nor dead trees.
     pub(super) fn drop_flushed(&mut self) -> bool {
-        let has_some = !self.flushed.is_empty();
+        let has_some = self.free_some_dead() || !self.flushed.is_empty();
         self.remove_flushed(ADVANCE_WORK_MAX);
         has_some
     }

@@ -68,6 +68,9 @@ impl Cache {
 
     /// Frees the chunks of an item or a zombie.
     pub(super) fn free_item(&mut self, handle: Handle, meta: Meta) {
+        if meta.is_tree() {
+            self.bury_tree(handle, meta);
+        }
         let mut at = self.segments(handle, meta).next();
         while let Some(segment) = at {
             at = segment_after(&self.slab, segment);

@@ -174,9 +174,10 @@ fn has_spare(slab: &Slab, class: ClassId, free_share: usize) -> bool {
     per_page > 1 && slab.free_chunks_count(class) >= per_page + chunks / free_share
 }
 
-/// Whether the class's unevictable items fit in one page less after `count` evictions.
+/// Whether the class's unevictable items fit in one page less after `count` evictions. A single tree may be enough.
 fn can_lose_a_page(lists: &Lists, slab: &Slab, class: ClassId, count: usize) -> bool {
     lists.queues() != Queues::Parted
+        || class == ClassId::NODE
         || lists.count(ListId::new(class, ListKind::Main)) == 0
         || count + slab.free_chunks_count(class) >= class.chunks_per_page()
 }

@@ -4,6 +4,7 @@ use std::num::NonZeroU128;
 
 use crate::cache::Cache;
 use crate::cache::chain::{Chain, Source};
+use crate::collection::Packed;
 use crate::error::StoreError;
 use crate::item::{Extensions, ItemValue, Layout, Meta};
 use crate::key::Key;
@@ -19,7 +20,7 @@ impl Cache {
     /// # Errors
     /// See [`StoreError`]; the key keeps what it had.
     pub fn append(&mut self, key: &Key<'_>, suffix: &[u8], now: Time) -> Result<usize, StoreError> {
-        let old = self.find_or_expire(key, now);
+        let old = self.find_string(key, now)?;
         let offset = self.value_len(old);
         self.write_at(key, old, offset, suffix)
     }
@@ -37,7 +38,7 @@ impl Cache {
         bytes: &[u8],
         now: Time,
     ) -> Result<usize, StoreError> {
-        let old = self.find_or_expire(key, now);
+        let old = self.find_string(key, now)?;
         if bytes.is_empty() {
             return Ok(self.value_len(old));
         }
@@ -45,7 +46,7 @@ impl Cache {
     }
 
     /// Labels the present state of a key's value, so that a change can name the state that it applies to. Does nothing
-    /// unless the value is a chain.
+    /// unless the value is a chain, a tree, or a collection with [room for it](Self::stamp_collections).
     ///
     /// A new or copied value has no stamp. A write in place keeps the old one, so the caller must replace it.
     pub fn set_stamp(&mut self, key: &Key<'_>, stamp: NonZeroU128) {
@@ -55,6 +56,10 @@ impl Cache {
         let meta = self.slab.meta(handle);
         if meta.has(Meta::CHAIN) {
             Extensions::set_stamp(&mut self.slab, handle, meta, stamp.get());
+        } else if let Some(place) = self.item(handle).packed().and_then(Packed::stamp_place) {
+            let at = Layout::of(&self.slab, handle, meta).value_at() + place.start;
+            (self.slab.bytes_mut(handle, at, place.len()))
+                .copy_from_slice(&stamp.get().to_le_bytes());
         }
     }
 
@@ -62,6 +67,13 @@ impl Cache {
     pub fn chain_overwrite(&mut self, chain: &mut Chain, offset: usize, bytes: &[u8]) {
         let inside = chain.len().saturating_sub(offset).min(bytes.len());
         self.overwrite_segments(chain.segments, offset, &bytes[..inside]);
+    }
+
+    fn find_string(&mut self, key: &Key<'_>, now: Time) -> Result<Option<Handle>, StoreError> {
+        match self.find_or_expire(key, now) {
+            Some(old) if self.slab.meta(old).has(Meta::COLLECTION) => Err(StoreError::WrongType),
+            old => Ok(old),
+        }
     }
 
     fn value_len(&self, found: Option<Handle>) -> usize {

@@ -6,9 +6,10 @@
 
 use crate::cache::Cache;
 use crate::cache::donor::{self, Donor};
+use crate::collection::tree::{relink_blob, relink_node};
 use crate::item::{Extensions, Kind, Meta, Segments};
-use crate::limits::{EVACUATED_CHUNKS_MAX, EVICTION_SKIPS_MAX, PARTIAL_PAGES_MAX};
-use crate::order::{ListId, Queues};
+use crate::limits::{CHUNKS_PER_NODE, EVACUATED_CHUNKS_MAX, EVICTION_SKIPS_MAX, PARTIAL_PAGES_MAX};
+use crate::order::{ListId, ListKind, Queues};
 use crate::slab::{ClassId, Handle};
 
 /// Chunks that are prefetched together.
@@ -30,21 +31,38 @@ impl Cache {
     /// can be evicted. Evicts and moves at most two pages' chunks each.
     pub(super) fn give_up_page(&mut self) -> bool {
         let given_up = self.stats.pages_given_up;
+        let (items_count, had_dead) = (self.len(), self.has_dead_trees());
         let mut found = self.evacuation.is_some() || self.evacuate_any();
         while self.evacuation.is_some() && self.stats.pages_given_up == given_up {
             found = self.evacuate(EVACUATED_CHUNKS_MAX);
         }
-        found
+        // If the rest of a page belongs to trees, another class may still have one to give.
+        found || had_dead || self.len() < items_count
     }
 
     /// Starts to empty a page of the class that the policy in `donor` names. If all pages that hold
     /// evictable items also hold pinned ones, evicts one item instead. False if nothing can be
     /// evicted, or where some items stay whatever happens, no page can be emptied.
     pub(super) fn evacuate_any(&mut self) -> bool {
+        if self.reclaim_dead_page(None) {
+            return true;
+        }
         let donors = donor::by_preference(&self.lists, &self.slab);
         { donors }.any(|donor| self.start_evacuation(donor, None))
             || self.lists.queues() != Queues::Parted
                 && ClassId::all().any(|class| self.evict_next(class))
+    }
+
+    /// Frees some of the dead trees, and starts to empty a page of nodes if the others have room for its content. So
+    /// no item is evicted for a page while they last. False if there are none.
+    pub(super) fn reclaim_dead_page(&mut self, needy: Option<ClassId>) -> bool {
+        let (class, has_some) = (ClassId::NODE, self.free_some_dead());
+        let has_spare = self.slab.free_chunks_count(class) >= class.chunks_per_page();
+        if has_some && has_spare && !self.slab.has_free_page() {
+            let list = ListId::new(class, ListKind::First);
+            self.start_evacuation(Donor { list, has_spare }, needy);
+        }
+        has_some
     }
 
     /// Chooses a page of a class and seals it; false if the class has none that can be emptied. If a chunk
@@ -65,7 +83,7 @@ impl Cache {
             let done = 0;
             self.evacuation = Some(Evacuation { page, done, needy });
         }
-        page.is_some()
+        page.is_some() || class == ClassId::NODE && !donor.has_spare && self.evict_next(class)
     }
 
     /// Continues emptying the page during a write of `bytes` bytes. Handles at least `chunks_min` chunks, and enough to
@@ -141,8 +159,8 @@ impl Cache {
             let handle = at?;
             if !self.slab.meta(handle).has(Meta::LEASED) {
                 let chunk = self.chunk_in_class(handle, class);
-                if !self.slab.is_page_pinned(chunk) {
-                    return Some(chunk);
+                if chunk.is_some_and(|chunk| !self.slab.is_page_pinned(chunk)) {
+                    return chunk;
                 }
             }
             at = self.slab.previous(handle).some();
@@ -150,17 +168,17 @@ impl Cache {
         None
     }
 
-    /// The chunk of an item that is of the class whose list it is in.
-    fn chunk_in_class(&self, handle: Handle, class: ClassId) -> Handle {
+    /// The chunk of an item that is of the class whose list it is in. A tree that is being renamed has none.
+    fn chunk_in_class(&self, handle: Handle, class: ClassId) -> Option<Handle> {
         let meta = self.slab.meta(handle);
         if !meta.has(Meta::CHAIN) {
-            return handle;
+            return Some(handle);
         }
-        let mut segment = Extensions::chain(&self.slab, handle, meta).first;
+        let mut segment = Extensions::chain(&self.slab, handle, meta).first.some()?;
         while self.slab.class_of(segment) != class {
             segment = self.slab.next(segment);
         }
-        segment
+        Some(segment)
     }
 
     /// Starts to load what moving these chunks will read.
@@ -185,10 +203,22 @@ impl Cache {
                 return false;
             }
             *steps_left -= 1;
+            // The root of a tree that was just evicted can't move.
+            if class == ClassId::NODE && self.slab.is_page_pinned(chunk) {
+                self.stop_evacuation();
+                return false;
+            }
             if let Some(elsewhere) = self.slab.allocate(class) {
                 self.move_chunk(chunk, elsewhere, class);
-            } else if !self.evict_next(class) {
-                let owner = self.owner_of(chunk);
+                if class == ClassId::NODE {
+                    *steps_left = steps_left.saturating_sub(CHUNKS_PER_NODE - 1);
+                }
+            } else if !self.evict_next(class) && !self.free_some_dead() {
+                // One chunk must not cost a whole collection.
+                let Some(owner) = self.owner_of(chunk) else {
+                    self.stop_evacuation();
+                    return false;
+                };
                 if self.slab.meta(owner).has(Meta::LEASED) {
                     // The call for which this page is emptied has pinned the item.
                     self.pin_segments(owner);
@@ -208,8 +238,11 @@ impl Cache {
     /// Moves an item or a segment to a free chunk of its class. O(1).
     fn move_chunk(&mut self, from: Handle, to: Handle, class: ClassId) {
         self.slab.copy((from, 0), (to, 0), class.chunk_bytes());
-        if self.slab.meta(from).kind() == Kind::Segment {
-            self.relink_segment(to);
+        if class == ClassId::NODE {
+            let hasher = &self.config.hasher;
+            relink_node(&mut self.slab, hasher, &mut self.trees, (from, to));
+        } else if self.slab.meta(from).kind() == Kind::Segment {
+            self.relink_segment(from, to);
         } else {
             self.relink_item(from, to);
         }
@@ -217,17 +250,22 @@ impl Cache {
         self.handle_generation += 1;
     }
 
-    fn relink_segment(&mut self, to: Handle) {
+    fn relink_segment(&mut self, from: Handle, to: Handle) {
         let (previous, next) = (self.slab.previous(to), self.slab.next(to));
         let meta = self.slab.meta(previous);
-        if meta.kind() == Kind::Segment {
+        if meta.is_node() {
+            relink_blob(&mut self.slab, previous, (from, to));
+        } else if meta.kind() == Kind::Segment {
             self.slab.set_next(previous, to);
         } else {
             let chain = Extensions::chain(&self.slab, previous, meta);
             let chain = Segments { first: to, ..chain };
             Extensions::set_chain(&mut self.slab, previous, meta, chain);
         }
-        let meta = self.slab.meta(next);
+        // The last segment of a blob has no link.
+        let Some(meta) = next.some().map(|next| self.slab.meta(next)) else {
+            return;
+        };
         if meta.kind() == Kind::Segment {
             self.slab.set_previous(next, to);
         } else {
@@ -252,12 +290,15 @@ impl Cache {
         self.index.replace(&mut self.slab, range, hash, from, to);
     }
 
-    /// The item that a chunk belongs to. O(segments before it).
-    fn owner_of(&self, chunk: Handle) -> Handle {
+    /// The item that a chunk belongs to, unless that is a tree. O(segments before it).
+    fn owner_of(&self, chunk: Handle) -> Option<Handle> {
         let mut at = chunk;
         while self.slab.meta(at).kind() == Kind::Segment {
+            if self.slab.meta(at).is_node() {
+                return None;
+            }
             at = self.slab.previous(at);
         }
-        at
+        (!self.slab.meta(at).is_tree()).then_some(at)
     }
 }

@@ -105,6 +105,7 @@ impl Cache {
     /// and for items that are there already.
     fn can_restore_reserve(&self) -> bool {
         self.lists.queues() != Queues::Parted
+            || self.has_dead_trees()
             || donor::by_preference(&self.lists, &self.slab)
                 .next()
                 .is_some()
@@ -129,6 +130,9 @@ impl Cache {
 
     #[cold]
     fn look_for_page_now(&mut self, class: ClassId) {
+        if self.reclaim_dead_page(Some(class)) {
+            return;
+        }
         let donors = donor::for_class(&self.lists, &self.slab, class);
         let donor = { donors.take(DONORS_PER_LOOK_MAX) }
             .find(|donor| donor.has_spare || self.is_tail_idle(donor.list));
@@ -145,6 +149,9 @@ impl Cache {
     /// Evicts a class's next victim. False if it has no evictable item.
     #[inline]
     pub(super) fn evict_next(&mut self, class: ClassId) -> bool {
+        if class == ClassId::NODE && self.free_some_dead() {
+            return true;
+        }
         let victim = self.victim(class);
         if let Some(handle) = victim {
             self.evict(handle);

@@ -36,7 +36,7 @@ impl Cache {
         Ok(true)
     }
 
-    /// Reclaims expired and flushed items, pages above the limit and those that nobody needs, and does what a change
+    /// Reclaims expired and flushed items, dead trees, pages above the limit and those that nobody needs, and does what a change
     /// of the policy left to do; at most `work_max` (and `ADVANCE_WORK_MAX`) of each; true if there is more. Call it at
     /// `next_deadline` and after `set_reserved_bytes`, and soon again while it returns true.
     pub fn advance(&mut self, now: Time, work_max: usize) -> bool {
@@ -50,21 +50,25 @@ impl Cache {
                 return true;
             }
         }
+        self.trees.free_dead(&mut self.slab, work_max);
         let has_more = self.return_unneeded() | self.remove_flushed(work_max) | self.sort(work_max);
         for _ in 0..work_max {
             match self.wheel.step(&mut self.slab, now) {
                 Step::Moved => {}
-                Step::Idle => return has_more,
+                Step::Idle => return has_more || self.has_dead_trees(),
                 Step::Expired(handle) => self.reclaim(handle),
             }
         }
-        has_more || self.wheel.next_due().is_some_and(|due| due <= now)
+        has_more || self.next_deadline().is_some_and(|due| due <= now)
     }
 
     /// When `advance` next has something to do: at most 32 ms after the earliest deadline, and sometimes too
     /// early. O(1).
     pub fn next_deadline(&self) -> Option<Time> {
-        self.wheel.next_due()
+        match self.has_dead_trees() {
+            true => Some(self.latest),
+            false => self.wheel.next_due(),
+        }
     }
 
     /// Removes an item that the wheel found expired.
@@ -111,7 +115,7 @@ impl Cache {
         let meta = self.slab.meta(handle);
         let value_len = ItemValue::new(&self.slab, handle, meta).len();
         let old = Layout::of(&self.slab, handle, meta);
-        let extensions = self.extensions(deadline, version);
+        let extensions = self.extensions(deadline, version) | meta.0 & Meta::COLLECTION;
         if !meta.has(Meta::CHAIN)
             && let Some((layout, class)) = Self::inline_layout(key, value_len, extensions)
         {

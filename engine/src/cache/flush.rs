@@ -6,7 +6,7 @@ use crate::key::Database;
 use crate::slab::Handle;
 
 impl Cache {
-    /// Removes every item. Leases and uncommitted chains live on.
+    /// Removes every item. Leases and uncommitted chains live on; drafts don't.
     ///
     /// O(pages + ranges), not O(items): only pages with pinned chunks are looked into.
     pub fn flush(&mut self) {
@@ -16,6 +16,7 @@ impl Cache {
         for handle in leased {
             self.remove_handle(handle);
         }
+        self.forget_trees();
         self.handle_generation += 1;
         self.stop_evacuation();
         self.slab.unassign_page();

@@ -71,7 +71,8 @@ impl Cache {
         deadline: Option<Time>,
         version: Option<Version>,
     ) -> Result<(), StoreError> {
-        let flags = self.extensions(deadline, version) | Meta::CHAIN;
+        let kept = self.slab.meta(handle).0 & (Meta::CHAIN | Meta::COLLECTION);
+        let flags = self.extensions(deadline, version) | kept;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
         self.pin_chunk(handle);

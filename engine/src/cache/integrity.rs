@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use crate::cache::Cache;
 use crate::cache::chain::SLACK_DIVISOR;
+use crate::collection::tree::Tree;
 use crate::eviction::Eviction;
 use crate::item::{Extensions, ItemValue, Kind, Layout, Meta, SEGMENT_HEADER_BYTES, key_of};
 use crate::key::Database;
@@ -20,9 +21,10 @@ impl Cache {
         self.check_lists();
         self.wheel.check_integrity(&self.slab);
         let leased_chunks = self.check_leases(&mut owned);
+        self.check_trees(&mut owned);
         assert_eq!(
             pins,
-            leased_chunks + self.uncommitted_count,
+            leased_chunks + self.uncommitted_count + self.anchors.len() + self.trees.dead.len(),
             "pinned chunks"
         );
         self.check_chunks(&owned);
@@ -75,6 +77,27 @@ impl Cache {
         }
     }
 
+    /// Checks all trees, and collects their chunks.
+    fn check_trees(&self, owned: &mut Vec<Handle>) {
+        let items = self.index.iter(&self.slab).map(|(_, handle)| handle);
+        let is_empty = |item| {
+            self.item(item)
+                .collection()
+                .is_some_and(|one| one.is_empty())
+        };
+        let items: Vec<_> = items.collect();
+        assert!(!items.iter().copied().any(is_empty), "an empty collection");
+        let mut blob_bytes = self.trees.check_dead(&self.slab, owned);
+        owned.extend(&self.anchors);
+        for &item in items.iter().chain(&self.anchors) {
+            if self.slab.meta(item).is_tree() {
+                let tree = Tree::new(&self.slab, &self.config.hasher, item);
+                blob_bytes += tree.check_integrity(item, owned);
+            }
+        }
+        assert_eq!(blob_bytes, self.trees.blob_bytes, "bytes of blobs");
+    }
+
     /// An item fits its chunk, its segments are whole; collects both.
     fn check_value(&self, handle: Handle, meta: Meta, owned: &mut Vec<Handle>) {
         owned.push(handle);
@@ -92,6 +115,9 @@ impl Cache {
                 "item in a wrong class"
             );
             return;
+        }
+        if meta.is_tree() {
+            return assert_eq!(meta.value_field(), ClassId::NODE.index(), "list of a tree");
         }
         let chain = Extensions::chain(&self.slab, handle, meta);
         let (mut before, mut sum, mut largest) = (handle, 0, None);
@@ -190,7 +216,11 @@ impl Cache {
             matches!(meta.kind(), Kind::Item | Kind::Zombie) && meta.has(Meta::LEASED)
         };
         let leased = self.slab.all_chunks().filter(says_leased).count();
-        assert_eq!(leased, self.leases.len(), "leased items");
+        assert_eq!(
+            leased,
+            self.leases.len() + self.anchors.len(),
+            "leased items"
+        );
         assert_eq!(zombies, self.stats.zombies, "zombies");
         assert_eq!(bytes, self.stats.leased_bytes, "leased bytes");
         chunks

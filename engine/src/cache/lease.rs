@@ -113,10 +113,18 @@ fn spread(handle: Handle) -> u64 {
 }
 
 impl Cache {
-    /// Pins a key's live item and makes it the most recently used. Neither a hit nor a miss.
+    /// Pins a key's live string and makes it the most recently used. Neither a hit nor a miss.
     ///
     /// O(segments). Allocates the list of parts.
     pub fn lease(&mut self, key: &Key<'_>, now: Time) -> Option<Lease> {
+        let handle = self.find_or_expire(key, now)?;
+        self.item(handle).string()?;
+        self.hold(key, now)
+    }
+
+    /// The same for a value of any type. A collection must not be edited or renamed until the release, and its lease
+    /// serves only to keep it from being evicted.
+    pub fn hold(&mut self, key: &Key<'_>, now: Time) -> Option<Lease> {
         let handle = self.find_or_expire(key, now)?;
         self.touch_handle(handle);
         self.pin_item(handle);
@@ -160,11 +168,7 @@ impl Cache {
 
     /// The segments of an item's value.
     pub(super) fn segments(&self, handle: Handle, meta: Meta) -> impl Iterator<Item = Handle> + '_ {
-        let first = if meta.has(Meta::CHAIN) {
-            Extensions::chain(&self.slab, handle, meta).first
-        } else {
-            Handle::NONE
-        };
+        let first = Extensions::segments(&self.slab, handle, meta).first;
         std::iter::successors(first.some(), |&segment| segment_after(&self.slab, segment))
     }
 

@@ -11,6 +11,7 @@
 //! | `grow` | the same on long values, in their place |
 //! | `version` | versions given to who asks; set_if_version |
 //! | `chain` | long values streamed in |
+//! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
 //! | `lease` | items pinned while they are sent |
 //! | `depart` | how an item leaves, whatever the reason |
 //! | `evict` | making room: the mechanism |
@@ -22,11 +23,13 @@
 
 mod budget;
 mod chain;
+mod collections;
 mod counter;
 mod databases;
 mod depart;
 mod donor;
 mod edit;
+mod editor;
 mod evacuate;
 mod evict;
 mod expiry;
@@ -45,6 +48,8 @@ mod write;
 
 pub use budget::{Need, Supply};
 pub use chain::{Chain, Rooms};
+pub use collections::Draft;
+pub use editor::{Editor, Put};
 pub use lease::Lease;
 pub use version::Swap;
 
@@ -52,13 +57,15 @@ use budget::Unneeded;
 use evacuate::Evacuation;
 use lease::LeaseTable;
 
+use crate::collection::PackedBuffer;
+use crate::collection::tree::Trees;
 use crate::config::{ARENA_BYTES_MAX, Config, ConfigError};
 use crate::eviction::Eviction;
 use crate::ghost::Ghost;
 use crate::index::{Index, Items};
 use crate::item::{Layout, Meta, key_of};
 use crate::key::{Database, Key, KeyHasher};
-use crate::limits::PAGE_BYTES;
+use crate::limits::{ELEMENTS_MAX, NODE_BYTES, PAGE_BYTES};
 use crate::order::{ListId, ListKind, Lists};
 use crate::slab::{CLASSES_COUNT, ClassId, Handle, Populate, Slab};
 use crate::stats::Stats;
@@ -88,6 +95,14 @@ pub struct Cache {
     /// still valid.
     handle_generation: u64,
     uncommitted_count: usize,
+    trees: Trees,
+    /// The items of trees that no key has yet.
+    anchors: Vec<Handle>,
+    /// Tells drafts that their memory is gone.
+    flushes_count: u64,
+    /// Kept for the next packed collection that is edited.
+    buffer: PackedBuffer,
+    stamps_collections: bool,
     /// Flushed databases whose items are being removed, in order, and the cursor in the first.
     flushed: Vec<Database>,
     flushed_cursor: u64,
@@ -131,6 +146,7 @@ impl Cache {
         let growth_bytes_max = config.growth_bytes_max.min(ARENA_BYTES_MAX);
         let config = Config {
             growth_bytes_max: growth_bytes_max.max(config.memory_bytes_max),
+            elements_max: config.elements_max.min(ELEMENTS_MAX),
             ..config
         };
         let arena_pages_count = Self::pages_count(&config, config.growth_bytes_max)?;
@@ -146,6 +162,11 @@ impl Cache {
             latest: Time(0),
             handle_generation: 0,
             uncommitted_count: 0,
+            trees: Trees::default(),
+            anchors: Vec::new(),
+            flushes_count: 0,
+            buffer: PackedBuffer::default(),
+            stamps_collections: false,
             flushed: Vec::new(),
             flushed_cursor: 0,
             evacuation: None,
@@ -209,7 +230,10 @@ impl Cache {
     /// Counters and gauges. O(1).
     pub fn stats(&self) -> Stats {
         let index_pages = self.slab.index_count();
+        let nodes_bytes = self.slab.owned_count(ClassId::NODE) * PAGE_BYTES
+            - self.slab.free_chunks_count(ClassId::NODE) * NODE_BYTES;
         Stats {
+            value_bytes: self.stats.value_bytes + (nodes_bytes + self.trees.blob_bytes) as u64,
             items: self.index.len() as u64,
             items_with_ttl: self.wheel.count() as u64,
             pages_in_use: (self.slab.in_use_count() - index_pages) as u64,

@@ -24,12 +24,7 @@ impl Cache {
         self.stats.hits += 1;
         self.touch_item(handle, meta);
         // A use changes only flags that no reader looks at.
-        Some(Item::with_meta(
-            &self.slab,
-            handle,
-            meta,
-            self.wheel.time_ms(),
-        ))
+        Some(self.item_with(handle, meta))
     }
 
     /// The live item of a key; changes nothing. O(1).
@@ -38,12 +33,13 @@ impl Cache {
         Some(self.item(handle))
     }
 
-    /// Bytes of the chunks that hold a key's live item; changes nothing. O(length).
+    /// Bytes of the chunks that hold a key's live item, estimated for a tree; changes nothing. O(length of a string).
     pub fn footprint(&self, key: &Key<'_>, now: Time) -> Option<usize> {
         let handle = self.find(key).filter(|&handle| self.is_live(handle, now))?;
         let chunk_bytes = |handle| self.slab.class_of(handle).chunk_bytes();
         let segments = self.segments(handle, self.slab.meta(handle));
-        Some(chunk_bytes(handle) + segments.map(chunk_bytes).sum::<usize>())
+        let tree_bytes = (self.item(handle).collection()).map_or(0, |one| Self::tree_bytes(&one));
+        Some(chunk_bytes(handle) + tree_bytes + segments.map(chunk_bytes).sum::<usize>())
     }
 
     /// Makes a key's item the most recently used; false if there is no live one. O(1).
@@ -208,7 +204,13 @@ impl Cache {
 
     #[inline]
     pub(super) fn item(&self, handle: Handle) -> Item<'_> {
-        Item::new(&self.slab, handle, self.wheel.time_ms())
+        self.item_with(handle, self.slab.meta(handle))
+    }
+
+    #[inline]
+    fn item_with(&self, handle: Handle, meta: Meta) -> Item<'_> {
+        let (wheel_ms, hasher) = (self.wheel.time_ms(), &self.config.hasher);
+        Item::new(&self.slab, (handle, meta), wheel_ms, hasher)
     }
 
     fn is_live(&self, handle: Handle, now: Time) -> bool {

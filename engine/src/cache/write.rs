@@ -112,7 +112,7 @@ impl Cache {
 
     /// Stores a short value in a new chunk.
     #[inline(never)]
-    fn store_anew(
+    pub(super) fn store_anew(
         &mut self,
         key: &Key<'_>,
         old: Option<Handle>,

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! bit   0 ..  7   item: key length; 255 = the length is in the long-key extension
-//! bit   8 .. 20   item: value length, or with CHAIN the slab class in whose list it is
+//! bit   8 .. 19   item: value length, or with CHAIN the slab class in whose list it is
+//! bit  20         item: the value is a collection; with CHAIN a tree
 //! bit  21         item: in the class's main list (S3-FIFO)
 //! bit   0 .. 21   segment: bytes of payload
 //! bit  22 .. 23   kind: 0 free, 1 item, 2 segment, 3 zombie (laid out like an item)
 //! bit  24         item: TTL extension, 12 bytes (deadline as u32)
+//! bit  24         segment: a tree's node, with its format and its height in place of the payload
 //! bit  25         item: TTL extension, 16 bytes (deadline as u64)
 //! bit  26         item: CHAIN, the value is a chain of segments
 //! bit  27         item: version extension, 8 bytes
@@ -21,7 +23,7 @@
 
 const KIND_SHIFT: u32 = 22;
 const VALUE_SHIFT: u32 = 8;
-const VALUE_MASK: u32 = (1 << 13) - 1;
+const VALUE_MASK: u32 = (1 << 12) - 1;
 const KEY_MASK: u32 = 0xFF;
 const PAYLOAD_MASK: u32 = (1 << KIND_SHIFT) - 1;
 
@@ -48,7 +50,9 @@ impl Meta {
     /// Key length that stands for "see the long-key extension".
     pub(crate) const KEY_ESCAPE: usize = 255;
 
+    pub(crate) const COLLECTION: u32 = 1 << 20;
     pub(crate) const MAIN: u32 = 1 << 21;
+    const NODE: u32 = 1 << 24;
     pub(crate) const TTL_NEAR: u32 = 1 << 24;
     pub(crate) const TTL_FAR: u32 = 1 << 25;
     pub(crate) const TTL: u32 = Self::TTL_NEAR | Self::TTL_FAR;
@@ -85,6 +89,32 @@ impl Meta {
     pub(crate) fn segment(payload_bytes: usize) -> Self {
         debug_assert!(payload_bytes <= PAYLOAD_MASK as usize);
         Self(payload_bytes as u32 | 2 << KIND_SHIFT)
+    }
+
+    /// A tree's node. A leaf has the height 0.
+    pub(crate) fn node(format: u8, height: u8) -> Self {
+        Self::segment(u16::from_le_bytes([format, height]).into()).with(Self::NODE)
+    }
+
+    #[inline]
+    pub(crate) fn is_node(self) -> bool {
+        self.kind() == Kind::Segment && self.has(Self::NODE)
+    }
+
+    #[inline]
+    pub(crate) const fn node_format(self) -> u8 {
+        self.0.to_le_bytes()[0]
+    }
+
+    #[inline]
+    pub(crate) const fn node_height(self) -> u8 {
+        self.0.to_le_bytes()[1]
+    }
+
+    /// Whether an item's value is a tree.
+    #[inline]
+    pub(crate) const fn is_tree(self) -> bool {
+        self.has(Self::CHAIN) && self.has(Self::COLLECTION)
     }
 
     #[inline]
@@ -160,7 +190,7 @@ mod tests {
 
     #[test]
     fn fields_do_not_disturb_each_other() {
-        for (key_len, value_len) in [(0, 0), (254, 0), (0, 8_191), (254, 8_191), (7, 4000)] {
+        for (key_len, value_len) in [(0, 0), (254, 0), (0, 4_095), (254, 4_095), (7, 4000)] {
             for flags in [
                 0,
                 Meta::TTL_NEAR,

@@ -7,6 +7,7 @@
 //!
 //! TTL:      wheel previous | wheel next | deadline u32 (ms modulo 2^32), or u64 in two words
 //! chain:    first segment | last segment | value length u32 | stamp 16
+//!           of a tree: root | root of the index | number of elements u32 | stamp 16
 //! long key: key length u32
 //!
 //! segment:  meta | previous | next | payload
@@ -93,8 +94,9 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// The flags that take room in the chunk.
-    pub(crate) const EXTENSIONS: u32 = Meta::TTL | Meta::CHAIN | Meta::VERSION | Meta::CLIENT_FLAGS;
+    /// The flags that say what the chunk has.
+    pub(crate) const EXTENSIONS: u32 =
+        Meta::COLLECTION | Meta::TTL | Meta::CHAIN | Meta::VERSION | Meta::CLIENT_FLAGS;
 
     /// The layout of an item with these extensions.
     #[inline]
@@ -253,6 +255,15 @@ impl Extensions {
             first: Handle(slab.word(handle, at)),
             last: Handle(slab.word(handle, at + 4)),
             len: slab.word(handle, at + 8) as usize,
+        }
+    }
+
+    /// The segments of a long string; none for any other value.
+    #[inline]
+    pub(crate) fn segments(slab: &Slab, handle: Handle, meta: Meta) -> Segments {
+        match meta.has(Meta::CHAIN) && !meta.has(Meta::COLLECTION) {
+            true => Self::chain(slab, handle, meta),
+            false => Segments::NONE,
         }
     }
 

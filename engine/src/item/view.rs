@@ -3,8 +3,11 @@
 use std::num::NonZeroU128;
 use std::ops::Range;
 
+use crate::collection::tree::Tree;
+use crate::collection::{Collection, Packed};
 use crate::item::header::Meta;
 use crate::item::layout::{Extensions, Layout, SEGMENT_HEADER_BYTES, segment_after};
+use crate::key::KeyHasher;
 use crate::slab::{Handle, Slab};
 use crate::time::Time;
 use crate::version::Version;
@@ -16,21 +19,23 @@ pub struct Item<'a> {
     handle: Handle,
     meta: Meta,
     wheel_ms: u64,
+    hasher: &'a KeyHasher,
 }
 
 impl<'a> Item<'a> {
     #[inline]
-    pub(crate) fn new(slab: &'a Slab, handle: Handle, wheel_ms: u64) -> Self {
-        Self::with_meta(slab, handle, slab.meta(handle), wheel_ms)
-    }
-
-    #[inline]
-    pub(crate) fn with_meta(slab: &'a Slab, handle: Handle, meta: Meta, wheel_ms: u64) -> Self {
+    pub(crate) fn new(
+        slab: &'a Slab,
+        (handle, meta): (Handle, Meta),
+        wheel_ms: u64,
+        hasher: &'a KeyHasher,
+    ) -> Self {
         Self {
             slab,
             handle,
             meta,
             wheel_ms,
+            hasher,
         }
     }
 
@@ -46,10 +51,31 @@ impl<'a> Item<'a> {
         self.slab.bytes(self.handle, layout.key_at, layout.key_len)
     }
 
-    /// Its value.
+    /// Its value, which means nothing if it is a collection.
     #[inline]
     pub fn value(&self) -> ItemValue<'a> {
         ItemValue::new(self.slab, self.handle, self.meta)
+    }
+
+    /// Its value, if that is a string.
+    #[inline(always)]
+    pub fn string(&self) -> Option<ItemValue<'a>> {
+        (!self.meta.has(Meta::COLLECTION)).then(|| self.value())
+    }
+
+    /// Its value, if that is a collection.
+    #[inline]
+    pub fn collection(&self) -> Option<Collection<'a>> {
+        match self.meta.is_tree() {
+            true => Some(Tree::new(self.slab, self.hasher, self.handle).into()),
+            false => self.packed().map(Collection::from),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn packed(&self) -> Option<Packed<'a>> {
+        let value = self.meta.has(Meta::COLLECTION).then(|| self.value())?;
+        value.as_slice().map(Packed)
     }
 
     /// When it expires, if ever.
@@ -73,8 +99,10 @@ impl<'a> Item<'a> {
 
     /// Its stamp, if `Cache::set_stamp` gave it one.
     pub fn stamp(&self) -> Option<NonZeroU128> {
-        let is_long = self.meta.has(Meta::CHAIN);
-        NonZeroU128::new(is_long.then(|| Extensions::stamp(self.slab, self.handle, self.meta))?)
+        NonZeroU128::new(match self.meta.has(Meta::CHAIN) {
+            true => Extensions::stamp(self.slab, self.handle, self.meta),
+            false => self.packed()?.stamp(),
+        })
     }
 }
 
@@ -98,7 +126,7 @@ impl<'a> ItemValue<'a> {
     #[inline(always)]
     pub(crate) fn new(slab: &'a Slab, handle: Handle, meta: Meta) -> Self {
         if meta.has(Meta::CHAIN) {
-            let chain = Extensions::chain(slab, handle, meta);
+            let chain = Extensions::segments(slab, handle, meta);
             return Self {
                 slab,
                 inline: None,

@@ -11,11 +11,12 @@ impl Lists {
     /// How many bytes were used in all caches since the next items to be evicted were last used. O(classes).
     pub(crate) fn next_idle_in_all(&self, slab: &Slab) -> u64 {
         let mut classes = [(0, 0); CLASSES_COUNT];
-        let mut idle = 0;
+        let (mut idle, idle_of_trees) = (0, self.idle_without_a_page(slab, ClassId::NODE));
         for class in ClassId::all() {
             // A class without items holds segments of long values, whose items are in another class's list:
-            // it counts as old as the class before it.
-            idle = self.idle_without_a_page(slab, class).unwrap_or(idle);
+            // it counts as old as the class before it, or as the trees.
+            let inherited = idle.max(idle_of_trees.unwrap_or(0));
+            idle = self.idle_without_a_page(slab, class).unwrap_or(inherited);
             classes[class.index()] = (idle, self.pages_to_go(slab, class));
         }
         classes.sort_unstable();

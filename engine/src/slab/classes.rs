@@ -2,9 +2,9 @@
 //!
 //! 8-byte steps up to 128 B, then 16 per doubling up to 4 KiB; above that only what long keys and segments of
 //! long values use. Above a few hundred bytes, each size is the largest with which the same number of chunks
-//! fits a page, so that little is left at a page's end.
+//! fits a page, so that little is left at a page's end. The nodes of trees have a class of their own, the last.
 
-use crate::limits::{INLINE_ITEM_BYTES_MAX, PAGE_BYTES};
+use crate::limits::{INLINE_ITEM_BYTES_MAX, NODE_BYTES, PAGE_BYTES};
 
 /// Smallest chunk: a header and a key of a few bytes.
 const CHUNK_BYTES_MIN: usize = 24;
@@ -37,6 +37,9 @@ impl ClassId {
     pub(crate) const SEGMENT_MIDDLE: Self = Self::fitting_const(16_384);
     /// Whole pages.
     pub(crate) const SEGMENT_LARGE: Self = Self::fitting_const(PAGE_BYTES);
+    /// The nodes of trees. Its lists have the items of all trees.
+    #[expect(clippy::cast_possible_truncation, reason = "there are few classes")]
+    pub(crate) const NODE: Self = Self(CLASSES_COUNT as u8 - 1);
 
     /// The smallest class whose chunks hold `bytes`; `None` above a page.
     #[inline]
@@ -81,7 +84,7 @@ impl ClassId {
         Self(index as u8)
     }
 
-    /// All classes, smallest first.
+    /// All classes: smallest first, and then that of nodes.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         (0..CLASSES_COUNT).map(Self::from_index)
     }
@@ -139,7 +142,8 @@ const fn build_sizes() -> (usize, [u32; 128]) {
         count += 1;
         large += 1;
     }
-    (count, sizes)
+    sizes[count] = NODE_BYTES as u32;
+    (count + 1, sizes)
 }
 
 const fn trim_sizes() -> [u32; SIZES_COUNT] {
@@ -169,7 +173,7 @@ mod tests {
 
     #[test]
     fn sizes_rise_and_are_multiples_of_eight() {
-        assert!(SIZES.windows(2).all(|pair| pair[0] < pair[1]));
+        assert!(SIZES[..ClassId::NODE.index()].is_sorted_by(|one, next| one < next));
         assert!(SIZES.iter().all(|size| size.is_multiple_of(8)));
         assert!(SIZES.contains(&64) && SIZES.contains(&72));
         assert!(SIZES.contains(&4096) && SIZES.contains(&16_384));
@@ -199,7 +203,7 @@ mod tests {
                 PAGE_BYTES - used <= PAGE_BYTES / 64,
                 "page tail of {class:?}"
             );
-            if class.chunk_bytes() > 128 {
+            if class.chunk_bytes() > 128 && class != ClassId::NODE {
                 let below = ClassId::from_index(class.index() - 1).chunk_bytes();
                 let waste = class.chunk_bytes() - below - 1;
                 assert!(

@@ -18,9 +18,10 @@
 use rustix::io::Errno;
 
 use crate::item::{Kind, Meta};
-use crate::limits::{AHEAD_PAGES, PAGE_BYTES};
+use crate::limits::{AHEAD_PAGES, NODE_BYTES, PAGE_BYTES};
 use crate::slab::classes::ClassId;
 use crate::slab::handle::{HANDLE_UNIT, Handle};
+use crate::slab::lines::LINE_BYTES;
 use crate::slab::pages::{NO_CHUNK, Page, PageTable};
 use crate::slab::region::{Plain, Populate, Region, Span};
 
@@ -450,6 +451,28 @@ impl Slab {
     pub(crate) fn bytes_mut(&mut self, handle: Handle, at: usize, bytes_count: usize) -> &mut [u8] {
         debug_assert!(at + bytes_count <= self.class_of(handle).chunk_bytes());
         self.region.bytes_mut(handle.offset() + at, bytes_count)
+    }
+
+    /// A tree's node.
+    #[inline]
+    pub(crate) fn node<T: Plain>(&self, handle: Handle) -> &T {
+        const { assert!(size_of::<T>() == NODE_BYTES) };
+        self.region.value(handle.offset())
+    }
+
+    /// The same, to write.
+    #[inline]
+    pub(crate) fn node_mut<T: Plain>(&mut self, handle: Handle) -> &mut T {
+        const { assert!(size_of::<T>() == NODE_BYTES) };
+        &mut self.region.values_mut(handle.offset(), 1)[0]
+    }
+
+    /// Starts to load a whole node.
+    #[inline]
+    pub(crate) fn prefetch_node(&self, handle: Handle) {
+        for at in (0..NODE_BYTES).step_by(LINE_BYTES) {
+            self.region.prefetch(handle.offset() + at);
+        }
     }
 
     /// Bytes inside several chunks, to write: offset and count for each.

@@ -38,6 +38,10 @@ pub trait ReplySink {
     }
     /// A map of `count` pairs follows: RESP2 flattens it to an array.
     fn map(&mut self, count: usize);
+    /// Whether pairs, such as members with their scores, are arrays of their own. RESP2 has them flat.
+    fn nests_pairs(&self) -> bool {
+        false
+    }
     /// A number with a fraction, as text: RESP3 double, RESP2 bulk.
     fn double(&mut self, text: &str) {
         self.bulk(text.as_bytes());

@@ -42,6 +42,8 @@ pub(crate) struct Recording {
     bytes_max: usize,
     /// A part came after the limit was exceeded, and was left out.
     is_cut: bool,
+    /// The script has asked for replies in RESP3.
+    pub(crate) is_resp3: bool,
 }
 
 impl Recording {
@@ -179,6 +181,10 @@ impl ReplySink for Recording {
 
     fn map(&mut self, count: usize) {
         self.add(Part::Map(count));
+    }
+
+    fn nests_pairs(&self) -> bool {
+        self.is_resp3
     }
 
     fn double(&mut self, text: &str) {

@@ -27,6 +27,36 @@ pub enum KeyEvent {
     MoveTo,
     Restore,
     SetBit,
+    HSet,
+    HDel,
+    HIncrBy,
+    HIncrByFloat,
+    SAdd,
+    SRem,
+    SPop,
+    SInterStore,
+    SUnionStore,
+    SDiffStore,
+    LPush,
+    RPush,
+    LPop,
+    RPop,
+    LInsert,
+    LSet,
+    LRem,
+    LTrim,
+    ZAdd,
+    ZIncr,
+    ZRem,
+    ZPopMin,
+    ZPopMax,
+    ZRemRangeByRank,
+    ZRemRangeByScore,
+    ZRemRangeByLex,
+    ZRangeStore,
+    ZInterStore,
+    ZUnionStore,
+    ZDiffStore,
     Expired,
     Evicted,
     KeyMiss,
@@ -56,6 +86,36 @@ impl KeyEvent {
             Self::MoveTo => "move_to",
             Self::Restore => "restore",
             Self::SetBit => "setbit",
+            Self::HSet => "hset",
+            Self::HDel => "hdel",
+            Self::HIncrBy => "hincrby",
+            Self::HIncrByFloat => "hincrbyfloat",
+            Self::SAdd => "sadd",
+            Self::SRem => "srem",
+            Self::SPop => "spop",
+            Self::SInterStore => "sinterstore",
+            Self::SUnionStore => "sunionstore",
+            Self::SDiffStore => "sdiffstore",
+            Self::LPush => "lpush",
+            Self::RPush => "rpush",
+            Self::LPop => "lpop",
+            Self::RPop => "rpop",
+            Self::LInsert => "linsert",
+            Self::LSet => "lset",
+            Self::LRem => "lrem",
+            Self::LTrim => "ltrim",
+            Self::ZAdd => "zadd",
+            Self::ZIncr => "zincr",
+            Self::ZRem => "zrem",
+            Self::ZPopMin => "zpopmin",
+            Self::ZPopMax => "zpopmax",
+            Self::ZRemRangeByRank => "zremrangebyrank",
+            Self::ZRemRangeByScore => "zremrangebyscore",
+            Self::ZRemRangeByLex => "zremrangebylex",
+            Self::ZRangeStore => "zrangestore",
+            Self::ZInterStore => "zinterstore",
+            Self::ZUnionStore => "zunionstore",
+            Self::ZDiffStore => "zdiffstore",
             Self::Expired => "expired",
             Self::Evicted => "evicted",
             Self::KeyMiss => "keymiss",
@@ -81,6 +141,33 @@ impl KeyEvent {
             | Self::MoveFrom
             | Self::MoveTo
             | Self::Restore => b'g',
+            Self::HSet | Self::HDel | Self::HIncrBy | Self::HIncrByFloat => b'h',
+            Self::SAdd
+            | Self::SRem
+            | Self::SPop
+            | Self::SInterStore
+            | Self::SUnionStore
+            | Self::SDiffStore => b's',
+            Self::LPush
+            | Self::RPush
+            | Self::LPop
+            | Self::RPop
+            | Self::LInsert
+            | Self::LSet
+            | Self::LRem
+            | Self::LTrim => b'l',
+            Self::ZAdd
+            | Self::ZIncr
+            | Self::ZRem
+            | Self::ZPopMin
+            | Self::ZPopMax
+            | Self::ZRemRangeByRank
+            | Self::ZRemRangeByScore
+            | Self::ZRemRangeByLex
+            | Self::ZRangeStore
+            | Self::ZInterStore
+            | Self::ZUnionStore
+            | Self::ZDiffStore => b'z',
             Self::Expired => b'x',
             Self::Evicted => b'e',
             Self::KeyMiss => b'm',

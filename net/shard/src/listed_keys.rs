@@ -70,7 +70,7 @@ impl Shard {
     /// A random live item of a database in such ranges. The work is bounded, so it may find none when nearly
     /// all items have expired and are not reclaimed yet.
     pub fn random_as(&mut self, role: Role, database: Database, now: Now) -> Option<Item<'_>> {
-        let random = self.next_random();
+        let random = self.random.next();
         let Some(replication) = self.replication() else {
             return self.cache.random(database, random, now.time);
         };
@@ -187,7 +187,7 @@ mod tests {
         let (mut keys, mut walked) = (crate::Keyspace::new(&mut shards, NOW), 0);
         keys.for_each_key(&mut |_| walked += 1);
         assert_eq!((keys.count(), walked), (count, count));
-        let scanned = keys.scan(0, 1_000, &|_| true).1.count();
+        let scanned = keys.scan(0, 1_000, &|_, _| true).1.count();
         assert!((100..600).contains(&scanned), "{scanned}");
         let mut random = std::collections::BTreeSet::new();
         for _ in 0..500 {

@@ -4,33 +4,38 @@
 //! as primaries are applied through [`ShardStore`].
 
 mod changes;
+mod pieces;
 mod pins;
 mod store;
 
 use fulmar_cluster::replication::{Replication, Stamp};
 use fulmar_cluster::{Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
-use fulmar_engine::{Cache, Chain, Key, KeyHasher};
+use fulmar_engine::{Cache, Key, KeyHasher};
 
 use crate::{Now, Shard};
 
-pub(crate) use changes::{ChangesEncoder, WRITE_HEADER_BYTES};
+pub(crate) use changes::{ChangesEncoder, ElementChange, ElementChanges, WRITE_HEADER_BYTES};
+pub(crate) use pieces::encode_elements;
 use pins::Pins;
 pub use store::ShardStore;
+use store::Stage;
 
 /// A shard's replication, and its state in the shard.
 pub(crate) struct Replica {
     pub(crate) replication: Replication,
     hasher: KeyHasher,
     /// Long values that are arriving, by the number of their stage.
-    stages: Vec<Option<Chain>>,
+    stages: Vec<Option<Stage>>,
     pins: Pins,
 }
 
 /// How a write is logged.
 #[derive(Clone, Copy)]
 pub(crate) enum Logged<'a> {
-    /// The key is gone, or its value is too short to have a stamp.
+    /// The key is gone.
+    Deleted,
+    /// Its value is too short to have a stamp.
     Short,
     /// The key's whole value is sent, and may be long.
     Whole,
@@ -50,6 +55,7 @@ impl Replica {
     ) {
         let (range, bytes, time) = (range_of(key), key.bytes(), now.cluster_time());
         let stamp = match logged {
+            Logged::Deleted => return self.replication.log_deletion(range, bytes, time),
             Logged::Short => self.replication.log_change(range, bytes, time).and(None),
             Logged::Whole => self.replication.log_change(range, bytes, time),
             Logged::Effect(before, changes) => {
@@ -77,6 +83,7 @@ impl Shard {
     /// Starts to replicate this shard. `hasher` is that of its engine.
     pub fn start_replication(&mut self, replication: Replication, hasher: KeyHasher) {
         self.cache.set_reserved_bytes(replication.log_bytes_max());
+        self.cache.stamp_collections();
         self.replica = Some(Box::new(Replica {
             replication,
             hasher,
@@ -97,18 +104,26 @@ impl Shard {
         now: Now,
         act: impl FnOnce(&mut Replication, &mut ShardStore<'_>) -> R,
     ) -> Option<R> {
-        let (cache, watches, changes, replica) = self.parts_for_replication();
+        let Self {
+            cache,
+            watches,
+            changes,
+            replica,
+            budget,
+            ..
+        } = self;
         let Replica {
             replication,
             hasher,
             stages,
             pins,
-        } = replica?;
+        } = replica.as_deref_mut()?;
         let mut store = ShardStore {
             cache,
             watches,
-            changes,
+            changes: changes.as_ref(),
             stages,
+            budget: budget.as_ref(),
             pins,
             hasher: *hasher,
             time: now.time,
@@ -117,6 +132,14 @@ impl Shard {
         let result = act(replication, &mut store);
         pins.release_unused(cache);
         Some(result)
+    }
+
+    /// Notes that a command, a script or a transaction begins, whose writes followers should get together.
+    #[inline]
+    pub fn begin_command(&mut self) {
+        if let Some(replica) = &mut self.replica {
+            replica.replication.begin_command();
+        }
     }
 
     /// A key is about to be replaced or deleted. If its value is on its way to a follower, that can still arrive.
@@ -146,9 +169,11 @@ impl Shard {
     ) -> Option<Stamp> {
         let bytes_max = self.replication()?.effect_bytes_max();
         let item = self.cache.peek(key, now.time)?;
-        let value_bytes = item.value().len();
-        // A follower may keep a shorter value in one piece, which has no room for a stamp.
-        let pays = value_bytes > INLINE_ITEM_BYTES_MAX && bytes_count <= bytes_max.min(value_bytes);
+        let pays = match item.string().map(|value| value.len()) {
+            // A follower may keep a shorter value in one piece, which has no room for a stamp.
+            Some(length) => length > INLINE_ITEM_BYTES_MAX && bytes_count <= bytes_max.min(length),
+            None => bytes_count <= bytes_max,
+        };
         item.stamp().filter(|_| pays).map(Stamp::from_bits)
     }
 }

@@ -14,7 +14,7 @@ use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
 use crate::watch::{WatchToken, Watches, WatchesFull};
-use crate::{Budget, Databases, Held, Now, ShardStats};
+use crate::{Budget, Databases, Held, Now, Random, ShardStats};
 
 /// The most bytes of scratch space that are kept between commands.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
@@ -27,7 +27,7 @@ const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 pub struct Shard {
     /// The engine.
     pub cache: Cache,
-    watches: Watches,
+    pub(crate) watches: Watches,
     /// The listener for key events.
     listener: Option<KeyListener>,
     /// The listener for changed keys.
@@ -42,7 +42,7 @@ pub struct Shard {
     writes_paused_since: Time,
     index: ShardIndex,
     value_bytes_max: usize,
-    random: u64,
+    pub(crate) random: Random,
     scratch: Vec<u8>,
     /// The memory of its node; `None` if its engine's limit is all.
     pub budget: Option<Arc<Budget>>,
@@ -95,7 +95,7 @@ impl Shard {
             writes_paused_since: Time(0),
             index,
             value_bytes_max,
-            random: seed,
+            random: Random(seed),
             scratch: Vec::new(),
             budget: None,
         })
@@ -313,7 +313,7 @@ impl Shard {
         self.pin_if_sending(key, now);
         let was_there = self.cache.delete(key, now.time);
         self.hot_keys.note(Use::Write, key);
-        self.log_write(key, Logged::Short, now);
+        self.log_write(key, Logged::Deleted, now);
         if was_there {
             self.note_change(key);
         }
@@ -358,7 +358,7 @@ impl Shard {
 
     /// Sets the number of accesses per second that make a key hot; 0: no key is.
     pub fn detect_hot_keys(&mut self, per_second: u32) {
-        let seed = self.next_random();
+        let seed = self.random.next();
         self.hot_keys = HotKeys::new(per_second, seed);
     }
 
@@ -370,6 +370,7 @@ impl Shard {
             return None;
         }
         let item = self.cache.peek(key, now.time)?;
+        item.string()?;
         let end = now.time.0 + u64::from(ms);
         let outlives = item.deadline().is_none_or(|deadline| deadline.0 > end);
         outlives.then_some(ms)
@@ -422,20 +423,6 @@ impl Shard {
         }
     }
 
-    /// The parts that replication needs.
-    pub(crate) fn parts_for_replication(
-        &mut self,
-    ) -> (
-        &mut Cache,
-        &mut Watches,
-        Option<&ChangeListener>,
-        Option<&mut Replica>,
-    ) {
-        let replica = self.replica.as_deref_mut();
-        let changes = self.changes.as_ref();
-        (&mut self.cache, &mut self.watches, changes, replica)
-    }
-
     /// Adds `delta` to a key's integer.
     pub(crate) fn incr(&mut self, key: &Key<'_>, delta: i64, now: Now) -> Result<i64, IncrError> {
         let is_new = self.is_observed && self.is_new(key, now);
@@ -463,15 +450,6 @@ impl Shard {
     pub fn free_staged(&mut self, staged: StagedChain) {
         debug_assert_eq!(staged.shard, self.index);
         self.cache.chain_free(staged.chain);
-    }
-
-    /// The next pseudo-random number (splitmix64).
-    pub(crate) fn next_random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
     }
 
     /// An empty buffer, to be returned to [`put_scratch`](Self::put_scratch) for reuse.

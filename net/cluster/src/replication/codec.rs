@@ -48,6 +48,7 @@ const LANE_ABORT: u8 = 21;
 const EDIT: u8 = 22;
 const EDIT_PART: u8 = 23;
 const LAST_WRITE: u8 = 24;
+const SET_COLLECTION: u8 = 25;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -148,6 +149,12 @@ impl EntrySink for EntryEncoder<'_> {
                     encode_stamp(stamp, out);
                 }
             }
+            EntryKind::SetCollection { key, head, piece } => {
+                encode_key(key, out);
+                encode_head(head, out);
+                out.put_u32_le(u32::try_from(piece.len()).expect("at most SET_BYTES_MAX"));
+                out.put_slice(piece);
+            }
             EntryKind::ValueBegin {
                 lane: Lane::ONLY,
                 key,
@@ -211,6 +218,7 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::SyncEnd => SYNC_END,
         EntryKind::Set { stamp: None, .. } => SET,
         EntryKind::Set { .. } => STAMPED_SET,
+        EntryKind::SetCollection { .. } => SET_COLLECTION,
         EntryKind::ValueBegin {
             lane: Lane::ONLY, ..
         } => VALUE_BEGIN,
@@ -282,12 +290,18 @@ pub fn decode_entry(
                 decode_stamp(input)?
             },
         }),
+        SET_COLLECTION => give(EntryKind::SetCollection {
+            key: decode_key(input)?,
+            head: decode_head(input)?,
+            piece: decode_value(input, SET_BYTES_MAX)?,
+        }),
         VALUE_BEGIN => give(EntryKind::ValueBegin {
             lane,
             key: decode_key(input)?,
             head: ItemHead {
                 ttl_ms: decode_ttl(input)?,
                 value_bytes: to_length(input.try_get_u64_le()?)?,
+                elements_count: 0,
                 stamp: None,
             },
         }),
@@ -442,7 +456,7 @@ fn decode_history(input: &mut &[u8]) -> Decoded<ArrayVec<Fork, FORKS_MAX>> {
 
 fn decode_edit<'a>(input: &mut &'a [u8]) -> Decoded<EntryKind<'a>> {
     let key = decode_key(input)?;
-    let before = decode_stamp(input)?.ok_or(ReplicationError::OutOfRange)?;
+    let before = decode_stamp(input)?.unwrap_or(Stamp::NONE);
     let term = Epoch(decode_varint(input)?);
     let ttl_ms = Some(decode_varint(input)?).filter(|&ms| ms > 0);
     let Tail { offset, bytes } = decode_tail(input)?;
@@ -473,6 +487,7 @@ fn decode_lane(input: &mut &[u8]) -> Decoded<Lane> {
 
 fn encode_head(head: ItemHead, out: &mut Vec<u8>) {
     encode_varint(head.value_bytes as u64, out);
+    encode_varint(head.elements_count as u64, out);
     encode_varint(head.ttl_ms.unwrap_or(0), out);
     encode_stamp(head.stamp, out);
 }
@@ -480,6 +495,7 @@ fn encode_head(head: ItemHead, out: &mut Vec<u8>) {
 fn decode_head(input: &mut &[u8]) -> Decoded<ItemHead> {
     Ok(ItemHead {
         value_bytes: to_length(decode_varint(input)?)?,
+        elements_count: to_length(decode_varint(input)?)?,
         ttl_ms: Some(decode_varint(input)?).filter(|&ms| ms > 0),
         stamp: decode_stamp(input)?,
     })
@@ -572,7 +588,7 @@ fn take<'a>(input: &mut &'a [u8], length: usize) -> Decoded<&'a [u8]> {
 mod tests {
     use super::{
         Address, Control, ControlEncoder, ControlSink, CopyPosition, Effect, Entry, EntryEncoder,
-        EntryKind, EntrySink, Fork, Header, ItemHead, LAST_WRITE, Lane, PrimaryTerm, RemoteCore,
+        EntryKind, EntrySink, Fork, Header, ItemHead, Lane, PrimaryTerm, RemoteCore,
         ReplicationError, Stamp, StartFrom, Tail, decode_control, decode_entry,
     };
     use crate::{Epoch, Incarnation, NodeId, Range, Seq, ShardIndex};
@@ -598,6 +614,7 @@ mod tests {
         seq: Seq(u64::MAX),
     };
     const HEAD: ItemHead = ItemHead {
+        elements_count: 0,
         value_bytes: 1 << 29,
         ttl_ms: Some(u64::MAX),
         stamp: Some(STAMP),
@@ -675,6 +692,16 @@ mod tests {
                 },
                 offset: 0,
                 ttl_ms: Some(128),
+            },
+            EntryKind::SetCollection {
+                key: b"members",
+                head: ItemHead {
+                    value_bytes: 0,
+                    ttl_ms: None,
+                    stamp: Some(STAMP),
+                    elements_count: 300,
+                },
+                piece: b"piece",
             },
             EntryKind::LastWrite,
             EntryKind::Delete { key: b"gone" },
@@ -809,7 +836,7 @@ mod tests {
         let mut bytes = Vec::new();
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
-        for (at, value) in [(0, 0), (0, LAST_WRITE + 1), (2, 8)] {
+        for (at, value) in [(0, 0), (0, super::SET_COLLECTION + 1), (2, 8)] {
             let mut damaged = bytes.clone();
             damaged[at] = value;
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);

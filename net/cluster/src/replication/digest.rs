@@ -1,6 +1,7 @@
 //! Digests of ranges, to compare copies.
 //!
-//! The sum of a hash of each item: its key, its value, and whether it expires. The order of the items does
+//! The sum of a hash of each item: its key, its value, and whether it expires. For a collection its stamp, its size
+//! and a bounded sample stand in for the value. The order of the items does
 //! not matter, so cores with different indexes agree. The hash must be the same on all nodes, so it is
 //! murmur3, not the keyed hash of the index. Digests can be compared if both were taken at the same term and
 //! position.
@@ -9,7 +10,8 @@ use std::io::Read;
 
 use murmur3::murmur3_x64_128;
 
-use super::{ItemView, Replication, Store};
+use super::limits::ELEMENT_COST_BYTES;
+use super::{ItemView, Replication, Stamp, Store};
 use crate::{Range, Seq, Term};
 
 /// What a copy holds.
@@ -100,6 +102,7 @@ impl DigestWalk {
         self.cursor = store.walk_range(self.range, self.cursor, self.items_wanted, &mut |item| {
             items += 1;
             bytes += item.key.len() + item.head.value_bytes;
+            bytes += item.head.elements_count.min(ITEMS_PER_STEP) * ELEMENT_COST_BYTES;
             digest.sum = digest.sum.wrapping_add(hash(item));
         });
         digest.items += items as u64;
@@ -117,11 +120,21 @@ fn hash(item: ItemView<'_>) -> u128 {
         .as_slice()
         .chain(item.key)
         .chain(expires.as_slice());
+    if let Some(elements) = item.elements {
+        let stamp = item.head.stamp.and_then(Stamp::to_bits);
+        let mut sum = stamp.map_or(0, u128::from) ^ (item.head.elements_count as u128) << 96;
+        elements.sample(&mut |mut record| sum = sum.wrapping_add(murmur(&mut record)));
+        return murmur(&mut head.chain(sum.to_le_bytes().as_slice()));
+    }
     let value = Parts {
         parts: item.parts,
         part: &[],
     };
-    murmur3_x64_128(&mut head.chain(value), 0).expect("memory can be read")
+    murmur(&mut head.chain(value))
+}
+
+fn murmur(bytes: &mut impl Read) -> u128 {
+    murmur3_x64_128(bytes, 0).expect("memory can be read")
 }
 
 /// A value's pieces as one stream.
@@ -150,7 +163,9 @@ mod tests {
     fn of(key: &[u8], parts: &[&[u8]], ttl_ms: Option<u64>) -> u128 {
         hash(ItemView {
             key,
+            elements: None,
             head: ItemHead {
+                elements_count: 0,
                 value_bytes: 0,
                 ttl_ms,
                 stamp: None,

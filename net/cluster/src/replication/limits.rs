@@ -37,6 +37,11 @@ pub const WINDOW_BATCHES_MAX: usize = 64;
 pub const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Most entries of a batch.
 pub const BATCH_ENTRIES_MAX: usize = 1_024;
+/// A batch goes on to the end of a command, so that a copy has all of its writes or none. It may exceed the bounds above by
+/// this factor for that.
+pub const BATCH_OVERRUN_FACTOR: usize = 3;
+/// What an element of a piece counts beside its bytes, since storing it takes the follower as long.
+pub const ELEMENT_COST_BYTES: usize = 64;
 /// Most entries of the log that are read for one batch. Many may not be sent: those of ranges that the
 /// follower doesn't have, and those of keys that the batch contains already.
 pub const BATCH_SCAN_MAX: usize = 8_192;

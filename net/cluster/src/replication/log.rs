@@ -32,7 +32,9 @@ pub struct LogOffset(pub u64);
 pub enum LogKind<'a> {
     /// The key was written or deleted.
     Changed(&'a [u8]),
-    /// A part of the key's long value changed, or its deadline. Has the deadline after the change.
+    /// The key was deleted. That is sent as such if it has a collection by then, whose effects follow.
+    Deleted(&'a [u8]),
+    /// A part of the key's long value or collection changed, or its deadline. Has the deadline after the change.
     Edited(&'a [u8], Effect<'a>, Option<Time>),
     /// The whole range was emptied.
     Flushed,
@@ -42,7 +44,7 @@ impl<'a> LogKind<'a> {
     /// The key, unless it is a flush.
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
-            Self::Changed(key) | Self::Edited(key, ..) => Some(key),
+            Self::Changed(key) | Self::Deleted(key) | Self::Edited(key, ..) => Some(key),
             Self::Flushed => None,
         }
     }
@@ -66,6 +68,8 @@ pub struct Log {
     head: u64,
     age_ms_max: u64,
     marks: VecDeque<(Time, u64)>,
+    /// `JOINED` for the next entry, or 0.
+    joined: u16,
 }
 
 /// Range, seq and the length of the key.
@@ -74,6 +78,10 @@ const HEADER_BYTES: usize = 2 + 8 + 2;
 const FLUSHED: u16 = u16::MAX;
 /// Set in a key's length: an effect follows the key.
 const EDITED: u16 = 1 << 15;
+/// Set in a key's length: it was deleted.
+const DELETED: u16 = 1 << 14;
+/// Set in a range: the entry is of the same command as the one before.
+const JOINED: u16 = 1 << 15;
 /// Stamp, term, deadline and the length of the changes.
 const EFFECT_HEADER_BYTES: usize = 16 + 8 + 8 + 4;
 /// Stands in place of a range: the rest of the ring is skipped.
@@ -94,6 +102,7 @@ impl Log {
             head: 0,
             age_ms_max,
             marks: VecDeque::new(),
+            joined: 0,
         }
     }
 
@@ -123,9 +132,10 @@ impl Log {
     pub fn append(&mut self, entry: &LogEntry<'_>, now: Time, dropped: impl FnMut(Range, Seq)) {
         let key = entry.kind.key().unwrap_or_default();
         let length = u16::try_from(key.len()).expect("keys are shorter than 16 KiB");
-        debug_assert!(length < EDITED);
+        debug_assert!(length < DELETED);
         let (length, effect_bytes) = match entry.kind {
             LogKind::Changed(_) => (length, 0),
+            LogKind::Deleted(_) => (length | DELETED, 0),
             LogKind::Edited(_, effect, _) => {
                 (length | EDITED, EFFECT_HEADER_BYTES + effect.changes.len())
             }
@@ -136,7 +146,8 @@ impl Log {
         let mark = self.head;
         let place = self.make_room(entry_bytes, dropped);
         let (header, rest) = self.ring[place..place + entry_bytes].split_at_mut(HEADER_BYTES);
-        header[..2].copy_from_slice(&entry.range.index().to_le_bytes());
+        let range = entry.range.index() | std::mem::take(&mut self.joined);
+        header[..2].copy_from_slice(&range.to_le_bytes());
         header[2..10].copy_from_slice(&entry.seq.0.to_le_bytes());
         header[10..].copy_from_slice(&length.to_le_bytes());
         let (key_place, rest) = rest.split_at_mut(key.len());
@@ -152,6 +163,20 @@ impl Log {
             self.marks.push_back((now, mark));
         }
         self.head += entry_bytes as u64;
+    }
+
+    /// Notes that the next entry is of the same command as the last.
+    #[inline]
+    pub fn join_next(&mut self) {
+        self.joined = JOINED;
+    }
+
+    /// Whether there is an entry at `offset`, and it is of the same command as the one before.
+    pub fn is_joined(&self, offset: LogOffset) -> bool {
+        let place = self.place(offset.0);
+        let place = if self.is_skip(place) { 0 } else { place };
+        let range = u16::from_le_bytes([self.ring[place], self.ring[place + 1]]);
+        offset.0 < self.head && range & JOINED != 0
     }
 
     /// Drops entries that are too old.
@@ -181,17 +206,21 @@ impl Log {
             return None;
         }
         let header = &self.ring[place..place + HEADER_BYTES];
-        let range = Range::from_index(u16::from_le_bytes([header[0], header[1]]))
+        let range = Range::from_index(u16::from_le_bytes([header[0], header[1]]) & !JOINED)
             .expect("it was appended as a range");
         let seq = header[2..10].try_into().expect("eight bytes");
         let length = u16::from_le_bytes([header[10], header[11]]);
         let rest = &self.ring[place + HEADER_BYTES..];
         let (kind, body_bytes) = match length {
             FLUSHED => (LogKind::Flushed, 0),
-            ..EDITED => (
+            ..DELETED => (
                 LogKind::Changed(&rest[..usize::from(length)]),
                 usize::from(length),
             ),
+            DELETED..EDITED => {
+                let key = &rest[..usize::from(length - DELETED)];
+                (LogKind::Deleted(key), key.len())
+            }
             _ => {
                 let (key, rest) = rest.split_at(usize::from(length - EDITED));
                 let (effect, deadline) = read_effect(rest);
@@ -328,7 +357,7 @@ mod tests {
         let mut found = Vec::new();
         while let Some((entry, next)) = log.at(at) {
             let key = match entry.kind {
-                LogKind::Changed(key) => Some(key.to_vec()),
+                LogKind::Changed(key) | LogKind::Deleted(key) => Some(key.to_vec()),
                 LogKind::Edited(key, effect, deadline) => {
                     assert_eq!(deadline, deadline_of(entry.seq.0));
                     assert_eq!(effect, effect_of(entry.seq.0, effect.changes));

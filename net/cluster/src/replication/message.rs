@@ -124,7 +124,13 @@ pub enum EntryKind<'a> {
         /// From format level 2 on, if the value has one.
         stamp: Option<Stamp>,
     },
-    /// A long value begins. Its parts come in order, in this and later batches, with other entries in between.
+    /// A key's collection, if one piece of at most `SET_BYTES_MAX` has all of it.
+    SetCollection {
+        key: &'a [u8],
+        head: ItemHead,
+        piece: &'a [u8],
+    },
+    /// A long value or a large collection begins. Its parts come in order, in this and later batches, with other entries in between.
     ValueBegin {
         lane: Lane,
         key: &'a [u8],

@@ -8,7 +8,8 @@
 //! | a topology was decided | `handle_topology` |
 //! | a promise was given | `seal`, `positions` |
 //! | a command is about to replace or delete a key | `pin_if_sending` |
-//! | a command changed a key | `log_change` or `log_effect`; FLUSHALL: `log_flush_all` |
+//! | a command, script or transaction that may write begins | `begin_command` |
+//! | a command changed a key | `log_change`, `log_deletion` or `log_effect`; FLUSHALL: `log_flush_all` |
 //! | a command read a key | `note_read` |
 //! | a connection to a follower's core opens, closes | `handle_connected`, `handle_disconnected` |
 //! | it can take bytes | `poll_batch`, until it gives none |
@@ -56,4 +57,4 @@ pub use message::{
 pub use source::Verdict;
 pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};
-pub use store::{ItemHead, ItemView, Pinned, StageId, Store};
+pub use store::{Elements, ItemHead, ItemView, Piece, Pinned, StageId, Store};

@@ -15,6 +15,12 @@ pub struct Stamp {
 }
 
 impl Stamp {
+    /// The stamp before the effect that creates a collection. That replaces whatever its key has.
+    pub const NONE: Self = Self {
+        term: Epoch(0),
+        seq: Seq(0),
+    };
+
     /// The form in which a store keeps it; `None` if it names no write.
     pub fn to_bits(self) -> Option<NonZeroU128> {
         NonZeroU128::new(u128::from(self.term.0) << 64 | u128::from(self.seq.0))
@@ -30,7 +36,7 @@ impl Stamp {
     }
 }
 
-/// What one command did to a long value.
+/// What one command did to a long value or a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effect<'a> {
     /// The value's stamp before the command.

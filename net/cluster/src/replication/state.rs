@@ -48,6 +48,8 @@ pub struct Replication {
     /// Changes only with the topology.
     pub(super) primary_ranges: RangeSet,
     pub(super) log: Log,
+    /// Whether the present command has logged something; `None` before the first command.
+    has_logged: Option<bool>,
     pub(super) touches: Touches,
     pub(super) senders: Vec<FollowerSender>,
     pub(super) sources: Vec<Source>,
@@ -86,6 +88,7 @@ impl Replication {
             copies: Copies::new(homes, core),
             primary_ranges: RangeSet::EMPTY,
             log: Log::new(limits.log_bytes_max, limits.log_age_ms_max),
+            has_logged: None,
             touches: Touches::new(),
             senders: Vec::new(),
             sources: Vec::new(),
@@ -100,6 +103,18 @@ impl Replication {
             hearing: None,
             heard_epoch: Epoch(0),
         }
+    }
+
+    /// Notes that a command, a script or a transaction begins. Followers get all of its writes in one batch.
+    #[inline]
+    pub fn begin_command(&mut self) {
+        self.has_logged = Some(false);
+    }
+
+    /// Notes that a command deleted a key.
+    #[inline]
+    pub fn log_deletion(&mut self, range: Range, key: &[u8], now: Time) {
+        self.log(range, LogKind::Deleted(key), now);
     }
 
     /// Notes that a command wrote or deleted a key, and returns the stamp that a long value gets, if followers
@@ -118,7 +133,7 @@ impl Replication {
         }
     }
 
-    /// Like [`log_change`](Self::log_change), for changes to the long value with the stamp `before`, after
+    /// Like [`log_change`](Self::log_change), for changes to the value with the stamp `before`, after
     /// which it has this `deadline`.
     ///
     /// # Panics
@@ -176,6 +191,10 @@ impl Replication {
         copy.head = copy.seq;
         let (term, seq) = (copy.term, copy.seq);
         self.touches.note_write();
+        if (self.has_logged.as_mut()).is_some_and(|has_logged| std::mem::replace(has_logged, true))
+        {
+            self.log.join_next();
+        }
         let copies = &mut self.copies;
         let entry = LogEntry { range, seq, kind };
         self.log

@@ -8,11 +8,13 @@ use crate::Range;
 /// What is known of an item without reading its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ItemHead {
-    /// Length of its value.
+    /// Length of its value, if that is a string.
     pub value_bytes: usize,
+    /// The number of its elements; 0 for a string, since no collection is empty.
+    pub elements_count: usize,
     /// Milliseconds until it expires, if it does: at least 1.
     pub ttl_ms: Option<u64>,
-    /// Its last write. Only long values have a stamp.
+    /// Its last write. Only long values and collections have a stamp.
     pub stamp: Option<Stamp>,
 }
 
@@ -24,6 +26,30 @@ pub struct ItemView<'a> {
     pub head: ItemHead,
     /// The value, piece by piece.
     pub parts: &'a mut dyn Iterator<Item = &'a [u8]>,
+    /// Its elements instead, if it is a collection.
+    pub elements: Option<&'a dyn Elements>,
+}
+
+/// A hash, a set, a sorted set or a list.
+pub trait Elements {
+    /// About the bytes of all its elements; exact for up to a thousand of them.
+    fn bytes_count(&self) -> usize;
+
+    /// The elements from a cursor on, about `bytes_max` of them; `None` if there are no more. The first cursor is 0.
+    fn piece(&self, cursor: u64, bytes_max: usize) -> Option<Piece>;
+
+    /// Visits some records that are the same in all copies, although their order is not.
+    fn sample(&self, visit: &mut dyn FnMut(&[u8]));
+}
+
+/// Some elements of a collection, in an encoding that only the [`Store`] knows.
+pub struct Piece {
+    /// They count as memory until this is dropped.
+    pub bytes: Box<dyn AsRef<[u8]> + Send>,
+    /// How many they are.
+    pub elements_count: usize,
+    /// The cursor behind them.
+    pub next: u64,
 }
 
 /// A place in [`Store`] where a long value is assembled.
@@ -63,10 +89,16 @@ pub trait Store {
         stamp: Option<Stamp>,
     ) -> bool;
 
+    /// The same for a collection in one piece.
+    fn set_collection(&mut self, range: Range, key: &[u8], piece: &[u8], head: ItemHead) -> bool;
+
+    /// Where a collection's [cursor](Elements::piece) stands after an effect's changes.
+    fn cursor_after(&self, changes: &[u8], cursor: u64) -> u64;
+
     /// Whether an item with this time to live may be dropped for lack of memory.
     fn may_evict(&self, ttl_ms: Option<u64>) -> bool;
 
-    /// Applies an effect's changes to a live long value, and gives it a new stamp. If they change its deadline, it
+    /// Applies an effect's changes to a long value or a collection, and gives it a new stamp. If they change its deadline, it
     /// has `ttl_ms` left. If that fails, the key is deleted and the result is false.
     fn edit(
         &mut self,
@@ -100,8 +132,8 @@ pub trait Store {
     /// ends.
     fn drop_range(&mut self, range: Range, cursor: u64, count: usize) -> u64;
 
-    /// Begins a long value.
-    fn stage_begin(&mut self) -> StageId;
+    /// Begins a long value, or a collection whose pieces are pushed one behind the other.
+    fn stage_begin(&mut self, head: ItemHead) -> StageId;
 
     /// Appends to a long value; false if there is no room, and then it can only be aborted.
     fn stage_push(&mut self, stage: StageId, bytes: &[u8]) -> bool;

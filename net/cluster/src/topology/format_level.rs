@@ -10,7 +10,7 @@ pub struct FormatLevel(u8);
 impl FormatLevel {
     /// Release 0.1: replication sends whole values.
     pub const FIRST: Self = Self(1);
-    /// Release 0.2: effects, stamps and lanes in replication; a leaving node alone limits its drain.
+    /// Release 0.2: collections; effects, stamps and lanes in replication; a leaving node alone limits its drain.
     pub const EFFECTS: Self = Self(2);
     /// The highest that this release understands.
     pub const NEWEST: Self = Self::EFFECTS;

@@ -91,6 +91,14 @@ impl Store for Items {
         true
     }
 
+    fn set_collection(&mut self, _: Range, _: &[u8], _: &[u8], _: ItemHead) -> bool {
+        unreachable!("all values are strings")
+    }
+
+    fn cursor_after(&self, _: &[u8], _: u64) -> u64 {
+        unreachable!("all values are strings")
+    }
+
     fn may_evict(&self, _: Option<u64>) -> bool {
         false
     }
@@ -123,7 +131,7 @@ impl Store for Items {
         next
     }
 
-    fn stage_begin(&mut self) -> StageId {
+    fn stage_begin(&mut self, _: ItemHead) -> StageId {
         unreachable!("no value is long")
     }
 
@@ -147,7 +155,9 @@ impl Store for Items {
 fn view(key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) {
     visit(ItemView {
         key,
+        elements: None,
         head: ItemHead {
+            elements_count: 0,
             value_bytes: 0,
             ttl_ms: None,
             stamp: None,

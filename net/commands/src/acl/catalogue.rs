@@ -142,7 +142,7 @@ mod tests {
             .collect();
         let expected = ["get", "help", "resetstat", "rewrite", "set"];
         assert_eq!(names, expected.map(|name| format!("config|{name}")));
-        assert!(CATALOGUE.find(b"hset").is_some(), "only Redis has it");
+        assert!(CATALOGUE.find(b"pfadd").is_some(), "only Redis has it");
         assert!(CATALOGUE.find(b"hotkeys|get").is_some(), "only we have it");
         assert!(CATALOGUE.find(b"nosuch").is_none());
     }
@@ -168,7 +168,7 @@ mod tests {
         };
         assert!(names(b"STRING").contains(&"get"));
         assert!(!names(b"string").contains(&"del"));
-        assert_eq!(names(b"hash"), Vec::<&str>::new());
+        assert_eq!(names(b"geo"), Vec::<&str>::new());
         assert!(commands_in(b"nosuch").is_none());
     }
 }

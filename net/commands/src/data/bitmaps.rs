@@ -79,7 +79,7 @@ fn set_bit(call: &mut Call<'_>) -> Replied {
     if at >= entry.value_bytes_max() {
         return Err(CommandError::BitOffset);
     }
-    let old = entry.use_string().and_then(|value| byte_at(&value, at));
+    let old = entry.use_string()?.and_then(|value| byte_at(&value, at));
     let byte = old.unwrap_or(0);
     let new = match is_set {
         true => byte | bit(offset),
@@ -96,7 +96,7 @@ fn get_bit(call: &mut Call<'_>) -> Replied {
     let byte = call
         .keys
         .entry(call.args[1])
-        .read_string(|value| byte_at(value, offset / 8));
+        .read_string(|value| byte_at(value, offset / 8))?;
     call.reply_integer(byte.flatten().is_some_and(|byte| byte & bit(offset) != 0))
 }
 
@@ -107,7 +107,7 @@ fn bit_count(call: &mut Call<'_>) -> Replied {
         let all = 0..value.len() * 8;
         let bits = range.map_or(all, |range| bits_in(range, value, resolve_range));
         Parsed::Ok(count_ones(value, &bits))
-    });
+    })?;
     call.reply_count(count.transpose()?.unwrap_or(0))
 }
 
@@ -122,7 +122,7 @@ fn bit_pos(call: &mut Call<'_>) -> Replied {
         let bits = bits_in(range, value, cut_range);
         let behind = (!is_set && range.end.is_none() && !bits.is_empty()).then_some(bits.end);
         Parsed::Ok(find_bit(value, &bits, is_set).or(behind).map_or(-1, length))
-    });
+    })?;
     // A missing key is a value of zeros.
     call.reply_integer(found.transpose()?.unwrap_or_else(|| -i64::from(is_set)))
 }
@@ -153,7 +153,7 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
                 rest = behind;
             }
             value.len()
-        });
+        })?;
         if operation == BitOperation::And {
             result[bytes_count.unwrap_or(0)..].fill(0);
         }

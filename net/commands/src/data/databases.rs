@@ -2,6 +2,7 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{glob, number};
+use fulmar_shard::Value;
 
 use crate::arguments::{database, integer, is};
 use crate::table::declare::*;
@@ -90,25 +91,49 @@ pub fn scan_cursor(args: &[&[u8]]) -> Option<u64> {
     number::parse_cursor(args.get(1)?)
 }
 
+/// The options of SCAN and its kin.
+pub(super) struct ScanOptions<'a> {
+    pattern: Option<&'a [u8]>,
+    pub(super) count: usize,
+    pub(super) type_name: Option<&'a [u8]>,
+}
+
+impl<'a> ScanOptions<'a> {
+    pub(super) fn parse(options: &[&'a [u8]]) -> Parsed<Self> {
+        let (mut pattern, mut count, mut type_name) = (None, SCAN_COUNT, None);
+        for option in options.chunks(2) {
+            match *option {
+                [name, value] if is(name, b"COUNT") => {
+                    let given = usize::try_from(integer(value)?)
+                        .ok()
+                        .filter(|&count| count > 0);
+                    count = given.ok_or(CommandError::Syntax)?;
+                }
+                [name, value] if is(name, b"MATCH") => pattern = Some(value),
+                [name, value] if is(name, b"TYPE") => type_name = Some(value),
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(Self {
+            pattern,
+            count,
+            type_name,
+        })
+    }
+
+    pub(super) fn matches(&self, name: &[u8]) -> bool {
+        (self.pattern).is_none_or(|pattern| glob::is_match(pattern, name))
+    }
+}
+
 fn scan(call: &mut Call<'_>) -> Replied {
     let cursor = scan_cursor(call.args).ok_or(CommandError::InvalidCursor)?;
-    let (mut pattern, mut count, mut is_of_strings) = (None, SCAN_COUNT, true);
-    for option in call.args[2..].chunks(2) {
-        match *option {
-            [name, value] if is(name, b"COUNT") => {
-                let given = usize::try_from(integer(value)?)
-                    .ok()
-                    .filter(|&count| count > 0);
-                count = given.ok_or(CommandError::Syntax)?;
-            }
-            [name, value] if is(name, b"MATCH") => pattern = Some(value),
-            [name, value] if is(name, b"TYPE") => is_of_strings = is(value, b"STRING"),
-            _ => return Err(CommandError::Syntax),
-        }
-    }
-    let is_wanted =
-        |key: &[u8]| is_of_strings && pattern.is_none_or(|pattern| glob::is_match(pattern, key));
-    let (next, found) = call.keys.scan(cursor, count, &is_wanted);
+    let options = ScanOptions::parse(&call.args[2..])?;
+    let is_wanted = |key: &[u8], value: Value<'_>| {
+        let has_type = |name: &[u8]| name.eq_ignore_ascii_case(value.type_name().as_bytes());
+        options.type_name.is_none_or(has_type) && options.matches(key)
+    };
+    let (next, found) = call.keys.scan(cursor, options.count, &is_wanted);
     call.reply.array(2);
     call.reply.bulk(itoa::Buffer::new().format(next).as_bytes());
     call.reply.array(found.count());

@@ -1,12 +1,13 @@
 //! DUMP and RESTORE.
 
+mod collections;
 mod payload;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
-use fulmar_shard::{Content, Expiry, KeyEvent};
+use fulmar_shard::{Content, Expiry, KeyEvent, Value};
 
-use self::payload::{decode, encode};
+use self::payload::{STRING, encode, open, read_string};
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
@@ -36,7 +37,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 fn dump(call: &mut Call<'_>) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
-    match entry.read_string(encode) {
+    if let Some(Value::Collection(collection)) = entry.peek() {
+        let (kind, bytes) = (collection.kind(), entry.footprint());
+        // The second copy is the reply.
+        call.keys.reserve_for(call.args[1], 2 * bytes)?;
+        let payload = (call.keys.entry(call.args[1])).read_collection(kind, collections::encode)?;
+        call.reply.bulk(&payload.expect("it was not evicted"));
+        return Ok(());
+    }
+    match entry.read_string(encode)? {
         Some((head, bytes_count, tail)) => {
             entry.reply_around(0..bytes_count, [&head, &tail], call.reply)?;
         }
@@ -83,20 +92,35 @@ fn restore(call: &mut Call<'_>) -> Replied {
     let is_past = deadline.is_some_and(|at| call.keys.now().ms_until(at) <= 0);
     let payload = call.value(3)?;
     let bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
-    let value = decode(&payload, |bytes_count, is_compressed| {
-        match bytes_count > bytes_max {
-            true => Err(CommandError::ValueTooLong),
-            false => call
-                .keys
-                .reserve(if is_compressed { bytes_count } else { 0 }),
+    let (form, mut content) = open(&payload)?;
+    let check_length = |bytes_count| match bytes_count > bytes_max {
+        true => Err(CommandError::ValueTooLong),
+        false => Ok(()),
+    };
+    if form == STRING {
+        let value = read_string(&mut content, &mut |bytes_count, is_compressed| {
+            check_length(bytes_count)?;
+            (call.keys).reserve(if is_compressed { bytes_count } else { 0 })
+        })?;
+        if !is_past {
+            (call.keys.entry(call.args[1])).store_string(Content::Bytes(&value), expiry, None)?;
         }
-    })?;
-    let mut entry = call.keys.entry(call.args[1]);
-    if is_past {
-        entry.delete();
     } else {
-        entry.store_string(Content::Bytes(&value), expiry, None)?;
-        entry.report(KeyEvent::Restore);
+        let kind = collections::kind_of(form).ok_or(CommandError::DumpOfOtherType)?;
+        (call.keys.entry(call.args[1])).store_collection(
+            (kind, expiry),
+            None,
+            |edit| match is_past {
+                true => Ok(()),
+                false => {
+                    collections::decode(form, content, &mut |bytes, _| check_length(bytes), edit)
+                }
+            },
+        )?;
+    }
+    match is_past {
+        true => _ = call.keys.entry(call.args[1]).delete(),
+        false => call.keys.entry(call.args[1]).report(KeyEvent::Restore),
     }
     call.reply_ok()
 }

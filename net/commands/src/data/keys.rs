@@ -2,7 +2,7 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_shard::{Database, Entry, KeyEvent, StringValue};
+use fulmar_shard::{CollectionType, Database, Entry, KeyEvent, Value};
 
 use crate::arguments::{database, integer, is};
 use crate::server::help;
@@ -81,8 +81,9 @@ fn count(call: &mut Call<'_>, act: impl Fn(&mut Entry<'_, '_>) -> bool) -> Repli
 }
 
 fn type_of(call: &mut Call<'_>) -> Replied {
-    let exists = call.keys.entry(call.args[1]).look_up();
-    call.reply.status(if exists { "string" } else { "none" });
+    let entry = call.keys.entry(call.args[1]);
+    entry.look_up();
+    (call.reply).status(entry.peek().map_or("none", |value| value.type_name()));
     Ok(())
 }
 
@@ -161,14 +162,14 @@ fn transfer(
 }
 
 fn object_encoding(call: &mut Call<'_>) -> Replied {
-    match call.keys.entry(call.args[2]).peek_string() {
-        Some(value) => call.reply.bulk(encoding(&value).as_bytes()),
+    match call.keys.entry(call.args[2]).peek() {
+        Some(value) => call.reply.bulk(encoding(value).as_bytes()),
         None => call.reply.null(),
     }
     Ok(())
 }
 
-/// MEMORY USAGE. Its option `SAMPLES` is for collections, of which there are none.
+/// MEMORY USAGE. Its option `SAMPLES` is checked and ignored.
 pub(crate) fn memory_usage(call: &mut Call<'_>) -> Replied {
     match call.args[3..] {
         [] => {}
@@ -190,13 +191,18 @@ fn inspect(call: &mut Call<'_>, number: fn(&Entry<'_, '_>) -> Parsed<usize>) -> 
 }
 
 /// The encoding that Redis would report for a value.
-fn encoding(value: &StringValue<'_>) -> &'static str {
+fn encoding(value: Value<'_>) -> &'static str {
     /// The longest string that Redis embeds in the object.
     const EMBEDDED_BYTES_MAX: usize = 44;
-    let number = value.as_slice().and_then(parse_i64);
-    match number {
-        Some(_) => "int",
-        None if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
-        None => "raw",
+    match value {
+        Value::String(value) if value.as_slice().and_then(parse_i64).is_some() => "int",
+        Value::String(value) if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        Value::String(_) => "raw",
+        Value::Collection(collection) => match collection.kind() {
+            _ if collection.is_packed() => "listpack",
+            CollectionType::Hash | CollectionType::Set => "hashtable",
+            CollectionType::SortedSet => "skiplist",
+            CollectionType::List => "quicklist",
+        },
     }
 }

@@ -78,6 +78,11 @@ fn form_of(options: &[&[u8]]) -> Parsed<LcsForm> {
 }
 
 fn lcs(call: &mut Call<'_>) -> Replied {
+    if (call.args[1..3].iter()).any(|key| call.keys.entry(key).peek_string().is_err()) {
+        return Err(CommandError::Other(
+            "The specified keys must contain string values",
+        ));
+    }
     let form = form_of(&call.args[3..])?;
     let mut values = [Vec::new(), Vec::new()];
     for (copy, key) in values.iter_mut().zip(&call.args[1..3]) {
@@ -87,7 +92,7 @@ fn lcs(call: &mut Call<'_>) -> Replied {
                 value.copy_to(copy);
             }
             is_short
-        });
+        })?;
         if is_short == Some(false) {
             return Err(CommandError::LcsTooLong);
         }

@@ -2,6 +2,7 @@
 #![allow(clippy::wildcard_imports, reason = "`declare` is made for it")]
 
 pub(crate) mod bitmaps;
+pub(crate) mod collections;
 pub(crate) mod databases;
 pub(crate) mod dump;
 pub(crate) mod expiry;
@@ -12,4 +13,5 @@ pub(crate) mod numbers;
 pub(crate) mod set;
 pub(crate) mod strings;
 
+pub use collections::algebra::{combine, operand_command};
 pub use databases::scan_cursor;

@@ -42,14 +42,15 @@ fn add(call: &mut Call<'_>, delta: i64) -> Replied {
 }
 
 fn incr_by_float(call: &mut Call<'_>) -> Replied {
+    let mut entry = call.keys.entry(call.args[1]);
+    entry.peek_string()?;
     if parse_float(call.args[2])
         .ok_or(CommandError::NotAFloat)?
         .is_infinite()
     {
         return Err(CommandError::IncrementNotFinite);
     }
-    let mut entry = call.keys.entry(call.args[1]);
-    let old = match entry.use_string() {
+    let old = match entry.use_string()? {
         None => F80::ZERO,
         Some(value) if value.len() > NUMBER_BYTES_MAX => return Err(CommandError::NotAFloat),
         Some(value) => F80::parse(&value.to_vec())?,

@@ -119,7 +119,7 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
         Condition::IfPresent => call.keys.entry(call.args[1]).exists(),
         Condition::IfEqual(position) => {
             let value = call.value(position)?;
-            call.keys.entry(call.args[1]).has_string(&value)
+            call.keys.entry(call.args[1]).has_string(&value)?
         }
     };
     match (wants_old, is_due) {
@@ -139,7 +139,7 @@ fn swap(call: &mut Call<'_>, expiry: Option<Expiry>) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
     // The second copy is the reply.
     let _charge = entry.reserve_copies(2)?;
-    let old = entry.read_string(|value| value.to_vec());
+    let old = entry.read_string(|value| value.to_vec())?;
     if let Some(expiry) = expiry {
         store(call, 2, expiry)?;
     }

@@ -73,7 +73,10 @@ fn mget(call: &mut Call<'_>) -> Replied {
             true => Err(CommandError::ReplyTooLong),
             false => entry.reply_string(call.reply),
         };
-        replied.unwrap_or_else(|error| call.reply.error(&error));
+        replied.unwrap_or_else(|error| match error {
+            CommandError::WrongType => call.reply.null(),
+            error => call.reply.error(&error),
+        });
         Ok(())
     })
 }
@@ -88,7 +91,7 @@ fn get_del(call: &mut Call<'_>) -> Replied {
 fn del_if_equal(call: &mut Call<'_>) -> Replied {
     let value = call.value(2)?;
     let mut entry = call.keys.entry(call.args[1]);
-    let is_deleted = entry.has_string(&value) && entry.delete();
+    let is_deleted = entry.has_string(&value)? && entry.delete();
     call.reply_integer(is_deleted)
 }
 
@@ -106,6 +109,7 @@ fn get_ex(call: &mut Call<'_>) -> Replied {
     }
     let now = call.keys.now();
     let mut entry = call.keys.entry(call.args[1]);
+    entry.peek_string()?;
     let mut is_past = false;
     // This comes before the reply, since it may fail for lack of memory, and must not find the value leased.
     match (entry.ms_left(), time) {
@@ -130,7 +134,7 @@ fn str_len(call: &mut Call<'_>) -> Replied {
     let bytes_count = call
         .keys
         .entry(call.args[1])
-        .read_string(|value| value.len());
+        .read_string(|value| value.len())?;
     call.reply_count(bytes_count.unwrap_or(0))
 }
 
@@ -160,8 +164,9 @@ fn set_range(call: &mut Call<'_>) -> Replied {
     let bytes = call.value(3)?;
     let mut entry = call.keys.entry(call.args[1]);
     let bytes_count = match offset.saturating_add(bytes.len()) {
-        _ if bytes.is_empty() => entry.peek_string().map_or(0, |value| value.len()),
+        _ if bytes.is_empty() => entry.peek_string()?.map_or(0, |value| value.len()),
         end if end > BULK_BYTES_MAX.min(entry.value_bytes_max()) => {
+            entry.peek_string()?;
             return Err(CommandError::StringTooLong);
         }
         _ => entry.write_at(offset, &bytes, KeyEvent::SetRange)?,

@@ -106,7 +106,10 @@ const fn row(
         keys: Keys::None,
         has_one_key: false,
         values: Span::NONE,
-        has_texts: false,
+        has_texts: matches!(
+            group,
+            Group::Hash | Group::Set | Group::SortedSet | Group::List
+        ),
         channels: Span::NONE,
         ruled_like: None,
         scope: Scope::Connection,
@@ -115,6 +118,10 @@ const fn row(
             Group::Generic => Category::Keyspace.bit(),
             Group::String => Category::String.bit(),
             Group::Bitmap => Category::Bitmap.bit(),
+            Group::Hash => Category::Hash.bit(),
+            Group::Set => Category::Set.bit(),
+            Group::SortedSet => Category::SortedSet.bit(),
+            Group::List => Category::List.bit(),
             Group::Connection => Category::Connection.bit(),
             Group::Server | Group::Cluster | Group::PubSub => 0,
             Group::Transactions => Category::Transaction.bit(),

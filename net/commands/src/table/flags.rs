@@ -88,6 +88,14 @@ pub enum Group {
     String,
     /// Single bits of string values.
     Bitmap,
+    /// Hashes.
+    Hash,
+    /// Sets.
+    Set,
+    /// Sorted sets.
+    SortedSet,
+    /// Lists.
+    List,
     /// The connection.
     Connection,
     /// The server.
@@ -110,6 +118,10 @@ impl Group {
             Self::Generic => "generic",
             Self::String => "string",
             Self::Bitmap => "bitmap",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::SortedSet => "sorted-set",
+            Self::List => "list",
             Self::Connection => "connection",
             Self::Server => "server",
             Self::Transactions => "transactions",

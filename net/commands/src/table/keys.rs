@@ -16,6 +16,8 @@ pub enum Keys {
     Together(&'static [KeySpec]),
     /// Each key, with the arguments up to the next, can be a command of its own. Many keys are executed in slices.
     Apart(KeySpec, Merge),
+    /// They are only read. Those of several nodes are read one by one, and [combined](crate::combine).
+    Combined(KeySpec),
     /// It is about all keys, so each node has a part.
     All(Merge),
 }
@@ -33,6 +35,8 @@ pub enum Merge {
     Join,
     /// Any reply that is not null will do.
     Any,
+    /// They are the operands of [`combine`](crate::combine).
+    Combine,
     /// They don't: a cursor leads from one node to the next.
     Cursor,
 }
@@ -77,7 +81,9 @@ impl Keys {
     pub(super) const fn specs(&self) -> &[KeySpec] {
         match self {
             Self::None | Self::All(_) => &[],
-            Self::One(spec) | Self::Apart(spec, _) => std::slice::from_ref(spec),
+            Self::One(spec) | Self::Combined(spec) | Self::Apart(spec, _) => {
+                std::slice::from_ref(spec)
+            }
             Self::Together(specs) => specs,
         }
     }

@@ -3,6 +3,7 @@
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::LongArgument;
 
+use super::Scope;
 use super::lookup::resolve_partial;
 
 /// What the argument behind `args` is, in a command of `args_count` arguments.
@@ -11,7 +12,7 @@ use super::lookup::resolve_partial;
 /// The reply, if the command is wrong or that argument must be short.
 pub fn long_argument(args: &[&[u8]], args_count: usize) -> Result<LongArgument, CommandError> {
     let (spec, position) = (resolve_partial(args, args_count)?, args.len());
-    if spec.has_texts {
+    if spec.has_texts && spec.scope != Scope::Keys {
         return Ok(LongArgument::Text);
     }
     let keys = (spec.keys.specs().iter()).flat_map(|keys| keys.positions(args, args_count));
@@ -19,6 +20,7 @@ pub fn long_argument(args: &[&[u8]], args_count: usize) -> Result<LongArgument, 
     match keys.take_while(|&key| key <= position).last() {
         Some(key) if key == position => Err(CommandError::KeyTooLong),
         Some(key) if is_value => Ok(LongArgument::Value { key }),
+        _ if spec.has_texts => Ok(LongArgument::Text),
         _ => Err(CommandError::ArgumentTooLong),
     }
 }

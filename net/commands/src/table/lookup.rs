@@ -219,7 +219,7 @@ mod tests {
                     );
                 }
             }
-            assert!(find(&[name, b"x"].concat()).is_none());
+            assert!(find(&[name, b"q"].concat()).is_none());
             assert!(find(&[name, name, name, name, name].concat()).is_none());
             assert!(find(&name[..name.len() - 1]).is_none_or(|found| found.id != spec.id));
         }

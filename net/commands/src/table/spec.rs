@@ -26,7 +26,7 @@ pub struct CommandSpec {
     pub(super) repeat: Repeat,
     /// Positions of the values that may be streamed.
     pub values: Span,
-    /// All its arguments may be long, and are kept as they are.
+    /// All its arguments but keys may be long, and are kept as they are.
     pub(super) has_texts: bool,
     /// Positions of channels or of patterns of them.
     pub channels: Span,
@@ -157,6 +157,7 @@ impl CommandSpec {
     pub fn merge(&self) -> Option<Merge> {
         match self.keys {
             Keys::Apart(_, merge) | Keys::All(merge) => Some(merge),
+            Keys::Combined(_) => Some(Merge::Combine),
             Keys::None | Keys::One(_) | Keys::Together(_) => None,
         }
     }

@@ -87,6 +87,7 @@ impl Boot {
         let (config, host) = (&self.config, &*self.host);
         let even_bytes = config.memory_bytes_max / u64::from(config.shards);
         let engine = fulmar_engine::Config {
+            elements_max: fulmar_engine::limits::ELEMENTS_MAX,
             memory_bytes_max: usize::try_from(even_bytes).unwrap_or(usize::MAX),
             growth_bytes_max: usize::try_from(shard_bytes_max(config, host)).unwrap_or(usize::MAX),
             return_after_ms: config.return_after_ms,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fulmar_protocol::node::Encoder as NodeEncoder;
 use fulmar_protocol::resp::{Token, next_token};
-use fulmar_protocol::{ReplySink, http};
+use fulmar_protocol::{CommandError, ReplySink, http};
 use fulmar_shard::{Budget, LEASED_BYTES_MIN};
 
 use super::output::ReplyId;
@@ -106,6 +106,9 @@ fn translate(
                 Some(Token::Integer(number)) => encoder.integer(number),
                 Some(Token::Bulk(value)) => encoder.bulk(value),
                 Some(Token::Null) => encoder.null(),
+                Some(Token::Error(text)) if text.starts_with(b"WRONGTYPE ") => {
+                    encoder.error(&CommandError::WrongType);
+                }
                 Some(Token::Error(text)) => {
                     let text = String::from_utf8_lossy(text);
                     encoder.refuse(http::Status::ServiceUnavailable, &text);

@@ -300,6 +300,10 @@ impl ReplySink for RespSink<'_> {
         self.encoder.map(count);
     }
 
+    fn nests_pairs(&self) -> bool {
+        self.encoder.nests_pairs()
+    }
+
     fn boolean(&mut self, value: bool) {
         self.encoder.boolean(value);
     }

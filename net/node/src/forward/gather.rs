@@ -9,9 +9,10 @@ mod merge;
 use std::collections::BTreeMap;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
-use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope};
+use fulmar_commands::operand_command;
+use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope, lookup};
 use fulmar_protocol::CommandError;
-use fulmar_protocol::resp::{Token, next_token, next_value};
+use fulmar_protocol::resp::{RespVersion, Token, next_token, next_value};
 
 use self::merge::{Whole, encode, says_not_executed};
 use super::forwards::{FORWARD_MS_MAX, Failure, Reply};
@@ -227,8 +228,8 @@ impl Gather {
         for mut piece in pieces {
             let whole = &mut self.commands[piece.label.command];
             let args = piece.args.args();
-            let mut owners = whole
-                .spec
+            // The piece that reads one operand is another command.
+            let mut owners = (lookup(&args).unwrap_or(whole.spec))
                 .keys_in(&args)
                 .map(|key| view.owner(Range::of(key)));
             let first = owners.next();
@@ -250,6 +251,10 @@ impl Gather {
                     self.unsent.push(piece);
                 }
                 (Keys::Apart(keys, _), _) => self.unsent.extend(piece.shares(keys.step(), view)),
+                (Keys::Combined(_), _) => {
+                    self.unsent.extend(piece.operands(whole.spec, view));
+                    whole.combined = Some(piece.args);
+                }
                 _ => whole.add(Vec::new(), encode(&CommandError::TryAgain)),
             }
         }
@@ -314,7 +319,10 @@ impl Gather {
         };
         Some(Part {
             node,
-            id: self.id(),
+            id: match self.is_queue {
+                true => CommandId::EXEC,
+                false => lookup(&args.args()).map_or_else(|_| self.id(), |spec| spec.id),
+            },
             may_repeat: !self.is_queue && self.id().spec().may_repeat(&args.args()),
             args,
             has_script,
@@ -419,7 +427,11 @@ impl Gather {
     }
 
     /// The merged reply, once it is complete. `random` chooses one if any will do; `note_error` gets each error in it.
-    pub(crate) fn reply(&mut self, random: u64, note_error: &mut dyn FnMut(&[u8])) -> Vec<u8> {
+    pub(crate) fn reply(
+        &mut self,
+        (version, random): (RespVersion, u64),
+        note_error: &mut dyn FnMut(&[u8]),
+    ) -> Vec<u8> {
         let hides = self.sabotage.has(Bug::HidesPartialWrites);
         let mut reply = Vec::new();
         match self.failure.take() {
@@ -436,7 +448,7 @@ impl Gather {
         }
         for whole in &mut self.commands {
             let start = reply.len();
-            whole.merge(random, &mut reply);
+            whole.merge(version, random, &mut reply);
             if reply.get(start) == Some(&b'-') {
                 note_error(&reply[start..]);
             }
@@ -467,6 +479,16 @@ impl Piece {
         owners
             .map(|owner| self.like(owner, Vec::new(), &self.args.args()))
             .collect()
+    }
+
+    /// One piece for each of its keys, which reads that.
+    fn operands(&self, spec: &CommandSpec, view: &View) -> Vec<Self> {
+        let args = self.args.args();
+        let read = |(index, key)| {
+            let owner = view.owner(Range::of(key));
+            self.like(owner, vec![index], &operand_command(spec, key))
+        };
+        spec.keys_in(&args).enumerate().map(read).collect()
     }
 
     /// One piece for each node that has some of its keys. Each key begins `step` arguments.

@@ -146,6 +146,10 @@ fn is_about_the_server(spec: &CommandSpec) -> bool {
         Group::Connection => !matches!(spec.id, CommandId::PING | CommandId::ECHO),
         Group::Generic
         | Group::String
+        | Group::Hash
+        | Group::Set
+        | Group::SortedSet
+        | Group::List
         | Group::Bitmap
         | Group::Transactions
         | Group::Scripting

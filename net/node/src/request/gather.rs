@@ -111,7 +111,9 @@ impl Client {
             }
         }
         let random = context.dispatcher.host().random();
-        let reply = gather.reply(random, &mut |error| context.dispatcher.count_error(error));
+        let reply = gather.reply((form.version(), random), &mut |error| {
+            context.dispatcher.count_error(error);
+        });
         if !gather.has_run_here() {
             let outcome = if reply.starts_with(b"-") {
                 Outcome::Failed

@@ -437,12 +437,14 @@ impl<'n> Dispatcher<'n> {
         let placement = self.placement;
         let mut is_served = serves(tokens, &placement, (spec, args), first, access, |shard| {
             if is_write {
-                self.note_written(shard);
+                shard.begin_command();
+                self.note_written(shard.index());
             }
         });
         let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
         if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
             for shard in held(tokens) {
+                tokens.shard(shard).begin_command();
                 is_served &= tokens.shard(shard).can_write_all();
                 self.note_written(shard);
             }

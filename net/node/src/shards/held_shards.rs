@@ -136,11 +136,12 @@ pub(crate) fn serves(
     (spec, args): (&CommandSpec, &[&[u8]]),
     first: Option<(ShardIndex, u16)>,
     access: Access,
-    mut visit: impl FnMut(ShardIndex),
+    mut visit: impl FnMut(&mut Shard),
 ) -> bool {
     let mut is_served = |(shard, range)| {
+        let shard = tokens.shard(shard);
         visit(shard);
-        tokens.shard(shard).can_serve(range, access)
+        shard.can_serve(range, access)
     };
     match first {
         Some(only) if spec.has_one_key => is_served(only),

@@ -30,6 +30,18 @@ pub enum CommandError {
     /// The whole text of an error that quotes the client, or comes from a script.
     #[error("{}", String::from_utf8_lossy(.0))]
     Text(Box<[u8]>),
+    /// An error that only one command has, whose text stands in its handler.
+    #[error("ERR {0}")]
+    Other(&'static str),
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
+    WrongType,
+    #[error("ERR collection is too large: one key holds at most a billion elements")]
+    TooManyElements,
+    /// Some member of the cluster could not keep a copy.
+    #[error(
+        "ERR hashes, sets, sorted sets and lists need format level 2: upgrade all nodes, and remove --format-level"
+    )]
+    FormatLevelTooLow,
     #[error("ERR syntax error")]
     Syntax,
     /// An argument or a stored value is not an integer.
@@ -193,8 +205,10 @@ pub enum CommandError {
     /// RESTORE.
     #[error("ERR Bad data format")]
     DumpFormat,
-    /// RESTORE of a list, say.
-    #[error("ERR Bad data format: only strings can be restored here")]
+    /// RESTORE of a stream, say.
+    #[error(
+        "ERR Bad data format: only strings, hashes, sets, sorted sets and lists can be restored here"
+    )]
     DumpOfOtherType,
     /// CLIENT KILL.
     #[error("ERR client-id should be greater than 0")]

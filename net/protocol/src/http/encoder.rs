@@ -255,6 +255,7 @@ impl ReplySink for Encoder<'_> {
 fn status_of(error: &CommandError) -> Status {
     match error {
         CommandError::OutOfMemory => Status::InsufficientStorage,
+        CommandError::WrongType => Status::Conflict,
         CommandError::KeyTooLong => Status::UriTooLong,
         CommandError::ValueTooLong | CommandError::StringTooLong => Status::ContentTooLarge,
         CommandError::Busy

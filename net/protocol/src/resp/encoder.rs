@@ -197,6 +197,10 @@ impl ReplySink for Encoder<'_> {
         }
     }
 
+    fn nests_pairs(&self) -> bool {
+        self.version == RespVersion::Resp3
+    }
+
     fn boolean(&mut self, value: bool) {
         match self.version {
             RespVersion::Resp2 => self.integer(value.into()),

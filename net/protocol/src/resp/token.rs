@@ -1,4 +1,4 @@
-//! Decodes replies of another node, which are in RESP2.
+//! Decodes replies of another node, which are in RESP2. Sets and doubles of RESP3 are read as RESP2 has them.
 
 use crate::{CommandError, ReplySink};
 
@@ -50,7 +50,8 @@ pub fn next_token<'a>(bytes: &mut &'a [u8]) -> Option<Token<'a>> {
             let behind = behind[length..].strip_prefix(b"\r\n")?;
             (Token::Bulk(bulk), behind)
         }
-        b'*' => (Token::Array(usize::try_from(number()?).ok()?), behind),
+        b',' => (Token::Bulk(line), behind),
+        b'*' | b'~' => (Token::Array(usize::try_from(number()?).ok()?), behind),
         _ => return None,
     };
     *bytes = behind;

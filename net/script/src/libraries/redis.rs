@@ -84,6 +84,7 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     let state = stack.state;
     let mut reply = state.recording.borrow_mut();
     reply.reset(state.heap.room());
+    reply.is_resp3 = state.is_resp3.get();
     with_args(stack, |args| match args {
         Ok(args) => {
             let may_write = state.may_write.get();

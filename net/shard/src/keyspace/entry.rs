@@ -1,13 +1,13 @@
 //! One key, and what commands can do with it.
 #![allow(
     clippy::missing_errors_doc,
-    reason = "a write fails without memory or beyond a limit, and changes nothing"
+    reason = "a call fails on another type, without memory or beyond a limit, and changes nothing"
 )]
 
 use std::iter::once;
 use std::ops::Range;
 
-use fulmar_engine::{Expiry, ItemValue, Key, Lease};
+use fulmar_engine::{Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
 use super::failure;
@@ -23,9 +23,45 @@ use crate::{
 /// There are three ways to get its value. *Peeking* leaves no trace. *Using* it counts as a hit or a miss, and for
 /// eviction. *Reading* is a use for a client: it also counts towards a hot key, and a miss is an event.
 pub struct Entry<'s, 'k> {
-    shard: &'s mut Shard,
-    key: Key<'k>,
-    now: Now,
+    pub(super) shard: &'s mut Shard,
+    pub(super) key: Key<'k>,
+    pub(super) now: Now,
+}
+
+/// A value of any type.
+#[derive(Clone, Copy)]
+pub enum Value<'a> {
+    /// A string.
+    String(ItemValue<'a>),
+    /// A hash, a set, a sorted set or a list.
+    Collection(Collection<'a>),
+}
+
+impl<'a> Value<'a> {
+    pub(super) fn of(item: &Item<'a>) -> Self {
+        (item.collection()).map_or_else(|| Self::String(item.value()), Self::Collection)
+    }
+
+    /// The name of its type, as TYPE has it.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            Self::String(_) => "string",
+            Self::Collection(collection) => match collection.kind() {
+                CollectionType::Hash => "hash",
+                CollectionType::Set => "set",
+                CollectionType::SortedSet => "zset",
+                CollectionType::List => "list",
+            },
+        }
+    }
+}
+
+#[inline(always)]
+fn string_of<'a>(item: &Item<'a>) -> Result<ItemValue<'a>, CommandError> {
+    match item.string() {
+        Some(value) => Ok(value),
+        None => Err(CommandError::WrongType),
+    }
 }
 
 impl<'s, 'k> Entry<'s, 'k> {
@@ -51,7 +87,12 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.cache.peek(&self.key, self.now.time).is_some()
     }
 
-    /// The same, but a miss is an event.
+    /// Peeks at its value.
+    pub fn peek(&self) -> Option<Value<'_>> {
+        Some(Value::of(&self.shard.cache.peek(&self.key, self.now.time)?))
+    }
+
+    /// Peeks whether it exists, but a miss is an event.
     pub fn look_up(&self) -> bool {
         let exists = self.exists();
         if !exists {
@@ -103,32 +144,37 @@ impl<'s, 'k> Entry<'s, 'k> {
     // --- strings ---
 
     /// Peeks at its value.
-    pub fn peek_string(&self) -> Option<ItemValue<'_>> {
-        Some(self.shard.cache.peek(&self.key, self.now.time)?.value())
+    pub fn peek_string(&self) -> Result<Option<ItemValue<'_>>, CommandError> {
+        let item = self.shard.cache.peek(&self.key, self.now.time);
+        item.as_ref().map(string_of).transpose()
     }
 
     /// Peeks whether it exists and has this value.
-    pub fn has_string(&self, mut bytes: &[u8]) -> bool {
-        self.peek_string().is_some_and(|value| {
+    pub fn has_string(&self, mut bytes: &[u8]) -> Result<bool, CommandError> {
+        Ok(self.peek_string()?.is_some_and(|value| {
             value.len() == bytes.len()
                 && value
                     .parts()
                     .all(|part| bytes.split_off(..part.len()) == Some(part))
-        })
+        }))
     }
 
     /// Uses its value.
     #[inline]
-    pub fn use_string(&mut self) -> Option<ItemValue<'_>> {
-        Some(self.shard.cache.get(&self.key, self.now.time)?.value())
+    pub fn use_string(&mut self) -> Result<Option<ItemValue<'_>>, CommandError> {
+        let item = self.shard.cache.get(&self.key, self.now.time);
+        item.as_ref().map(string_of).transpose()
     }
 
     /// Reads its value.
     #[inline]
-    pub fn read_string<R>(&mut self, read: impl FnOnce(&ItemValue<'_>) -> R) -> Option<R> {
-        let result = self.use_string().map(|value| read(&value));
+    pub fn read_string<R>(
+        &mut self,
+        read: impl FnOnce(&ItemValue<'_>) -> R,
+    ) -> Result<Option<R>, CommandError> {
+        let result = self.use_string()?.map(|value| read(&value));
         self.end_read(result.is_some());
-        result
+        Ok(result)
     }
 
     /// Reads its value into a reply, which is null if it is missing.
@@ -150,7 +196,7 @@ impl<'s, 'k> Entry<'s, 'k> {
         let Some(item) = self.shard.cache.get(&self.key, self.now.time) else {
             return Ok(self.end_read(false));
         };
-        let value = item.value();
+        let value = string_of(&item)?;
         let range = range(value.len());
         match value.as_slice() {
             Some(bytes) if range.len() < SHORT_VALUE_BYTES => reply.bulk(&bytes[range]),
@@ -176,7 +222,7 @@ impl<'s, 'k> Entry<'s, 'k> {
             return Ok(());
         }
         let _charge = is_long.then(|| self.reserve(range.len())).transpose()?;
-        let (value, [before, behind]) = (self.peek_string().expect("the key is live"), around);
+        let (value, [before, behind]) = (self.peek_string()?.expect("the key is live"), around);
         let bytes_count = before.len() + range.len() + behind.len();
         reply.bulk_parts(
             bytes_count,
@@ -202,7 +248,7 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     /// Reserves memory for `count` copies of its value, which is not evicted for them.
     pub fn reserve_copies(&mut self, count: usize) -> Result<Option<Charge>, CommandError> {
-        match self.peek_string().map_or(0, |value| value.len()) {
+        match self.peek_string()?.map_or(0, |value| value.len()) {
             ..LEASED_BYTES_MIN => Ok(None),
             bytes_count => self.reserve(count * bytes_count),
         }
@@ -250,7 +296,8 @@ impl<'s, 'k> Entry<'s, 'k> {
                 edit.append(suffix)
             }),
             Content::Chain(staged) if self.exists() => {
-                let charge = self.reserve(staged.chain.len());
+                let is_string = self.peek_string().map(drop);
+                let charge = is_string.and_then(|()| self.reserve(staged.chain.len()));
                 if let Err(error) = charge {
                     self.shard.free_staged(staged);
                     return Err(error);
@@ -291,7 +338,7 @@ impl<'s, 'k> Entry<'s, 'k> {
     }
 
     #[inline]
-    fn end_read(&mut self, exists: bool) -> bool {
+    pub(super) fn end_read(&mut self, exists: bool) -> bool {
         match exists {
             true => self.shard.note_read(&self.key),
             false => self.report(KeyEvent::KeyMiss),

@@ -9,6 +9,8 @@ pub(crate) fn store(error: StoreError) -> CommandError {
     match error {
         StoreError::KeyTooLong => CommandError::KeyTooLong,
         StoreError::ValueTooLong => CommandError::ValueTooLong,
+        StoreError::WrongType => CommandError::WrongType,
+        StoreError::TooManyElements => CommandError::TooManyElements,
         // All other errors mean that there is no memory.
         _ => CommandError::OutOfMemory,
     }

@@ -2,6 +2,7 @@
 //!
 //! Whatever is read or written here is counted, reported to watchers and listeners, and logged for the replicas.
 
+mod collections;
 mod entry;
 pub(crate) mod failure;
 mod walk;
@@ -10,7 +11,7 @@ use fulmar_engine::{Database, Expiry, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 
-pub use entry::Entry;
+pub use entry::{Entry, Value};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
 use crate::{
@@ -129,6 +130,30 @@ impl<'s> Keyspace<'s> {
         Ok(())
     }
 
+    /// The same for a copy of what `key` has, which is not evicted for it.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn reserve_for(&mut self, key: &[u8], bytes: usize) -> Result<(), CommandError> {
+        if bytes < LEASED_BYTES_MIN {
+            return Ok(());
+        }
+        let (shard, placed) = self.shards.locate(key);
+        let lease = shard.cache.hold(&placed, self.now.time);
+        let fits = self
+            .shards
+            .budget()
+            .is_none_or(|budget| bytes <= budget.limit());
+        let reserved = if fits {
+            self.reserve(bytes)
+        } else {
+            Err(CommandError::OutOfMemory)
+        };
+        let cache = &mut self.shards.locate(key).0.cache;
+        lease.into_iter().for_each(|lease| cache.release(lease));
+        reserved
+    }
+
     /// Makes sure that the writes that follow don't fail for lack of memory, if their arguments have these lengths.
     ///
     /// # Errors
@@ -160,7 +185,6 @@ impl<'s> Keyspace<'s> {
         replaces: bool,
         (left, came): (Option<KeyEvent>, KeyEvent),
     ) -> Result<bool, CommandError> {
-        let _charge = self.entry(from).reserve_copies(1)?;
         let (shard, key) = self.shards.locate(from);
         let Some(item) = shard.cache.get(&key, self.now.time) else {
             if left.is_none() {
@@ -169,15 +193,27 @@ impl<'s> Keyspace<'s> {
             return Ok(false);
         };
         let expiry = item.deadline().map_or(Expiry::Never, Expiry::At);
-        let value = item.value().to_vec();
-        let mut target = self.entry_in(database, to);
-        if !replaces && target.exists() {
+        let kind = item.collection().map(|collection| collection.kind());
+        if !replaces && self.entry_in(database, to).exists() {
             return Ok(false);
         }
-        target.store_string(Content::Bytes(&value), expiry, None)?;
+        let has_left = match kind {
+            Some(kind) => {
+                self.transfer_collection((from, kind), (database, to), (expiry, left.is_some()))?
+            }
+            None => {
+                let mut source = self.entry(from);
+                let _charge = source.reserve_copies(1)?;
+                let value = source.peek_string()?.expect("the key is live").to_vec();
+                (self.entry_in(database, to)).store_string(Content::Bytes(&value), expiry, None)?;
+                false
+            }
+        };
         if let Some(left) = left {
             let (shard, key) = self.shards.locate(from);
-            shard.delete_silently(&key, self.now);
+            if !has_left {
+                shard.delete_silently(&key, self.now);
+            }
             shard.report(left, &key);
         }
         self.entry_in(database, to).report(came);

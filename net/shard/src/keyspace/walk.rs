@@ -4,7 +4,7 @@ use fulmar_cluster::{MEMBERS_MAX, Range, ShardIndex};
 use fulmar_engine::{Item, cursor_of_range, range_of_cursor};
 use fulmar_protocol::CommandError;
 
-use super::Keyspace;
+use super::{Keyspace, Value};
 
 /// The number of items that a walk reads from the engine at a time.
 const WALK_ITEMS: usize = 1_024;
@@ -109,7 +109,7 @@ impl Keyspace<'_> {
     pub fn random_key(&mut self) -> Option<Vec<u8>> {
         let (visible, role, database) =
             (self.shards.visible(), self.shards.role(), self.database());
-        let random = self.shards.at(0).next_random();
+        let random = self.shards.at(0).random.next();
         // Weighted by size: the shard that has the nth of all items.
         let mut nth = usize::try_from(random.checked_rem(self.count() as u64)?).ok()?;
         let mut first = visible.start;
@@ -163,7 +163,7 @@ impl Keyspace<'_> {
         &mut self,
         cursor: u64,
         count: usize,
-        is_wanted: &dyn Fn(&[u8]) -> bool,
+        is_wanted: &dyn Fn(&[u8], Value<'_>) -> bool,
     ) -> (u64, KeyList) {
         let (part, limit) = (self.shards.scan_part(), count.clamp(1, SCAN_COUNT_MAX));
         // It names a member that has left.
@@ -186,7 +186,7 @@ impl Keyspace<'_> {
             let time = self.now.time;
             let mut visit = |item: Item<'_>| {
                 visited += 1;
-                if is_wanted(item.key()) && shard.has_key_as(role, item.key()) {
+                if is_wanted(item.key(), Value::of(&item)) && shard.has_key_as(role, item.key()) {
                     found.push(item.key());
                 }
             };

@@ -1,23 +1,48 @@
-//! The changes in an effect: what one command did to one long value. Integers are little-endian.
+//! The changes in an effect: what one command did to one long string or one collection. A piece of a collection is
+//! the changes that add its elements. Integers are little-endian.
 //!
 //! ```text
-//! write:    1 u8 | offset u32 | length u32 | bytes       a gap behind the value's end is filled with zeros
-//! deadline: 2 u8                                         the entry that carries the effect has the new one
+//! write       1 | offset u32 | text        a gap behind the string's end is filled with zeros
+//! deadline    2                            the entry that carries the effect has the new one
+//! collection  3 | type u8                  the first change, if those below follow
+//! put         4 | text | text              a name and its value
+//! remove      5 | text
+//! insert      6 | rank u32 | text          in a list, like those below
+//! replace     7 | rank u32 | text
+//! cut         8 | rank u32 | count u32
+//! text:       length u32 | bytes
 //! ```
 
 use bytes::{Buf, BufMut};
+use fulmar_engine::{CollectionType, Editor, Text};
 
 const WRITE: u8 = 1;
 const DEADLINE: u8 = 2;
+const COLLECTION: u8 = 3;
+const PUT: u8 = 4;
+const REMOVE: u8 = 5;
+const INSERT: u8 = 6;
+const REPLACE: u8 = 7;
+const CUT: u8 = 8;
 
-/// What a write takes beside its bytes.
+/// The most that a change takes beside its texts.
 pub(crate) const WRITE_HEADER_BYTES: usize = 9;
 
-/// One change.
+/// One change of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValueChange<'a> {
     Write { offset: usize, bytes: &'a [u8] },
     Deadline,
+}
+
+/// One change of a collection, with texts of the type `T`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ElementChange<T> {
+    Put(T, T),
+    Remove(T),
+    Insert(usize, T),
+    Replace(usize, T),
+    Cut { rank: usize, count: usize },
 }
 
 /// Appends changes to a buffer.
@@ -25,20 +50,52 @@ pub(crate) struct ChangesEncoder<'a>(pub(crate) &'a mut Vec<u8>);
 
 impl ChangesEncoder<'_> {
     pub(crate) fn write(&mut self, offset: usize, bytes: &[u8]) {
-        self.0.put_u8(WRITE);
-        for number in [offset, bytes.len()] {
-            self.0
-                .put_u32_le(u32::try_from(number).expect("values are at most 512 MiB"));
-        }
-        self.0.put_slice(bytes);
+        self.begin(WRITE, offset).text(bytes.into());
     }
 
     pub(crate) fn deadline(&mut self) {
         self.0.put_u8(DEADLINE);
     }
+
+    pub(crate) fn collection(&mut self, kind: CollectionType) {
+        self.0.put_slice(&[COLLECTION, kind as u8]);
+    }
+
+    pub(crate) fn element(&mut self, change: ElementChange<Text<'_>>) {
+        match change {
+            ElementChange::Put(name, value) => self.kind(PUT).text(name).text(value),
+            ElementChange::Remove(name) => self.kind(REMOVE).text(name),
+            ElementChange::Insert(rank, element) => self.begin(INSERT, rank).text(element),
+            ElementChange::Replace(rank, element) => self.begin(REPLACE, rank).text(element),
+            ElementChange::Cut { rank, count } => self.begin(CUT, rank).number(count),
+        };
+    }
+
+    fn kind(&mut self, kind: u8) -> &mut Self {
+        self.0.put_u8(kind);
+        self
+    }
+
+    fn begin(&mut self, kind: u8, number: usize) -> &mut Self {
+        self.kind(kind).number(number)
+    }
+
+    fn number(&mut self, number: usize) -> &mut Self {
+        (self.0).put_u32_le(u32::try_from(number).expect("values and collections are smaller"));
+        self
+    }
+
+    fn text(&mut self, text: Text<'_>) -> &mut Self {
+        self.number(text.len());
+        match text.as_slice() {
+            Some(bytes) => self.0.put_slice(bytes),
+            None => text.parts().for_each(|part| self.0.put_slice(part)),
+        }
+        self
+    }
 }
 
-/// Passes each change to `apply`. False if that fails, or the bytes are not changes.
+/// Passes each change of a string to `apply`. False if that fails, or the bytes are not such changes.
 pub(super) fn apply_all(
     mut changes: &[u8],
     mut apply: impl FnMut(ValueChange<'_>) -> bool,
@@ -53,14 +110,125 @@ pub(super) fn apply_all(
 
 fn decode<'a>(input: &mut &'a [u8]) -> Option<ValueChange<'a>> {
     match input.try_get_u8().ok()? {
-        WRITE => {
-            let offset = input.try_get_u32_le().ok()? as usize;
-            let length = input.try_get_u32_le().ok()? as usize;
-            let bytes = input.split_off(..length)?;
-            Some(ValueChange::Write { offset, bytes })
-        }
+        WRITE => Some(ValueChange::Write {
+            offset: number(input)?,
+            bytes: text(input)?,
+        }),
         DEADLINE => Some(ValueChange::Deadline),
         _ => None,
+    }
+}
+
+fn number(input: &mut &[u8]) -> Option<usize> {
+    Some(input.try_get_u32_le().ok()? as usize)
+}
+
+fn text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = number(input)?;
+    input.split_off(..length)
+}
+
+/// The encoded changes of one collection.
+#[derive(Clone, Copy)]
+pub(crate) struct ElementChanges<'a> {
+    pub(crate) kind: CollectionType,
+    encoded: &'a [u8],
+}
+
+impl<'a> ElementChanges<'a> {
+    /// `None` if they are about something else.
+    pub(crate) fn new(changes: &'a [u8]) -> Option<Self> {
+        let [COLLECTION, kind, encoded @ ..] = changes else {
+            return None;
+        };
+        let kind = *CollectionType::ALL.get(usize::from(*kind))?;
+        Some(Self { kind, encoded })
+    }
+
+    /// Each of them; `None` for one that can't be read.
+    fn iter(self) -> impl Iterator<Item = Option<ElementChange<&'a [u8]>>> {
+        let decode = |kind, input: &mut &'a [u8]| match kind {
+            PUT => Some(ElementChange::Put(text(input)?, text(input)?)),
+            REMOVE => Some(ElementChange::Remove(text(input)?)),
+            INSERT => Some(ElementChange::Insert(number(input)?, text(input)?)),
+            REPLACE => Some(ElementChange::Replace(number(input)?, text(input)?)),
+            CUT => Some(ElementChange::Cut {
+                rank: number(input)?,
+                count: number(input)?,
+            }),
+            _ => None,
+        };
+        let mut input = self.encoded;
+        std::iter::from_fn(move || Some(decode(input.try_get_u8().ok()?, &mut input)))
+    }
+
+    /// Applies all of them; false if one does not fit, or there is no memory.
+    pub(crate) fn apply(self, editor: &mut Editor<'_>) -> bool {
+        editor.view().kind() == self.kind
+            && (self.iter()).all(|change| change.is_some_and(|change| change.apply(editor)))
+    }
+
+    /// The same for a subset of the collection. Of a list that is a prefix.
+    pub(super) fn apply_to_part(self, editor: &mut Editor<'_>) -> bool {
+        let mut apply = |change: ElementChange<&[u8]>| {
+            (change.within(editor.view().len())).is_none_or(|change| change.apply(editor))
+        };
+        self.iter().all(|change| change.is_some_and(&mut apply))
+    }
+
+    /// The length of such a prefix after them.
+    pub(super) fn prefix_after(self, len: usize) -> usize {
+        let all = self.iter().map_while(|change| change);
+        all.fold(len, |len, change| match change.within(len) {
+            Some(ElementChange::Insert(..)) => len + 1,
+            Some(ElementChange::Cut { count, .. }) => len - count,
+            _ => len,
+        })
+    }
+}
+
+impl ElementChange<&[u8]> {
+    /// What it does to the first `len` elements of a list.
+    fn within(self, len: usize) -> Option<Self> {
+        match self {
+            Self::Put(..) | Self::Remove(_) => Some(self),
+            Self::Insert(rank, _) | Self::Replace(rank, _) => (rank < len).then_some(self),
+            Self::Cut { rank, count } => {
+                let count = count.min(len.checked_sub(rank)?);
+                Some(Self::Cut { rank, count })
+            }
+        }
+    }
+
+    /// It comes from another node, so nothing about it is taken for granted.
+    fn apply(self, editor: &mut Editor<'_>) -> bool {
+        let (kind, len) = (editor.view().kind(), editor.view().len());
+        let is_list = kind == CollectionType::List;
+        match self {
+            Self::Put(name, value) if is_value(kind, value) => editor.put(name, value).is_ok(),
+            Self::Remove(name) if !is_list => {
+                editor.remove(name);
+                true
+            }
+            Self::Insert(rank, one) if is_list && rank <= len => editor.insert(rank, one).is_ok(),
+            Self::Replace(rank, one) if is_list && rank < len => editor.replace(rank, one).is_ok(),
+            Self::Cut { rank, count } if is_list && rank + count <= len => {
+                editor.remove_range(rank..rank + count);
+                true
+            }
+            _ => false,
+        }
+    }
+}
+
+fn is_value(kind: CollectionType, value: &[u8]) -> bool {
+    match kind {
+        CollectionType::Hash => true,
+        CollectionType::Set => value.is_empty(),
+        CollectionType::SortedSet => {
+            (value.try_into()).is_ok_and(|score| !f64::from_le_bytes(score).is_nan())
+        }
+        CollectionType::List => false,
     }
 }
 

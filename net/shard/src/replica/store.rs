@@ -1,21 +1,32 @@
 //! A shard's items in the form that replication uses.
 
+use std::sync::Arc;
+
 use fulmar_cluster::Range;
-use fulmar_cluster::replication::{ItemHead, ItemView, Pinned, StageId, Stamp, Store};
+use fulmar_cluster::replication::{Elements, ItemHead, ItemView, Pinned, StageId, Stamp, Store};
 use fulmar_engine::{Cache, Chain, Expiry, Item, Key, KeyHasher, Time};
 
-use super::changes::{ValueChange, apply_all};
+use super::changes::{ElementChanges, ValueChange, apply_all};
+use super::pieces::{Arriving, Source, cursor_after};
 use super::pins::Pins;
 use super::set_stamp;
+use crate::Budget;
 use crate::changes::{Change, ChangeListener};
 use crate::watch::Watches;
+
+/// A value that is arriving.
+pub(crate) enum Stage {
+    String(Chain),
+    Collection(Arriving),
+}
 
 /// A shard's items at one moment.
 pub struct ShardStore<'s> {
     pub(super) cache: &'s mut Cache,
     pub(super) watches: &'s mut Watches,
     pub(super) changes: Option<&'s ChangeListener>,
-    pub(super) stages: &'s mut Vec<Option<Chain>>,
+    pub(super) stages: &'s mut Vec<Option<Stage>>,
+    pub(super) budget: Option<&'s Arc<Budget>>,
     pub(super) pins: &'s mut Pins,
     pub(super) hasher: KeyHasher,
     pub(super) time: Time,
@@ -71,8 +82,35 @@ impl ShardStore<'_> {
         self.note_change(key);
     }
 
-    fn stage(&mut self, stage: StageId) -> &mut Option<Chain> {
-        &mut self.stages[stage.0 as usize]
+    /// Stores a value that has arrived, or deletes its key.
+    fn store(&mut self, stage: Option<Stage>, range: Range, key: &[u8], head: ItemHead) -> bool {
+        let (key, expiry) = (self.key(range, key), self.expiry(head.ttl_ms));
+        let stored = stage.and_then(|stage| match stage {
+            Stage::String(chain) => Some(self.cache.set_chain(&key, chain, expiry, self.time)),
+            Stage::Collection(arriving) => {
+                let draft = arriving.end(self.cache, Some(head.elements_count))?;
+                Some(self.cache.set_draft(&key, draft, expiry, self.time))
+            }
+        });
+        let is_stored = stored == Some(Ok(()));
+        self.end_write(&key, is_stored, head.stamp);
+        is_stored
+    }
+
+    fn view(&self, item: &Item<'_>, visit: &mut dyn FnMut(ItemView<'_>)) {
+        let (value, budget) = (item.value(), self.budget);
+        let source = (item.collection()).map(|collection| Source { collection, budget });
+        visit(ItemView {
+            key: item.key(),
+            head: ItemHead {
+                value_bytes: item.string().map_or(0, |value| value.len()),
+                elements_count: source.as_ref().map_or(0, |source| source.collection.len()),
+                ttl_ms: ms_left(item.deadline(), self.time),
+                stamp: item.stamp().map(Stamp::from_bits),
+            },
+            parts: &mut value.parts(),
+            elements: source.as_ref().map(|source| source as &dyn Elements),
+        });
     }
 }
 
@@ -82,7 +120,7 @@ impl Store for ShardStore<'_> {
         let Some(item) = item else {
             return false;
         };
-        view(&item, self.time, visit);
+        self.view(&item, visit);
         true
     }
 
@@ -99,6 +137,7 @@ impl Store for ShardStore<'_> {
         let value = self.cache.leased_value(&pin.lease);
         let head = ItemHead {
             value_bytes: value.len(),
+            elements_count: 0,
             ttl_ms: ms_left(pin.deadline, self.time),
             stamp: pin.stamp,
         };
@@ -107,6 +146,7 @@ impl Store for ShardStore<'_> {
             key: &[],
             head,
             parts,
+            elements: None,
         });
         true
     }
@@ -125,6 +165,17 @@ impl Store for ShardStore<'_> {
         is_stored
     }
 
+    fn set_collection(&mut self, range: Range, key: &[u8], piece: &[u8], head: ItemHead) -> bool {
+        let mut arriving = Arriving::new(None);
+        // If this fails, elements are missing at the end.
+        arriving.push(self.cache, piece);
+        self.store(Some(Stage::Collection(arriving)), range, key, head)
+    }
+
+    fn cursor_after(&self, changes: &[u8], cursor: u64) -> u64 {
+        cursor_after(changes, cursor)
+    }
+
     fn may_evict(&self, ttl_ms: Option<u64>) -> bool {
         self.cache.eviction().may_lose(ttl_ms.is_some())
     }
@@ -138,12 +189,18 @@ impl Store for ShardStore<'_> {
         stamp: Stamp,
     ) -> bool {
         let (key, expiry, now) = (self.key(range, key), self.expiry(ttl_ms), self.time);
-        let is_stored = apply_all(changes, |change| match change {
-            ValueChange::Write { offset, bytes } => {
-                self.cache.set_range(&key, offset, bytes, now).is_ok()
+        let is_stored = match ElementChanges::new(changes) {
+            Some(all) => {
+                (self.cache).edit_collection(&key, all.kind, now, |editor| all.apply(editor))
+                    == Ok(true)
             }
-            ValueChange::Deadline => self.cache.set_expiry(&key, expiry, now) == Ok(true),
-        });
+            None => apply_all(changes, |change| match change {
+                ValueChange::Write { offset, bytes } => {
+                    self.cache.set_range(&key, offset, bytes, now).is_ok()
+                }
+                ValueChange::Deadline => self.cache.set_expiry(&key, expiry, now) == Ok(true),
+            }),
+        };
         self.end_write(&key, is_stored, Some(stamp));
         is_stored
     }
@@ -171,7 +228,7 @@ impl Store for ShardStore<'_> {
     ) -> u64 {
         self.cache
             .walk_range(range.index(), cursor, count, self.time, &mut |item| {
-                view(&item, self.time, visit);
+                self.view(&item, visit);
             })
     }
 
@@ -183,66 +240,53 @@ impl Store for ShardStore<'_> {
         next
     }
 
-    fn stage_begin(&mut self) -> StageId {
-        let chain = Some(self.cache.chain_begin(0));
+    fn stage_begin(&mut self, head: ItemHead) -> StageId {
+        let begun = Some(match head.elements_count {
+            0 => Stage::String(self.cache.chain_begin(0)),
+            _ => Stage::Collection(Arriving::new(self.budget)),
+        });
         let free = self.stages.iter().position(Option::is_none);
         let place = free.unwrap_or(self.stages.len());
         match self.stages.get_mut(place) {
-            Some(stage) => *stage = chain,
-            None => self.stages.push(chain),
+            Some(stage) => *stage = begun,
+            None => self.stages.push(begun),
         }
         StageId(u32::try_from(place).expect("a few stages per source"))
     }
 
     fn stage_push(&mut self, stage: StageId, bytes: &[u8]) -> bool {
-        let mut chain = self.stage(stage).take();
-        let pushed = match &mut chain {
-            Some(chain) => self.cache.chain_push(chain, bytes).is_ok(),
+        match &mut self.stages[stage.0 as usize] {
+            Some(Stage::String(chain)) => self.cache.chain_push(chain, bytes).is_ok(),
+            Some(Stage::Collection(arriving)) => arriving.push(self.cache, bytes),
             None => false,
-        };
-        *self.stage(stage) = chain;
-        pushed
+        }
     }
 
     fn stage_edit(&mut self, stage: StageId, changes: &[u8]) -> bool {
-        let Some(chain) = &mut self.stages[stage.0 as usize] else {
-            return false;
-        };
-        apply_all(changes, |change| {
-            if let ValueChange::Write { offset, bytes } = change {
-                self.cache.chain_overwrite(chain, offset, bytes);
-            }
-            true
-        })
+        match &mut self.stages[stage.0 as usize] {
+            Some(Stage::String(chain)) => apply_all(changes, |change| {
+                if let ValueChange::Write { offset, bytes } = change {
+                    self.cache.chain_overwrite(chain, offset, bytes);
+                }
+                true
+            }),
+            Some(Stage::Collection(arriving)) => arriving.edit(self.cache, changes),
+            None => false,
+        }
     }
 
     fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead) -> bool {
-        let (key, expiry) = (self.key(range, key), self.expiry(head.ttl_ms));
-        let chain = self.stage(stage).take();
-        let stored = chain.map(|chain| self.cache.set_chain(&key, chain, expiry, self.time));
-        let is_stored = stored == Some(Ok(()));
-        self.end_write(&key, is_stored, head.stamp);
-        is_stored
+        let stage = self.stages[stage.0 as usize].take();
+        self.store(stage, range, key, head)
     }
 
     fn stage_abort(&mut self, stage: StageId) {
-        if let Some(chain) = self.stage(stage).take() {
-            self.cache.chain_free(chain);
+        match self.stages[stage.0 as usize].take() {
+            Some(Stage::String(chain)) => self.cache.chain_free(chain),
+            Some(Stage::Collection(arriving)) => _ = arriving.end(self.cache, None),
+            None => {}
         }
     }
-}
-
-fn view(item: &Item<'_>, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
-    let value = item.value();
-    visit(ItemView {
-        key: item.key(),
-        head: ItemHead {
-            value_bytes: value.len(),
-            ttl_ms: ms_left(item.deadline(), now),
-            stamp: item.stamp().map(Stamp::from_bits),
-        },
-        parts: &mut value.parts(),
-    });
 }
 
 fn ms_left(deadline: Option<Time>, now: Time) -> Option<u64> {

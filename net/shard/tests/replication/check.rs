@@ -4,12 +4,29 @@ use std::collections::BTreeMap;
 
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Digest, DigestWalk};
-use fulmar_engine::Time;
+use fulmar_engine::{CollectionType, Item, Time};
 
 use crate::world::{Node, World};
 
 /// Items with their values and deadlines.
 pub(crate) type Items = BTreeMap<Vec<u8>, (Vec<u8>, Option<Time>)>;
+
+/// A string, or the elements of a collection in an order that is the same on all nodes.
+pub(crate) fn bytes_of(item: &Item<'_>) -> Vec<u8> {
+    let Some(collection) = item.collection() else {
+        return item.value().to_vec();
+    };
+    let mut elements = Vec::new();
+    collection
+        .for_each(|one| elements.push([&one.name.bytes(), &b"="[..], &one.value.bytes()].concat()));
+    if matches!(
+        collection.kind(),
+        CollectionType::Hash | CollectionType::Set
+    ) {
+        elements.sort_unstable();
+    }
+    elements.join(&b',')
+}
 
 /// A node's items in a range.
 pub(crate) fn items(node: &Node, range: Range, now: Time) -> Items {
@@ -18,9 +35,7 @@ pub(crate) fn items(node: &Node, range: Range, now: Time) -> Items {
     loop {
         let cache = &node.shard(range).cache;
         cursor = cache.walk_range(range.index(), cursor, 100, now, &mut |item| {
-            let mut value = Vec::new();
-            item.value().copy_to(&mut value);
-            found.insert(item.key().to_vec(), (value, item.deadline()));
+            found.insert(item.key().to_vec(), (bytes_of(&item), item.deadline()));
         });
         if cursor == 0 {
             return found;

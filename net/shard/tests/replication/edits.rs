@@ -1,4 +1,4 @@
-//! Random changes to a few long values, with eviction and expiry on any node.
+//! Random changes to a few long values or collections, with eviction and expiry on any node.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -15,6 +15,8 @@ const LENGTHS: [usize; 5] = [100, 20_000, 100_000, 400_000, 1_200_000];
 /// The state of the generator.
 #[derive(Default)]
 pub(crate) struct Editor {
+    /// Each key has one of the four types instead of a string.
+    pub(crate) has_collections: bool,
     hasher: DefaultHashBuilder,
     /// Every value that a key had after some command.
     states: HashSet<u64>,
@@ -33,7 +35,8 @@ fn filled(random: &mut Random, length: usize) -> Vec<u8> {
 
 impl Editor {
     pub(crate) fn run_one(&mut self, world: &mut World, random: &mut Random) {
-        let key = &keys().nth(random.below(4)).expect("there are four");
+        let number = random.below(4);
+        let key = &keys().nth(number).expect("there are four");
         let index = random.below(world.nodes.len());
         if random.one_in(60) {
             return world.evict(index, key);
@@ -41,6 +44,15 @@ impl Editor {
         if !world.nodes[index].is_primary(Range::of(key)) {
             return;
         }
+        match self.has_collections {
+            true => crate::collections::change(world, random, index, (key, number)),
+            false => Self::change_string(world, random, index, key),
+        }
+        let state = world.value(index, key);
+        self.states.insert(self.hasher.hash_one((key, state)));
+    }
+
+    fn change_string(world: &mut World, random: &mut Random, index: usize, key: &[u8]) {
         let length = world.value(index, key).map_or(0, |value| value.len());
         let mut place = |scale: usize| {
             random
@@ -80,8 +92,6 @@ impl Editor {
             _ => &[b"SETBIT", key, bit, b"1"],
         };
         world.run(index, args);
-        let state = world.value(index, key);
-        self.states.insert(self.hasher.hash_one((key, state)));
     }
 
     /// Asserts that no node has a value that no command has left: a torn one, or one that lacks an earlier change.
@@ -97,10 +107,15 @@ impl Editor {
     }
 
     /// Changes each key once more, which must bring it back to the nodes that have evicted it.
-    pub(crate) fn touch_all(world: &mut World) {
-        for key in keys() {
-            let primary = world.newest.copies(Range::of(&key)).primary;
-            world.run(world.index_of(primary), &[b"APPEND", &key, b"last"]);
+    pub(crate) fn touch_all(&self, world: &mut World) {
+        for (number, key) in keys().enumerate() {
+            let primary = world.index_of(world.newest.copies(Range::of(&key)).primary);
+            match self.has_collections {
+                true => {
+                    crate::collections::add(world, primary, (&key, number), &[b"last".to_vec()]);
+                }
+                false => _ = world.run(primary, &[b"APPEND", &key, b"last"]),
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod cases;
 mod check;
+mod collections;
 mod commands;
 mod edits;
 mod held;

@@ -370,11 +370,20 @@ fn copies_are_equal_between_two_nodes() {
     simulate(6, &[1, 1], ROOMY, |_| {});
 }
 
-/// The format level rises in the middle of every other run.
 #[test]
 fn long_values_are_whole_or_absent_whoever_evicts_them() {
+    simulate_edits(8, false);
+}
+
+#[test]
+fn collections_are_whole_or_absent_whoever_evicts_them() {
+    simulate_edits(4, true);
+}
+
+/// The format level rises in the middle of every other run.
+fn simulate_edits(seeds_count: u64, has_collections: bool) {
     let (mut edits, mut edits_under_way, mut misses) = (0, 0, 0);
-    for seed in seeds(8) {
+    for seed in seeds(seeds_count) {
         println!("seed {seed}");
         let mut sizes = ROOMY;
         if seed % 2 == 1 {
@@ -384,14 +393,18 @@ fn long_values_are_whole_or_absent_whoever_evicts_them() {
             (sizes.limits.log_bytes_max, sizes.limits.log_age_ms_max) = (300_000, 500);
         }
         let mut simulation = Simulation::new(seed, &[1, 2, 1], sizes);
-        simulation.editor = Some(Editor::default());
+        let editor = simulation.editor.insert(Editor::default());
+        editor.has_collections = has_collections;
         simulation.run(1_500, true);
         simulation.world.sizes.format_level = FormatLevel::NEWEST;
         simulation.complete();
         simulation.run(3_000, true);
         simulation.finish();
         let world = &mut simulation.world;
-        Editor::touch_all(world);
+        simulation
+            .editor
+            .iter()
+            .for_each(|editor| editor.touch_all(world));
         world.settle();
         world.assert_copies_equal(100_000);
         world.assert_nothing_is_pinned();

@@ -538,6 +538,7 @@ impl World {
             hasher: node.hasher,
             range_of: RangeOf::Tag,
         };
+        node.shards.iter_mut().for_each(Shard::begin_command);
         let mut held: Vec<&mut Shard> = node.shards.iter_mut().collect();
         let mut shards = Held::new(&mut held, placement);
         let mut out = Vec::new();
@@ -549,13 +550,9 @@ impl World {
     pub(crate) fn value(&self, index: usize, key: &[u8]) -> Option<Vec<u8>> {
         let (range, node) = (Range::of(key), &self.nodes[index]);
         let key = Key::new(key, range.index(), node.hasher.hash(key));
-        let mut value = Vec::new();
-        node.shard(range)
-            .cache
-            .peek(&key, self.now.time)?
-            .value()
-            .copy_to(&mut value);
-        Some(value)
+        Some(crate::check::bytes_of(
+            &node.shard(range).cache.peek(&key, self.now.time)?,
+        ))
     }
 
     /// Removes a key from one node without logging that, as eviction does.

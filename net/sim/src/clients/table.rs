@@ -23,14 +23,14 @@ const LIMITS: [&str; 4] = ["0", "-1", "-7", "9223372036854775807"];
 /// For commands without times.
 const SMALL_NUMBERS: [&str; 5] = ["1", "2", "7", "1.5", "#3"];
 const OPTIONS: &str = "NX XX GT LT GET KEEPTTL EX PX PERSIST IFEQ REPLACE BYTE BIT AND OR XOR NOT SET INCRBY OVERFLOW SAT FAIL u8 i5 LEN \
-    IDX WITHMATCHLEN MATCH COUNT TYPE string * ON OFF YES BCAST NOLOOP OPTIN get default memory";
+    IDX WITHMATCHLEN MATCH COUNT TYPE string * ON OFF YES BCAST NOLOOP OPTIN get default memory LEFT RIGHT MIN MAX BEFORE \
+    WITHSCORES BYSCORE BYLEX REV LIMIT WEIGHTS - + (1 [a";
 const VALUES: [&str; 5] = ["", "7", "-3", "1.25", "a value"];
 const TRIES_MAX: usize = 200;
 
 /// Any command of the table on a connection's own keys, to a node and to the reference.
 pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
-    // A cluster has no databases, and says so in its own words.
-    let specs = specs(|spec| spec.scope == Scope::Keys && spec.id != CommandId::MOVE);
+    let specs = specs(is_compared);
     let mut connection = client.connect(Port::Resp)?;
     let mut twin = client.connect_to(REFERENCE, Port::Resp)?;
     let hello = command!["HELLO", pick(&mut client.rng, &["2", "3"])];
@@ -62,7 +62,7 @@ pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
 
 /// All other commands. Only their replies' number and time are checked, and that no node panics.
 pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
-    let specs = specs(|spec| spec.scope != Scope::Keys || spec.id == CommandId::MOVE);
+    let specs = specs(|spec| !is_compared(spec));
     let port = pick(
         &mut client.rng,
         &[Port::Resp, Port::Resp, Port::ClusterClient, Port::Replica],
@@ -81,6 +81,12 @@ pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
         connection.pipeline(&commands).await?;
     }
     Some(())
+}
+
+/// A cluster has no databases, and says so in its own words. Random choices differ from node to node.
+fn is_compared(spec: &CommandSpec) -> bool {
+    let is_random = spec.name == "spop" || spec.name.contains("rand");
+    spec.scope == Scope::Keys && spec.id != CommandId::MOVE && !is_random
 }
 
 fn specs(is_wanted: impl Fn(&CommandSpec) -> bool) -> Vec<&'static CommandSpec> {
@@ -121,7 +127,7 @@ fn key_step(
         1 => {
             let name = pick(
                 &mut client.rng,
-                &["MGET", "DEL", "UNLINK", "EXISTS", "TOUCH"],
+                &["MGET", "DEL", "UNLINK", "EXISTS", "TOUCH", "SUNION"],
             );
             vec![command![
                 name,
@@ -167,10 +173,21 @@ fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Co
     let (first, count) = (command.len(), usize::from(spec.arity.unsigned_abs()) + more);
     let mut has_times =
         reference::is_timed(spec) || spec.name.contains("ex") || spec.name.starts_with("restore");
-    let key_positions: Vec<_> = spec.key_positions(&vec![&b""[..]; count]).collect();
+    let keys_count = pick(&mut client.rng, &["1", "2"]);
+    let positions =
+        |word: &'static str| spec.key_positions(&vec![word.as_bytes(); count]).collect();
+    let (key_positions, fixed): (Vec<_>, Vec<_>) = (positions(keys_count), positions(""));
+    let first_counted = key_positions
+        .get(fixed.len())
+        .filter(|_| spec.scope == Scope::Keys);
     for position in first..count {
         let word = match client.rng.u8(..3) {
-            _ if key_positions.contains(&position) => &keys[client.rng.usize(..keys.len())],
+            _ if first_counted == Some(&(position + 1)) => keys_count,
+            _ if key_positions.contains(&position) && first_counted.is_some()
+                || fixed.contains(&position) =>
+            {
+                &keys[client.rng.usize(..keys.len())]
+            }
             _ if spec.values.positions(count).any(|other| other == position) => {
                 pick(&mut client.rng, &VALUES)
             }

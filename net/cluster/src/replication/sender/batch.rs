@@ -3,7 +3,7 @@
 use crate::replication::copies::Copies;
 use crate::replication::key_set::KeySet;
 use crate::replication::limits::{
-    BATCH_BYTES_MAX, BATCH_ENTRIES_MAX, ENTRY_OVERHEAD_BYTES, Limits,
+    BATCH_BYTES_MAX, BATCH_ENTRIES_MAX, BATCH_OVERRUN_FACTOR, ENTRY_OVERHEAD_BYTES, Limits,
 };
 use crate::replication::touches::Touches;
 use crate::replication::{Entry, EntryKind, EntrySink, Log, Store};
@@ -71,6 +71,12 @@ impl<'a> Batch<'a> {
 
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= BATCH_BYTES_MAX || self.entries >= BATCH_ENTRIES_MAX
+    }
+
+    /// Whether it must end even in the middle of a command.
+    pub(super) fn is_overfull(&self) -> bool {
+        self.bytes >= BATCH_OVERRUN_FACTOR * BATCH_BYTES_MAX
+            || self.entries >= BATCH_OVERRUN_FACTOR * BATCH_ENTRIES_MAX
     }
 
     pub(super) fn bytes_left(&self) -> usize {

@@ -5,14 +5,15 @@ use super::batch::{Batch, SendContext};
 use super::item::Sent;
 use super::transfers::Origin;
 use crate::Term;
-use crate::replication::limits::{BATCH_SCAN_MAX, PART_BYTES_MAX};
-use crate::replication::{Effect, EntryKind, Lane, LogEntry, LogKind, LogOffset, Tail};
+use crate::replication::limits::{BATCH_OVERRUN_FACTOR, BATCH_SCAN_MAX, PART_BYTES_MAX};
+use crate::replication::{Effect, EntryKind, Lane, LogEntry, LogKind, LogOffset, Stamp, Tail};
 
 impl FollowerSender {
     pub(super) fn read_log(&mut self, context: &SendContext<'_>, batch: &mut Batch<'_>) {
-        for _ in 0..BATCH_SCAN_MAX {
-            let Some((entry, next)) = context.log.at(self.cursor).filter(|_| !batch.is_full())
-            else {
+        for scanned in 0..BATCH_OVERRUN_FACTOR * BATCH_SCAN_MAX {
+            let is_over = (batch.is_full() || scanned >= BATCH_SCAN_MAX)
+                && (batch.is_overfull() || !context.log.is_joined(self.cursor));
+            let Some((entry, next)) = context.log.at(self.cursor).filter(|_| !is_over) else {
                 break;
             };
             let place = context.copies.place(entry.range);
@@ -61,7 +62,7 @@ impl FollowerSender {
     ) -> bool {
         let (range, at) = (entry.range, self.cursor);
         let (key, effect, deadline) = match entry.kind {
-            LogKind::Changed(key) => (key, None, None),
+            LogKind::Changed(key) | LogKind::Deleted(key) => (key, None, None),
             LogKind::Edited(key, effect, deadline) => (key, Some(effect), deadline),
             LogKind::Flushed => {
                 (self.transfers)
@@ -79,15 +80,20 @@ impl FollowerSender {
             match (&transfer.progress, effect) {
                 (Some(progress), _) if at < progress.seen => return true,
                 (None, Some(_)) => return true,
-                (Some(_), Some(effect)) if lane != Lane::ONLY && !is_older => {
-                    let Some(changes) = self.send_all_but_tail(entry, term, effect, batch) else {
+                (Some(_), Some(effect))
+                    if lane != Lane::ONLY && !is_older && effect.before != Stamp::NONE =>
+                {
+                    let Some(changes) = self.send_all_but_tail(context, entry, term, effect, batch)
+                    else {
                         return false;
                     };
                     let progress = self
                         .transfers
                         .get_mut(key)
                         .and_then(|one| one.progress.as_mut());
-                    progress.expect("it has begun").seen = LogOffset(at.0 + 1);
+                    let progress = progress.expect("it has begun");
+                    progress.seen = LogOffset(at.0 + 1);
+                    progress.cursor = context.store.cursor_after(effect.changes, progress.cursor);
                     let kind = EntryKind::ValueEdit { lane, changes };
                     batch.push(range, term, entry.seq, kind, changes.bytes.len());
                     return true;
@@ -102,14 +108,16 @@ impl FollowerSender {
         if !is_wanted {
             return true;
         }
-        // If the value is gone or short by now, that is sent instead of the effect.
-        let is_long = |_: &Effect<'_>| {
-            context
-                .store
-                .head(range, key)
-                .is_some_and(|head| head.stamp.is_some())
-        };
-        let Some(effect) = effect.filter(is_long) else {
+        // A string is sent as it is by now. A collection goes through all its states, so that an element that moves
+        // from one to another is always in exactly one.
+        let head = || context.store.head(range, key);
+        let has_collection = || head().is_some_and(|head| head.elements_count > 0);
+        if matches!(entry.kind, LogKind::Deleted(_)) && has_collection() {
+            batch.keys.remove(context.log, range, key);
+            batch.push(range, term, entry.seq, EntryKind::Delete { key }, key.len());
+            return true;
+        }
+        let Some(effect) = effect.filter(|_| head().is_none_or(|head| head.stamp.is_some())) else {
             if batch.keys.insert(context.log, at, range, key)
                 && self.send_value(context, (range, term), key, Origin::Change, batch)
                     != Sent::Whole
@@ -118,10 +126,12 @@ impl FollowerSender {
             }
             return true;
         };
-        let Some(Tail { offset, bytes }) = self.send_all_but_tail(entry, term, effect, batch)
+        let Some(Tail { offset, bytes }) =
+            self.send_all_but_tail(context, entry, term, effect, batch)
         else {
             return false;
         };
+        batch.keys.remove(context.log, range, key);
         let kind = EntryKind::Edit {
             key,
             effect: Effect {
@@ -139,6 +149,7 @@ impl FollowerSender {
     /// full before.
     fn send_all_but_tail<'e>(
         &mut self,
+        context: &SendContext<'_>,
         entry: &LogEntry<'_>,
         term: Term,
         effect: Effect<'e>,
@@ -155,7 +166,7 @@ impl FollowerSender {
             if rest.len() <= PART_BYTES_MAX {
                 return Some(changes);
             }
-            if batch.is_full() {
+            if batch.is_overfull() || batch.is_full() && !context.log.is_joined(self.cursor) {
                 self.effect_sent = Some((self.cursor, sent));
                 return None;
             }

@@ -3,9 +3,9 @@
 use arrayvec::ArrayVec;
 
 use super::batch::{Batch, SendContext};
-use crate::replication::limits::{SET_BYTES_MAX, SET_PARTS_MAX};
-use crate::replication::{EntryKind, ItemHead};
-use crate::{Range, Term};
+use crate::replication::limits::{ELEMENT_COST_BYTES, SET_BYTES_MAX, SET_PARTS_MAX};
+use crate::replication::{Elements, EntryKind, ItemHead};
+use crate::{Range, Seq, Term};
 
 /// The result of sending a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +28,15 @@ impl SendContext<'_> {
         let seq = self.copies.get(range).expect("it is at home here").seq;
         let mut sent = Sent::Whole;
         let is_there = self.store.read(range, key, &mut |item| {
+            if let Some(elements) = item.elements {
+                sent = send_collection((range, term, seq), key, (item.head, elements), batch);
+                return;
+            }
             let ItemHead {
                 value_bytes,
                 ttl_ms,
                 stamp,
+                ..
             } = item.head;
             if value_bytes > SET_BYTES_MAX {
                 sent = Sent::Long(value_bytes);
@@ -57,4 +62,26 @@ impl SendContext<'_> {
         }
         sent
     }
+}
+
+/// Sends a collection unless it is large.
+fn send_collection(
+    (range, term, seq): (Range, Term, Seq),
+    key: &[u8],
+    (head, elements): (ItemHead, &dyn Elements),
+    batch: &mut Batch<'_>,
+) -> Sent {
+    // This is more than its piece takes.
+    let cost = elements.bytes_count() + head.elements_count * ELEMENT_COST_BYTES;
+    if cost > SET_BYTES_MAX {
+        return Sent::Long(cost);
+    }
+    let piece = elements
+        .piece(0, usize::MAX)
+        .expect("it has elements")
+        .bytes;
+    let piece = (*piece).as_ref();
+    let kind = EntryKind::SetCollection { key, head, piece };
+    batch.push(range, term, seq, kind, key.len() + cost);
+    Sent::Whole
 }

@@ -4,7 +4,9 @@
 //!
 //! - Parts are read only when the log has been sent to its head, and effects on the value are sent meanwhile. So
 //!   what the follower has assembled is always the beginning of the present value.
-//! - A value that is replaced is pinned and sent to its end; then the key is sent again. Starting over instead
+//! - A collection is sent in pieces of whole elements. What the follower has is always a subset of it, and of a list a
+//!   prefix. One that is replaced starts over.
+//! - A string that is replaced is pinned and sent to its end; then the key is sent again. Starting over instead
 //!   would never end if it is replaced faster than it can be sent.
 //! - Eviction and expiry are not in the log, but then the item is gone.
 //!
@@ -15,8 +17,8 @@ use super::batch::{Batch, SendContext};
 use super::item::Sent;
 use super::sync_permit::SyncPermit;
 use super::transfers::{Origin, Progress, Transfer};
-use crate::replication::limits::PART_BYTES_MAX;
-use crate::replication::{EntryKind, ItemView, Lane, LogOffset, Store};
+use crate::replication::limits::{ELEMENT_COST_BYTES, PART_BYTES_MAX};
+use crate::replication::{Elements, EntryKind, ItemView, Lane, LogOffset, Store};
 use crate::{Range, Seq, Term};
 
 impl FollowerSender {
@@ -153,15 +155,28 @@ impl SendContext<'_> {
         let mut step = Step::Gone;
         let mut send = |item: ItemView<'_>| {
             let head = item.head;
-            let mut push = |kind, bytes| batch.push(range, term, seq, kind, bytes);
+            let mut push = |kind: EntryKind<'_>, bytes| batch.push(range, term, seq, kind, bytes);
             let progress = progress.get_or_insert_with(|| {
                 push(EntryKind::ValueBegin { lane, key, head }, key.len());
                 Progress {
                     sent_bytes: 0,
+                    piece: None,
+                    cursor: 0,
                     seen: self.log.head(),
                     pinned: None,
                 }
             });
+            if let Some(elements) = item.elements {
+                step = Step::Paused;
+                if send_pieces(elements, progress, bytes_max, |bytes, cost| {
+                    push(EntryKind::ValuePart { lane, bytes }, cost);
+                }) {
+                    let head = Some(head);
+                    push(EntryKind::ValueEnd { lane, head }, 0);
+                    step = Step::Ended(0);
+                }
+                return;
+            }
             let end = head.value_bytes.min(progress.sent_bytes + bytes_max);
             let mut part_at = 0;
             while progress.sent_bytes < end {
@@ -189,4 +204,33 @@ impl SendContext<'_> {
         };
         step
     }
+}
+
+/// Passes the next parts of a collection to `push`, each with its cost, about `bytes_max` in all. True at its end.
+fn send_pieces(
+    elements: &dyn Elements,
+    progress: &mut Progress,
+    bytes_max: usize,
+    mut push: impl FnMut(&[u8], usize),
+) -> bool {
+    let mut bytes_left = bytes_max;
+    while bytes_left > 0 {
+        let next = || elements.piece(progress.cursor, bytes_left.min(PART_BYTES_MAX));
+        let Some(mut piece) = progress.piece.take().or_else(next) else {
+            return true;
+        };
+        if progress.sent_bytes == 0 {
+            progress.cursor = piece.next;
+        }
+        let rest = &(*piece.bytes).as_ref()[progress.sent_bytes..];
+        let part = &rest[..rest.len().min(PART_BYTES_MAX)];
+        let cost = part.len() + std::mem::take(&mut piece.elements_count) * ELEMENT_COST_BYTES;
+        push(part, cost);
+        bytes_left = bytes_left.saturating_sub(cost);
+        (progress.sent_bytes, progress.piece) = match part.len() < rest.len() {
+            true => (progress.sent_bytes + part.len(), Some(piece)),
+            false => (0, None),
+        };
+    }
+    false
 }

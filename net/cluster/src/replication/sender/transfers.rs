@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use crate::replication::limits::TRANSFERS_BYTES_MAX;
-use crate::replication::{Lane, LogOffset, Pinned};
+use crate::replication::{Lane, LogOffset, Piece, Pinned};
 use crate::{Range, Seq, Term};
 
 /// A long value that has to be sent.
@@ -30,7 +30,11 @@ pub(super) struct Transfer {
 
 /// How far a transfer is that has begun.
 pub(super) struct Progress {
+    /// Of the string, or of `piece`.
     pub(super) sent_bytes: usize,
+    /// A collection's elements that are being sent, and the cursor behind them.
+    pub(super) piece: Option<Piece>,
+    pub(super) cursor: u64,
     /// The follower's parts have all changes before this place in the log.
     pub(super) seen: LogOffset,
     /// The value that is being sent, if it was replaced at this place in the log.

@@ -148,6 +148,11 @@ impl Source {
                 let is_lost = !is_stored && !context.store.may_evict(ttl_ms);
                 self.note_replaced(entry, key, is_lost, context);
             }
+            EntryKind::SetCollection { key, head, piece } => {
+                let is_stored = context.store.set_collection(range, key, piece, head);
+                let is_lost = !is_stored && !context.store.may_evict(head.ttl_ms);
+                self.note_replaced(entry, key, is_lost, context);
+            }
             EntryKind::Delete { key } => {
                 context.store.delete(range, key);
                 self.note_replaced(entry, key, false, context);
@@ -233,12 +238,19 @@ impl Source {
             term: effect.term,
             seq,
         };
-        let fits = own == Some(effect.before);
+        let creates = effect.before == Stamp::NONE;
+        if creates {
+            context.store.delete(range, key);
+        }
+        let fits = creates || own == Some(effect.before);
         if fits
             && context
                 .store
                 .edit(range, key, effect.changes, ttl_ms, stamp)
         {
+            if creates {
+                self.missing.note_arrived(key, context.now);
+            }
             let deadline = ttl_ms.map(|ms| context.now.plus_ms(ms));
             let kind = match effect.changes.len() <= context.log.effect_bytes_max() {
                 true => LogKind::Edited(key, effect, deadline),

@@ -56,7 +56,7 @@ impl Source {
                 match entry.kind {
                     // The log doesn't tell which keys the flush removed, so the copy has to be filled again.
                     LogKind::Flushed => copies.begin_emptying(entry.range),
-                    LogKind::Changed(key) | LogKind::Edited(key, ..) => {
+                    LogKind::Changed(key) | LogKind::Deleted(key) | LogKind::Edited(key, ..) => {
                         if keys.insert(log, pass.cursor, entry.range, key) {
                             let (range, term) = (entry.range, copy.term);
                             sink.control(&Control::Fetch { range, term, key });

@@ -38,7 +38,7 @@ impl Stages {
             head,
             begun: now,
             pushed_bytes: 0,
-            place: Some(store.stage_begin()),
+            place: Some(store.stage_begin(head)),
         });
     }
 
@@ -93,8 +93,10 @@ impl Stages {
             ..staged.head
         });
         let is_expired = head.ttl_ms == Some(0);
+        // The store counts a collection's elements.
+        let is_whole = head.elements_count > 0 || staged.pushed_bytes == head.value_bytes;
         let is_stored = match staged.place {
-            Some(place) if staged.pushed_bytes == head.value_bytes && !is_expired => {
+            Some(place) if is_whole && !is_expired => {
                 store.stage_end(place, range, &staged.key, head)
             }
             place => {

@@ -153,8 +153,8 @@ pub(super) fn bit_field(call: &mut Call<'_>, may_write: bool) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
     let bytes_count = match last {
         Some(last) if last >= entry.value_bytes_max() => return Err(CommandError::BitOffset),
-        Some(_) => entry.use_string().map(|value| value.len()),
-        None => entry.read_string(|value| value.len()),
+        Some(_) => entry.use_string()?.map(|value| value.len()),
+        None => entry.read_string(|value| value.len())?,
     };
     let extent = Extent {
         writes_count,

@@ -1,4 +1,4 @@
-//! The payload of DUMP and RESTORE: a string in Redis's format.
+//! The payload of DUMP and RESTORE in Redis's format, and the strings in it. That of a string is:
 //!
 //! ```text
 //! +------+-----------------------------------+-----------+-----------+
@@ -16,6 +16,8 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::StringValue;
 
+use crate::arguments::Parsed;
+
 const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The version that Redis 7.0 writes. The format of strings never changed, so any version is accepted.
@@ -23,7 +25,7 @@ const VERSION: u16 = 10;
 const VERSION_BYTES: usize = 2;
 
 /// The type of strings.
-const STRING: u8 = 0;
+pub(super) const STRING: u8 = 0;
 
 /// Longer texts are not stored as integers.
 const NUMBER_BYTES_MAX: usize = 11;
@@ -51,38 +53,38 @@ pub(super) fn encode(value: &StringValue<'_>) -> (Vec<u8>, usize, Vec<u8>) {
         out.push(INTEGER_32);
         out.extend(number.to_le_bytes());
     } else {
-        match u32::try_from(value.len()).expect("values are shorter") {
-            length @ ..0x40 => out.extend(&length.to_be_bytes()[3..]),
-            length @ ..0x4000 => out.extend(&(length | 0x4000).to_be_bytes()[2..]),
-            length => {
-                out.push(0x80);
-                out.extend(length.to_be_bytes());
-            }
-        }
+        write_length(value.len(), &mut out);
         bytes_count = value.len();
     }
-    let mut checksum = CHECKSUM.digest();
-    checksum.update(&out);
-    value
-        .parts_in(0..bytes_count)
-        .for_each(|part| checksum.update(part));
-    checksum.update(&VERSION.to_le_bytes());
-    (
-        out,
-        bytes_count,
-        [
-            &VERSION.to_le_bytes()[..],
-            &checksum.finalize().to_le_bytes(),
-        ]
-        .concat(),
-    )
+    let tail = seal([&out[..]].into_iter().chain(value.parts_in(0..bytes_count)));
+    (out, bytes_count, tail)
 }
 
-/// Decodes a dumped string. `allow` is asked about its length, and whether it is compressed.
-pub(super) fn decode(
-    payload: &[u8],
-    allow: impl FnOnce(usize, bool) -> Result<(), CommandError>,
-) -> Result<Cow<'_, [u8]>, CommandError> {
+pub(super) fn write_length(length: usize, out: &mut Vec<u8>) {
+    match u32::try_from(length).expect("values and collections are smaller") {
+        length @ ..0x40 => out.extend(&length.to_be_bytes()[3..]),
+        length @ ..0x4000 => out.extend(&(length | 0x4000).to_be_bytes()[2..]),
+        length => {
+            out.push(0x80);
+            out.extend(length.to_be_bytes());
+        }
+    }
+}
+
+/// The version and the checksum that end a payload with these parts.
+pub(super) fn seal<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut checksum = CHECKSUM.digest();
+    parts.for_each(|part| checksum.update(part));
+    checksum.update(&VERSION.to_le_bytes());
+    [
+        &VERSION.to_le_bytes()[..],
+        &checksum.finalize().to_le_bytes(),
+    ]
+    .concat()
+}
+
+/// Checks a payload, and returns its type and what follows that.
+pub(super) fn open(payload: &[u8]) -> Parsed<(u8, &[u8])> {
     let (checked, checksum) = { payload.split_last_chunk() }.ok_or(CommandError::DumpDamaged)?;
     let object = { checked.split_last_chunk::<VERSION_BYTES>() }
         .ok_or(CommandError::DumpDamaged)?
@@ -90,63 +92,61 @@ pub(super) fn decode(
     if CHECKSUM.checksum(checked) != u64::from_le_bytes(*checksum) {
         return Err(CommandError::DumpDamaged);
     }
-    match object {
-        [STRING, string @ ..] => read_string(string, allow)?.ok_or(CommandError::DumpFormat),
-        [] => Err(CommandError::DumpFormat),
-        _ => Err(CommandError::DumpOfOtherType),
-    }
+    let (&form, content) = object.split_first().ok_or(CommandError::DumpFormat)?;
+    Ok((form, content))
 }
 
-fn read_string(
-    input: &[u8],
-    allow: impl FnOnce(usize, bool) -> Result<(), CommandError>,
-) -> Result<Option<Cow<'_, [u8]>>, CommandError> {
-    let number = match *input {
-        [INTEGER_8, a, ..] => Some(i8::from_le_bytes([a]).into()),
-        [INTEGER_16, a, b, ..] => Some(i16::from_le_bytes([a, b]).into()),
-        [INTEGER_32, a, b, c, d, ..] => Some(i32::from_le_bytes([a, b, c, d])),
+/// Is asked about a string's length, and whether it is compressed, before it is read.
+pub(super) type Allow<'a> = &'a mut dyn FnMut(usize, bool) -> Parsed<()>;
+
+/// Takes a string from the front of `input`.
+pub(super) fn read_string<'a>(input: &mut &'a [u8], allow: Allow<'_>) -> Parsed<Cow<'a, [u8]>> {
+    let number = match **input {
+        [INTEGER_8, a, ref rest @ ..] => Some((i8::from_le_bytes([a]).into(), rest)),
+        [INTEGER_16, a, b, ref rest @ ..] => Some((i16::from_le_bytes([a, b]).into(), rest)),
+        [INTEGER_32, a, b, c, d, ref rest @ ..] => Some((i32::from_le_bytes([a, b, c, d]), rest)),
         _ => None,
     };
-    if let Some(number) = number {
-        return Ok(Some(number.to_string().into_bytes().into()));
+    if let Some((number, rest)) = number {
+        *input = rest;
+        return Ok(number.to_string().into_bytes().into());
     }
-    let (compressed_count, input) = match input {
-        [COMPRESSED, rest @ ..] => match read_length(rest) {
-            Some((count, rest)) => (Some(count), rest),
-            None => return Ok(None),
-        },
-        _ => (None, input),
+    let compressed_count = match input.strip_prefix(&[COMPRESSED]) {
+        Some(rest) => {
+            *input = rest;
+            Some(read_length(input)?)
+        }
+        None => None,
     };
-    let Some((bytes_count, input)) = read_length(input) else {
-        return Ok(None);
-    };
+    let bytes_count = read_length(input)?;
     allow(bytes_count, compressed_count.is_some())?;
-    let bytes = input.get(..compressed_count.unwrap_or(bytes_count));
-    Ok(match compressed_count {
+    let bytes = input.split_off(..compressed_count.unwrap_or(bytes_count));
+    let string = match compressed_count {
         None => bytes.map(Cow::Borrowed),
         Some(_) => bytes
             .and_then(|bytes| decompress(bytes, bytes_count))
             .map(Cow::Owned),
-    })
+    };
+    string.ok_or(CommandError::DumpFormat)
 }
 
-fn read_length(input: &[u8]) -> Option<(usize, &[u8])> {
-    let (length, rest) = match *input {
-        [first @ ..0x40, ref rest @ ..] => (first.into(), rest),
+/// Takes a length from the front of `input`.
+pub(super) fn read_length(input: &mut &[u8]) -> Parsed<usize> {
+    let found = match **input {
+        [first @ ..0x40, ref rest @ ..] => Some((first.into(), rest)),
         [first @ ..0x80, second, ref rest @ ..] => {
-            (u64::from(first & 0x3f) << 8 | u64::from(second), rest)
+            Some((u64::from(first & 0x3f) << 8 | u64::from(second), rest))
         }
-        [0x80, ref rest @ ..] => {
-            let (length, rest) = rest.split_first_chunk()?;
-            (u32::from_be_bytes(*length).into(), rest)
-        }
+        [0x80, ref rest @ ..] => (rest.split_first_chunk())
+            .map(|(length, rest)| (u32::from_be_bytes(*length).into(), rest)),
         [0x81, ref rest @ ..] => {
-            let (length, rest) = rest.split_first_chunk()?;
-            (u64::from_be_bytes(*length), rest)
+            (rest.split_first_chunk()).map(|(length, rest)| (u64::from_be_bytes(*length), rest))
         }
-        _ => return None,
+        _ => None,
     };
-    Some((usize::try_from(length).ok()?, rest))
+    let (length, rest) = found.ok_or(CommandError::DumpFormat)?;
+    *input = rest;
+    usize::try_from(length).map_err(|_| CommandError::DumpFormat)
 }
 
 /// Decompresses LZF: runs of plain bytes, and references to earlier output. `None` unless the result has
@@ -189,12 +189,17 @@ mod tests {
     const BYTES_MAX: usize = 1_000;
 
     fn decode(payload: &[u8], bytes_max: usize) -> Result<Vec<u8>, CommandError> {
-        let allow = |count, _| {
+        let mut allow = |count, _| {
             (count <= bytes_max)
                 .then_some(())
                 .ok_or(CommandError::ValueTooLong)
         };
-        super::decode(payload, allow).map(Vec::from)
+        match super::open(payload)? {
+            (super::STRING, mut content) => {
+                super::read_string(&mut content, &mut allow).map(Vec::from)
+            }
+            _ => Err(CommandError::DumpOfOtherType),
+        }
     }
 
     /// With the checksum that it needs.

@@ -1,8 +1,11 @@
 //! Merges the replies to the pieces of one command, as its row says. They stay in the client's version of RESP.
 
+use fulmar_commands::combine;
 use fulmar_commands::table::{CommandSpec, Merge};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
+
+use crate::request::pending::Pending;
 
 /// The error that a part has got follows.
 const PARTLY_EXECUTED: &[u8] =
@@ -18,6 +21,8 @@ pub(super) struct Whole {
     pub(super) may_be_begun: bool,
     /// It is about all keys, and these have moved between its pieces.
     pub(super) is_unsure: bool,
+    /// Its arguments, if its pieces read its keys one by one.
+    pub(super) combined: Option<Pending>,
 }
 
 impl Whole {
@@ -27,6 +32,7 @@ impl Whole {
             replies: Vec::new(),
             may_be_begun: false,
             is_unsure: false,
+            combined: None,
         }
     }
 
@@ -47,8 +53,10 @@ impl Whole {
     }
 
     /// Appends the reply. The outcome of a write is unknown if only some of its pieces were executed, or may have been.
-    pub(super) fn merge(&mut self, random: u64, out: &mut Vec<u8>) {
-        let replies = std::mem::take(&mut self.replies);
+    pub(super) fn merge(&mut self, version: RespVersion, random: u64, out: &mut Vec<u8>) {
+        let mut replies = std::mem::take(&mut self.replies);
+        replies
+            .sort_by_key(|(places, _)| places.first().copied().filter(|_| self.combined.is_some()));
         let (errors, others): (Vec<_>, Vec<_>) = replies
             .iter()
             .partition(|(_, reply)| reply.starts_with(b"-"));
@@ -59,6 +67,14 @@ impl Whole {
         let start = out.len();
         let merged = match (&errors[..], &others[..], self.spec.merge()) {
             _ if is_unknown => None,
+            ([], ..) if self.combined.is_some() => self.combined.as_ref().map(|args| {
+                let operands = replies.iter().map(|(_, reply)| &reply[..]);
+                combine(
+                    (self.spec, &args.args()),
+                    operands,
+                    &mut Encoder::new(out, version),
+                );
+            }),
             ([(_, error), ..], ..) if is_begun && says_not_executed(error) => {
                 return out.extend([PARTLY_EXECUTED, &error[1..]].concat());
             }
@@ -70,7 +86,7 @@ impl Whole {
             (_, _, Some(Merge::Sum)) => sum(&replies, out),
             (_, _, Some(Merge::ByKey | Merge::Join)) => join(&replies, out),
             (_, _, Some(Merge::Any)) => any(&replies, random, out),
-            (_, _, Some(Merge::Ok | Merge::Cursor) | None) => None,
+            (_, _, Some(Merge::Ok | Merge::Combine | Merge::Cursor) | None) => None,
         };
         if merged.is_none() {
             out.truncate(start);

@@ -59,7 +59,8 @@ fn reply(gather: &mut Gather, now: u64) -> String {
     while !gather.is_complete() {
         assert_eq!(gather.next(&view(), Time(now)), Next::Nothing);
     }
-    let reply = String::from_utf8(gather.reply(0, &mut |_| {})).expect("text");
+    let reply =
+        String::from_utf8(gather.reply((RespVersion::Resp2, 0), &mut |_| {})).expect("text");
     reply.trim_end().replace("\r\n", " ")
 }
 

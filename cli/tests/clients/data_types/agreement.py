@@ -1,0 +1,168 @@
+"""Hashes, sets, sorted sets and lists beside redis-server: replies, events, dumps, scans and random choices."""
+
+import collections
+import contextlib
+
+from checks import check
+from cluster import Cluster
+from data_types.commands import Commands
+from harness import require
+from resp import Connection, decode, encode
+
+ANY_ORDER = {"HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SUNION", "SINTER", "SDIFF"}
+AT_RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER", "SPOP"}
+READS = {b"hash": ("HGETALL",), b"set": ("SMEMBERS",), b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"list": ("LRANGE", 0, -1),
+         b"string": ("GET",), b"none": ("GET",)}
+PIPELINE_COMMANDS = 40
+IN_SCRIPT = "redis.setresp(ARGV[1] + 0) return redis.pcall(unpack(ARGV, 2))"
+
+
+def comparable(name, frame):
+    """What must be equal of two replies."""
+    if frame[:1] not in b"*~%" and name in AT_RANDOM:
+        return frame if frame[:1] in b"-_" or frame.startswith(b"$-1") else "one"
+    if name in AT_RANDOM:
+        return frame[:frame.index(b"\r")], [type(one) for one in decode(frame)]
+    if name not in ANY_ORDER or frame[:1] == b"-":
+        return frame
+    value = decode(frame)
+    if name == "HGETALL":
+        return frame[:1], value if isinstance(value, dict) else dict(zip(value[::2], value[1::2], strict=True))
+    return frame[:1], sorted(value)
+
+
+def content(link, key):
+    name, *rest = READS[link.call("TYPE", key)]
+    link.send(encode(name, key, *rest))
+    return comparable(name, link.frame())
+
+
+def shorten(value):
+    text = repr(value).replace("." * 20, "")
+    return text if len(text) < 600 else text[:400] + " ... " + text[-150:]
+
+
+def run_batch(batch, referee, subject):
+    """Sends commands to both as a pipeline. Only the last may be an SPOP, which the referee then repeats as SREM."""
+    for link in (referee, subject):
+        link.send(b"".join(encode(*args) for args in batch if link is subject or args[0] != "SPOP"))
+    for args in batch:
+        got = subject.frame()
+        if args[0] != "SPOP":
+            want = referee.frame()
+        elif got[:1] == b"-" or not (popped := decode(got)):
+            referee.send(encode(*args))
+            want = referee.frame()
+        else:
+            popped = popped if isinstance(popped, list) else [popped]
+            wanted = min(int(args[2]) if args[2:] else 1, referee.call("SCARD", args[1]))
+            require(referee.call("SREM", args[1], *popped) == len(popped) == wanted, f"{args}: {shorten(popped)}")
+            continue
+        name = args[3 + 2] if args[0] == "EVAL" else args[0]
+        require(comparable(name, want) == comparable(name, got), f"{shorten(args)}\n want {shorten(want)}\n got  {shorten(got)}")
+
+
+def agree(context, referee, subjects, count):
+    """Runs random commands, each batch through the next of the connections, and compares all keys now and then."""
+    commands = Commands(context.seed)
+    for turn in range(count // PIPELINE_COMMANDS):
+        subject, version, batch = subjects[turn % len(subjects)], 2 + turn // 7 % 2, []
+        for link in (referee, subject):
+            link.ok("HELLO", version)
+        for _ in range(PIPELINE_COMMANDS):
+            args = commands.next()
+            keys = {arg for arg in args if arg.startswith("{") or arg == "words"}
+            if turn % 5 == 0 and len(keys) == 1 and args[0] not in AT_RANDOM | {"HGETALL"} and len(args) < 100:
+                args = ["EVAL", IN_SCRIPT, 1, *keys, version, *args]
+            batch.append(args)
+            if args[0] == "SPOP" or sum(len(str(arg)) for args in batch for arg in args) > 50_000:
+                run_batch(batch, referee, subject)
+                batch = []
+        run_batch(batch, referee, subject)
+        for key in commands.all_keys() if turn % 50 == 49 else []:
+            require(content(referee, key) == content(subject, key), f"{key} differs")
+    return commands.all_keys()
+
+
+@contextlib.contextmanager
+def both(context):
+    """Connections to the referee and to the server under test."""
+    with (context.serve_referee(max_memory="256MiB") as referee, context.serve() as server,
+          Connection(referee.port, 30) as one, Connection(server.port, 30) as other):
+        yield one, other
+
+
+@check(timeout=100)
+def same_as_redis(context):
+    """A million commands in the long form."""
+    with both(context) as (referee, subject):
+        agree(context, referee, [subject], 1_000_000 if context.long else 8_000)
+
+
+@check(timeout=120, only="fulmar")
+def through_three_nodes(context):
+    """The same by plain connections to a cluster, whose copies are equal afterwards."""
+    with (context.serve_referee(max_memory="256MiB") as server, Connection(server.port, 30) as referee,
+          Cluster(context, 3, max_memory="256MiB") as cluster, contextlib.ExitStack() as stack):
+        links = [stack.enter_context(node.connect(30)) for node in cluster.nodes]
+        keys = agree(context, referee, links, 1_000_000 if context.long else 8_000)
+        cluster.verify()
+        cluster.nodes[0].terminate()
+        for link in (referee, links[1]):
+            link.ok("HELLO", 2)
+        require(all(content(referee, key) == content(links[1], key) for key in keys), "a key differs after a drain")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",))
+def events_and_dumps(context):
+    """Each key has the same events, and each server restores what the other has dumped."""
+    with both(context) as links, contextlib.ExitStack() as stack:
+        listeners = [stack.enter_context(Connection(link.socket.getpeername()[1], 30)) for link in links]
+        for link, listener in zip(links, listeners, strict=True):
+            link.ok("CONFIG", "SET", "notify-keyspace-events", "KA")
+            listener.ok("PSUBSCRIBE", "__keyspace*")
+        keys = agree(context, links[0], links[1:], 4_000)
+        events = [collections.defaultdict(list), collections.defaultdict(list)]
+        for link, listener, heard in zip(links, listeners, events, strict=True):
+            link.ok("PUBLISH", "__keyspace", "end")
+            while (message := listener.reply())[3] != b"end":
+                heard[message[2]].append(message[3].replace(b"spop", b"srem"))
+        for key, want in events[0].items():
+            got = events[1][key]
+            at = next((at for at, pair in enumerate(zip(want, got, strict=False)) if pair[0] != pair[1]), 0)
+            require(want == got, f"{key}: want {want[max(at - 2, 0):at + 3]}, got {got[max(at - 2, 0):at + 3]}")
+        for link in links:
+            link.ok("SADD", "integers", 1, -70_000, 1 << 40)
+            link.ok("RPUSH", "numbers", *(sign * (1 << bits) for sign in (1, -1) for bits in range(62)))
+        for source, target in (links, links[::-1]):
+            for key in [*keys, "words", "integers", "numbers"]:
+                if dump := source.call("DUMP", key):
+                    target.ok("RESTORE", "restored", 0, dump, "REPLACE")
+                    require(content(target, "restored") == content(source, key), f"{key} is restored otherwise")
+
+
+@check(timeout=60, shards=(1,))
+def scans_and_random_choices(context):
+    """A scan finds all that stays while the key grows and shrinks, and no member is picked more often than another."""
+    with context.serve() as server, Connection(server.port) as link:
+        for add, remove, scan, pick in (("HSET", "HDEL", "HSCAN", "HRANDFIELD"), ("SADD", "SREM", "SSCAN", "SRANDMEMBER"),
+                                        ("ZADD", "ZREM", "ZSCAN", "ZRANDMEMBER")):
+            def put(names, add=add):
+                link.ok(add, add, *(arg for name in names for arg in {"HSET": (name, 1), "ZADD": (1, name)}.get(add, (name,))))
+
+            staying = {b"%d" % number + b"." * (number % 5 * 70) for number in range(500)}
+            put(staying)
+            cursor, found = 0, set()
+            for turn in range(10_000):
+                cursor, some = link.ok(scan, add, cursor, "COUNT", 100)
+                found.update(some)
+                require(int(cursor) < 1 << 53, f"the cursor {cursor}")
+                link.ok(remove, add, *(f"{turn - 3}:{number}" for number in range(300)))
+                if cursor == b"0":
+                    break
+                put(f"{turn}:{number}" for number in range(300))
+            require(staying <= found, f"{scan} has missed {len(staying - found)}")
+            counts = collections.Counter(link.ok(pick, add, -110_000))
+            mean = 110_000 / len(counts)
+            deviation = sum((count - mean) ** 2 / mean for count in counts.values()) / len(counts)
+            require(context.is_redis or staying <= set(counts) and deviation < 1.35, f"{pick}: {deviation:.2f}")

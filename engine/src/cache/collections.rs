@@ -1,0 +1,384 @@
+//! Collections as the values of keys: editing one, building one out of sight, and giving one another key.
+//!
+//! A tree that no key has yet hangs under an *anchor*: a pinned item without a key, which is in no index or list.
+
+use crate::cache::Cache;
+use crate::cache::editor::{Content, Editor};
+use crate::cache::write::Resolved;
+use crate::collection::tree::give_roots;
+use crate::collection::{Collection, CollectionType, Packed, PackedBuffer};
+use crate::error::StoreError;
+use crate::item::{Extensions, Layout, Meta, Segments};
+use crate::key::Key;
+use crate::limits::DEAD_CHUNKS_PER_STEP;
+use crate::slab::{ClassId, Handle};
+use crate::time::{Expiry, Time};
+
+/// A packed collection keeps its chunk until it has shrunk by this fraction.
+const SLACK_DIVISOR: usize = 8;
+/// A packed collection must fit one chunk whichever of these it gets later.
+const LONGEST_EXTENSIONS: u32 = Meta::TTL_FAR | Meta::VERSION | Meta::CLIENT_FLAGS;
+
+/// A collection under construction. No key has it yet, and it is not evicted; a flush spoils it.
+///
+/// Hand it to `Cache::set_draft` or `Cache::draft_free`: dropping it loses its memory for good.
+#[must_use = "a draft holds memory until it is stored or freed"]
+#[derive(Debug)]
+pub struct Draft {
+    content: Content,
+    kind: CollectionType,
+    flushes_count: u64,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "see `StoreError`")]
+impl Cache {
+    /// From now on new collections have room for a [stamp](Self::set_stamp), however small they are.
+    pub fn stamp_collections(&mut self) {
+        self.stamps_collections = true;
+    }
+
+    /// Lets `act` change a key's collection, which starts empty if the key is absent. An empty one is deleted, and a
+    /// deadline stays. After an error nothing has changed, whatever `act` did.
+    #[inline]
+    pub fn edit_collection<R>(
+        &mut self,
+        key: &Key<'_>,
+        kind: CollectionType,
+        now: Time,
+        act: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> Result<R, StoreError> {
+        let (old, mut content) = self.open_collection(key, kind, now)?;
+        let deadline = old.and_then(|old| self.deadline(old));
+        let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
+        let mut editor = Editor {
+            cache: self,
+            content: &mut content,
+            kind,
+            has_changed: false,
+        };
+        let result = act(&mut editor);
+        let has_changed = editor.has_changed;
+        match content {
+            Content::Tree(item) if was_tree => self.close_tree(key, item, has_changed),
+            Content::Packed(buffer) => {
+                // An attempt to make it a tree may have moved or evicted the item.
+                let is_valid = generation == self.handle_generation;
+                let old = if is_valid { old } else { self.find(key) };
+                self.close_packed((key, old), buffer, deadline, has_changed)?;
+            }
+            Content::Tree(anchor) if !has_changed => self.free_anchor(anchor),
+            content => self.store_content(key, content, deadline)?,
+        }
+        Ok(result)
+    }
+
+    fn open_collection(
+        &mut self,
+        key: &Key<'_>,
+        kind: CollectionType,
+        now: Time,
+    ) -> Result<(Option<Handle>, Content), StoreError> {
+        self.check_lengths(key, 0)?;
+        let old = self.find_or_expire(key, now);
+        let old_kind = |old| self.item(old).collection().map(|one| one.kind());
+        if old.is_some_and(|old| old_kind(old) != Some(kind)) {
+            return Err(StoreError::WrongType);
+        }
+        if let Some(item) = old.filter(|&old| self.slab.meta(old).has(Meta::CHAIN)) {
+            self.pin_chunk(item);
+            return Ok((old, Content::Tree(item)));
+        }
+        let mut buffer = std::mem::take(&mut self.buffer);
+        match old.and_then(|old| self.item(old).packed()) {
+            Some(packed) => buffer.load(packed),
+            None => buffer.begin(kind, self.stamps_collections),
+        }
+        Ok((old, Content::Packed(buffer)))
+    }
+
+    fn close_tree(&mut self, key: &Key<'_>, item: Handle, has_changed: bool) {
+        self.unpin(item);
+        self.stats.sets += u64::from(has_changed);
+        match self.view(&Content::Tree(item)).is_empty() {
+            true => self.delete_found(key, Some(item)),
+            false => self.touch_handle(item),
+        }
+        self.fit_after_unpinning();
+    }
+
+    fn close_packed(
+        &mut self,
+        (key, old): (&Key<'_>, Option<Handle>),
+        mut buffer: PackedBuffer,
+        deadline: Option<Time>,
+        has_changed: bool,
+    ) -> Result<(), StoreError> {
+        let len = buffer.view().0.len();
+        let old_len = old.map_or(0, |old| self.slab.meta(old).value_field());
+        let is_shorter = len < old_len;
+        match old {
+            _ if !has_changed => old.into_iter().for_each(|old| self.touch_handle(old)),
+            _ if buffer.view().len() == 0 => self.delete_found(key, old),
+            _ if !Self::fits_one_chunk(key, len) => {
+                return self.store_content(key, Content::Packed(buffer), deadline);
+            }
+            Some(old) if self.rewrite_packed(old, buffer.view()) => {}
+            _ => {
+                let is_near = is_shorter && len >= old_len - old_len / SLACK_DIVISOR;
+                let stored = (!is_near).then(|| self.store_packed(key, old, &buffer, deadline));
+                if let Some(old) = old.filter(|_| is_shorter && stored != Some(Ok(()))) {
+                    // So a removal needs no memory.
+                    buffer.pad(old_len);
+                    self.rewrite_packed(old, buffer.view());
+                } else {
+                    stored.transpose()?;
+                }
+            }
+        }
+        self.buffer = buffer;
+        Ok(())
+    }
+
+    fn fits_one_chunk(key: &Key<'_>, len: usize) -> bool {
+        Self::inline_layout(key, len, LONGEST_EXTENSIONS).is_some()
+    }
+
+    /// Overwrites a packed collection; false if the new one belongs in another class.
+    #[inline]
+    fn rewrite_packed(&mut self, item: Handle, Packed(bytes): Packed<'_>) -> bool {
+        let meta = self.slab.meta(item);
+        let old = Layout::of(&self.slab, item, meta);
+        if ClassId::fitting(old.value_at() + bytes.len()) != ClassId::fitting(old.bytes()) {
+            return false;
+        }
+        self.stats.value_bytes += bytes.len() as u64;
+        self.stats.value_bytes -= old.inline_len as u64;
+        self.slab.set_meta(item, meta.with_value_field(bytes.len()));
+        (self.slab.bytes_mut(item, old.value_at(), bytes.len())).copy_from_slice(bytes);
+        self.touch_handle(item);
+        self.count_write(true);
+        true
+    }
+
+    /// Stores a packed collection in a new chunk. `old` is not evicted for it.
+    fn store_packed(
+        &mut self,
+        key: &Key<'_>,
+        old: Option<Handle>,
+        buffer: &PackedBuffer,
+        deadline: Option<Time>,
+    ) -> Result<(), StoreError> {
+        let (Packed(bytes), flags) = (buffer.view(), self.extensions(deadline, None));
+        let layout = Self::inline_layout(key, bytes.len(), flags | Meta::COLLECTION);
+        old.into_iter().for_each(|old| self.pin_item(old));
+        let stored = self.store_anew(key, old, bytes, deadline, layout.expect("it was checked"));
+        old.into_iter().for_each(|old| self.unpin_item(old));
+        stored
+    }
+
+    /// Makes a collection that no key has the value of a key, whatever was there. Frees it on error.
+    fn store_content(
+        &mut self,
+        key: &Key<'_>,
+        mut content: Content,
+        deadline: Option<Time>,
+    ) -> Result<(), StoreError> {
+        let (kind, is_empty) = (self.view(&content).kind(), self.view(&content).is_empty());
+        match &content {
+            _ if is_empty => {
+                self.free_content(&content);
+                self.delete_found(key, self.find(key));
+                return Ok(());
+            }
+            Content::Packed(buffer) if Self::fits_one_chunk(key, buffer.view().0.len()) => {
+                return self.store_packed(key, self.find(key), buffer, deadline);
+            }
+            _ => {}
+        }
+        let mut editor = Editor {
+            cache: self,
+            content: &mut content,
+            kind,
+            has_changed: false,
+        };
+        let anchor = editor.tree()?;
+        let stored = self.new_tree_item(key, deadline).and_then(|item| {
+            self.move_roots(anchor, item);
+            let old = self.find(key);
+            self.count_write(old.is_some());
+            self.publish(key, item, old, deadline)
+        });
+        self.free_anchor(anchor);
+        stored
+    }
+
+    /// An item for a tree, without roots. It must be published before anything else is allocated.
+    fn new_tree_item(
+        &mut self,
+        key: &Key<'_>,
+        deadline: Option<Time>,
+    ) -> Result<Handle, StoreError> {
+        let flags = self.extensions(deadline, None) | Meta::CHAIN | Meta::COLLECTION;
+        let layout = Layout::new(key.bytes().len(), 0, flags);
+        let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
+        let item = self.allocate(class)?;
+        let meta = Meta::item(layout.key_len, ClassId::NODE.index(), flags);
+        self.slab.set_meta(item, meta);
+        layout.write_key(&mut self.slab, item, key.bytes());
+        Extensions::set_chain(&mut self.slab, item, meta, Segments::NONE);
+        Extensions::set_stamp(&mut self.slab, item, meta, 0);
+        Ok(item)
+    }
+
+    fn move_roots(&mut self, from: Handle, to: Handle) {
+        let roots = Extensions::chain(&self.slab, from, self.slab.meta(from));
+        give_roots(&mut self.slab, to, roots);
+        give_roots(&mut self.slab, from, Segments::NONE);
+    }
+
+    /// Gives the tree of `from` and its deadline to another key, and deletes `from`. O(1). False, and nothing has
+    /// changed, if `from` has no tree.
+    pub fn rename_tree(
+        &mut self,
+        from: &Key<'_>,
+        to: &Key<'_>,
+        now: Time,
+    ) -> Result<bool, StoreError> {
+        self.check_lengths(to, 0)?;
+        self.find_or_expire(to, now);
+        let found = self.find_or_expire(from, now);
+        let Some(source) = found.filter(|&item| self.slab.meta(item).is_tree()) else {
+            return Ok(false);
+        };
+        let deadline = self.deadline(source);
+        self.pin_chunk(source);
+        // The roots move last, since an item that finds no room in the index is freed.
+        let published = (self.new_tree_item(to, deadline))
+            .and_then(|item| self.publish(to, item, self.find(to), deadline));
+        self.unpin(source);
+        published?;
+        self.move_roots(source, self.find(to).ok_or(StoreError::OutOfMemory)?);
+        self.remove(from, source);
+        Ok(true)
+    }
+
+    // --- drafts ---
+
+    /// An empty draft, which holds no memory of the cache yet.
+    pub fn draft_begin(&mut self, kind: CollectionType) -> Draft {
+        let mut buffer = PackedBuffer::default();
+        buffer.begin(kind, self.stamps_collections);
+        Draft {
+            content: Content::Packed(buffer),
+            kind,
+            flushes_count: self.flushes_count,
+        }
+    }
+
+    /// Access to a draft; `None` if it is spoilt.
+    pub fn draft_editor<'c>(&'c mut self, draft: &'c mut Draft) -> Option<Editor<'c>> {
+        (draft.flushes_count == self.flushes_count).then_some(Editor {
+            cache: self,
+            content: &mut draft.content,
+            kind: draft.kind,
+            has_changed: false,
+        })
+    }
+
+    /// Makes a draft the value of a key, whatever was there. An empty one deletes the key. On error the draft is freed.
+    pub fn set_draft(
+        &mut self,
+        key: &Key<'_>,
+        draft: Draft,
+        expiry: Expiry,
+        now: Time,
+    ) -> Result<(), StoreError> {
+        let old = self.find_or_expire(key, now);
+        let is_whole = draft.flushes_count == self.flushes_count;
+        let checked = match is_whole {
+            true => self.check_lengths(key, 0),
+            false => Err(StoreError::OutOfMemory),
+        };
+        if let (Ok(()), Resolved::Deadline(deadline)) = (checked, self.resolve(expiry, old)) {
+            return self.store_content(key, draft.content, deadline);
+        }
+        self.draft_free(draft);
+        checked.map(|()| self.delete_found(key, old))
+    }
+
+    /// Gives a draft's memory back.
+    pub fn draft_free(&mut self, draft: Draft) {
+        if draft.flushes_count == self.flushes_count {
+            self.free_content(&draft.content);
+        }
+    }
+
+    fn free_content(&mut self, content: &Content) {
+        if let Content::Tree(anchor) = *content {
+            self.free_anchor(anchor);
+        }
+    }
+
+    pub(super) fn new_anchor(&mut self) -> Result<Handle, StoreError> {
+        let anchor = self.new_tree_item(&Key::new(b"", 0, 0), None)?;
+        self.slab
+            .set_meta(anchor, self.slab.meta(anchor).into_zombie());
+        self.pin_chunk(anchor);
+        self.anchors.push(anchor);
+        Ok(anchor)
+    }
+
+    pub(super) fn free_anchor(&mut self, anchor: Handle) {
+        self.anchors.retain(|&other| other != anchor);
+        self.unpin(anchor);
+        self.free_item(anchor, self.slab.meta(anchor));
+    }
+
+    // --- dead trees ---
+
+    /// Gives up the tree of an item that is about to be freed. A small one is freed at once.
+    #[cold]
+    pub(super) fn bury_tree(&mut self, item: Handle, meta: Meta) {
+        let roots = Extensions::chain(&self.slab, item, meta);
+        for root in [roots.first, roots.last]
+            .into_iter()
+            .filter_map(Handle::some)
+        {
+            self.trees.bury(&mut self.slab, root);
+        }
+        self.free_some_dead();
+    }
+
+    #[inline]
+    pub(super) fn has_dead_trees(&self) -> bool {
+        !self.trees.dead.is_empty()
+    }
+
+    /// Takes one step in freeing dead trees; false if there are none.
+    #[inline]
+    pub(super) fn free_some_dead(&mut self) -> bool {
+        self.has_dead_trees() && self.trees.free_dead(&mut self.slab, DEAD_CHUNKS_PER_STEP)
+    }
+
+    /// Forgets all trees, whose chunks a flush is about to free.
+    pub(super) fn forget_trees(&mut self) {
+        while let Some(&anchor) = self.anchors.last() {
+            self.free_anchor(anchor);
+        }
+        (self.trees.dead.drain(..)).for_each(|root| self.slab.unpin(root));
+        self.trees.blob_bytes = 0;
+        self.flushes_count += 1;
+    }
+
+    /// About the bytes of the nodes and blobs of a collection.
+    pub(super) fn tree_bytes(collection: &Collection<'_>) -> usize {
+        let overhead_bytes = match collection.kind() {
+            _ if collection.is_packed() => return 0,
+            CollectionType::List => 1,
+            CollectionType::Hash | CollectionType::Set => 3,
+            CollectionType::SortedSet => 11,
+        };
+        let bytes = collection.bytes_of(0..collection.len()) + collection.len() * overhead_bytes;
+        bytes + bytes / 6 + ClassId::NODE.chunk_bytes()
+    }
+}

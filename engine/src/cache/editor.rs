@@ -1,0 +1,330 @@
+//! Changes the elements of a collection, in either form.
+//!
+//! A packed collection is changed in a buffer, and stored at the end. When it outgrows that form it becomes a tree,
+//! whose item is pinned meanwhile. Any allocation may move a tree's chunks, so a change that lacks nodes gets them
+//! first, and then begins again.
+
+use std::ops::Range;
+
+use crate::cache::Cache;
+use crate::cache::chain::{Chain, Source};
+use crate::collection::tree::{Format, NewEntry, NodesNeeded, Tree, TreeMut};
+use crate::collection::{Collection, CollectionType, Found, PackedBuffer, score_of};
+use crate::error::StoreError;
+use crate::item::Meta;
+use crate::slab::{ClassId, Handle};
+
+/// A collection that is being changed.
+#[derive(Debug)]
+pub(super) enum Content {
+    Packed(PackedBuffer),
+    /// The pinned item that has the roots.
+    Tree(Handle),
+}
+
+/// Access to one collection. A call that fails changes nothing; removals never fail.
+pub struct Editor<'c> {
+    pub(super) cache: &'c mut Cache,
+    pub(super) content: &'c mut Content,
+    pub(super) kind: CollectionType,
+    pub(super) has_changed: bool,
+}
+
+/// What became of an element that was put into a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Put {
+    /// Its name was new.
+    Added,
+    /// Its name had another value.
+    Replaced,
+    /// It was there already.
+    Unchanged,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "see `StoreError`")]
+impl Editor<'_> {
+    /// The collection as it is by now.
+    #[inline]
+    pub fn view(&self) -> Collection<'_> {
+        self.cache.view(self.content)
+    }
+
+    /// Gives a name a value, in anything but a list. O(log n).
+    pub fn put(&mut self, name: &[u8], value: &[u8]) -> Result<Put, StoreError> {
+        debug_assert!(match self.kind {
+            CollectionType::Hash => true,
+            CollectionType::Set => value.is_empty(),
+            CollectionType::SortedSet => value.len() == 8 && !score_of(value).is_nan(),
+            CollectionType::List => false,
+        });
+        self.check_lengths(name, value)?;
+        let packed = match self.content {
+            Content::Packed(buffer) => put_packed(buffer, name, value),
+            Content::Tree(_) => None,
+        };
+        let put = match packed {
+            Some(put) => put,
+            None => self.put_in_tree(name, value)?,
+        };
+        self.has_changed |= put != Put::Unchanged;
+        Ok(put)
+    }
+
+    fn put_in_tree(&mut self, name: &[u8], value: &[u8]) -> Result<Put, StoreError> {
+        let (item, entry) = (self.tree()?, self.new_entry(name, value));
+        let tree = self.cache.tree_mut(item);
+        let Some(old) = tree.find(&entry) else {
+            self.check_count()?;
+            self.change(item, entry, |tree, entry| tree.add(entry))?;
+            return Ok(Put::Added);
+        };
+        if tree.read().element_at(old).value.is(value) {
+            return Ok(Put::Unchanged);
+        }
+        // The place is valid until something is allocated.
+        let mut known = entry.long_parts().is_none().then_some(old);
+        self.change(item, entry, |tree, entry| {
+            let old = known.take().or_else(|| tree.find(entry));
+            tree.replace(old.expect("it is still there"), entry)
+        })?;
+        Ok(Put::Replaced)
+    }
+
+    /// Removes the element with this name, from anything but a list; false if there is none. O(log n).
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        let removed = match self.content {
+            Content::Packed(buffer) => (buffer.view().find(name).map(|found| found.bytes))
+                .map(|bytes| buffer.remove(bytes, 1)),
+            Content::Tree(item) => {
+                let mut tree = self.cache.tree_mut(*item);
+                tree.read().find(name).map(|place| tree.remove(place))
+            }
+        };
+        self.has_changed |= removed.is_some();
+        removed.is_some()
+    }
+
+    /// Adds an element to a list, so that it has this rank. O(log n).
+    pub fn insert(&mut self, rank: usize, element: &[u8]) -> Result<(), StoreError> {
+        assert!(self.kind == CollectionType::List && rank <= self.view().len());
+        self.check_lengths(element, &[])?;
+        match self.content {
+            Content::Packed(buffer) if buffer.has_room(element, &[]) => {
+                buffer.insert(buffer.offset_of(rank), element, &[]);
+            }
+            _ => {
+                self.check_count()?;
+                let (item, entry) = (self.tree()?, self.new_entry(element, &[]));
+                self.change(item, entry, |tree, entry| tree.insert(rank, entry))?;
+            }
+        }
+        self.has_changed = true;
+        Ok(())
+    }
+
+    /// Replaces a list's element with this rank. O(log n).
+    pub fn replace(&mut self, rank: usize, element: &[u8]) -> Result<(), StoreError> {
+        assert!(self.kind == CollectionType::List && rank < self.view().len());
+        self.check_lengths(element, &[])?;
+        match self.content {
+            Content::Packed(buffer) if buffer.has_bytes(element, &[]) => {
+                let old = buffer.view().at(buffer.offset_of(rank)).bytes;
+                buffer.remove(old.clone(), 1);
+                buffer.insert(old.start, element, &[]);
+            }
+            _ => {
+                let (item, entry) = (self.tree()?, self.new_entry(element, &[]));
+                self.change(item, entry, |tree, entry| {
+                    tree.replace(tree.read().place_of(rank), entry)
+                })?;
+            }
+        }
+        self.has_changed = true;
+        Ok(())
+    }
+
+    /// Removes a list's elements with these ranks. O(log n), however many they are.
+    pub fn remove_range(&mut self, ranks: Range<usize>) {
+        assert!(self.kind == CollectionType::List && ranks.end <= self.view().len());
+        self.has_changed |= !ranks.is_empty();
+        match self.content {
+            _ if ranks.is_empty() => {}
+            Content::Packed(buffer) => {
+                let bytes = buffer.offset_of(ranks.start)..buffer.offset_of(ranks.end);
+                buffer.remove(bytes, ranks.len());
+            }
+            Content::Tree(item) => {
+                self.cache.tree_mut(*item).remove_range(ranks);
+                self.cache.free_some_dead();
+            }
+        }
+    }
+
+    #[inline]
+    fn check_lengths(&self, name: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        match name.len().max(value.len()) <= self.cache.config.value_bytes_max {
+            true => Ok(()),
+            false => Err(StoreError::ValueTooLong),
+        }
+    }
+
+    #[inline]
+    fn check_count(&self) -> Result<(), StoreError> {
+        match self.view().len() < self.cache.config.elements_max {
+            true => Ok(()),
+            false => Err(StoreError::TooManyElements),
+        }
+    }
+
+    #[inline]
+    fn new_entry<'e>(&self, name: &'e [u8], value: &'e [u8]) -> NewEntry<'e> {
+        let hasher = &self.cache.config.hasher;
+        NewEntry::new(Format::of(self.kind), name, value, hasher)
+    }
+
+    /// The item of its tree. A packed collection becomes one.
+    #[inline]
+    pub(super) fn tree(&mut self) -> Result<Handle, StoreError> {
+        let item = match self.content {
+            Content::Tree(item) => return Ok(*item),
+            Content::Packed(buffer) => self.cache.unpack(buffer)?,
+        };
+        *self.content = Content::Tree(item);
+        Ok(item)
+    }
+
+    /// Lets `act` store an entry in the tree, with the blob and the nodes that this takes.
+    #[inline]
+    fn change(
+        &mut self,
+        item: Handle,
+        mut entry: NewEntry<'_>,
+        mut act: impl FnMut(&mut TreeMut<'_>, &NewEntry<'_>) -> Result<(), NodesNeeded>,
+    ) -> Result<(), StoreError> {
+        let cache = &mut *self.cache;
+        let blob = (entry.long_parts().map(|parts| cache.blob_of(parts))).transpose()?;
+        entry.blob = blob.as_ref().map(|blob| blob.segments.first);
+        let mut result = Ok(());
+        while result.is_ok()
+            && let Err(NodesNeeded(count)) = act(&mut cache.tree_mut(item), &entry)
+        {
+            result = cache.reserve_nodes(count);
+        }
+        cache.free_spares();
+        match (blob, result) {
+            (None, _) => {}
+            (Some(blob), Ok(())) => {
+                cache.settle(&blob);
+                cache.trees.blob_bytes += blob.len();
+            }
+            (Some(blob), Err(_)) => cache.chain_free(blob),
+        }
+        result
+    }
+}
+
+/// `None` if there is no room.
+#[inline]
+fn put_packed(buffer: &mut PackedBuffer, name: &[u8], value: &[u8]) -> Option<Put> {
+    let is_sorted = buffer.view().kind() == CollectionType::SortedSet;
+    let (put, offset) = match buffer.view().find(name) {
+        Some(old) if old.value == value => return Some(Put::Unchanged),
+        Some(old) if old.value.len() == value.len() && !is_sorted => {
+            buffer.overwrite_before(old.bytes.end, value);
+            return Some(Put::Replaced);
+        }
+        Some(old) if is_sorted || buffer.has_bytes(&[], value) => {
+            let bytes = old.bytes;
+            buffer.remove(bytes.clone(), 1);
+            (Put::Replaced, bytes.start)
+        }
+        None if buffer.has_room(name, value) => (Put::Added, buffer.view().0.len()),
+        _ => return None,
+    };
+    let is_behind = |one: &Found<'_>| !one.element().is_before(score_of(value), name);
+    let offset = match is_sorted {
+        true => (buffer.view().iter().find(is_behind))
+            .map_or_else(|| buffer.view().0.len(), |next| next.bytes.start),
+        false => offset,
+    };
+    buffer.insert(offset, name, value);
+    Some(put)
+}
+
+impl Cache {
+    #[inline]
+    pub(super) fn view<'a>(&'a self, content: &'a Content) -> Collection<'a> {
+        match content {
+            Content::Packed(buffer) => buffer.view().into(),
+            Content::Tree(item) => Tree::new(&self.slab, &self.config.hasher, *item).into(),
+        }
+    }
+
+    #[inline]
+    fn tree_mut(&mut self, item: Handle) -> TreeMut<'_> {
+        TreeMut {
+            slab: &mut self.slab,
+            hasher: &self.config.hasher,
+            trees: &mut self.trees,
+            item,
+        }
+    }
+
+    /// A tree with the elements of a packed collection, under an item without a key.
+    #[cold]
+    fn unpack(&mut self, buffer: &PackedBuffer) -> Result<Handle, StoreError> {
+        let (item, kind) = (self.new_anchor()?, buffer.view().kind());
+        let result = self.reserve_nodes(TreeMut::roots_count(kind));
+        let result = result.and_then(|()| {
+            self.tree_mut(item).begin(kind);
+            let mut editor = Editor {
+                cache: self,
+                content: &mut Content::Tree(item),
+                kind,
+                has_changed: false,
+            };
+            (buffer.view().iter().enumerate()).try_for_each(|(rank, one)| match kind {
+                CollectionType::List => editor.insert(rank, one.name),
+                _ => editor.put(one.name, one.value).map(drop),
+            })
+        });
+        self.free_spares();
+        result.inspect_err(|_| self.free_anchor(item))?;
+        Ok(item)
+    }
+
+    /// An uncommitted chain of these bytes, cut to size.
+    #[cold]
+    fn blob_of(&mut self, parts: [&[u8]; 2]) -> Result<Chain, StoreError> {
+        let mut chain = self.chain_exact(parts[0].len() + parts[1].len());
+        for part in parts {
+            if let Err(error) = self.extend(&mut chain, Source::Bytes(part), part.len()) {
+                self.chain_free(chain);
+                return Err(error);
+            }
+        }
+        Ok(chain)
+    }
+
+    /// Allocates spare nodes until there are `count`. They must be used or freed before anything else is allocated.
+    #[cold]
+    fn reserve_nodes(&mut self, count: usize) -> Result<(), StoreError> {
+        self.free_spares();
+        let result = (0..count).try_for_each(|_| {
+            let node = self.allocate(ClassId::NODE)?;
+            self.slab.set_meta(node, Meta::segment(0));
+            self.slab.pin(node);
+            self.trees.spares.push(node);
+            Ok(())
+        });
+        (self.trees.spares.iter()).for_each(|&node| self.slab.unpin(node));
+        result
+    }
+
+    #[inline]
+    fn free_spares(&mut self) {
+        while let Some(node) = self.trees.spares.pop() {
+            self.slab.free(node);
+        }
+    }
+}

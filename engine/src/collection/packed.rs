@@ -1,0 +1,221 @@
+//! The small form of a collection: its elements one behind the other, in its item's value.
+//!
+//! ```text
+//! flags and type 1 | count 1 | stamp 16, if flagged | element* | unused bytes, if flagged
+//! element:  length | name                     set, list
+//!           length | name | length | value    hash
+//!           length | name | score 8           sorted set
+//! length:   one byte below 128, else two
+//! ```
+//! Hashes and sets keep the order of insertion, as Redis's small ones do.
+
+use std::ops::Range;
+
+use super::element::SCORE_BYTES;
+use super::{CollectionType, Element};
+use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
+
+const TYPE_MASK: u8 = 3;
+const STAMPED: u8 = 1 << 2;
+const PADDED: u8 = 1 << 3;
+const COUNT_AT: usize = 1;
+const STAMP: Range<usize> = 2..18;
+const LONG_LENGTH: u8 = 0x80;
+
+const _: () = assert!(PACKED_ELEMENTS_MAX <= u8::MAX as usize && PACKED_BYTES_MAX < 1 << 15);
+
+/// A packed collection.
+#[derive(Clone, Copy)]
+pub(crate) struct Packed<'a>(pub(crate) &'a [u8]);
+
+/// An element, and where it lies.
+pub(crate) struct Found<'a> {
+    pub(crate) bytes: Range<usize>,
+    pub(crate) name: &'a [u8],
+    pub(crate) value: &'a [u8],
+}
+
+impl<'a> Found<'a> {
+    #[inline]
+    pub(crate) fn element(&self) -> Element<'a> {
+        Element {
+            name: self.name.into(),
+            value: self.value.into(),
+        }
+    }
+}
+
+impl<'a> Packed<'a> {
+    #[inline]
+    pub(crate) fn kind(self) -> CollectionType {
+        CollectionType::ALL[usize::from(self.0[0] & TYPE_MASK)]
+    }
+
+    #[inline]
+    pub(crate) fn len(self) -> usize {
+        self.0[COUNT_AT].into()
+    }
+
+    /// Where its stamp lies, if it has room for one.
+    #[inline]
+    pub(crate) fn stamp_place(self) -> Option<Range<usize>> {
+        (self.0[0] & STAMPED != 0).then_some(STAMP)
+    }
+
+    /// 0 if it has none.
+    pub(crate) fn stamp(self) -> u128 {
+        let bytes = self.stamp_place().and_then(|at| self.0[at].first_chunk());
+        bytes.copied().map_or(0, u128::from_le_bytes)
+    }
+
+    #[inline]
+    fn start(self) -> usize {
+        self.stamp_place().map_or(STAMP.start, |stamp| stamp.end)
+    }
+
+    /// The element that begins at `start`.
+    #[inline(always)]
+    pub(crate) fn at(self, start: usize) -> Found<'a> {
+        let (name, end) = self.text_at(start);
+        let (value, end) = match self.kind() {
+            CollectionType::Hash => self.text_at(end),
+            CollectionType::SortedSet => (&self.0[end..end + SCORE_BYTES], end + SCORE_BYTES),
+            CollectionType::Set | CollectionType::List => (&[][..], end),
+        };
+        let bytes = start..end;
+        Found { bytes, name, value }
+    }
+
+    #[inline(always)]
+    fn text_at(self, at: usize) -> (&'a [u8], usize) {
+        let (start, len) = match self.0[at] {
+            len @ ..LONG_LENGTH => (at + 1, usize::from(len)),
+            high => {
+                let len = u16::from_be_bytes([high - LONG_LENGTH, self.0[at + 1]]);
+                (at + 2, usize::from(len))
+            }
+        };
+        (&self.0[start..start + len], start + len)
+    }
+
+    #[inline]
+    pub(crate) fn iter(self) -> impl Iterator<Item = Found<'a>> {
+        let mut start = self.start();
+        (0..self.len()).map(
+            #[inline(always)]
+            move |_| {
+                let found = self.at(start);
+                start = found.bytes.end;
+                found
+            },
+        )
+    }
+
+    #[inline]
+    pub(crate) fn find(self, name: &[u8]) -> Option<Found<'a>> {
+        // Names of one length mostly differ at their ends, which saves a call.
+        (self.iter()).find(|found| found.name.last() == name.last() && found.name == name)
+    }
+
+    /// Where the element with this rank begins, or the last one ends.
+    pub(crate) fn offset_of(self, rank: usize) -> usize {
+        (0..rank).fold(self.start(), |start, _| self.at(start).bytes.end)
+    }
+}
+
+/// A packed collection outside of the arena, where it is changed.
+#[derive(Debug, Default)]
+pub(crate) struct PackedBuffer(Vec<u8>);
+
+impl PackedBuffer {
+    /// Makes it an empty collection.
+    pub(crate) fn begin(&mut self, kind: CollectionType, is_stamped: bool) {
+        self.0.clear();
+        self.0
+            .push(kind as u8 | if is_stamped { STAMPED } else { 0 });
+        self.0.resize(self.view().start(), 0);
+    }
+
+    /// Makes it a copy.
+    #[inline]
+    pub(crate) fn load(&mut self, packed: Packed<'_>) {
+        let end = match packed.0[0] & PADDED {
+            0 => packed.0.len(),
+            _ => packed.offset_of(packed.len()),
+        };
+        self.0.clear();
+        self.0.extend_from_slice(&packed.0[..end]);
+        self.0[0] &= !PADDED;
+    }
+
+    #[inline]
+    pub(crate) fn view(&self) -> Packed<'_> {
+        Packed(&self.0)
+    }
+
+    /// Where the element with this rank begins, or the last one ends.
+    #[inline]
+    pub(crate) fn offset_of(&self, rank: usize) -> usize {
+        match rank == self.view().len() {
+            true => self.0.len(),
+            false => self.view().offset_of(rank),
+        }
+    }
+
+    /// Lengthens it to `len` with unused bytes. It can't be changed after that.
+    pub(crate) fn pad(&mut self, len: usize) {
+        self.0[0] |= PADDED;
+        self.0.resize(len, 0);
+    }
+
+    /// Whether it stays small enough with one more element.
+    #[inline]
+    pub(crate) fn has_room(&self, name: &[u8], value: &[u8]) -> bool {
+        self.view().len() < PACKED_ELEMENTS_MAX && self.has_bytes(name, value)
+    }
+
+    /// The same for an element that takes another's place.
+    #[inline]
+    pub(crate) fn has_bytes(&self, name: &[u8], value: &[u8]) -> bool {
+        self.0.len() + name.len() + value.len() + 4 <= PACKED_BYTES_MAX
+    }
+
+    /// Adds an element at an offset, for which it must have room.
+    pub(crate) fn insert(&mut self, offset: usize, name: &[u8], value: &[u8]) {
+        let end = self.0.len();
+        self.push_text(name);
+        match self.view().kind() {
+            CollectionType::Hash => self.push_text(value),
+            _ => self.0.extend_from_slice(value),
+        }
+        if offset < end {
+            // The elements behind it are appended, and then the gap that they leave is closed.
+            self.0.extend_from_within(offset..end);
+            self.0.drain(offset..end);
+        }
+        self.0[COUNT_AT] += 1;
+    }
+
+    fn push_text(&mut self, text: &[u8]) {
+        match u16::try_from(text.len())
+            .expect("it has room")
+            .to_be_bytes()
+        {
+            [0, len @ ..LONG_LENGTH] => self.0.push(len),
+            [high, low] => self.0.extend([high + LONG_LENGTH, low]),
+        }
+        self.0.extend_from_slice(text);
+    }
+
+    /// Overwrites the bytes before `end`.
+    #[inline]
+    pub(crate) fn overwrite_before(&mut self, end: usize, value: &[u8]) {
+        self.0[end - value.len()..end].copy_from_slice(value);
+    }
+
+    /// Removes `count` elements, which take these bytes.
+    pub(crate) fn remove(&mut self, bytes: Range<usize>, count: usize) {
+        self.0.drain(bytes);
+        self.0[COUNT_AT] -= u8::try_from(count).expect("it has them");
+    }
+}

@@ -1,0 +1,249 @@
+//! The entries of leaves.
+//!
+//! ```text
+//! Fields      length of the name 1 | name | value
+//! Members     name
+//! Positions   name
+//! Scores      score 8 | name
+//! Index       32 bits of a member's hash | its leaf 4
+//! a stub      score 8 | hash of the name 8 | first segment 4 | length of the name 4 | length of the value 4
+//! ```
+//! A stub stands for an element that is too long for a leaf. Its name and its field's value are a *blob*: a chain of
+//! segments that is never changed.
+
+use crate::collection::element::{SCORE_BYTES, score_of};
+use crate::collection::{CollectionType, Element, Text};
+use crate::key::KeyHasher;
+use crate::slab::{Handle, Slab};
+
+/// The longest entry that is not a stub.
+pub(super) const INLINE_BYTES_MAX: usize = 254;
+pub(super) const STUB_BYTES: usize = 28;
+pub(super) const INDEX_ENTRY_BYTES: usize = 8;
+
+const HASH_AT: usize = 8;
+pub(super) const SEGMENT_AT: usize = 16;
+const NAME_BYTES_AT: usize = 20;
+const VALUE_BYTES_AT: usize = 24;
+pub(super) const INDEXED_LEAF_AT: usize = 4;
+
+/// What a tree's entries are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// Of a hash. The key is 52 bits of the name's hash, so that it can be a client's cursor.
+    Fields,
+    /// Of a set, with the same key.
+    Members,
+    /// Of a sorted set. The key has the order of the score.
+    Scores,
+    /// Of a list. All keys are 0.
+    Positions,
+    /// Of a sorted set's index. The key is the hash in the entry.
+    Index,
+}
+
+impl Format {
+    /// Those of collections are in the order of [`CollectionType::ALL`].
+    pub(super) const ALL: [Self; 5] = [
+        Self::Fields,
+        Self::Members,
+        Self::Scores,
+        Self::Positions,
+        Self::Index,
+    ];
+
+    pub(crate) fn of(kind: CollectionType) -> Self {
+        Self::ALL[kind as usize]
+    }
+
+    /// Whether a leaf has a byte of each name's hash, by which names are searched.
+    #[inline]
+    pub(super) fn has_tags(self) -> bool {
+        matches!(self, Self::Fields | Self::Members | Self::Scores)
+    }
+
+    /// The key of an element whose name has this hash.
+    #[inline]
+    pub(super) fn key(self, hash: u64, value: &[u8]) -> u64 {
+        match self {
+            Self::Fields | Self::Members => hash >> 12,
+            Self::Scores => key_of_score(score_of(value)),
+            Self::Positions => 0,
+            Self::Index => hash >> 32,
+        }
+    }
+}
+
+/// A number with the order of the score, in which both zeros are equal.
+#[inline]
+pub(super) fn key_of_score(score: f64) -> u64 {
+    let bits = (score + 0.0).to_bits();
+    bits ^ ((bits.cast_signed() >> 63).cast_unsigned() | 1 << 63)
+}
+
+/// These bits are a part of the index's key, and too low to be alike within a leaf.
+#[inline]
+pub(super) fn tag_of(hash: u64) -> u8 {
+    hash.to_le_bytes()[4]
+}
+
+/// An entry in a leaf.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub(super) format: Format,
+    pub(super) is_stub: bool,
+    pub(super) bytes: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    #[inline(always)]
+    pub(super) fn element(self, slab: &'a Slab) -> Element<'a> {
+        if self.is_stub {
+            return self.long_element(slab);
+        }
+        let (name, value) = self.split();
+        Element {
+            name: name.into(),
+            value: value.into(),
+        }
+    }
+
+    /// The name and the value of one that is no stub.
+    #[inline(always)]
+    fn split(self) -> (&'a [u8], &'a [u8]) {
+        match self.format {
+            Format::Fields => self.bytes[1..].split_at(self.bytes[0].into()),
+            Format::Scores => (&self.bytes[SCORE_BYTES..], &self.bytes[..SCORE_BYTES]),
+            _ => (self.bytes, &[]),
+        }
+    }
+
+    #[cold]
+    fn long_element(self, slab: &'a Slab) -> Element<'a> {
+        let (first, name_bytes) = (self.blob(), self.word(NAME_BYTES_AT) as usize);
+        Element {
+            name: Text::in_chain(slab, first, 0, name_bytes),
+            value: match self.format {
+                Format::Scores => self.bytes[..SCORE_BYTES].into(),
+                _ => Text::in_chain(slab, first, name_bytes, self.word(VALUE_BYTES_AT) as usize),
+            },
+        }
+    }
+
+    /// The hash of its name.
+    #[inline]
+    pub(super) fn hash(self, hasher: &KeyHasher) -> u64 {
+        match self.is_stub {
+            true => u64::from(self.word(HASH_AT)) | u64::from(self.word(HASH_AT + 4)) << 32,
+            false => hasher.hash(self.split().0),
+        }
+    }
+
+    #[inline]
+    pub(super) fn key(self, hasher: &KeyHasher) -> u64 {
+        match self.format {
+            Format::Index => self.word(0).into(),
+            Format::Fields | Format::Members => self.format.key(self.hash(hasher), &[]),
+            Format::Scores | Format::Positions => self.format.key(0, self.bytes),
+        }
+    }
+
+    /// A stub's first segment.
+    pub(super) fn blob(self) -> Handle {
+        debug_assert!(self.is_stub);
+        Handle(self.word(SEGMENT_AT))
+    }
+
+    /// The leaf that an entry of the index names.
+    #[inline]
+    pub(super) fn indexed_leaf(self) -> Handle {
+        Handle(self.word(INDEXED_LEAF_AT))
+    }
+
+    #[inline]
+    fn word(self, at: usize) -> u32 {
+        u32::from_le_bytes(*self.bytes[at..].first_chunk().expect("the entry has it"))
+    }
+}
+
+/// An element that is to be stored.
+#[derive(Clone, Copy)]
+pub(crate) struct NewEntry<'a> {
+    pub(super) format: Format,
+    pub(super) name: &'a [u8],
+    pub(super) value: &'a [u8],
+    pub(super) hash: u64,
+    /// The first segment of its blob, if it has one.
+    pub(crate) blob: Option<Handle>,
+}
+
+impl<'a> NewEntry<'a> {
+    #[inline]
+    pub(crate) fn new(format: Format, name: &'a [u8], value: &'a [u8], hasher: &KeyHasher) -> Self {
+        let hash = match format.has_tags() {
+            true => hasher.hash(name),
+            false => 0,
+        };
+        Self {
+            format,
+            name,
+            value,
+            hash,
+            blob: None,
+        }
+    }
+
+    /// What its blob must have, if it is too long for a leaf.
+    #[inline]
+    pub(crate) fn long_parts(&self) -> Option<[&'a [u8]; 2]> {
+        (self.inline_bytes() > INLINE_BYTES_MAX).then_some(match self.format {
+            Format::Scores => [self.name, &[]],
+            _ => [self.name, self.value],
+        })
+    }
+
+    #[inline]
+    fn inline_bytes(&self) -> usize {
+        usize::from(self.format == Format::Fields) + self.name.len() + self.value.len()
+    }
+
+    /// Its length in a leaf.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.blob
+            .map_or_else(|| self.inline_bytes(), |_| STUB_BYTES)
+    }
+
+    #[inline]
+    pub(super) fn key(&self) -> u64 {
+        self.format.key(self.hash, self.value)
+    }
+
+    /// Writes its [`len`](Self::len) bytes.
+    #[inline]
+    pub(super) fn write(&self, out: &mut [u8]) {
+        let (out, first, second) = match (self.blob, self.format) {
+            (Some(blob), _) => return self.write_stub(blob, out),
+            (None, Format::Fields) => {
+                out[0] = u8::try_from(self.name.len()).expect("it is short");
+                (&mut out[1..], self.name, self.value)
+            }
+            (None, Format::Scores) => (out, self.value, self.name),
+            (None, _) => return out.copy_from_slice(self.name),
+        };
+        let (for_first, for_second) = out.split_at_mut(first.len());
+        for_first.copy_from_slice(first);
+        for_second.copy_from_slice(second);
+    }
+
+    #[cold]
+    fn write_stub(&self, blob: Handle, out: &mut [u8]) {
+        let length = |text: &[u8]| u32::try_from(text.len()).expect("at most 512 MiB");
+        let mut put = |at: usize, bytes: &[u8]| out[at..at + bytes.len()].copy_from_slice(bytes);
+        put(0, &score_of(self.value).to_le_bytes());
+        put(HASH_AT, &self.hash.to_le_bytes());
+        put(SEGMENT_AT, &blob.0.to_le_bytes());
+        put(NAME_BYTES_AT, &length(self.name).to_le_bytes());
+        put(VALUE_BYTES_AT, &length(self.value).to_le_bytes());
+    }
+}

@@ -1,0 +1,136 @@
+//! An inner node: for each child a lower bound of its keys, its handle, and the number of entries under it.
+
+use std::ops::Range;
+
+use crate::item::Meta;
+use crate::limits::NODE_BYTES;
+use crate::slab::{Handle, Plain};
+
+pub(super) const CHILDREN_MAX: usize = 63;
+
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub(super) struct Inner {
+    meta: u32,
+    parent: u32,
+    count: u64,
+    /// The first is not used: that bound is in an ancestor.
+    keys: [u64; CHILDREN_MAX],
+    children: [u32; CHILDREN_MAX],
+    counts: [u32; CHILDREN_MAX],
+}
+
+const _: () = assert!(size_of::<Inner>() == NODE_BYTES);
+
+// SAFETY: integers without padding, as its size shows.
+unsafe impl Plain for Inner {}
+
+impl Inner {
+    pub(super) fn begin(&mut self, meta: Meta, parent: Handle) {
+        (self.meta, self.parent, self.count) = (meta.0, parent.0, 0);
+    }
+
+    /// The number of its children.
+    #[inline]
+    #[expect(clippy::cast_possible_truncation, reason = "it is small")]
+    pub(super) fn count(&self) -> usize {
+        self.count as usize
+    }
+
+    #[inline]
+    pub(super) fn child(&self, slot: usize) -> Handle {
+        debug_assert!(slot < self.count());
+        Handle(self.children[slot])
+    }
+
+    pub(super) fn set_child(&mut self, slot: usize, child: Handle) {
+        self.children[slot] = child.0;
+    }
+
+    /// The bound of a child; `None` behind the last.
+    #[inline]
+    pub(super) fn key(&self, slot: usize) -> Option<u64> {
+        self.keys[..self.count()].get(slot).copied()
+    }
+
+    pub(super) fn set_key(&mut self, slot: usize, key: u64) {
+        self.keys[slot] = key;
+    }
+
+    /// The number of entries under these children.
+    #[inline]
+    pub(super) fn entries_count(&self, slots: Range<usize>) -> usize {
+        self.counts[slots].iter().sum::<u32>() as usize
+    }
+
+    #[inline]
+    pub(super) fn set_entries_count(&mut self, slot: usize, count: usize) {
+        self.counts[slot] = u32::try_from(count).expect("collections are smaller");
+    }
+
+    #[inline]
+    pub(super) fn add_entries(&mut self, slot: usize, count: i32) {
+        self.counts[slot] = self.counts[slot].wrapping_add_signed(count);
+    }
+
+    #[inline]
+    pub(super) fn slot_of(&self, child: Handle) -> usize {
+        let children = &self.children[..self.count()];
+        if children.last() == Some(&child.0) {
+            return children.len() - 1;
+        }
+        // Whole groups are compared without a branch for each child.
+        let (groups, _) = children.as_chunks::<8>();
+        let has = |group: &[u32; 8]| group.iter().fold(false, |has, &one| has | (one == child.0));
+        let start = 8 * groups.iter().position(has).unwrap_or(groups.len());
+        let within = children[start..].iter().position(|&one| one == child.0);
+        start + within.expect("a node is among its parent's children")
+    }
+
+    /// The first child that can have `key`.
+    #[inline]
+    pub(super) fn slot_for(&self, key: u64) -> usize {
+        self.keys[1..self.count()].partition_point(|&bound| bound < key)
+    }
+
+    /// The child that has a rank, and the rank within it. Its `total` entries are counted from the nearer end.
+    #[inline]
+    pub(super) fn slot_of_rank(&self, mut rank: usize, total: usize) -> (usize, usize) {
+        let counts = &self.counts[..self.count()];
+        if 2 * rank < total {
+            let mut slot = 0;
+            while let Some(rest) = rank.checked_sub(counts[slot] as usize) {
+                (slot, rank) = (slot + 1, rest);
+            }
+            return (slot, rank);
+        }
+        let (mut slot, mut before) = (counts.len(), total);
+        loop {
+            slot -= 1;
+            before -= counts[slot] as usize;
+            if before <= rank {
+                return (slot, rank - before);
+            }
+        }
+    }
+
+    /// Adds a child, for which it must have room.
+    pub(super) fn insert(&mut self, slot: usize, key: u64, child: Handle, entries_count: usize) {
+        self.shift(slot, slot + 1);
+        (self.keys[slot], self.children[slot]) = (key, child.0);
+        self.set_entries_count(slot, entries_count);
+    }
+
+    pub(super) fn remove(&mut self, slots: Range<usize>) {
+        self.shift(slots.end, slots.start);
+    }
+
+    /// Moves the children from a slot on.
+    fn shift(&mut self, from: usize, to: usize) {
+        let moved = from..self.count();
+        self.count = (to + moved.len()) as u64;
+        self.keys.copy_within(moved.clone(), to);
+        self.children.copy_within(moved.clone(), to);
+        self.counts.copy_within(moved, to);
+    }
+}

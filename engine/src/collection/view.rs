@@ -1,0 +1,197 @@
+//! A collection as readers see it, whatever its form.
+
+use std::ops::Range;
+
+use super::tree::Tree;
+use super::{CollectionType, Element, Packed};
+use crate::limits::PACKED_ELEMENTS_MAX;
+
+/// Up to this many elements are counted for a size; of more, a sample is taken.
+const COUNTED_ELEMENTS_MAX: usize = 1_024;
+const SAMPLES_COUNT: usize = 128;
+
+/// A live collection. It is never empty, except in the middle of an edit.
+///
+/// An element's *rank* is its place, from 0. Large hashes and sets are in the order of a keyed hash.
+#[derive(Clone, Copy)]
+pub struct Collection<'a>(Form<'a>);
+
+#[derive(Clone, Copy)]
+enum Form<'a> {
+    Packed(Packed<'a>),
+    Tree(Tree<'a>),
+}
+
+/// The order in which ranks are visited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// Lowest first.
+    Forward,
+    /// Highest first.
+    Backward,
+}
+
+impl<'a> From<Packed<'a>> for Collection<'a> {
+    #[inline]
+    fn from(packed: Packed<'a>) -> Self {
+        Self(Form::Packed(packed))
+    }
+}
+
+impl<'a> From<Tree<'a>> for Collection<'a> {
+    #[inline]
+    fn from(tree: Tree<'a>) -> Self {
+        Self(Form::Tree(tree))
+    }
+}
+
+impl<'a> Collection<'a> {
+    /// Its type.
+    #[inline]
+    pub fn kind(&self) -> CollectionType {
+        match self.0 {
+            Form::Packed(packed) => packed.kind(),
+            Form::Tree(tree) => tree.kind(),
+        }
+    }
+
+    /// The number of its elements. O(1).
+    #[inline]
+    pub fn len(&self) -> usize {
+        match self.0 {
+            Form::Packed(packed) => packed.len(),
+            Form::Tree(tree) => tree.len(),
+        }
+    }
+
+    /// Whether it has no elements.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether it has the small form, of less than 4 KiB.
+    #[inline]
+    pub fn is_packed(&self) -> bool {
+        matches!(self.0, Form::Packed(_))
+    }
+
+    /// The element with this name, in anything but a list. O(log n).
+    #[inline]
+    pub fn get(&self, name: &[u8]) -> Option<Element<'a>> {
+        match self.0 {
+            Form::Packed(packed) => packed.find(name).map(|found| found.element()),
+            Form::Tree(tree) => tree.find(name).map(|place| tree.element_at(place)),
+        }
+    }
+
+    /// The rank of that element. O(log n).
+    pub fn rank_of(&self, name: &[u8]) -> Option<usize> {
+        match self.0 {
+            Form::Packed(packed) => packed.iter().position(|found| found.name == name),
+            Form::Tree(tree) => tree.find(name).map(|place| tree.rank_of(place)),
+        }
+    }
+
+    /// The element with a rank below [`len`](Self::len). O(log n).
+    pub fn at(&self, rank: usize) -> Element<'a> {
+        assert!(rank < self.len());
+        match self.0 {
+            Form::Packed(packed) => packed.at(packed.offset_of(rank)).element(),
+            Form::Tree(tree) => tree.element_at(tree.place_of(rank)),
+        }
+    }
+
+    /// Visits the elements with these ranks, which it must have, as long as `visit` says true.
+    #[inline]
+    pub fn visit(
+        &self,
+        ranks: Range<usize>,
+        direction: Direction,
+        mut visit: impl FnMut(Element<'a>) -> bool,
+    ) {
+        assert!(ranks.end <= self.len());
+        match (self.0, direction) {
+            _ if ranks.is_empty() => {}
+            (Form::Tree(tree), _) => tree.visit(ranks, direction, &mut visit),
+            (Form::Packed(packed), Direction::Forward) => {
+                let mut wanted = packed.iter().take(ranks.end).skip(ranks.start);
+                wanted.all(|found| visit(found.element()));
+            }
+            (Form::Packed(packed), Direction::Backward) => {
+                let mut starts = [0; PACKED_ELEMENTS_MAX];
+                for (start, found) in starts[..ranks.end].iter_mut().zip(packed.iter()) {
+                    *start = found.bytes.start;
+                }
+                (starts[ranks].iter().rev()).all(|&start| visit(packed.at(start).element()));
+            }
+        }
+    }
+
+    /// Visits all elements.
+    pub fn for_each(&self, mut visit: impl FnMut(Element<'a>)) {
+        self.visit(0..self.len(), Direction::Forward, |element| {
+            visit(element);
+            true
+        });
+    }
+
+    /// The number of a sorted set's members with a lower score, or also with this one. O(log n).
+    pub fn count_below(&self, score: f64, with_equal: bool) -> usize {
+        match self.0 {
+            Form::Tree(tree) => tree.rank_of(tree.seek_score(score, with_equal)),
+            Form::Packed(_) => {
+                self.count_while(&|one| one.score() < score || with_equal && one.score() == score)
+            }
+        }
+    }
+
+    /// The number of a sorted set's first members for which `holds`, which must be false for all others. O(log² n).
+    pub fn count_while(&self, holds: &dyn Fn(Element<'_>) -> bool) -> usize {
+        match self.0 {
+            Form::Tree(tree) => tree.rank_of(tree.seek(None, holds)),
+            Form::Packed(packed) => (packed.iter())
+                .take_while(|found| holds(found.element()))
+                .count(),
+        }
+    }
+
+    /// Visits elements from a cursor on, until soon after `visit` says false. Returns the next cursor, or `None` at the
+    /// end. The first is 0, and all are below 2^52.
+    ///
+    /// An element that is there from the first call to the last is visited, however the collection changes in
+    /// between. In a list the cursor is a rank, so that holds only if the caller corrects it. A packed collection of
+    /// another type is visited whole.
+    pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(Element<'a>) -> bool) -> Option<u64> {
+        match (self.0, self.kind()) {
+            (_, CollectionType::List) => {
+                let mut rank = usize::try_from(cursor).ok()?.min(self.len());
+                self.visit(rank..self.len(), Direction::Forward, |element| {
+                    rank += 1;
+                    visit(element)
+                });
+                (rank < self.len()).then_some(rank as u64)
+            }
+            (Form::Tree(tree), _) => tree.scan(cursor, visit),
+            (Form::Packed(_), _) => {
+                self.for_each(|element| _ = visit(element));
+                None
+            }
+        }
+    }
+
+    /// The bytes of the names and values with these ranks: exact for up to a thousand, else estimated.
+    pub fn bytes_of(&self, ranks: Range<usize>) -> usize {
+        let bytes_of = |element: Element<'_>| element.name.len() + element.value.len();
+        let (count, mut sum) = (ranks.len(), 0);
+        if count > COUNTED_ELEMENTS_MAX {
+            let samples = ranks.step_by(count / SAMPLES_COUNT).take(SAMPLES_COUNT);
+            let sum: usize = samples.map(|rank| bytes_of(self.at(rank))).sum();
+            return sum.saturating_mul(count) / SAMPLES_COUNT;
+        }
+        self.visit(ranks, Direction::Forward, |element| {
+            sum += bytes_of(element);
+            true
+        });
+        sum
+    }
+}

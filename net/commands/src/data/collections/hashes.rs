@@ -1,0 +1,168 @@
+//! Commands on hashes.
+
+use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::{CollectionType::Hash, Put, ValueSink};
+
+use super::random::reply_random;
+use super::reply::{Shown, reply_from, reply_one, reply_text};
+use super::scan::scan;
+use super::*;
+use crate::data::f80::{F80, NotFinite};
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("hset", -4), Group::Hash, FAST_STORES, Repeat::Never, UPDATED, set)
+        .docs("2.0.0", "O(log N) for each field", "Give fields their values, and count the new ones"),
+    write(("hmset", -4), Group::Hash, FAST_STORES, Repeat::Always, UPDATED, set_quietly)
+        .deprecated("4.0.0", "`HSET`")
+        .docs("2.0.0", "O(log N) for each field", "Give fields their values"),
+    write(("hsetnx", 4), Group::Hash, FAST_STORES, Repeat::Never, INSERTED, set_new)
+        .docs("2.0.0", "O(log N)", "Add a field unless it exists"),
+    write(("hdel", -3), Group::Hash, FAST, Repeat::Never, REMOVED, |call| remove_names(call, Hash, KeyEvent::HDel))
+        .docs("2.0.0", "O(log N) for each field", "Remove fields"),
+    write(("hincrby", 4), Group::Hash, FAST_STORES, Repeat::Never, INCREMENTED, increment)
+        .docs("2.0.0", "O(log N)", "Add to a field's integer"),
+    write(("hincrbyfloat", 4), Group::Hash, FAST_STORES, Repeat::Never, INCREMENTED, increment_float)
+        .docs("2.6.0", "O(log N)", "Add to a field's number"),
+    read(("hget", 3), Group::Hash, FAST, READ, get)
+        .docs("2.0.0", "O(log N)", "Read a field"),
+    read(("hmget", -3), Group::Hash, FAST, READ, get_many)
+        .docs("2.0.0", "O(log N) for each field", "Read several fields"),
+    read(("hexists", 3), Group::Hash, FAST, COUNTED, |call| measure(call, |_| 1))
+        .docs("2.0.0", "O(log N)", "Tell whether a field exists"),
+    read(("hstrlen", 3), Group::Hash, FAST, COUNTED, |call| measure(call, |bytes| bytes))
+        .docs("3.2.0", "O(log N)", "Tell the length of a field's value"),
+    read(("hlen", 2), Group::Hash, FAST, COUNTED, |call| count_elements(call, Hash))
+        .docs("2.0.0", "O(1)", "Count a hash's fields"),
+    read(("hgetall", 2), Group::Hash, SLOW, READ, |call| Shown::FieldsAsMap.reply_all(call, Hash))
+        .tips(ANY_ORDER)
+        .docs("2.0.0", "O(N)", "Read all fields with their values"),
+    read(("hkeys", 2), Group::Hash, SLOW, READ, |call| Shown::Names.reply_all(call, Hash))
+        .tips(ANY_ORDER)
+        .docs("2.0.0", "O(N)", "Read the names of all fields"),
+    read(("hvals", 2), Group::Hash, SLOW, READ, |call| Shown::Values.reply_all(call, Hash))
+        .tips(ANY_ORDER)
+        .docs("2.0.0", "O(N)", "Read the values of all fields"),
+    read(("hrandfield", -2), Group::Hash, SLOW, READ, |call| reply_random(call, Hash, Some(("WITHVALUES", Shown::Fields))))
+        .tips(ANY_OUTPUT)
+        .docs("6.2.0", "O(log N) for each field", "Pick fields at random"),
+    read(("hscan", -3), Group::Hash, SLOW, READ, |call| scan(call, Hash))
+        .tips(ANY_OUTPUT)
+        .docs("2.8.0", "O(log N + COUNT)", "Walk over a hash's fields, some at a time"),
+];
+
+fn set(call: &mut Call<'_>) -> Replied {
+    let added_count = set_fields(call)?;
+    call.reply_count(added_count)
+}
+
+fn set_quietly(call: &mut Call<'_>) -> Replied {
+    set_fields(call)?;
+    call.reply_ok()
+}
+
+fn set_fields(call: &mut Call<'_>) -> Parsed<usize> {
+    let (fields, []) = call.args[2..].as_chunks() else {
+        return Err(CommandError::WrongArity(call.name));
+    };
+    let _claim = claim_beyond(call, 4)?;
+    (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HSet, |edit| {
+        let mut added_count = 0;
+        for [name, value] in fields {
+            added_count += usize::from(edit.put(name, value)? == Put::Added);
+        }
+        edit.count_as_write();
+        Ok(added_count)
+    })
+}
+
+fn set_new(call: &mut Call<'_>) -> Replied {
+    let (name, value) = (call.args[2], call.args[3]);
+    let is_added =
+        (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HSet, |edit| {
+            Ok(edit.view().get(name).is_none() && edit.put(name, value)? == Put::Added)
+        })?;
+    call.reply_integer(is_added)
+}
+
+fn increment(call: &mut Call<'_>) -> Replied {
+    let (name, delta) = (call.args[2], integer(call.args[3])?);
+    let sum = (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HIncrBy, |edit| {
+        let old = (edit.view().get(name)).map_or(Some(0), |old| parse_i64(old.value.as_slice()?));
+        let old = old.ok_or(CommandError::Other("hash value is not an integer"))?;
+        let sum = (old.checked_add(delta)).ok_or(CommandError::IncrementOverflow)?;
+        edit.put(name, itoa::Buffer::new().format(sum).as_bytes())?;
+        edit.count_as_write();
+        Ok(sum)
+    })?;
+    call.reply_integer(sum)
+}
+
+fn increment_float(call: &mut Call<'_>) -> Replied {
+    let delta = F80::parse(call.args[3]).map_err(|error| match error {
+        NotFinite::Infinite => CommandError::Other("value is NaN or Infinity"),
+        NotFinite::Invalid => CommandError::NotAFloat,
+    })?;
+    let (name, mut text) = (call.args[2], Vec::new());
+    (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HIncrByFloat, |edit| {
+        let old = (edit.view().get(name)).map_or(Ok(F80::ZERO), |old| {
+            F80::parse(old.value.as_slice().ok_or(NotFinite::Invalid)?)
+        });
+        if old == Err(NotFinite::Invalid) {
+            return Err(CommandError::Other("hash value is not a float"));
+        }
+        old?.add(delta)?.format(&mut text);
+        edit.put(name, &text)?;
+        edit.count_as_write();
+        Ok(())
+    })?;
+    call.reply.bulk(&text);
+    Ok(())
+}
+
+fn get(call: &mut Call<'_>) -> Replied {
+    let name = call.args[2];
+    reply_from(
+        call,
+        Hash,
+        |reply| reply.null(),
+        |hash, room, reply| {
+            reply_one(hash.get(name).map(|field| field.value), room, reply);
+            Ok(())
+        },
+    )
+}
+
+fn get_many(call: &mut Call<'_>) -> Replied {
+    let names = &call.args[2..];
+    let missing = |reply: &mut dyn ValueSink| {
+        reply.array(names.len());
+        names.iter().for_each(|_| reply.null());
+    };
+    reply_from(call, Hash, missing, |hash, room, reply| {
+        let values: Vec<_> = names
+            .iter()
+            .map(|name| Some(hash.get(name)?.value))
+            .collect();
+        if room.has(
+            values.iter().flatten().map(|value| value.len()).sum(),
+            names.len(),
+        ) {
+            reply.array(names.len());
+            for value in values {
+                match value {
+                    Some(value) => reply_text(value, reply),
+                    None => reply.null(),
+                }
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Replies with what `number` makes of the length of a field's value, or with 0.
+fn measure(call: &mut Call<'_>, number: fn(usize) -> usize) -> Replied {
+    let bytes = (call.keys.entry(call.args[1]))
+        .read_collection(Hash, |hash| Some(hash.get(call.args[2])?.value.len()))?;
+    call.reply_count(bytes.flatten().map_or(0, number))
+}

@@ -1,0 +1,304 @@
+//! Commands on lists.
+
+use fulmar_shard::{Collection, CollectionEdit, CollectionType::List, Direction, ValueSink};
+
+use super::pop::{End, pop_from_first};
+use super::reply::{Shown, reply_from, reply_one, with_room};
+use super::*;
+use crate::arguments::is;
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("lpush", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, true))
+        .docs("1.0.0", "O(log N) for each element", "Add elements at a list's beginning"),
+    write(("rpush", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, true))
+        .docs("1.0.0", "O(log N) for each element", "Add elements at a list's end"),
+    write(("lpushx", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, false))
+        .docs("2.2.0", "O(log N) for each element", "Add elements at the beginning of a list that exists"),
+    write(("rpushx", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, false))
+        .docs("2.2.0", "O(log N) for each element", "Add elements at the end of a list that exists"),
+    write(("lpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::LEFT))
+        .docs("1.0.0", "O(log N + count)", "Take elements from a list's beginning"),
+    write(("rpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::RIGHT))
+        .docs("1.0.0", "O(log N + count)", "Take elements from a list's end"),
+    write(("lmpop", -4), Group::List, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
+        |call| pop_from_first(call, List, Shown::Names))
+        .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first list that has any"),
+    write(("lmove", 5), Group::List, STORES, Repeat::Never, MOVED,
+        |call| move_element(call, End::parse(call.args[3], List)?, End::parse(call.args[4], List)?))
+        .docs("6.2.0", "O(log N)", "Move an element from an end of one list to an end of another"),
+    write(("rpoplpush", 3), Group::List, STORES, Repeat::Never, MOVED, |call| move_element(call, End::RIGHT, End::LEFT))
+        .deprecated("6.2.0", "`LMOVE`")
+        .docs("1.2.0", "O(log N)", "Move a list's last element to the beginning of another"),
+    write(("linsert", 5), Group::List, STORES, Repeat::Never, INSERTED, insert)
+        .docs("2.2.0", "O(N) to find the pivot", "Add an element beside another"),
+    write(("lset", 4), Group::List, STORES, Repeat::Always, UPDATED, set)
+        .docs("1.0.0", "O(log N)", "Replace the element at an index"),
+    write(("lrem", 4), Group::List, SLOW, Repeat::Never, REMOVED, remove)
+        .docs("1.0.0", "O(N) to find the elements", "Remove elements that equal one"),
+    write(("ltrim", 4), Group::List, SLOW, Repeat::Never, REMOVED, trim)
+        .docs("1.0.0", "O(log N)", "Keep only a range of a list"),
+    read(("llen", 2), Group::List, FAST, COUNTED, |call| count_elements(call, List))
+        .docs("1.0.0", "O(1)", "Count a list's elements"),
+    read(("lindex", 3), Group::List, SLOW, READ, index)
+        .docs("1.0.0", "O(log N)", "Read the element at an index"),
+    read(("lrange", 4), Group::List, SLOW, READ, range)
+        .docs("1.0.0", "O(log N + count)", "Read a range of a list"),
+    read(("lpos", -3), Group::List, SLOW, READ, position)
+        .docs("6.0.6", "O(N)", "Find the indexes of elements that equal one"),
+];
+
+/// Adds an element at an end.
+#[inline]
+fn push_one(edit: &mut CollectionEdit<'_, '_>, end: End, element: &[u8]) -> Replied {
+    edit.insert(end.ranks(0, edit.view().len()).start, element)
+}
+
+fn event_of_push(end: End) -> KeyEvent {
+    match end.direction {
+        Direction::Forward => KeyEvent::LPush,
+        Direction::Backward => KeyEvent::RPush,
+    }
+}
+
+fn push(call: &mut Call<'_>, end: End, creates: bool) -> Replied {
+    let (_claim, elements) = (claim_beyond(call, 3)?, &call.args[2..]);
+    let len =
+        (call.keys.entry(call.args[1])).edit_collection(List, event_of_push(end), |edit| {
+            if creates || !edit.view().is_empty() {
+                (elements.iter()).try_for_each(|element| push_one(edit, end, element))?;
+            }
+            Ok(edit.view().len())
+        })?;
+    call.reply_count(len)
+}
+
+fn pop(call: &mut Call<'_>, end: End) -> Replied {
+    let (key, count) = match *call.args {
+        [_, key] => return pop_one(call, key, end),
+        [_, key, count] => (key, pop_count(count)?),
+        _ => return Err(CommandError::WrongArity(call.name)),
+    };
+    if !end.pop(call, key, (count, Shown::Names), |_| {})? {
+        call.reply.null_array();
+    }
+    Ok(())
+}
+
+fn pop_one(call: &mut Call<'_>, key: &[u8], end: End) -> Replied {
+    with_room(call, key, |call, room| {
+        (call.keys.entry(key)).edit_collection(List, end.event, |edit| {
+            let (list, ranks) = (edit.view(), end.ranks(1, edit.view().len()));
+            let element = ranks.clone().next().map(|rank| list.at(rank).name);
+            if reply_one(element, room, call.reply) {
+                edit.remove_range(ranks);
+            }
+            Ok(())
+        })
+    })
+}
+
+fn move_element(call: &mut Call<'_>, from: End, to: End) -> Replied {
+    let (source, target) = (call.args[1], call.args[2]);
+    let rank_in = |list: &Collection<'_>| from.ranks(1, list.len()).start;
+    let found = (call.keys.entry(source).peek_collection(List)?)
+        .map(|list| list.at(rank_in(&list)).name.len());
+    let Some(bytes) = found else {
+        call.reply.null();
+        return Ok(());
+    };
+    // One copy is stored, and the other is the reply.
+    call.keys.reserve_for(source, 2 * bytes)?;
+    let element = (call.keys.entry(source).peek_collection(List)?)
+        .map(|list| list.at(rank_in(&list)).name.bytes().into_owned());
+    let element = element.expect("it was not evicted");
+    // This can fail, so it comes first. In one list, the copy at the same end is as good as the element.
+    (call.keys.entry(target))
+        .edit_collection(List, event_of_push(to), |edit| push_one(edit, to, &element))?;
+    (call.keys.entry(source)).edit_collection(List, from.event, |edit| {
+        edit.remove_range(from.ranks(1, edit.view().len()));
+        Ok(())
+    })?;
+    call.reply.bulk(&element);
+    Ok(())
+}
+
+/// Visits the ranks of the elements that equal `wanted`, among the `count_max` nearest to an end, while `visit` says true.
+fn find(
+    list: &Collection<'_>,
+    wanted: &[u8],
+    (end, count_max): (End, usize),
+    mut visit: impl FnMut(usize) -> bool,
+) {
+    let ranks = end.ranks(count_max, list.len());
+    let mut left = ranks.clone();
+    list.visit(ranks, end.direction, |element| {
+        let rank = match end.direction {
+            Direction::Forward => left.next(),
+            Direction::Backward => left.next_back(),
+        };
+        !element.name.is(wanted) || rank.is_some_and(&mut visit)
+    });
+}
+
+fn insert(call: &mut Call<'_>) -> Replied {
+    let distance = match call.args[2] {
+        word if is(word, b"BEFORE") => 0,
+        word if is(word, b"AFTER") => 1,
+        _ => return Err(CommandError::Syntax),
+    };
+    let (pivot, element) = (call.args[3], call.args[4]);
+    let len = (call.keys.entry(call.args[1])).edit_collection(List, KeyEvent::LInsert, |edit| {
+        let mut found = None;
+        find(&edit.view(), pivot, (End::LEFT, usize::MAX), |rank| {
+            found = Some(rank);
+            false
+        });
+        match found {
+            Some(rank) => {
+                (edit.insert(rank + distance, element)).map(|()| length(edit.view().len()))
+            }
+            None => Ok(if edit.view().is_empty() { 0 } else { -1 }),
+        }
+    })?;
+    call.reply_integer(len)
+}
+
+/// The rank of an index, which counts from the end if it is negative.
+fn rank_of(index: &[u8], list: &Collection<'_>) -> Parsed<Option<usize>> {
+    let index = integer(index)?;
+    let rank = if index < 0 {
+        index + length(list.len())
+    } else {
+        index
+    };
+    Ok(usize::try_from(rank).ok().filter(|&rank| rank < list.len()))
+}
+
+fn set(call: &mut Call<'_>) -> Replied {
+    let (index, element) = (call.args[2], call.args[3]);
+    (call.keys.entry(call.args[1])).edit_collection(List, KeyEvent::LSet, |edit| {
+        if edit.view().is_empty() {
+            return Err(CommandError::NoSuchKey);
+        }
+        let rank = rank_of(index, &edit.view())?;
+        edit.replace(
+            rank.ok_or(CommandError::Other("index out of range"))?,
+            element,
+        )
+    })?;
+    call.reply_ok()
+}
+
+/// The end that the sign of a number names.
+fn end_of(number: i64) -> End {
+    if number < 0 { End::RIGHT } else { End::LEFT }
+}
+
+fn remove(call: &mut Call<'_>) -> Replied {
+    let (count, element) = (integer(call.args[2])?, call.args[3]);
+    let removed =
+        (call.keys.entry(call.args[1])).edit_collection(List, KeyEvent::LRem, |edit| {
+            let mut ranks = Vec::new();
+            find(&edit.view(), element, (end_of(count), usize::MAX), |rank| {
+                ranks.push(rank);
+                ranks.len() as u64 != count.unsigned_abs()
+            });
+            ranks.sort_unstable();
+            for run in ranks.chunk_by(|one, next| one + 1 == *next).rev() {
+                edit.remove_range(run[0]..run[0] + run.len());
+            }
+            Ok(ranks.len())
+        })?;
+    call.reply_count(removed)
+}
+
+fn trim(call: &mut Call<'_>) -> Replied {
+    let ends = (integer(call.args[2])?, integer(call.args[3])?);
+    (call.keys.entry(call.args[1])).edit_collection(List, KeyEvent::LTrim, |edit| {
+        let len = edit.view().len();
+        let kept = ranks_between(ends, len);
+        edit.remove_range(kept.end..len);
+        edit.remove_range(0..kept.start);
+        if len > 0 {
+            edit.count_as_write();
+        }
+        Ok(())
+    })?;
+    call.reply_ok()
+}
+
+fn index(call: &mut Call<'_>) -> Replied {
+    let index = call.args[2];
+    reply_from(
+        call,
+        List,
+        |reply| reply.null(),
+        |list, room, reply| {
+            reply_one(
+                rank_of(index, list)?.map(|rank| list.at(rank).name),
+                room,
+                reply,
+            );
+            Ok(())
+        },
+    )
+}
+
+fn range(call: &mut Call<'_>) -> Replied {
+    let ends = (integer(call.args[2])?, integer(call.args[3])?);
+    Shown::Names.reply_chosen(call, List, |list| {
+        (ranks_between(ends, list.len()), Direction::Forward)
+    })
+}
+
+fn position(call: &mut Call<'_>) -> Replied {
+    let (mut rank, mut count, mut compared_max) = (1, None, 0);
+    for option in call.args[3..].chunks(2) {
+        match *option {
+            [name, value] if is(name, b"RANK") => rank = signed_count(value)?,
+            [name, value] if is(name, b"COUNT") => {
+                count = Some(at_least(0, value, "COUNT can't be negative")?);
+            }
+            [name, value] if is(name, b"MAXLEN") => {
+                compared_max = at_least(0, value, "MAXLEN can't be negative")?;
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+        if rank == 0 {
+            return Err(CommandError::Other(
+                "RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start \
+                 from the end of the list",
+            ));
+        }
+    }
+    let write = |ranks: &[usize], reply: &mut dyn ValueSink| {
+        match (count, ranks) {
+            (None, []) => reply.null(),
+            (None, _) => {}
+            (Some(_), _) => reply.array(ranks.len()),
+        }
+        ranks.iter().for_each(|&rank| reply.integer(length(rank)));
+    };
+    let (element, within) = (
+        call.args[2],
+        (end_of(rank), compared_max.wrapping_sub(1).saturating_add(1)),
+    );
+    reply_from(
+        call,
+        List,
+        |reply| write(&[], reply),
+        |list, room, reply| {
+            let (mut ranks, mut matches_count) = (Vec::new(), 0);
+            find(list, element, within, |found| {
+                matches_count += 1;
+                ranks.extend((matches_count >= rank.abs()).then_some(found));
+                ranks.is_empty() || ranks.len() != count.unwrap_or(1)
+            });
+            if room.has(0, ranks.len()) {
+                write(&ranks, reply);
+            }
+            Ok(())
+        },
+    )
+}

@@ -1,0 +1,203 @@
+//! Elements in replies, and the memory for long ones.
+
+use std::ops::Range;
+
+use fulmar_shard::{
+    Collection, CollectionType, Direction, Element, LEASED_BYTES_MIN, Text, ValueSink,
+};
+
+use super::score::reply_score;
+use crate::table::declare::*;
+
+/// The most that RESP adds to an element.
+const FRAMING_BYTES: usize = 32;
+
+/// The memory for a reply. A short one needs no reservation.
+pub(super) struct Room {
+    bytes_max: usize,
+    lacking: Option<usize>,
+}
+
+impl Room {
+    /// Whether a reply with elements of this size and number may be written. If not, the caller must write and change
+    /// nothing: it is called again with room.
+    #[inline]
+    pub(super) fn has(&mut self, bytes: usize, count: usize) -> bool {
+        let bytes = bytes.saturating_add(count.saturating_mul(FRAMING_BYTES));
+        self.lacking = (bytes > self.bytes_max).then_some(bytes);
+        self.lacking.is_none()
+    }
+
+    /// The same for the elements with these ranks.
+    #[inline]
+    pub(super) fn has_ranks(&mut self, collection: &Collection<'_>, ranks: Range<usize>) -> bool {
+        collection.is_packed()
+            || self.bytes_max == usize::MAX
+            || self.has(collection.bytes_of(ranks.clone()), ranks.len())
+    }
+}
+
+/// Lets `act` reply with elements of `key`, once there is room for that.
+#[inline]
+pub(super) fn with_room(
+    call: &mut Call<'_>,
+    key: &[u8],
+    mut act: impl FnMut(&mut Call<'_>, &mut Room) -> Replied,
+) -> Replied {
+    let mut room = Room {
+        bytes_max: LEASED_BYTES_MIN,
+        lacking: None,
+    };
+    loop {
+        act(call, &mut room)?;
+        let Some(bytes) = room.lacking.take() else {
+            return Ok(());
+        };
+        call.keys.reserve_for(key, bytes)?;
+        room.bytes_max = usize::MAX;
+    }
+}
+
+/// Replies by `write` from the collection of the first key, or by `missing`.
+#[inline]
+pub(super) fn reply_from(
+    call: &mut Call<'_>,
+    kind: CollectionType,
+    missing: impl Fn(&mut dyn ValueSink),
+    mut write: impl FnMut(&Collection<'_>, &mut Room, &mut dyn ValueSink) -> Replied,
+) -> Replied {
+    with_room(call, call.args[1], |call, room| {
+        let mut entry = call.keys.entry(call.args[1]);
+        let written = entry.read_collection(kind, |one| write(one, room, call.reply))?;
+        written.unwrap_or_else(|| {
+            missing(call.reply);
+            Ok(())
+        })
+    })
+}
+
+#[inline]
+pub(super) fn reply_text(text: Text<'_>, reply: &mut dyn ValueSink) {
+    match text.as_slice() {
+        Some(bytes) => reply.bulk(bytes),
+        None => reply.bulk_parts(text.len(), &mut text.parts()),
+    }
+}
+
+/// What a reply shows of each element, and in which aggregate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shown {
+    Names,
+    NamesAsSet,
+    Values,
+    FieldsAsMap,
+    /// Each with its value or score: in RESP3 as a pair, else one behind the other.
+    Fields,
+    Scores,
+    /// The same in both versions.
+    ScoresFlat,
+    ScoresPaired,
+}
+
+impl Shown {
+    /// Writes the head of an aggregate of `count` elements, and returns how these are written.
+    #[inline]
+    pub(super) fn begin(self, count: usize, reply: &mut dyn ValueSink) -> Writer {
+        let is_paired = match self {
+            Self::Fields | Self::Scores => reply.nests_pairs(),
+            other => other == Self::ScoresPaired,
+        };
+        match self {
+            Self::NamesAsSet => reply.set(count),
+            Self::FieldsAsMap => reply.map(count),
+            Self::Fields | Self::Scores | Self::ScoresFlat if !is_paired => reply.array(2 * count),
+            _ => reply.array(count),
+        }
+        Writer {
+            shown: self,
+            is_paired,
+        }
+    }
+
+    /// Replies with the elements that have these ranks; false if there is no room for that yet.
+    #[inline]
+    pub(super) fn reply(
+        self,
+        collection: &Collection<'_>,
+        (ranks, direction): (Range<usize>, Direction),
+        room: &mut Room,
+        reply: &mut dyn ValueSink,
+    ) -> bool {
+        let has_room = room.has_ranks(collection, ranks.clone());
+        if has_room {
+            let writer = self.begin(ranks.len(), reply);
+            collection.visit(ranks, direction, |element| {
+                writer.write(element, reply);
+                true
+            });
+        }
+        has_room
+    }
+
+    /// Replies with the elements of the first key that `choose` names.
+    #[inline]
+    pub(super) fn reply_chosen(
+        self,
+        call: &mut Call<'_>,
+        kind: CollectionType,
+        choose: impl Fn(&Collection<'_>) -> (Range<usize>, Direction),
+    ) -> Replied {
+        let missing = |reply: &mut dyn ValueSink| _ = self.begin(0, reply);
+        reply_from(call, kind, missing, |collection, room, reply| {
+            self.reply(collection, choose(collection), room, reply);
+            Ok(())
+        })
+    }
+
+    /// Replies with all elements of the first key.
+    pub(super) fn reply_all(self, call: &mut Call<'_>, kind: CollectionType) -> Replied {
+        self.reply_chosen(call, kind, |all| (0..all.len(), Direction::Forward))
+    }
+}
+
+/// Writes the elements of an aggregate.
+#[derive(Clone, Copy)]
+pub(super) struct Writer {
+    shown: Shown,
+    is_paired: bool,
+}
+
+impl Writer {
+    #[inline]
+    pub(super) fn write(self, element: Element<'_>, reply: &mut dyn ValueSink) {
+        if self.is_paired {
+            reply.array(2);
+        }
+        if self.shown != Shown::Values {
+            reply_text(element.name, reply);
+        }
+        match self.shown {
+            Shown::Names | Shown::NamesAsSet => {}
+            Shown::Values | Shown::FieldsAsMap | Shown::Fields => reply_text(element.value, reply),
+            Shown::Scores | Shown::ScoresFlat | Shown::ScoresPaired => {
+                reply_score(element.score(), reply);
+            }
+        }
+    }
+}
+
+/// Replies with one text, once there is room for it, or with null. False if there is no room yet.
+#[inline]
+pub(super) fn reply_one(
+    text: Option<Text<'_>>,
+    room: &mut Room,
+    reply: &mut dyn ValueSink,
+) -> bool {
+    let has_room = room.has(text.map_or(0, |text| text.len()), 1);
+    match text {
+        _ if !has_room => {}
+        Some(text) => reply_text(text, reply),
+        None => reply.null(),
+    }
+    has_room
+}

@@ -1,0 +1,126 @@
+//! Commands on one set, and SMOVE.
+
+use fulmar_shard::{Collection, CollectionType::Set, Put, ValueSink};
+
+use super::random::{distinct_ranks, reply_random};
+use super::reply::{Shown, reply_text, with_room};
+use super::scan::scan;
+use super::*;
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("sadd", -3), Group::Set, FAST_STORES, Repeat::Never, INSERTED, add)
+        .docs("1.0.0", "O(log N) for each member", "Add members, and count the new ones"),
+    write(("srem", -3), Group::Set, FAST, Repeat::Never, REMOVED, |call| remove_names(call, Set, KeyEvent::SRem))
+        .docs("1.0.0", "O(log N) for each member", "Remove members"),
+    write(("spop", -2), Group::Set, FAST, Repeat::Never, POPPED, pop)
+        .tips(ANY_OUTPUT)
+        .docs("1.0.0", "O(log N) for each member", "Take members out at random"),
+    write(("smove", 4), Group::Set, FAST, Repeat::Never, MOVED, move_member)
+        .docs("1.0.0", "O(log N)", "Move a member to another set"),
+    read(("scard", 2), Group::Set, FAST, COUNTED, |call| count_elements(call, Set))
+        .docs("1.0.0", "O(1)", "Count a set's members"),
+    read(("sismember", 3), Group::Set, FAST, COUNTED, is_member)
+        .docs("1.0.0", "O(log N)", "Tell whether a set has a member"),
+    read(("smismember", -3), Group::Set, FAST, READ, are_members)
+        .docs("6.2.0", "O(log N) for each member", "Tell which of these members a set has"),
+    read(("smembers", 2), Group::Set, SLOW, READ, |call| Shown::NamesAsSet.reply_all(call, Set))
+        .tips(ANY_ORDER)
+        .docs("1.0.0", "O(N)", "Read all members"),
+    read(("srandmember", -2), Group::Set, SLOW, READ, |call| reply_random(call, Set, None))
+        .tips(ANY_OUTPUT)
+        .docs("1.0.0", "O(log N) for each member", "Pick members at random"),
+    read(("sscan", -3), Group::Set, SLOW, READ, |call| scan(call, Set))
+        .tips(ANY_OUTPUT)
+        .docs("2.8.0", "O(log N + COUNT)", "Walk over a set's members, some at a time"),
+];
+
+fn add(call: &mut Call<'_>) -> Replied {
+    let (_claim, members) = (claim_beyond(call, 3)?, &call.args[2..]);
+    let count = (call.keys.entry(call.args[1])).edit_collection(Set, KeyEvent::SAdd, |edit| {
+        let is_added = |member: &&[u8]| Ok(usize::from(edit.put(member, &[])? == Put::Added));
+        members.iter().map(is_added).sum()
+    })?;
+    call.reply_count(count)
+}
+
+fn pop(call: &mut Call<'_>) -> Replied {
+    let count = match call.args[2..] {
+        [] => None,
+        [count] => Some(pop_count(count)?),
+        _ => return Err(CommandError::Syntax),
+    };
+    with_room(call, call.args[1], |call, room| {
+        let mut entry = call.keys.entry(call.args[1]);
+        let random = entry.random();
+        entry.edit_collection(Set, KeyEvent::SPop, |edit| {
+            let (set, reply) = (edit.view(), &mut *call.reply);
+            let ranks = distinct_ranks(random, count.unwrap_or(1).min(set.len()), set.len());
+            let members = ranks.iter().map(|&rank| set.at(rank).name);
+            if !room.has(members.clone().map(|one| one.len()).sum(), ranks.len()) {
+                return Ok(());
+            }
+            match count {
+                Some(_) => reply.set(ranks.len()),
+                None if ranks.is_empty() => reply.null(),
+                None => {}
+            }
+            members.for_each(|member| reply_text(member, reply));
+            (ranks.into_iter().rev()).for_each(|rank| edit.remove_range(rank..rank + 1));
+            Ok(())
+        })
+    })
+}
+
+fn move_member(call: &mut Call<'_>) -> Replied {
+    let [from, to, member] = [1, 2, 3].map(|position| call.args[position]);
+    let source = call.keys.entry(from);
+    let Some(is_member) = (source.peek_collection(Set)?).map(|set| set.get(member).is_some())
+    else {
+        return call.reply_integer(0);
+    };
+    call.keys.entry(to).peek_collection(Set)?;
+    if is_member && from != to {
+        // This can fail, so it comes first.
+        let put = (call.keys.entry(to)).edit_collection(Set, None, |edit| edit.put(member, &[]))?;
+        (call.keys.entry(from))
+            .edit_collection(Set, KeyEvent::SRem, |edit| Ok(edit.remove(member)))?;
+        if put == Put::Added {
+            call.keys.entry(to).report(KeyEvent::SAdd);
+        }
+    }
+    call.reply_integer(is_member)
+}
+
+fn is_member(call: &mut Call<'_>) -> Replied {
+    let found = (call.keys.entry(call.args[1]))
+        .read_collection(Set, |set| set.get(call.args[2]).is_some())?;
+    call.reply_integer(found == Some(true))
+}
+
+fn are_members(call: &mut Call<'_>) -> Replied {
+    reply_for_each_name(call, Set, |set, name, reply| {
+        reply.integer(set.and_then(|set| set.get(name)).is_some().into());
+    })
+}
+
+/// Replies with an array that has a short answer for each name behind the key.
+pub(super) fn reply_for_each_name(
+    call: &mut Call<'_>,
+    kind: CollectionType,
+    answer: fn(Option<&Collection<'_>>, &[u8], &mut dyn ValueSink),
+) -> Replied {
+    let mut write = |collection: Option<&Collection<'_>>| {
+        call.reply.array(call.args.len() - 2);
+        (call.args[2..].iter()).for_each(|name| answer(collection, name, call.reply));
+    };
+    if (call
+        .keys
+        .entry(call.args[1])
+        .read_collection(kind, |one| write(Some(one)))?)
+    .is_none()
+    {
+        write(None);
+    }
+    Ok(())
+}

@@ -1,0 +1,204 @@
+//! Commands on single members of a sorted set, and on its ends.
+
+use fulmar_shard::{
+    Collection, CollectionEdit, CollectionType::SortedSet, Direction, Put, ValueSink,
+};
+
+use super::pop::{End, pop_from_first};
+use super::random::reply_random;
+use super::reply::{Shown, reply_from};
+use super::scan::scan;
+use super::score::{reply_score, score};
+use super::sets::reply_for_each_name;
+use super::*;
+use crate::arguments::is;
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("zadd", -4), Group::SortedSet, FAST_STORES, Repeat::Never, UPDATED, |call| add(call, Adding::default()))
+        .docs("1.2.0", "O(log N) for each member", "Add members with their scores, or change these"),
+    write(("zincrby", 4), Group::SortedSet, FAST_STORES, Repeat::Never, INCREMENTED,
+        |call| add(call, Adding { increments: true, ..Adding::default() }))
+        .docs("1.2.0", "O(log N)", "Add to a member's score"),
+    write(("zrem", -3), Group::SortedSet, FAST, Repeat::Never, REMOVED, |call| remove_names(call, SortedSet, KeyEvent::ZRem))
+        .docs("1.2.0", "O(log N) for each member", "Remove members"),
+    write(("zpopmin", -2), Group::SortedSet, FAST, Repeat::Never, POPPED, |call| pop(call, End::MIN))
+        .docs("5.0.0", "O(log N) for each member", "Take the members with the lowest scores"),
+    write(("zpopmax", -2), Group::SortedSet, FAST, Repeat::Never, POPPED, |call| pop(call, End::MAX))
+        .docs("5.0.0", "O(log N) for each member", "Take the members with the highest scores"),
+    write(("zmpop", -4), Group::SortedSet, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
+        |call| pop_from_first(call, SortedSet, Shown::ScoresPaired))
+        .docs("7.0.0", "O(keys), and O(log N) for each member", "Take members from the first sorted set that has any"),
+    read(("zcard", 2), Group::SortedSet, FAST, COUNTED, |call| count_elements(call, SortedSet))
+        .docs("1.2.0", "O(1)", "Count a sorted set's members"),
+    read(("zscore", 3), Group::SortedSet, FAST, READ, score_of_one)
+        .docs("1.2.0", "O(log N)", "Read a member's score"),
+    read(("zmscore", -3), Group::SortedSet, FAST, READ, |call| reply_for_each_name(call, SortedSet, reply_score_of))
+        .docs("6.2.0", "O(log N) for each member", "Read the scores of several members"),
+    read(("zrank", 3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Forward))
+        .docs("2.0.0", "O(log N)", "Count the members before one"),
+    read(("zrevrank", 3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Backward))
+        .docs("2.0.0", "O(log N)", "Count the members behind one"),
+    read(("zrandmember", -2), Group::SortedSet, SLOW, READ,
+        |call| reply_random(call, SortedSet, Some(("WITHSCORES", Shown::Scores))))
+        .tips(ANY_OUTPUT)
+        .docs("6.2.0", "O(log N) for each member", "Pick members at random"),
+    read(("zscan", -3), Group::SortedSet, SLOW, READ, |call| scan(call, SortedSet))
+        .tips(ANY_OUTPUT)
+        .docs("2.8.0", "O(log N + COUNT)", "Walk over a sorted set's members, some at a time"),
+];
+
+/// The options of ZADD.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Adding {
+    only_new: bool,
+    only_old: bool,
+    only_higher: bool,
+    only_lower: bool,
+    counts_changed: bool,
+    increments: bool,
+}
+
+impl Adding {
+    /// Reads options from the front of `args`, and returns the scores and members behind them.
+    fn parse<'a>(&mut self, mut args: &'a [&'a [u8]]) -> Parsed<&'a [[&'a [u8]; 2]]> {
+        while let [word, rest @ ..] = args {
+            *match word {
+                _ if is(word, b"NX") => &mut self.only_new,
+                _ if is(word, b"XX") => &mut self.only_old,
+                _ if is(word, b"GT") => &mut self.only_higher,
+                _ if is(word, b"LT") => &mut self.only_lower,
+                _ if is(word, b"CH") => &mut self.counts_changed,
+                _ if is(word, b"INCR") => &mut self.increments,
+                _ => break,
+            } = true;
+            args = rest;
+        }
+        let (members @ [_, ..], []) = args.as_chunks() else {
+            return Err(CommandError::Syntax);
+        };
+        let conditions = [self.only_new, self.only_higher, self.only_lower];
+        Err(CommandError::Other(if self.only_new && self.only_old {
+            "XX and NX options at the same time are not compatible"
+        } else if conditions.map(u8::from).iter().sum::<u8>() > 1 {
+            "GT, LT, and/or NX options at the same time are not compatible"
+        } else if self.increments && members.len() > 1 {
+            "INCR option supports a single increment-element pair"
+        } else {
+            return Ok(members);
+        }))
+    }
+
+    /// Returns what became of the member, and its score; `None` if an option forbids the change.
+    fn apply(
+        self,
+        edit: &mut CollectionEdit<'_, '_>,
+        member: &[u8],
+        mut score: f64,
+    ) -> Parsed<Option<(Put, f64)>> {
+        // The two zeros are equal, but their bytes are not.
+        let needs_old = self != Self::default() || score == 0.0;
+        match needs_old
+            .then(|| edit.view().get(member))
+            .flatten()
+            .map(|old| old.score())
+        {
+            None if self.only_old => return Ok(None),
+            None => {}
+            Some(_) if self.only_new => return Ok(None),
+            Some(old) => {
+                if self.increments {
+                    score += old;
+                }
+                if score.is_nan() {
+                    return Err(CommandError::Other("resulting score is not a number (NaN)"));
+                } else if self.only_higher && score <= old || self.only_lower && score >= old {
+                    return Ok(None);
+                } else if score == old {
+                    return Ok(Some((Put::Unchanged, score)));
+                }
+            }
+        }
+        Ok(Some((edit.put(member, &score.to_le_bytes())?, score)))
+    }
+}
+
+fn add(call: &mut Call<'_>, mut adding: Adding) -> Replied {
+    let members = adding.parse(&call.args[2..])?;
+    // Nothing changes if one of the scores is wrong.
+    let first_score = score(members[0][0])?;
+    (members[1..].iter()).try_for_each(|[text, _]| score(text).map(drop))?;
+    let _claim = claim_beyond(call, if members.len() > 1 { 0 } else { usize::MAX })?;
+    let event = if adding.increments {
+        KeyEvent::ZIncr
+    } else {
+        KeyEvent::ZAdd
+    };
+    let (mut count, mut last_score) = (0, None);
+    (call.keys.entry(call.args[1])).edit_collection(SortedSet, event, |edit| {
+        for (index, [text, member]) in members.iter().enumerate() {
+            let given = if index == 0 {
+                first_score
+            } else {
+                score(text)?
+            };
+            let Some((put, score)) = adding.apply(edit, member, given)? else {
+                continue;
+            };
+            count +=
+                usize::from(put == Put::Added || put == Put::Replaced && adding.counts_changed);
+            last_score = Some(score);
+        }
+        Ok(())
+    })?;
+    match last_score {
+        _ if !adding.increments => return call.reply_count(count),
+        Some(score) => reply_score(score, call.reply),
+        None => call.reply.null(),
+    }
+    Ok(())
+}
+
+fn pop(call: &mut Call<'_>, end: End) -> Replied {
+    let wanted = match call.args[2..] {
+        [] => (1, Shown::ScoresFlat),
+        [count] => (pop_count(count)?, Shown::Scores),
+        _ => return Err(CommandError::Syntax),
+    };
+    if !end.pop(call, call.args[1], wanted, |_| {})? {
+        call.reply.array(0);
+    }
+    Ok(())
+}
+
+fn score_of_one(call: &mut Call<'_>) -> Replied {
+    let member = call.args[2];
+    reply_from(
+        call,
+        SortedSet,
+        |reply| reply.null(),
+        |set, _, reply| {
+            reply_score_of(Some(set), member, reply);
+            Ok(())
+        },
+    )
+}
+
+fn reply_score_of(set: Option<&Collection<'_>>, member: &[u8], reply: &mut dyn ValueSink) {
+    match set.and_then(|set| set.get(member)) {
+        Some(found) => reply_score(found.score(), reply),
+        None => reply.null(),
+    }
+}
+
+fn rank(call: &mut Call<'_>, direction: Direction) -> Replied {
+    let found = (call.keys.entry(call.args[1])).read_collection(SortedSet, |set| {
+        Some((set.rank_of(call.args[2])?, set.len()))
+    })?;
+    match (found.flatten(), direction) {
+        (Some((rank, _)), Direction::Forward) => call.reply.integer(length(rank)),
+        (Some((rank, len)), Direction::Backward) => call.reply.integer(length(len - 1 - rank)),
+        (None, _) => call.reply.null(),
+    }
+    Ok(())
+}

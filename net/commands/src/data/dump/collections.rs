@@ -1,0 +1,249 @@
+//! Collections in the payload of DUMP and RESTORE.
+//!
+//! They are written as plain sequences of strings, which every Redis reads. Redis itself writes small ones in its own
+//! packed forms: ziplists up to version 6, listpacks since, and sets of integers.
+
+use std::borrow::Cow;
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_float;
+use fulmar_shard::{Collection, CollectionEdit, CollectionType, Put, Text};
+
+use super::payload::{Allow, read_length, read_string, seal, write_length};
+use crate::arguments::Parsed;
+
+const LIST: u8 = 1;
+const SET: u8 = 2;
+const SORTED_SET_OF_TEXTS: u8 = 3;
+const HASH: u8 = 4;
+const SORTED_SET: u8 = 5;
+const LIST_ZIPLIST: u8 = 10;
+const SET_OF_INTEGERS: u8 = 11;
+const SORTED_SET_ZIPLIST: u8 = 12;
+const HASH_ZIPLIST: u8 = 13;
+const LIST_OF_ZIPLISTS: u8 = 14;
+const HASH_LISTPACK: u8 = 16;
+const SORTED_SET_LISTPACK: u8 = 17;
+const LIST_OF_LISTPACKS: u8 = 18;
+const SET_LISTPACK: u8 = 20;
+
+/// A part of a list of listpacks that is one element by itself.
+const PLAIN_PART: usize = 1;
+/// Ends a ziplist and a listpack.
+const END: u8 = 0xff;
+
+const WRONG: CommandError = CommandError::DumpFormat;
+
+pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
+    let kind = collection.kind();
+    let mut out = vec![match kind {
+        CollectionType::Hash => HASH,
+        CollectionType::Set => SET,
+        CollectionType::SortedSet => SORTED_SET,
+        CollectionType::List => LIST,
+    }];
+    let write = |text: Text<'_>, out: &mut Vec<u8>| {
+        write_length(text.len(), out);
+        text.parts().for_each(|part| out.extend_from_slice(part));
+    };
+    write_length(collection.len(), &mut out);
+    collection.for_each(|element| {
+        write(element.name, &mut out);
+        match kind {
+            CollectionType::Hash => write(element.value, &mut out),
+            _ => out.extend_from_slice(&element.value.bytes()),
+        }
+    });
+    out.extend(seal([&out[..]].into_iter()));
+    out
+}
+
+/// The type of collection that a payload's first byte stands for.
+pub(super) fn kind_of(form: u8) -> Option<CollectionType> {
+    match form {
+        HASH | HASH_ZIPLIST | HASH_LISTPACK => Some(CollectionType::Hash),
+        SET | SET_OF_INTEGERS | SET_LISTPACK => Some(CollectionType::Set),
+        SORTED_SET | SORTED_SET_OF_TEXTS | SORTED_SET_ZIPLIST | SORTED_SET_LISTPACK => {
+            Some(CollectionType::SortedSet)
+        }
+        LIST | LIST_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_LISTPACKS => Some(CollectionType::List),
+        _ => None,
+    }
+}
+
+/// Adds the elements of a payload to an empty collection.
+pub(super) fn decode(
+    form: u8,
+    mut input: &[u8],
+    allow: Allow<'_>,
+    edit: &mut CollectionEdit<'_, '_>,
+) -> Parsed<()> {
+    let input = &mut input;
+    let mut filler = Filler { edit, name: None };
+    let is_sequence = matches!(
+        form,
+        LIST..=SORTED_SET | LIST_OF_ZIPLISTS | LIST_OF_LISTPACKS
+    );
+    for _ in 0..if is_sequence { read_length(input)? } else { 1 } {
+        let is_plain =
+            form <= SORTED_SET || form == LIST_OF_LISTPACKS && read_length(input)? == PLAIN_PART;
+        let text = read_string(input, allow)?;
+        match form {
+            _ if is_plain => filler.take(&text)?,
+            SET_OF_INTEGERS => read_integers(&text, &mut filler)?,
+            ..=LIST_OF_ZIPLISTS => read_packed(&text, 10, next_in_ziplist, &mut filler)?,
+            _ => read_packed(&text, 6, next_in_listpack, &mut filler)?,
+        }
+        match form {
+            HASH => filler.take(&read_string(input, allow)?)?,
+            SORTED_SET => filler.take_score(f64::from_le_bytes(array(input).ok_or(WRONG)?))?,
+            SORTED_SET_OF_TEXTS => filler.take(score_text(input).ok_or(WRONG)?)?,
+            _ => {}
+        }
+    }
+    let is_whole = filler.name.is_none() && !edit.view().is_empty();
+    is_whole.then_some(()).ok_or(WRONG)
+}
+
+/// Makes elements of texts, of which a hash and a sorted set have two for each.
+struct Filler<'f, 'a, 'c> {
+    edit: &'f mut CollectionEdit<'a, 'c>,
+    name: Option<Vec<u8>>,
+}
+
+impl Filler<'_, '_, '_> {
+    fn take(&mut self, text: &[u8]) -> Parsed<()> {
+        match (self.edit.view().kind(), &self.name) {
+            (CollectionType::List, _) => self.edit.insert(self.edit.view().len(), text),
+            (CollectionType::Set, _) => self.add(text, &[]),
+            (_, None) => {
+                self.name = Some(text.to_vec());
+                Ok(())
+            }
+            (CollectionType::Hash, Some(_)) => self.take_value(text),
+            (CollectionType::SortedSet, Some(_)) => {
+                self.take_score(parse_float(text).ok_or(WRONG)?)
+            }
+        }
+    }
+
+    fn take_score(&mut self, score: f64) -> Parsed<()> {
+        match score.is_nan() {
+            true => Err(WRONG),
+            false => self.take_value(&score.to_le_bytes()),
+        }
+    }
+
+    fn take_value(&mut self, value: &[u8]) -> Parsed<()> {
+        let name = self.name.take().ok_or(WRONG)?;
+        self.add(&name, value)
+    }
+
+    fn add(&mut self, name: &[u8], value: &[u8]) -> Parsed<()> {
+        (self.edit.put(name, value)? == Put::Added)
+            .then_some(())
+            .ok_or(WRONG)
+    }
+}
+
+fn array<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
+    input.split_off(..N)?.try_into().ok()
+}
+
+fn byte(input: &mut &[u8]) -> Option<usize> {
+    input.split_off_first().copied().map(usize::from)
+}
+
+/// A signed little-endian integer of 1 to 8 bytes, as text.
+fn integer<'a>(input: &mut &[u8], bytes_count: usize) -> Option<Cow<'a, [u8]>> {
+    let mut bytes = [0; 8];
+    bytes[8 - bytes_count..].copy_from_slice(input.split_off(..bytes_count)?);
+    Some(text_of(i64::from_le_bytes(bytes) >> (64 - 8 * bytes_count)))
+}
+
+fn text_of<'a>(number: impl ToString) -> Cow<'a, [u8]> {
+    number.to_string().into_bytes().into()
+}
+
+fn score_text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    match byte(input)? {
+        254 => Some(b"inf"),
+        255 => Some(b"-inf"),
+        length => input.split_off(..length),
+    }
+}
+
+/// `width u32 | count u32 | integers`
+fn read_integers(mut input: &[u8], filler: &mut Filler<'_, '_, '_>) -> Parsed<()> {
+    let [width, count] = [(); 2].map(|()| array(&mut input).map(u32::from_le_bytes));
+    let width = width
+        .filter(|width| matches!(width, 2 | 4 | 8))
+        .ok_or(WRONG)?;
+    for _ in 0..count.ok_or(WRONG)? {
+        filler.take(&integer(&mut input, width as usize).ok_or(WRONG)?)?;
+    }
+    input.is_empty().then_some(()).ok_or(WRONG)
+}
+
+/// `header | entries | END`
+fn read_packed(
+    input: &[u8],
+    header_bytes: usize,
+    next: for<'a> fn(&mut &'a [u8]) -> Option<Cow<'a, [u8]>>,
+    filler: &mut Filler<'_, '_, '_>,
+) -> Parsed<()> {
+    let Some([entries @ .., END]) = input.get(header_bytes..) else {
+        return Err(WRONG);
+    };
+    let mut entries = entries;
+    while !entries.is_empty() {
+        filler.take(&next(&mut entries).ok_or(WRONG)?)?;
+    }
+    Ok(())
+}
+
+/// `length of the previous entry | form | content`
+fn next_in_ziplist<'a>(input: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
+    if byte(input)? == 254 {
+        input.split_off(..4)?;
+    }
+    let length = match byte(input)? {
+        form @ ..0x40 => form,
+        form @ ..0x80 => (form & 0x3f) << 8 | byte(input)?,
+        0x80 => u32::from_be_bytes(array(input)?) as usize,
+        0xc0 => return integer(input, 2),
+        0xd0 => return integer(input, 4),
+        0xe0 => return integer(input, 8),
+        0xf0 => return integer(input, 3),
+        0xfe => return integer(input, 1),
+        form @ 0xf1..=0xfd => return Some(text_of(form - 0xf1)),
+        _ => return None,
+    };
+    input.split_off(..length).map(Cow::Borrowed)
+}
+
+/// `form | content | length of both, in groups of 7 bits`
+fn next_in_listpack<'a>(input: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
+    let before = input.len();
+    let text = |input: &mut &'a [u8], length| input.split_off(..length).map(Cow::Borrowed);
+    let entry = match byte(input)? {
+        form @ ..0x80 => text_of(form),
+        form @ ..0xc0 => text(input, form & 0x3f)?,
+        form @ ..0xe0 => text_of(
+            ((form << 8 | byte(input)?).cast_signed() << (isize::BITS - 13)) >> (isize::BITS - 13),
+        ),
+        form @ ..0xf0 => {
+            let length = (form & 0xf) << 8 | byte(input)?;
+            text(input, length)?
+        }
+        0xf0 => {
+            let length = u32::from_le_bytes(array(input)?);
+            text(input, length as usize)?
+        }
+        form @ 0xf1..=0xf4 => integer(input, [2, 3, 4, 8][form - 0xf1])?,
+        _ => return None,
+    };
+    let limits = [128, 16_383, 2_097_151, 268_435_455];
+    let length_bytes = 1 + limits.partition_point(|&limit| limit <= before - input.len());
+    input.split_off(..length_bytes).map(|_| entry)
+}

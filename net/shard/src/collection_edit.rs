@@ -1,0 +1,204 @@
+//! Changes to the elements of a collection. Its copies are sent only what changed.
+#![allow(
+    clippy::missing_errors_doc,
+    reason = "a write fails without memory or beyond a limit, and changes nothing"
+)]
+
+use std::ops::Range;
+
+use fulmar_cluster::replication::Stamp;
+use fulmar_engine::{Collection, CollectionType, Draft, Editor, Expiry, Key, Put, Text};
+use fulmar_protocol::CommandError;
+
+use crate::keyspace::failure;
+use crate::replica::{ChangesEncoder, ElementChange, Logged, WRITE_HEADER_BYTES};
+use crate::{KeyEvent, Now, Shard};
+
+/// One command's access to one collection. All that it changes reaches a copy at once.
+pub struct CollectionEdit<'a, 'c> {
+    editor: &'a mut Editor<'c>,
+    /// `None` if there are no copies, or if the changes have become too long for an effect.
+    changes: Option<ChangesEncoder<'a>>,
+    changes_bytes_max: usize,
+    has_changed: bool,
+}
+
+impl<'a, 'c> CollectionEdit<'a, 'c> {
+    /// Access to a collection that no key has yet.
+    pub(crate) fn unlogged(editor: &'a mut Editor<'c>) -> Self {
+        Self {
+            editor,
+            changes: None,
+            changes_bytes_max: 0,
+            has_changed: false,
+        }
+    }
+
+    /// The collection as it is by now, which may be empty.
+    #[inline]
+    pub fn view(&self) -> Collection<'_> {
+        self.editor.view()
+    }
+
+    /// Gives a name a value, in anything but a list.
+    #[inline]
+    pub fn put(&mut self, name: &[u8], value: &[u8]) -> Result<Put, CommandError> {
+        let put = self.editor.put(name, value).map_err(failure::store)?;
+        if put != Put::Unchanged {
+            let change = || ElementChange::Put(name.into(), value.into());
+            self.note(name.len() + value.len(), change);
+        }
+        Ok(put)
+    }
+
+    /// Removes a name from anything but a list; false if it is not there.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        let is_removed = self.editor.remove(name);
+        if is_removed {
+            self.note(name.len(), || ElementChange::Remove(name.into()));
+        }
+        is_removed
+    }
+
+    /// Adds an element to a list, so that it has this rank.
+    #[inline]
+    pub fn insert(&mut self, rank: usize, element: &[u8]) -> Result<(), CommandError> {
+        self.editor.insert(rank, element).map_err(failure::store)?;
+        self.note(element.len(), || {
+            ElementChange::Insert(rank, element.into())
+        });
+        Ok(())
+    }
+
+    /// Replaces a list's element.
+    pub fn replace(&mut self, rank: usize, element: &[u8]) -> Result<(), CommandError> {
+        self.editor.replace(rank, element).map_err(failure::store)?;
+        self.note(element.len(), || {
+            ElementChange::Replace(rank, element.into())
+        });
+        Ok(())
+    }
+
+    /// Removes the elements with these ranks: in a list all at once, else one by one.
+    pub fn remove_range(&mut self, ranks: Range<usize>) {
+        let (rank, count) = (ranks.start, ranks.len());
+        if self.view().kind() != CollectionType::List {
+            let mut name = Vec::new();
+            for _ in ranks {
+                name.clear();
+                (self.view().at(rank).name.parts()).for_each(|part| name.extend_from_slice(part));
+                self.remove(&name);
+            }
+        } else if count > 0 {
+            self.editor.remove_range(ranks);
+            self.note(0, || ElementChange::Cut { rank, count });
+        }
+    }
+
+    /// Lets the command count as a write, with its event, even if it changes nothing.
+    pub fn count_as_write(&mut self) {
+        self.has_changed = true;
+    }
+
+    #[inline]
+    fn note<'t>(&mut self, bytes: usize, change: impl FnOnce() -> ElementChange<Text<'t>>) {
+        self.has_changed = true;
+        if let Some(changes) = &mut self.changes {
+            match changes.0.len() + WRITE_HEADER_BYTES + bytes <= self.changes_bytes_max {
+                true => changes.element(change()),
+                false => self.changes = None,
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// The longest effect; `None` outside of a cluster. An error if not all of its members know collections.
+    #[inline]
+    pub(crate) fn collection_effect_bytes_max(&self) -> Result<Option<usize>, CommandError> {
+        match self.replication().map(|one| one.effect_bytes_max()) {
+            Some(0) => Err(CommandError::FormatLevelTooLow),
+            bytes_max => Ok(bytes_max),
+        }
+    }
+
+    /// Lets `act` change a key's collection. If it does, even if it fails later, that counts as one write with this
+    /// event.
+    #[inline]
+    pub(crate) fn edit_collection<R>(
+        &mut self,
+        key: &Key<'_>,
+        (kind, event): (CollectionType, Option<KeyEvent>),
+        now: Now,
+        act: impl FnOnce(&mut CollectionEdit<'_, '_>) -> Result<R, CommandError>,
+    ) -> Result<R, CommandError> {
+        let bytes_max = self.collection_effect_bytes_max()?;
+        let before = bytes_max.and_then(|_| match self.cache.peek(key, now.time) {
+            Some(item) => item.stamp().map(Stamp::from_bits),
+            None => Some(Stamp::NONE),
+        });
+        let is_new = self.is_observed && self.is_new(key, now);
+        let mut changes = self.take_scratch();
+        let edited = self.cache.edit_collection(key, kind, now.time, |editor| {
+            let mut edit = CollectionEdit {
+                changes: before.map(|_| ChangesEncoder(&mut changes)),
+                changes_bytes_max: bytes_max.unwrap_or(0),
+                ..CollectionEdit::unlogged(editor)
+            };
+            edit.changes
+                .iter_mut()
+                .for_each(|changes| changes.collection(kind));
+            let result = act(&mut edit);
+            let is_emptied = edit.has_changed && edit.view().is_empty();
+            (result, edit.has_changed, edit.changes.is_some(), is_emptied)
+        });
+        let result = edited.map(|(result, has_changed, is_effect, is_emptied)| {
+            let logged = match before.filter(|_| is_effect) {
+                _ if is_emptied => Logged::Deleted,
+                Some(before) => Logged::Effect(before, &changes),
+                None => Logged::Whole,
+            };
+            if has_changed {
+                self.note_write(key, (event, is_new), logged, now);
+            }
+            if is_emptied {
+                self.report(KeyEvent::Del, key);
+            }
+            result
+        });
+        self.put_scratch(changes);
+        result.map_err(failure::store)?
+    }
+
+    /// Makes a collection that is not empty the value of a key. The key counts as new without an `event`.
+    pub(crate) fn store_draft(
+        &mut self,
+        key: &Key<'_>,
+        (draft, expiry): (Draft, Expiry),
+        event: Option<KeyEvent>,
+        now: Now,
+    ) -> Result<(), CommandError> {
+        let is_new = self.is_observed && (event.is_none() || self.is_new(key, now));
+        self.pin_if_sending(key, now);
+        (self.cache.set_draft(key, draft, expiry, now.time)).map_err(failure::store)?;
+        self.note_write(key, (event, is_new), Logged::Whole, now);
+        Ok(())
+    }
+
+    /// Gives the tree of `from` to another key of this shard, and leaves the events of that to the caller.
+    /// False if it has no tree.
+    pub(crate) fn rename_tree(
+        &mut self,
+        from: &Key<'_>,
+        to: &Key<'_>,
+        now: Now,
+    ) -> Result<bool, CommandError> {
+        self.pin_if_sending(to, now);
+        let is_renamed = (self.cache.rename_tree(from, to, now.time)).map_err(failure::store)?;
+        if is_renamed {
+            self.note_write(to, (None, true), Logged::Whole, now);
+            self.note_write(from, (None, false), Logged::Deleted, now);
+        }
+        Ok(is_renamed)
+    }
+}
