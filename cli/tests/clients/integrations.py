@@ -30,6 +30,7 @@ except ImportError:
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PYTHON_PACKAGES = ("celery", "django", "django_redis", "limits", "redis")
+PHP_PACKAGES = ("Symfony/Component/Cache", "Symfony/Component/Lock", "Illuminate/Cache", "Illuminate/Redis")
 VISITS = 40
 # The lifetime of an idle session, in seconds.
 LIFETIME = 3
@@ -99,13 +100,13 @@ def rate_limits(storages):
     """`limits` (used by Flask-Limiter and slowapi): two clients share one quota, which is renewed later."""
     from limits import parse
     from limits.storage import storage_from_string
-    from limits.strategies import FixedWindowRateLimiter, SlidingWindowCounterRateLimiter
+    from limits.strategies import FixedWindowRateLimiter, MovingWindowRateLimiter, SlidingWindowCounterRateLimiter
     # Other jobs use the same servers.
     prefix = storages[0].partition(":")[0]
     clients = [storage_from_string(storage, key_prefix=prefix) for storage in (storages[0], storages[-1])]
     equal([client.check() for client in clients], [True, True], "to connect")
     three = parse("3 per 2 seconds")
-    for kind in (FixedWindowRateLimiter, SlidingWindowCounterRateLimiter):
+    for kind in (FixedWindowRateLimiter, MovingWindowRateLimiter, SlidingWindowCounterRateLimiter):
         here, there = map(kind, clients)
         hits = [limiter.hit(three, kind.__name__) for limiter in (here, there, here, there, here)]
         equal(hits, [True] * 3 + [False] * 2, kind.__name__)
@@ -119,16 +120,22 @@ def rate_limits(storages):
         require(clients[0].reset() > 0, "reset deletes what was counted")
 
 
-def celery_results(ports):
+def celery_results(ports, prefix=""):
     """Celery stores task results, and the caller waits for them through another node."""
-    from celery import Celery, group
+    from celery import Celery, chord, group
     from celery.contrib.testing.worker import start_worker
     shop, worker = (Celery("shop", broker="memory://", backend=url(port), set_as_current=False)
                     for port in (ports[0], ports[-1]))
+    for app in (shop, worker):
+        app.conf.result_backend_transport_options = {"global_keyprefix": prefix}
 
     @worker.task(name="divide")
     def divide(a, b):
         return a / b
+
+    @worker.task(name="join")
+    def join(parts):
+        return " ".join(f"{part:g}" for part in parts)
 
     def ask(a, b):
         return shop.signature("divide", (a, b))
@@ -136,6 +143,10 @@ def celery_results(ports):
     with start_worker(worker, perform_ping_check=False):
         equal(ask(6, 4).delay().get(timeout=10), 1.5, "a result")
         equal(group([ask(i, 1) for i in range(20)], app=shop)().get(timeout=10), list(range(20)), "a group's results")
+        # A chord's script has several keys, so in a cluster they need a hash tag.
+        if prefix:
+            joined = chord([ask(i, 2) for i in range(4)], shop.signature("join"), app=shop)()
+            equal(joined.get(timeout=10), "0 0.5 1 1.5", "a chord")
         raises(ZeroDivisionError, lambda: ask(1, 0).delay().get(timeout=10))
         result = ask(1, 1).delay()
         equal([result.get(timeout=10), result.state, result.forget(), result.state], [1, "SUCCESS", None, "PENDING"])
@@ -177,6 +188,13 @@ def sessions(ports, handler="redis"):
     equal(visit(0, cookie)[0], "1", "a session that has expired")
 
 
+def locks_and_tags(ports):
+    """Runs tags.php. Symfony refuses a server that may evict its tags, which have no TTL."""
+    for port in ports:
+        redis.Redis(port=port, host="127.0.0.1").config_set("maxmemory-policy", "volatile-lru")
+    run_tool("php", f"{HERE}/data_types/tags.php", ports[0], ports[-1], timeout=40)
+
+
 # ---- npm
 
 
@@ -195,6 +213,8 @@ def require_packages():
         raise Skip(f"not installed for this Python: {', '.join(missing)}")
     if not shutil.which("php") or "redis" not in run_tool("php", "-m").split():
         raise Skip("php-cli and php-redis are not installed")
+    if not all(os.path.isdir(f"/usr/share/php/{folder}") for folder in PHP_PACKAGES):
+        raise Skip("php-symfony-cache, php-symfony-lock, php-illuminate-cache and php-illuminate-redis are not installed")
     npm_folder()
 
 
@@ -206,7 +226,8 @@ def at_work(jobs):
 def plain_jobs(ports):
     """The jobs whose clients are not cluster-aware."""
     return [(django_caches, ports), (locks, redis.Redis, ports), (rate_limits, [url(port) for port in ports]),
-            (celery_results, ports), (sessions, ports), (npm, "plain", ports)]
+            (celery_results, ports), (celery_results, ports, "{celery}"),
+            (sessions, ports), (locks_and_tags, ports), (npm, "plain", ports)]
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
