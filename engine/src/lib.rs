@@ -56,7 +56,9 @@ mod time;
 mod version;
 mod wheel;
 
-pub use cache::{Cache, Chain, Draft, Editor, End, Lease, Need, Put, Rooms, Supply, Swap};
+pub use cache::{
+    Cache, Chain, Draft, Editor, End, Lease, Need, Progress, Put, Rooms, SnapshotId, Supply, Swap,
+};
 pub use collection::{Collection, CollectionType, Direction, Element, Text};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};
 pub use error::{IncrError, StoreError};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fulmar_engine::{
     Cache, Collection, CollectionType, Config, Direction, Editor, Eviction, Expiry, Key, KeyHasher,
-    Put, StoreError, Time,
+    Progress, Put, StoreError, Time,
 };
 
 const HASHER: KeyHasher = KeyHasher::new([1, 2, 3, 4]);
@@ -392,4 +392,55 @@ fn a_collection_has_a_limit_and_a_type() {
         assert_eq!(cache.append(key, b"x", now), Err(StoreError::WrongType));
         assert!(cache.lease(key, now).is_none());
     });
+}
+
+#[test]
+#[cfg_attr(miri, ignore)]
+fn a_snapshot_has_the_elements_of_its_beginning() {
+    for seed in 0..40_u8 {
+        let (mut maker, mut model, now) = (Maker(seed.into()), Model::default(), Time(0));
+        let mut cache = Cache::new(Config::new(32 << 20, HASHER)).expect("enough memory");
+        let kind = CollectionType::ALL[usize::from(seed % 4)];
+        let direction = [Direction::Forward, Direction::Backward][maker.below(2)];
+        let mut change = |cache: &mut Cache, maker: &mut Maker, action| {
+            let act = |editor: &mut Editor<'_>| model.change(editor, maker, [action, 900, 5]);
+            with_key(0, |key| cache.edit_collection(key, kind, now, act)).expect("there is room");
+        };
+        (0..900).for_each(|_| change(&mut cache, &mut maker, 2));
+        with_key(0, |key| {
+            let all = cache.peek(key, now).and_then(|item| item.collection());
+            let mut expected = elements(&all.expect("it was stored"), Direction::Forward);
+            let ranks = maker.below(100)..expected.len() - maker.below(100);
+            expected = expected.drain(ranks.clone()).collect();
+            if direction == Direction::Backward {
+                expected.reverse();
+            }
+            let id = cache.snapshot_begin(key, (ranks, direction), now);
+            let (mut found, mut progress) = (Vec::new(), Progress::More);
+            while progress == Progress::More {
+                for action in 0..5 {
+                    change(&mut cache, &mut maker, action);
+                }
+                progress = cache.snapshot_read((key, id), now, &mut |one| {
+                    found.push((one.name.bytes().to_vec(), one.value.bytes().to_vec()));
+                    maker.below(5) > 0
+                });
+            }
+            assert!(
+                progress == Progress::Done && found == expected,
+                "seed {seed}"
+            );
+            let id = cache.snapshot_begin(key, (0..1, direction), now);
+            cache.flush();
+            let fill = |editor: &mut Editor<'_>| (0..200).try_for_each(|_| editor.insert(0, b"x"));
+            assert_eq!(
+                cache.edit_collection(key, CollectionType::List, now, fill),
+                Ok(Ok(()))
+            );
+            assert_eq!(
+                cache.snapshot_read((key, id), now, &mut |_| true),
+                Progress::GivenUp
+            );
+        });
+    }
 }

@@ -50,6 +50,7 @@ impl Cache {
         let (old, mut content) = self.open_collection(key, kind, now)?;
         let deadline = old.and_then(|old| self.deadline(old));
         let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
+        self.snapshots.watch(was_tree.then_some(key));
         let mut editor = Editor {
             cache: self,
             content: &mut content,
@@ -58,6 +59,7 @@ impl Cache {
         };
         let result = act(&mut editor);
         let has_changed = editor.has_changed;
+        self.snapshots.watch(None);
         match content {
             Content::Tree(item) if was_tree => self.close_tree(key, item, has_changed),
             Content::Packed(buffer) => {
@@ -218,6 +220,7 @@ impl Cache {
         key: &Key<'_>,
         deadline: Option<Time>,
     ) -> Result<Handle, StoreError> {
+        self.snapshots.give_up(Some(key));
         let flags = self.extensions(deadline, None) | Meta::CHAIN | Meta::COLLECTION;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");

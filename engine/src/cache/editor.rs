@@ -64,6 +64,12 @@ impl Editor<'_> {
         };
         let put = match packed {
             Some(put) => put,
+            None if self.cache.snapshots.are_edited => {
+                self.save_named(name);
+                let put = self.put_in_tree(name, value);
+                (self.view().rank_of(name).into_iter()).for_each(|rank| self.note_added(rank));
+                put?
+            }
             None => self.put_in_tree(name, value)?,
         };
         self.has_changed |= put != Put::Unchanged;
@@ -92,6 +98,7 @@ impl Editor<'_> {
 
     /// Removes the element with this name, from anything but a list; false if there is none. O(log n).
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.save_named(name);
         let removed = match self.content {
             Content::Packed(buffer) => (buffer.view().find(name).map(|found| found.bytes))
                 .map(|bytes| buffer.remove(bytes, 1)),
@@ -116,6 +123,7 @@ impl Editor<'_> {
                 self.check_count()?;
                 let (item, entry) = (self.tree()?, self.new_entry(element, &[]));
                 self.change(item, entry, |tree, entry| tree.insert(rank, entry))?;
+                self.note_added(rank);
             }
         }
         self.has_changed = true;
@@ -134,6 +142,8 @@ impl Editor<'_> {
             }
             _ => {
                 let (item, entry) = (self.tree()?, self.new_entry(element, &[]));
+                self.save(rank..rank + 1);
+                self.note_added(rank);
                 self.change(item, entry, |tree, entry| {
                     tree.replace(tree.read().place_of(rank), entry)
                 })?;
@@ -147,6 +157,7 @@ impl Editor<'_> {
     pub fn remove_range(&mut self, ranks: Range<usize>) {
         assert!(self.kind == CollectionType::List && ranks.end <= self.view().len());
         self.has_changed |= !ranks.is_empty();
+        self.save(ranks.clone());
         match self.content {
             _ if ranks.is_empty() => {}
             Content::Packed(buffer) => {
@@ -157,6 +168,31 @@ impl Editor<'_> {
                 self.cache.tree_mut(*item).remove_range(ranks);
                 self.cache.free_some_dead();
             }
+        }
+    }
+
+    /// Tells the key's snapshots that the elements with these ranks are about to go.
+    #[inline]
+    fn save(&mut self, ranks: Range<usize>) {
+        if let (true, Content::Tree(item)) = (self.cache.snapshots.are_edited, &self.content) {
+            let tree = Tree::new(&self.cache.slab, &self.cache.config.hasher, *item);
+            self.cache.snapshots.note_removed(&tree.into(), ranks);
+        }
+    }
+
+    #[inline]
+    fn save_named(&mut self, name: &[u8]) {
+        if self.cache.snapshots.are_edited
+            && let Some(rank) = self.view().rank_of(name)
+        {
+            self.save(rank..rank + 1);
+        }
+    }
+
+    #[inline]
+    fn note_added(&mut self, rank: usize) {
+        if self.cache.snapshots.are_edited {
+            self.cache.snapshots.note_added(rank);
         }
     }
 

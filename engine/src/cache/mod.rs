@@ -12,6 +12,7 @@
 //! | `version` | versions given to who asks; set_if_version |
 //! | `chain` | long values streamed in |
 //! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
+//! | `snapshots` | a large collection, read in steps |
 //! | `lease` | items pinned while they are sent |
 //! | `depart` | how an item leaves, whatever the reason |
 //! | `evict` | making room: the mechanism |
@@ -41,6 +42,7 @@ mod parted;
 mod policy;
 mod read;
 mod s3_fifo;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -51,6 +53,7 @@ pub use chain::{Chain, Rooms};
 pub use collections::Draft;
 pub use editor::{Editor, Put};
 pub use lease::Lease;
+pub use snapshots::{Progress, SnapshotId};
 pub use version::Swap;
 
 use budget::Unneeded;
@@ -96,6 +99,7 @@ pub struct Cache {
     handle_generation: u64,
     uncommitted_count: usize,
     trees: Trees,
+    snapshots: snapshots::Snapshots,
     /// The items of trees that no key has yet.
     anchors: Vec<Handle>,
     /// Tells drafts that their memory is gone.
@@ -163,6 +167,7 @@ impl Cache {
             handle_generation: 0,
             uncommitted_count: 0,
             trees: Trees::default(),
+            snapshots: snapshots::Snapshots::default(),
             anchors: Vec::new(),
             flushes_count: 0,
             buffer: PackedBuffer::default(),
@@ -227,13 +232,17 @@ impl Cache {
         self.len() == 0
     }
 
+    /// The bytes of the nodes and blobs of all trees.
+    fn trees_bytes(&self) -> usize {
+        let free_bytes = self.slab.free_chunks_count(ClassId::NODE) * NODE_BYTES;
+        self.slab.owned_count(ClassId::NODE) * PAGE_BYTES - free_bytes + self.trees.blob_bytes
+    }
+
     /// Counters and gauges. O(1).
     pub fn stats(&self) -> Stats {
         let index_pages = self.slab.index_count();
-        let nodes_bytes = self.slab.owned_count(ClassId::NODE) * PAGE_BYTES
-            - self.slab.free_chunks_count(ClassId::NODE) * NODE_BYTES;
         Stats {
-            value_bytes: self.stats.value_bytes + (nodes_bytes + self.trees.blob_bytes) as u64,
+            value_bytes: self.stats.value_bytes + self.trees_bytes() as u64,
             items: self.index.len() as u64,
             items_with_ttl: self.wheel.count() as u64,
             pages_in_use: (self.slab.in_use_count() - index_pages) as u64,

@@ -48,11 +48,13 @@ pub use edit::{Edit, Extent};
 pub use fulmar_cluster::ShardIndex;
 pub use fulmar_engine::{
     Collection, CollectionType, Database, Direction, Element, Expiry, ItemValue as StringValue,
-    Key, Put, Text,
+    Key, Progress, Put, Text,
 };
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};
-pub use keyspace::{Entry, KeyList, Keyspace, SCAN_COUNT_MAX, ScanPart, Value};
+pub use keyspace::{
+    ElementWriter, Entry, KeyList, Keyspace, LongRead, SCAN_COUNT_MAX, ScanPart, Value,
+};
 pub use now::Now;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};
 pub use random::Random;

@@ -7,7 +7,7 @@ use fulmar_engine::{Database, Key, KeyHasher};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Eval;
 
-use crate::{Budget, Held, Now, ScanPart, Shard, ValueSink};
+use crate::{Budget, Held, LongRead, Now, ScanPart, Shard, ValueSink};
 use std::sync::Arc;
 
 /// How a command ended, for the counters.
@@ -82,6 +82,11 @@ pub trait ShardSet: Held {
     /// Whether the last script was left unfinished, and has no reply yet. Its transaction must wait for it.
     fn has_suspended_script(&self) -> bool {
         false
+    }
+
+    /// The place for the rest of the command, if that may be a long read.
+    fn long_read(&mut self) -> Option<&mut Option<LongRead>> {
+        None
     }
 
     /// The shard of `key`, which must be held, and the key in the form that its engine needs.

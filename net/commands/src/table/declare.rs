@@ -105,6 +105,7 @@ const fn row(
         repeat,
         keys: Keys::None,
         has_one_key: false,
+        reads_range: false,
         values: Span::NONE,
         has_texts: matches!(
             group,
@@ -166,6 +167,11 @@ impl CommandSpec {
     /// Its arguments may be longer than 16 KiB, although they are not stored.
     pub(crate) const fn texts(mut self) -> Self {
         self.has_texts = true;
+        self
+    }
+
+    pub(crate) const fn reads_range(mut self) -> Self {
+        self.reads_range = true;
         self
     }
 

@@ -73,6 +73,7 @@ pub(crate) struct Process {
     /// The number of cores that serve clients. These are the first ones.
     serving: AtomicUsize,
     stopping: AtomicBool,
+    has_large_collections: AtomicBool,
     /// The number of cores that have no clients any more.
     drained: AtomicUsize,
 }
@@ -225,6 +226,7 @@ impl Process {
                 cores_count
             }),
             stopping: AtomicBool::new(false),
+            has_large_collections: AtomicBool::new(false),
             drained: AtomicUsize::new(0),
             config: parts.config,
             sabotage: parts.host.sabotage(),
@@ -331,6 +333,15 @@ impl Process {
             .iter()
             .map(|core| counter(&core.counters).get())
             .sum()
+    }
+
+    /// Whether a shard has ever had a collection that may take long to read.
+    pub(crate) fn has_large_collections(&self) -> bool {
+        self.has_large_collections.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_large_collections(&self) {
+        self.has_large_collections.store(true, Ordering::Relaxed);
     }
 }
 

@@ -77,6 +77,8 @@ pub(crate) struct Client {
     pub(super) is_paused: bool,
     /// There are clients that use MONITOR.
     pub(super) is_monitored: bool,
+    /// A [long reply](super::long_reply) to its present command was given up.
+    pub(super) reads_at_once: bool,
     /// It must stay on its core: another one's links could overtake its messages, and that core's hot copies may be
     /// older than its writes.
     pub(crate) has_used_links: bool,
@@ -149,6 +151,7 @@ impl Client {
             is_limited: false,
             is_paused: false,
             is_monitored: false,
+            reads_at_once: false,
             has_used_links: false,
             is_input_over: false,
         }

@@ -9,6 +9,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::{ShardMask, ShardSet};
 
+use super::long_reply::LongReply;
 use super::place::scan_part;
 use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
@@ -66,6 +67,7 @@ impl Client {
             && !self.state.is_no_touch
             && request.chains.is_empty()
             && context.aside.is_none()
+            && !self.may_read_later(request, context)
     }
 
     #[inline(always)]
@@ -219,7 +221,7 @@ impl Client {
 
     /// Runs a command on data or a script, with the client's settings.
     fn execute_data(
-        &self,
+        &mut self,
         request: &mut Request<'_, '_>,
         mask: &ShardMask,
         context: &mut Context<'_, '_>,
@@ -241,11 +243,12 @@ impl Client {
             }
         };
         leave_untouched(context.tokens, true);
+        let may_read_later = self.may_read_later(request, context);
         let dispatcher = &mut *context.dispatcher;
         let mut shards = dispatcher.shards(context.tokens, self.limited());
         shards.select(self.state.database);
         (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
-        shards.endpoint = self.endpoint();
+        (shards.endpoint, shards.may_read_later) = (self.endpoint(), may_read_later);
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
             && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())
@@ -256,12 +259,19 @@ impl Client {
         dispatcher.execute(call, request.chains, &mut shards, context.output.replies());
         request.chains.clear();
         (dispatcher.process().tracking).track_read(dispatcher.core(), call.spec, call.argv.args);
+        let long_read = shards.long_read.take();
         if let Some(script) = shards.suspended {
             // The reply to another node has a frame even if it is empty.
             context.output.writer().truncate(replied);
             context.detach(script, mask, self, (call.spec.id, argv.args, *form));
         }
         leave_untouched(context.tokens, false);
+        if let Some(read) = long_read {
+            self.begin(
+                Work::LongReply(Box::new(LongReply::new(request, read))),
+                request.form,
+            );
+        }
     }
 }
 

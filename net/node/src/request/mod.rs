@@ -18,6 +18,7 @@ mod context;
 mod execute;
 mod forward;
 mod gather;
+mod long_reply;
 pub(crate) mod news;
 pub(crate) mod pending;
 pub(crate) mod place;

@@ -7,6 +7,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::StagedChain;
 
+use super::long_reply::LongReply;
 use super::pending::Pending;
 use super::wait::Acknowledged;
 use super::{Attempt, Client, Context, Event, Halt, Request};
@@ -31,6 +32,8 @@ pub(super) enum Work {
     Request(&'static CommandSpec, Pending),
     /// Further slices; and the microseconds that they have taken so far.
     Slices(Box<SlicedCommand>, u64),
+    /// Further parts of its reply.
+    LongReply(Box<LongReply>),
     /// Parts on several nodes.
     Gather(Box<Gather>),
     /// WAIT.
@@ -46,6 +49,7 @@ impl Waiting {
         match &self.work {
             Work::Request(_, pending) | Work::Sleep(pending, ..) => pending.heap_bytes(),
             Work::Slices(sliced, _) => sliced.heap_bytes(),
+            Work::LongReply(reply) => reply.heap_bytes(),
             Work::Gather(gather) => gather.heap_bytes(),
             Work::Acknowledgements(wait) => wait.heap_bytes(),
             Work::News(_) => 0,
@@ -184,6 +188,12 @@ impl Client {
                 attempt
             }
             Work::Slices(sliced, us) => self.run_slice(sliced, us, form, context),
+            Work::LongReply(reply) => reply.step(form, context).map(|again| {
+                if let Some((spec, pending)) = again {
+                    self.reads_at_once = true;
+                    self.begin(Work::Request(spec, pending), form);
+                }
+            }),
             Work::Gather(gather) => self.run_parts(gather, form, context),
             Work::Acknowledgements(wait) => self.run_wait(wait, form, context),
             Work::Sleep(args, since_us, us) => self.sleep(args, (*since_us, *us), form, context),
@@ -217,6 +227,7 @@ impl Client {
     /// Does what follows a request, unless that has further steps.
     fn finish(&mut self, context: &mut Context<'_, '_>) {
         if self.waiting.is_none() {
+            self.reads_at_once = false;
             self.holding.end_wait();
             self.end_tracked(context.output);
             self.send_news(context);
@@ -277,7 +288,7 @@ impl Client {
 
     /// Whether only a part of a reply has been written.
     pub(super) fn is_amid_reply(&self) -> bool {
-        matches!(self.work(), Some(Work::Slices(..)))
+        matches!(self.work(), Some(Work::Slices(..) | Work::LongReply(_)))
     }
 
     fn work(&self) -> Option<&Work> {

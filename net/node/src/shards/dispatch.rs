@@ -507,6 +507,8 @@ impl<'n> Dispatcher<'n> {
             may_suspend: false,
             long_since_us: None,
             suspended: None,
+            may_read_later: false,
+            long_read: None,
         }
     }
 

@@ -5,6 +5,7 @@
 mod collections;
 mod entry;
 pub(crate) mod failure;
+mod long_read;
 mod walk;
 
 use fulmar_engine::{Database, Expiry, Key};
@@ -12,6 +13,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 
 pub use entry::{Entry, Value};
+pub use long_read::{ElementWriter, LongRead};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
 use crate::{

@@ -11,11 +11,14 @@ use crate::table::declare::*;
 
 /// The most that RESP adds to an element.
 const FRAMING_BYTES: usize = 32;
+/// A longer reply is written in steps, where that is possible.
+const AT_ONCE_BYTES_MAX: usize = 1 << 20;
 
 /// The memory for a reply. A short one needs no reservation.
 pub(super) struct Room {
     bytes_max: usize,
     lacking: Option<usize>,
+    reserved_bytes: usize,
 }
 
 impl Room {
@@ -47,6 +50,7 @@ pub(super) fn with_room(
     let mut room = Room {
         bytes_max: LEASED_BYTES_MIN,
         lacking: None,
+        reserved_bytes: 0,
     };
     loop {
         act(call, &mut room)?;
@@ -54,7 +58,7 @@ pub(super) fn with_room(
             return Ok(());
         };
         call.keys.reserve_for(key, bytes)?;
-        room.bytes_max = usize::MAX;
+        (room.bytes_max, room.reserved_bytes) = (usize::MAX, bytes);
     }
 }
 
@@ -148,10 +152,23 @@ impl Shown {
         choose: impl Fn(&Collection<'_>) -> (Range<usize>, Direction),
     ) -> Replied {
         let missing = |reply: &mut dyn ValueSink| _ = self.begin(0, reply);
+        let (may_wait, mut later) = (call.keys.may_read_later(), None);
         reply_from(call, kind, missing, |collection, room, reply| {
-            self.reply(collection, choose(collection), room, reply);
+            let chosen = choose(collection);
+            match may_wait && room.reserved_bytes > AT_ONCE_BYTES_MAX && !chosen.0.is_empty() {
+                true => later = Some(chosen),
+                false => _ = self.reply(collection, chosen, room, reply),
+            }
             Ok(())
-        })
+        })?;
+        if let Some(chosen) = later {
+            let (count, mut writer) = (chosen.0.len(), None);
+            let write = move |element: Element<'_>, reply: &mut dyn ValueSink| {
+                (writer.get_or_insert_with(|| self.begin(count, reply))).write(element, reply);
+            };
+            call.keys.read_later(call.args[1], chosen, Box::new(write));
+        }
+        Ok(())
     }
 
     /// Replies with all elements of the first key.

@@ -57,6 +57,9 @@ impl<'n> Dispatcher<'n> {
             let eviction = self.process.tuning.eviction();
             tokens.shard(self.own).cache.set_eviction(eviction);
             tokens.shard(self.own).advance_hot_keys(self.now());
+            if tokens.shard(self.own).cache.may_have_large_tree() {
+                self.process.note_large_collections();
+            }
             self.publish(self.own, &mut tokens);
         }
     }

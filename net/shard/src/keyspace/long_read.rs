@@ -1,0 +1,72 @@
+//! A read of very many elements, whose reply is written in steps while other commands are served.
+
+use std::ops::Range;
+
+use fulmar_engine::{Database, Direction, Element, Progress, SnapshotId};
+
+use super::Keyspace;
+use crate::{Charge, Now, ShardSet, ValueSink};
+
+/// A step ends after about this many bytes of elements, each of which counts this much more.
+const STEP_BYTES: usize = 256 << 10;
+const ELEMENT_COST_BYTES: usize = 48;
+
+/// Writes the next element of a reply, and before the first one its head.
+pub type ElementWriter = Box<dyn FnMut(Element<'_>, &mut dyn ValueSink) + Send>;
+
+/// The rest of such a read. It sees its collection as that was when the command was executed.
+pub struct LongRead {
+    key: (Database, Box<[u8]>),
+    snapshot: SnapshotId,
+    write: ElementWriter,
+    /// The memory that was reserved for the reply.
+    _charge: Option<Charge>,
+}
+
+impl LongRead {
+    /// Its key.
+    pub fn key(&self) -> &[u8] {
+        &self.key.1
+    }
+
+    /// Writes the next part of the reply. The key's shard must be held. If it gives up, the earlier parts are void.
+    pub fn step(
+        &mut self,
+        shards: &mut dyn ShardSet,
+        now: Now,
+        reply: &mut dyn ValueSink,
+    ) -> Progress {
+        let (shard, key) = shards.locate(&self.key.1);
+        let (key, mut bytes) = (key.in_database(self.key.0), 0);
+        (shard.cache).snapshot_read((&key, self.snapshot), now.time, &mut |element| {
+            (self.write)(element, reply);
+            bytes += ELEMENT_COST_BYTES + element.name.len() + element.value.len();
+            bytes < STEP_BYTES
+        })
+    }
+}
+
+impl Keyspace<'_> {
+    /// Whether the command may leave its reply to [`read_later`](Self::read_later).
+    #[inline]
+    pub fn may_read_later(&mut self) -> bool {
+        self.shards.long_read().is_some()
+    }
+
+    /// Lets `write` make the command's reply later, from these elements of a collection that is not packed.
+    pub fn read_later(
+        &mut self,
+        key: &[u8],
+        ranks: (Range<usize>, Direction),
+        write: ElementWriter,
+    ) {
+        let (shard, placed) = self.shards.locate(key);
+        let read = LongRead {
+            key: (placed.database(), key.into()),
+            snapshot: shard.cache.snapshot_begin(&placed, ranks, self.now.time),
+            write,
+            _charge: self.copies.take(),
+        };
+        *self.shards.long_read().expect("the caller has asked") = Some(read);
+    }
+}
