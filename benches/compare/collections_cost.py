@@ -15,6 +15,7 @@ import random
 import statistics
 import subprocess
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -28,7 +29,6 @@ from harness import Server, cpu_ns, rss_bytes
 from resp import Connection, encode
 
 Words = list[bytes | str | int]
-REPLACEMENTS_COUNT = 10
 BATCH_COUNT = 500
 
 
@@ -116,11 +116,13 @@ def bytes_per_element(binary: str, shape: Shape, options: argparse.Namespace) ->
     keys = {b"key:%012d" % key: list(itertools.islice(fresh, per_key)) for key in range(count // per_key)}
     at_once = max(1, BATCH_COUNT // per_key)
     with serving(binary, options) as server, Connection(server.port, 60) as link:
+        # Fulmar makes some pages resident ahead of their use, when it starts as well as later.
+        time.sleep(0.5)
         before = rss_bytes(server.pid)
         send(link, (shape.add(key, some) for key, held in keys.items() for some in batches(held)), at_once)
         figures = [(rss_bytes(server.pid) - before) / count]
         if binary == options.fulmar:
-            for _ in range(REPLACEMENTS_COUNT):
+            for _ in range(options.replacements):
                 send(link, (command for key, held in keys.items()
                             for places in batches(random.sample(range(per_key), per_key // 2))
                             for command in shape.replace(key, held, places, fresh)),
@@ -166,6 +168,7 @@ def main() -> None:
     parser.add_argument("--elements", type=int, default=1_000_000)
     parser.add_argument("--requests", type=int, default=400_000, help="of each round")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--replacements", type=int, default=10, help="of half of the elements")
     parser.add_argument("--alone", action="store_true", help="without the other servers")
     options = parser.parse_args()
     options.fulmar = str(Path(options.fulmar).resolve())

@@ -121,7 +121,7 @@ def moved_while_written(context):
             require(primary.server.wait(300) == 0, "the drain has failed")
             cluster.wait_ready(300)
             context.note(f"moved in {time.monotonic() - started:.1f} s; writes waited at most {large.longest * 1000:.0f} ms")
-        context.target(not any(node.log_lines("promoted") for node in cluster.nodes), "there was a failover")
+        context.target(not any(node.log_lines("considered dead") for node in cluster.nodes), "there was a failover")
         cluster.verify()
         owner = cluster.owner_of(HASH)
         large.connect, sent, rounds = lambda: owner.connect(60), bytes_between(cluster), large.rounds

@@ -140,6 +140,11 @@ impl KeySpec {
         }
     }
 
+    /// Whether `args` should give the number of its keys, and give 0 or no number.
+    pub(super) fn counts_none(&self, args: &[&[u8]]) -> bool {
+        self.find == Find::Counted && self.positions(args, args.len()).next().is_none()
+    }
+
     /// Its keys, if they don't depend on the arguments.
     pub(super) const fn span(&self) -> Option<Span> {
         let (Begin::Index(first), Find::Range { last, step }) = (self.begin, self.find) else {

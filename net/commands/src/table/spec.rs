@@ -147,9 +147,11 @@ impl CommandSpec {
         self.key_positions(args).map(|position| args[position])
     }
 
-    /// The position of each key in `args`, and how it is used.
+    /// The position of each key in `args`, and how it is used. A command with an invalid number of keys uses none.
     pub fn key_uses(&self, args: &[&[u8]]) -> impl Iterator<Item = (usize, keys::Access)> {
-        self.keys.specs().iter().flat_map(|spec| {
+        let specs = self.keys.specs();
+        let is_valid = !specs.iter().any(|spec| spec.counts_none(args));
+        specs.iter().filter(move |_| is_valid).flat_map(|spec| {
             let access = spec.access_by.map_or(spec.access, |access| access(args));
             (spec.positions(args, args.len())).map(move |position| (position, access))
         })

@@ -5,7 +5,7 @@ use fulmar_shard::{Collection, CollectionType::SortedSet, Direction};
 use self::By::{Name, Rank, Score};
 use super::members::Members;
 use super::reply::Shown;
-use super::score::score;
+use super::score::bound;
 use super::*;
 use crate::arguments::is;
 
@@ -77,10 +77,7 @@ enum Cut<'a> {
 impl<'a> Cut<'a> {
     /// Reads a range's lower or upper end.
     fn parse(text: &'a [u8], by: By, is_upper: bool) -> Parsed<Self> {
-        let number = |text: &[u8]| match text {
-            [] => Ok(0.0),
-            _ => score(text).map_err(|_| CommandError::Other("min or max is not a float")),
-        };
+        let number = |text| bound(text).ok_or(CommandError::Other("min or max is not a float"));
         match (by, text) {
             (Score, [b'(', text @ ..]) => Ok(Self::Score(number(text)?, !is_upper)),
             (Score, _) => Ok(Self::Score(number(text)?, is_upper)),

@@ -16,6 +16,15 @@ pub(super) fn score(text: &[u8]) -> Parsed<f64> {
     (whole.or_else(|| parse_float(text))).ok_or(CommandError::NotAFloat)
 }
 
+/// Reads the end of a range. Unlike a score it may be empty, which is 0, or too large, which is infinite.
+#[inline]
+pub(super) fn bound(text: &[u8]) -> Option<f64> {
+    score(text).ok().or_else(|| match text {
+        [] => Some(0.0),
+        _ => (std::str::from_utf8(text).ok()?.parse().ok()).filter(|end: &f64| end.is_infinite()),
+    })
+}
+
 #[inline]
 pub(super) fn reply_score(score: f64, reply: &mut dyn ValueSink) {
     with_text(score, |text| reply.double(text));
@@ -60,7 +69,15 @@ fn text_of(score: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::with_text;
+    use super::{bound, score, with_text};
+
+    #[test]
+    fn a_bound_may_be_beyond_all_scores() {
+        assert!(score(b"1e999").is_err());
+        assert_eq!(bound(b"1e999"), Some(f64::INFINITY));
+        assert_eq!(bound(b"-1e999"), Some(f64::NEG_INFINITY));
+        assert_eq!(bound(b"nan"), None);
+    }
 
     #[test]
     fn scores_are_written_as_c_writes_them() {
