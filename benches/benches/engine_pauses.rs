@@ -1,5 +1,5 @@
 //! Measures the longest calls of the engine with ten million items: growth, eviction, pages that move to
-//! another class, expiry, long values, flush.
+//! another class, expiry, long values, collections, flush.
 //!
 //! `cargo bench -p fulmar-benches --bench engine_pauses`; it takes 1.5 GiB. CPU time is that of the thread,
 //! but in a virtual machine it includes time that the hypervisor used. Wall time also includes other work of
@@ -15,7 +15,10 @@ use std::thread;
 use std::time::Instant;
 
 use fulmar_benches::{HASHER, VALUE, empty, items_count, key_bytes, key_of, with_key};
-use fulmar_engine::{Cache, Config, Expiry, Key, Populate, Time, VALUE_BYTES_MAX};
+use fulmar_engine::{
+    Cache, CollectionType, Config, Direction, Expiry, Key, Populate, Progress, Time,
+    VALUE_BYTES_MAX,
+};
 use hdrhistogram::Histogram;
 use nix::sys::resource::{UsageWho, getrusage};
 use rand::rngs::SmallRng;
@@ -300,6 +303,77 @@ fn on_long_values(rounds: &mut Rounds, long_bytes: usize) {
     rounds.end(calls);
 }
 
+/// Gives the first key a collection with `count` elements.
+fn fill_collection(calls: &mut Calls, cache: &mut Cache, kind: CollectionType, count: u64) {
+    for number in 0..count {
+        let (name, score) = (key_bytes(number), (number * 7_919 % count) as f64);
+        let add = |key: &Key<'_>| {
+            cache.edit_collection(key, kind, Time(0), |editor| match kind {
+                CollectionType::List => editor.insert(editor.view().len(), &name),
+                _ => editor.put(&name, &score.to_le_bytes()).map(drop),
+            })
+        };
+        calls
+            .time(|| with_long_key(0, add))
+            .expect("opens")
+            .expect("fits");
+    }
+}
+
+fn read_collection(calls: &mut Calls, cache: &mut Cache, count: u64) {
+    const ELEMENTS_PER_STEP: usize = 4_096;
+    with_long_key(0, |key| {
+        let ranks = 0..usize::try_from(count).expect("64 bits");
+        let snapshot = cache.snapshot_begin(key, (ranks, Direction::Forward), Time(0));
+        let mut visited = 0;
+        let mut visit = |_: fulmar_engine::Element<'_>| {
+            visited += 1;
+            visited % ELEMENTS_PER_STEP != 0
+        };
+        while calls.time(|| cache.snapshot_read((key, snapshot), Time(0), &mut visit))
+            == Progress::More
+        {}
+    });
+}
+
+/// One collection of each kind fills most of a cache, and goes in another way.
+fn on_collections(rounds: &mut Rounds, count: u64) {
+    let mut add = rounds.begin("collections: add an element");
+    let mut read = rounds.begin("collections: read 4,096 elements of a snapshot");
+    let mut gone = rounds.begin("collections: rename, delete, expire, free in steps");
+    let mut evict = rounds.begin("collections: set, which evicts one");
+    let bytes = (usize::try_from(count).expect("64 bits") * 64).max(16 << 20);
+    for kind in [
+        CollectionType::Hash,
+        CollectionType::SortedSet,
+        CollectionType::List,
+    ] {
+        let mut cache = Cache::new(Config::new(bytes, HASHER)).expect("address space");
+        populate_elsewhere(&mut cache);
+        fill_collection(&mut add, &mut cache, kind, count);
+        read_collection(&mut read, &mut cache, count);
+        with_long_key(1, |to| {
+            with_long_key(0, |from| gone.time(|| cache.rename_tree(from, to, Time(0))))
+                .expect("fits");
+            gone.time(|| cache.delete(to, Time(0)));
+        });
+        while gone.time(|| cache.advance(Time(0), 128)) {}
+        fill_collection(&mut add, &mut cache, kind, count);
+        for number in 1..bytes as u64 / 1_000 {
+            with_long_key(number, |key| {
+                evict.time(|| cache.set(key, &[7; 1_000], Expiry::Never, Time(0)))
+            })
+            .expect("fits");
+        }
+        fill_collection(&mut add, &mut cache, kind, count);
+        with_long_key(0, |key| cache.set_expiry(key, Expiry::At(Time(1)), Time(0))).expect("fits");
+        while gone.time(|| cache.advance(Time(1_000), 128)) {}
+    }
+    for calls in [add, read, gone, evict] {
+        rounds.end(calls);
+    }
+}
+
 fn on_flush(rounds: &mut Rounds, items: u64) {
     let mut cache = empty(usize::try_from(items).expect("64 bits") * 80);
     let (mut calls, mut after) = (rounds.begin("flush"), rounds.begin("advance after it"));
@@ -333,6 +407,7 @@ fn main() {
             if items < 10_000 { 1 << 20 } else { 1 << 30 },
         );
         on_items(&mut rounds, items);
+        on_collections(&mut rounds, items);
         on_flush(&mut rounds, items.max(10_000));
         on_long_values(
             &mut rounds,

@@ -1,13 +1,16 @@
 """A cluster at its memory limit: keys that are read survive eviction, on their primary and their replicas."""
 
+import contextlib
 import random
 import sys
+import time
 
 from checks import check
-from cluster import Cluster
+from cluster import Cluster, slot_of
 from cluster_data import by_owner, pipeline, value_of
 from cluster_resync import Memory
 from harness import require, wait_until
+from resp import encode
 
 VALUE_BYTES = 1000
 HIT_RATIO_MIN = 0.98
@@ -90,6 +93,42 @@ def one_tag_has_the_memory_of_all_shards(context):
         for i in range(8):
             require(link.call("SET", b"long:%d" % i, long) == b"OK", "a long value finds no room")
             require(link.call("STRLEN", b"long:%d" % i) == len(long), "a long value is gone")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def removals_reach_what_only_a_replica_has(context):
+    """The primary has evicted a key, so a command finds nothing to remove. A failover must not bring that back."""
+    cases = [("SET k v", "PEXPIRE k 1"), ("SET k v", "SET k new XX"), ("SADD k a b", "SREM k a"), ("HSET k a 1", "HDEL k a"),
+             ("ZADD k 1 a", "ZREMRANGEBYSCORE k 0 1"), ("RPUSH k a", "LPOP k"), ("SADD k a", "SMOVE k {tag}other a")]
+    keys = [f"{{tag}}{number}" for number in range(len(cases))]
+    first, second = ([[key if word == "k" else word for word in case[turn].split()] for key, case in zip(keys, cases)]
+                     for turn in range(2))
+    with Cluster(context, 2, max_memory="128MiB") as cluster:
+        primary, replica = cluster.holders()[slot_of("tag")]
+        with primary.connect(30) as link, replica.connect(30) as copy:
+            copy.ok("READONLY")
+            pipeline(link, [*first, ("WAIT", 1, 0), ("CONFIG", "SET", "maxmemory", "16mb")])
+            for start in range(0, 400_000, 5_000):
+                if link.call("EXISTS", *keys):
+                    pipeline(link, [("SET", f"{{tag}}:{number}", "x" * (number % 40)) for number in range(start, start + 5_000)])
+            require([one.call("EXISTS", *keys) for one in (link, copy)] == [0, len(keys)], "only the replica should have them")
+            pipeline(link, [*second, ("WAIT", 1, 0)])
+            require(copy.call("EXISTS", *keys) == 0, "the replica has kept some")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def popped_elements_pass_a_crowded_node(context):
+    """Slow readers hold much of a node's memory. Replies that are the only copy of their elements still get through."""
+    with Cluster(context, 2, max_memory="128MiB", replicas=0) as cluster, contextlib.ExitStack() as stack:
+        other, = set(cluster.nodes) - {cluster.owner_of("tag")}
+        links = {f"{{tag}}{number}": stack.enter_context(other.connect(30)) for number in range(6)}
+        for key, link in links.items():
+            pipeline(link, [("RPUSH", key, b"x" * 1_000_000)] * 10)
+        for key, link in links.items():
+            link.send(encode("LPOP", key, 10))
+        time.sleep(1)
+        lengths = [len(link.reply()) for link in links.values()]
+        require(lengths == [10] * len(links), f"{lengths}")
 
 
 if __name__ == "__main__":

@@ -71,6 +71,7 @@ struct Snapshot {
     bytes: usize,
     read_at: Time,
     is_edited: bool,
+    edits_count: u64,
 }
 
 impl Snapshot {
@@ -188,6 +189,7 @@ impl Snapshots {
         self.are_edited = false;
         for one in &mut self.all {
             one.is_edited = key.is_some_and(|key| one.is_of(key));
+            one.edits_count += u64::from(one.is_edited);
             self.are_edited |= one.is_edited;
         }
     }
@@ -203,7 +205,9 @@ impl Snapshots {
     #[cold]
     pub(super) fn note_removed(&mut self, collection: &Collection<'_>, ranks: Range<usize>) {
         if ranks.len() > SAVED_AT_ONCE_MAX {
-            return self.all.retain(|one| !one.is_edited);
+            self.all
+                .retain(|one| !one.is_edited || one.ranks.is_empty());
+            return;
         }
         for rank in ranks.rev() {
             let element = collection.at(rank);
@@ -258,6 +262,7 @@ impl Cache {
             bytes: 0,
             read_at: now,
             is_edited: false,
+            edits_count: 0,
         });
         id
     }
@@ -285,6 +290,19 @@ impl Cache {
         snapshot.read_at = now;
         self.snapshots.all.push(snapshot);
         Progress::More
+    }
+
+    /// The number of calls that have opened a snapshot's collection for editing; `None` if it was given up. This counts
+    /// as a read, so a snapshot of no ranks tells its owner whether it has missed a change.
+    pub fn snapshot_edits_count(&mut self, id: SnapshotId, now: Time) -> Option<u64> {
+        let snapshot = self.snapshots.all.iter_mut().find(|one| one.id == id)?;
+        snapshot.read_at = now;
+        Some(snapshot.edits_count)
+    }
+
+    /// Ends a snapshot early.
+    pub fn snapshot_end(&mut self, id: SnapshotId) {
+        self.snapshots.all.retain(|one| one.id != id);
     }
 
     /// Whether its trees are large enough that reading one may take a millisecond.

@@ -7,7 +7,7 @@ use fulmar_protocol::command::{Argv, Value};
 use fulmar_shard::{Content, Keyspace, Now, Outcome, ShardSet, StagedChain, ValueSink};
 
 use crate::server::parse_eval;
-use crate::table::{CommandSpec, Handler};
+use crate::table::{CommandSpec, Flags, Handler};
 
 /// A handler either writes exactly one reply, or returns the error to reply and has written nothing. It checks all
 /// conditions before it changes anything.
@@ -65,10 +65,24 @@ pub fn execute(
     for unused in staged.iter_mut().filter_map(Option::take) {
         shards.at(unused.shard.index()).free_staged(unused);
     }
+    if spec.flags.contains(Flags::WRITE) && shards.may_have_copies() {
+        end_write(spec, argv.args, shards, now);
+    }
     result.unwrap_or_else(|error| {
         reply.error(&error);
         Outcome::Failed
     })
+}
+
+#[inline(never)]
+fn end_write(spec: &CommandSpec, args: &[&[u8]], shards: &mut dyn ShardSet, now: Now) {
+    let first = match spec.has_one_key {
+        true => Some(args[1]),
+        false => spec.keys_in(args).next(),
+    };
+    if let Some((shard, key)) = first.map(|key| shards.locate(key)) {
+        shard.end_write(&key, now);
+    }
 }
 
 #[inline(never)]

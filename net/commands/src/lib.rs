@@ -22,7 +22,7 @@ pub mod table;
 mod transaction;
 
 pub use call::{Call, execute};
-pub use data::{combine, operand_command, scan_cursor};
+pub use data::{combine, is_wrong_type, operand_command, scan_cursor};
 pub use route::{Route, route};
 pub use sliced_command::{SLICE_KEYS, SlicedCommand};
 pub use transaction::{

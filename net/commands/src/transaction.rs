@@ -416,7 +416,7 @@ impl Transaction {
             self.replay(shards, now, replay, reply);
             Outcome::Done
         };
-        if !shards.has_suspended_script() {
+        if !shards.is_unfinished() {
             self.abandon().release(shards);
         }
         outcome
@@ -476,7 +476,7 @@ impl Transaction {
         let (mut args_start, mut staged_start) =
             last.map_or((0, 0), |last| (last.args_end, last.staged_end));
         for queued in rest {
-            if shards.has_suspended_script() {
+            if shards.is_unfinished() {
                 return;
             }
             self.executed_count += 1;
@@ -520,7 +520,7 @@ impl Transaction {
                     outcome
                 }
             };
-            if !shards.has_suspended_script() {
+            if !shards.is_unfinished() {
                 replay.count(queued.spec.id, outcome, reply);
             }
             (args_start, staged_start) = (queued.args_end, queued.staged_end);

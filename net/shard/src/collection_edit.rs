@@ -10,6 +10,7 @@ use fulmar_cluster::replication::Stamp;
 use fulmar_engine::{Collection, CollectionType, Draft, Editor, Expiry, Key, Put, Text};
 use fulmar_protocol::CommandError;
 
+use crate::copies::EFFECTS_BYTES_MAX;
 use crate::keyspace::failure;
 use crate::replica::{ChangesEncoder, ElementChange, Logged, WRITE_HEADER_BYTES};
 use crate::{KeyEvent, Now, Shard};
@@ -138,11 +139,11 @@ impl Shard {
             None => Some(Stamp::NONE),
         });
         let is_new = self.is_observed && self.is_new(key, now);
-        let mut changes = self.take_scratch();
+        let (mut changes, is_copied) = (self.take_scratch(), self.copies.follow(key));
         let edited = self.cache.edit_collection(key, kind, now.time, |editor| {
             let mut edit = CollectionEdit {
-                changes: before.map(|_| ChangesEncoder(&mut changes)),
-                changes_bytes_max: bytes_max.unwrap_or(0),
+                changes: (before.is_some() || is_copied).then_some(ChangesEncoder(&mut changes)),
+                changes_bytes_max: bytes_max.unwrap_or(EFFECTS_BYTES_MAX),
                 ..CollectionEdit::unlogged(editor)
             };
             edit.changes
@@ -153,6 +154,9 @@ impl Shard {
             (result, edit.has_changed, edit.changes.is_some(), is_emptied)
         });
         let result = edited.map(|(result, has_changed, is_effect, is_emptied)| {
+            if is_copied && is_effect {
+                self.copies.note(key, &changes);
+            }
             let logged = match before.filter(|_| is_effect) {
                 _ if is_emptied => Logged::Deleted,
                 Some(before) => Logged::Effect(before, &changes),

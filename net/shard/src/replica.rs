@@ -16,7 +16,7 @@ use fulmar_engine::{Cache, Key, KeyHasher};
 use crate::{Now, Shard};
 
 pub(crate) use changes::{ChangesEncoder, ElementChange, ElementChanges, WRITE_HEADER_BYTES};
-pub(crate) use pieces::encode_elements;
+pub(crate) use pieces::{cursor_after, encode_elements};
 use pins::Pins;
 pub use store::ShardStore;
 use store::Stage;
@@ -28,6 +28,8 @@ pub(crate) struct Replica {
     /// Long values that are arriving, by the number of their stage.
     stages: Vec<Option<Stage>>,
     pins: Pins,
+    /// The hash of the key that the present command has logged last.
+    last_logged: Option<u64>,
 }
 
 /// How a write is logged.
@@ -54,6 +56,7 @@ impl Replica {
         now: Now,
     ) {
         let (range, bytes, time) = (range_of(key), key.bytes(), now.cluster_time());
+        self.last_logged = Some(key.hash());
         let stamp = match logged {
             Logged::Deleted => return self.replication.log_deletion(range, bytes, time),
             Logged::Short => self.replication.log_change(range, bytes, time).and(None),
@@ -89,6 +92,7 @@ impl Shard {
             hasher,
             stages: Vec::new(),
             pins: Pins::default(),
+            last_logged: None,
         }));
     }
 
@@ -117,6 +121,7 @@ impl Shard {
             hasher,
             stages,
             pins,
+            ..
         } = replica.as_deref_mut()?;
         let mut store = ShardStore {
             cache,
@@ -139,6 +144,17 @@ impl Shard {
     pub fn begin_command(&mut self) {
         if let Some(replica) = &mut self.replica {
             replica.replication.begin_command();
+        }
+    }
+
+    /// Ends a command that may write to a key. If it has done nothing because the key is missing, that is logged as a
+    /// deletion: the key may have been evicted only here, and a failover would bring back what was to be removed.
+    pub fn end_write(&mut self, key: &Key<'_>, now: Now) {
+        if let Some(replica) = &mut self.replica
+            && replica.last_logged.take() != Some(key.hash())
+            && self.cache.peek(key, now.time).is_none()
+        {
+            (replica.replication).log_deletion(range_of(key), key.bytes(), now.cluster_time());
         }
     }
 

@@ -10,6 +10,7 @@ use fulmar_engine::{
 };
 
 use crate::changes::{Change, ChangeListener};
+use crate::copies::Copies;
 use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
@@ -35,6 +36,7 @@ pub struct Shard {
     /// There is a listener or a watched key. This is the only flag that a write has to check.
     pub(crate) is_observed: bool,
     hot_keys: HotKeys,
+    pub(crate) copies: Copies,
     pub(crate) replica: Option<Box<Replica>>,
     /// Ranges whose writes are paused until they are handed over.
     paused_writes: RangeSet,
@@ -90,6 +92,7 @@ impl Shard {
             changes: None,
             is_observed: false,
             hot_keys: HotKeys::new(0, seed),
+            copies: Copies::default(),
             replica: None,
             paused_writes: RangeSet::EMPTY,
             writes_paused_since: Time(0),
@@ -376,8 +379,9 @@ impl Shard {
         outlives.then_some(ms)
     }
 
-    /// Measures the hot keys if the time has come. To be called at every tick.
-    pub fn advance_hot_keys(&mut self, now: Now) {
+    /// Measures the hot keys if the time has come, and drops abandoned work. To be called at every tick.
+    pub fn tick(&mut self, now: Now) {
+        self.drop_idle_copies(now.time);
         self.hot_keys.advance(now.time);
     }
 

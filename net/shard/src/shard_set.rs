@@ -79,14 +79,25 @@ pub trait ShardSet: Held {
         ScanPart::ALL
     }
 
-    /// Whether the last script was left unfinished, and has no reply yet. Its transaction must wait for it.
-    fn has_suspended_script(&self) -> bool {
+    /// Whether the last command has no reply yet: a suspended script, for which its transaction must wait, or one that
+    /// has left [`Steps::Again`].
+    fn is_unfinished(&self) -> bool {
         false
     }
 
-    /// The place for the rest of the command, if that may be a long read.
-    fn long_read(&mut self) -> Option<&mut Option<LongRead>> {
-        None
+    /// False if none of them is replicated.
+    fn may_have_copies(&self) -> bool {
+        true
+    }
+
+    /// Whether the command may [`leave`](Self::leave) some of its work to later steps.
+    fn may_take_steps(&self) -> bool {
+        false
+    }
+
+    /// Takes that work.
+    fn leave(&mut self, _: Steps) {
+        unreachable!("the command must be executed at once");
     }
 
     /// The shard of `key`, which must be held, and the key in the form that its engine needs.
@@ -206,6 +217,11 @@ impl ShardSet for Single<'_, '_> {
         self.shard.budget.as_ref()
     }
 
+    #[inline]
+    fn may_have_copies(&self) -> bool {
+        self.shard.replica.is_some()
+    }
+
     fn database(&self) -> Database {
         self.routed.map_or(Database::FIRST, |key| key.database())
     }
@@ -248,4 +264,12 @@ fn recognize<'k>(routed: Option<&Key<'_>>, key: &'k [u8]) -> Option<Key<'k>> {
     routed
         .filter(|known| std::ptr::eq(known.bytes(), key))
         .map(|known| Key::new(key, known.range(), known.hash()))
+}
+
+/// What is left of a command on a large collection. Other commands are served between its steps.
+pub enum Steps {
+    /// Its whole reply.
+    Read(LongRead),
+    /// It has had no visible effect yet, and goes on when it is executed again.
+    Again,
 }

@@ -50,7 +50,7 @@ def run_batch(batch, referee, subject):
         got = subject.frame()
         if args[0] != "SPOP":
             want = referee.frame()
-        elif got[:1] == b"-" or not (popped := decode(got)):
+        elif got[:1] == b"-" or (popped := decode(got)) in (None, []):
             referee.send(encode(*args))
             want = referee.frame()
         else:

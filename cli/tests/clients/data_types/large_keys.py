@@ -1,6 +1,7 @@
 """A hash, a sorted set and a list of ten million elements (fewer in the short form), which are written all the time."""
 
 import contextlib
+import itertools
 import signal
 import time
 
@@ -12,7 +13,7 @@ from harness import require, wait_until
 from resp import Connection, encode
 
 KEYS = HASH, SORTED, LIST = "{large}hash", "{large}sorted", "{large}list"
-READS = {HASH: ("HGETALL", HASH), SORTED: ("ZRANGE", SORTED, 0, -1), LIST: ("LRANGE", LIST, 0, -1)}
+READS = {HASH: ("HGETALL",), SORTED: ("ZRANGE", 0, -1), LIST: ("LRANGE", 0, -1)}
 ROUNDS_PER_BATCH = 10
 MEMORY = "4GiB"
 
@@ -55,10 +56,11 @@ class Large:
         goal = self.rounds + rounds
         wait_until(lambda: self.rounds >= goal, 30, "the writes go on", 0.01)
 
-    def read(self, key, connect=None):
-        """The undecoded reply, in parts."""
+    def read(self, key, connect=None, copy=None):
+        """The undecoded reply, in parts. If the key's `copy` is read instead, the same pipeline deletes that."""
+        name, *rest = READS[key]
         with (connect or self.connect)() as link:
-            link.send(encode(*READS[key]) + encode("ECHO", "end"))
+            link.send(encode(name, copy or key, *rest) + encode("DEL", copy or "none") + encode("ECHO", "end"))
             parts = []
             while not b"".join(parts[-2:]).endswith(b"end\r\n"):
                 parts.append(link.socket.recv(1 << 16))
@@ -67,7 +69,7 @@ class Large:
 
     def rounds_in(self, key, parts):
         """Fails unless a reply is the key as it was after some number of rounds. Returns that."""
-        words = b"".join(parts).split(b"\r\n")[2:-2:2]
+        words = b"".join(parts).split(b"\r\n")[2:-4:2]
         names = words[::2] if key == HASH else words
         require(len(names) == len(set(names)) == self.count, f"{key} has {len(names)} elements: {parts[0][:80]}")
         if key == LIST:
@@ -81,6 +83,47 @@ class Large:
         require(names[:rounds] == [self.name(turn) for turn in reversed(range(rounds))], "the sorted set is torn")
         require(names[rounds:] == sorted(names[rounds:]), "the sorted set is out of order")
         return rounds
+
+    def copy_and_read(self, copies, connect=None):
+        """Copies each key while it is written, and renames the copy. That must be a state that existed."""
+        for key in KEYS:
+            with self.written(), (connect or self.connect)() as link:
+                before = self.rounds
+                commands = [("COPY", key, copies[0]), *(("RENAME", *pair) for pair in itertools.pairwise(copies))]
+                replies = pipeline(link, [*commands, ("EXISTS", *copies)])
+                require(replies == [1, *[b"OK"] * (len(copies) - 1), 1], f"{replies}")
+                parts = self.read(key, connect, copies[-1])
+            require(before <= self.rounds_in(key, parts) <= self.rounds, f"the copy of {key} is of another time")
+            self.context.note(f"COPY, RENAME and {READS[key][0]}: writes waited at most {self.longest * 1000:.0f} ms")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def copied_and_renamed(context):
+    """Within a shard and between shards. A copy that is abandoned gives its memory back, and one that is overtaken ends."""
+    with context.serve(max_memory=MEMORY) as server, Connection(server.port, 120) as link:
+        large = Large(context, lambda: Connection(server.port, 120))
+        large.copy_and_read("abcd")
+        with Connection(server.port, 120) as other:
+            other.send(encode("COPY", LIST, "copy"))
+            replies = pipeline(link, [("PING",), ("DEL", LIST), ("RPUSH", LIST, "new")])
+            require(replies == [b"PONG", 1, 1] and other.reply() in (0, 1), f"{replies}")
+            require(link.call("LLEN", "copy") in (0, 1, large.count), "a copy is of neither list")
+            other.send(encode("COPY", SORTED, "abandoned"))
+            link.ok("DEL", *KEYS, "copy")
+            other.reply()
+        link.ok("DEL", "abandoned")
+        wait_until(lambda: b"used_memory_dataset:0\r" in link.call("INFO", "memory"), 20, "the memory is free")
+
+
+@check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
+def through_another_node(context):
+    """The owner takes steps for a forwarded command too, and the client's next commands don't overtake it."""
+    with Cluster(context, 2, max_memory=MEMORY, replicas=0) as cluster:
+        owner = cluster.owner_of(HASH)
+        other, = set(cluster.nodes) - {owner}
+        large = Large(context, lambda: owner.connect(120))
+        large.copy_and_read(["{large}a", "{large}b"], lambda: other.connect(120))
+        context.target(not any(node.log_lines("considered dead") for node in cluster.nodes), "a node has stalled")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

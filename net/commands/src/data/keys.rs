@@ -39,12 +39,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("type", 2), Group::Generic, FAST, Keys::first(&["RO"]), type_of)
         .docs("1.0.0", "O(1)", "Determine the type stored at key"),
     write(("rename", 3), Group::Generic, SLOW, Repeat::Never, Keys::Together(&[RENAMED, REPLACED]), rename)
+        .may_take_steps()
         .docs("1.0.0", "O(1)", "Rename a key"),
     write(("renamenx", 3), Group::Generic, FAST, Repeat::Never,
         Keys::Together(&[RENAMED, KeySpec::at(2, &["OW", "insert"])]), rename_nx)
+        .may_take_steps()
         .docs("1.0.0", "O(1)", "Rename a key, only if the new key does not exist"),
     write(("copy", -3), Group::Generic, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RO", "access"]), REPLACED]), copy)
+        .may_take_steps()
         .docs("6.2.0", "O(N) where N is the length of the value", "Copy a key"),
     write(("move", 3), Group::Generic, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
         .docs("1.0.0", "O(1)", "Move a key to another database"),
@@ -88,16 +91,14 @@ fn type_of(call: &mut Call<'_>) -> Replied {
 }
 
 fn rename(call: &mut Call<'_>) -> Replied {
-    rename_if(call, true)?;
-    call.reply_ok()
+    rename_if(call, true)?.map_or(Ok(()), |_| call.reply_ok())
 }
 
 fn rename_nx(call: &mut Call<'_>) -> Replied {
-    let is_renamed = rename_if(call, false)?;
-    call.reply_integer(is_renamed)
+    rename_if(call, false)?.map_or(Ok(()), |is_renamed| call.reply_integer(is_renamed))
 }
 
-fn rename_if(call: &mut Call<'_>, replaces: bool) -> Parsed<bool> {
+fn rename_if(call: &mut Call<'_>, replaces: bool) -> Parsed<Option<bool>> {
     if !call.keys.entry(call.args[1]).exists() {
         return Err(CommandError::NoSuchKey);
     }
@@ -105,7 +106,10 @@ fn rename_if(call: &mut Call<'_>, replaces: bool) -> Parsed<bool> {
         (call.keys.database(), call.args[2]),
         (Some(KeyEvent::RenameFrom), KeyEvent::RenameTo),
     );
-    Ok(call.args[1] != call.args[2] && call.keys.transfer(call.args[1], to, replaces, events)?)
+    match call.args[1] == call.args[2] {
+        true => Ok(Some(false)),
+        false => call.keys.transfer(call.args[1], to, replaces, events),
+    }
 }
 
 fn copy(call: &mut Call<'_>) -> Replied {
@@ -158,7 +162,7 @@ fn transfer(
         return Err(CommandError::SameKey);
     }
     let is_done = call.keys.transfer(call.args[1], to, replaces, events)?;
-    call.reply_integer(is_done)
+    is_done.map_or(Ok(()), |is_done| call.reply_integer(is_done))
 }
 
 fn object_encoding(call: &mut Call<'_>) -> Replied {

@@ -13,5 +13,5 @@ pub(crate) mod numbers;
 pub(crate) mod set;
 pub(crate) mod strings;
 
-pub use collections::algebra::{combine, operand_command};
+pub use collections::algebra::{combine, is_wrong_type, operand_command};
 pub use databases::scan_cursor;

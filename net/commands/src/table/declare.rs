@@ -105,7 +105,7 @@ const fn row(
         repeat,
         keys: Keys::None,
         has_one_key: false,
-        reads_range: false,
+        may_take_steps: false,
         values: Span::NONE,
         has_texts: matches!(
             group,
@@ -170,8 +170,8 @@ impl CommandSpec {
         self
     }
 
-    pub(crate) const fn reads_range(mut self) -> Self {
-        self.reads_range = true;
+    pub(crate) const fn may_take_steps(mut self) -> Self {
+        self.may_take_steps = true;
         self
     }
 

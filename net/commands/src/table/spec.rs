@@ -52,8 +52,8 @@ pub struct CommandSpec {
     pub(super) subcommands_count: u8,
     /// The first argument is the only key.
     pub has_one_key: bool,
-    /// It may read very many elements, and then leaves a [`LongRead`](fulmar_shard::LongRead) if it can.
-    pub reads_range: bool,
+    /// It may handle very many elements, and then leaves [`Steps`](fulmar_shard::Steps) if it can.
+    pub may_take_steps: bool,
 }
 
 /// Reads the arguments of a command on the connection or the node, whose number has been checked.

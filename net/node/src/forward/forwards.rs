@@ -486,14 +486,18 @@ impl Forwards {
         }
     }
 
-    pub(crate) fn is_sent(&mut self, id: RequestId) -> bool {
-        self.get(id).is_some()
+    /// The command with this id, if its reply is awaited.
+    pub(crate) fn sent(&mut self, id: RequestId) -> Option<&Forward> {
+        self.get(id)?.forward.as_deref()
     }
 
     /// Gives up a reply for which there is no memory.
     pub(crate) fn drop_reply(&mut self, id: RequestId) {
         match self.take(id) {
-            Some(forward) if forward.may_write() => self.fail(&forward, Failure::Unknown),
+            Some(forward) if forward.may_write() => {
+                tracing::warn!("the reply to a forwarded write is lost, since memory is short");
+                self.refuse(&forward, &CommandError::ReplyLost);
+            }
             Some(forward) => self.refuse(&forward, &CommandError::OutOfMemory),
             None => {}
         }
@@ -507,7 +511,13 @@ impl Forwards {
 
     /// Handles the status of a command that was not executed. `epoch` is that of this node's topology.
     pub(crate) fn handle_status(&mut self, status: &Status, epoch: Epoch, now: Time) {
-        let Some(mut forward) = self.take(RequestId(status.request)) else {
+        let id = RequestId(status.request);
+        if status.status == ForwardStatus::Working {
+            let forward = self.get(id).and_then(|place| place.forward.as_mut());
+            return (forward.into_iter())
+                .for_each(|one| one.deadline = now.plus_ms(FORWARD_MS_MAX));
+        }
+        let Some(mut forward) = self.take(id) else {
             return;
         };
         forward.reply.clear();
@@ -545,7 +555,8 @@ impl Forwards {
             ForwardStatus::OtherIncarnation
             | ForwardStatus::Moved
             | ForwardStatus::TryAgain
-            | ForwardStatus::Down => {}
+            | ForwardStatus::Down
+            | ForwardStatus::Working => {}
         }
         self.retry_later(forward, now);
     }

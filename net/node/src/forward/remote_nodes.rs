@@ -84,8 +84,11 @@ impl<'n> RemoteNodes<'n> {
             links: Links::default(),
             broken_connections: Vec::new(),
             relays: Relays::default(),
-            forwards: Forwards::new(bytes_max, (shard_bytes / 8).clamp(1 << 20, bytes_max))
-                .with(shared.sabotage),
+            forwards: Forwards::new(
+                bytes_max.max(shard_bytes),
+                (shard_bytes / 8).clamp(1 << 20, bytes_max),
+            )
+            .with(shared.sabotage),
             patience: Patience::default(),
             hot_copies: None,
             now: Time(0),
@@ -544,9 +547,9 @@ impl<'n> RemoteNodes<'n> {
         }
     }
 
-    /// Whether a client waits for the reply of which this is a part.
-    pub(crate) fn awaits(&mut self, part: &Part<'_>) -> bool {
-        self.forwards.is_sent(RequestId(part.stream))
+    /// The command whose client waits for the reply of which this is a part.
+    pub(crate) fn awaiting(&mut self, part: &Part<'_>) -> Option<&Forward> {
+        self.forwards.sent(RequestId(part.stream))
     }
 
     /// There is no memory for that reply.

@@ -78,7 +78,7 @@ pub(crate) struct Client {
     /// There are clients that use MONITOR.
     pub(super) is_monitored: bool,
     /// A [long reply](super::long_reply) to its present command was given up.
-    pub(super) reads_at_once: bool,
+    pub(crate) reads_at_once: bool,
     /// It must stay on its core: another one's links could overtake its messages, and that core's hot copies may be
     /// older than its writes.
     pub(crate) has_used_links: bool,

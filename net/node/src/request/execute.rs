@@ -7,7 +7,7 @@ use fulmar_commands::{Route, SlicedCommand, route};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_shard::{ShardMask, ShardSet};
+use fulmar_shard::{ShardMask, ShardSet, Steps};
 
 use super::long_reply::LongReply;
 use super::place::scan_part;
@@ -15,6 +15,7 @@ use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::host::Bug;
 use crate::shards::dispatch::{Call, Dispatcher, Holding, Sender};
+use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
 
 impl Client {
@@ -67,7 +68,7 @@ impl Client {
             && !self.state.is_no_touch
             && request.chains.is_empty()
             && context.aside.is_none()
-            && !self.may_read_later(request, context)
+            && !self.may_take_steps(request, context)
     }
 
     #[inline(always)]
@@ -150,7 +151,7 @@ impl Client {
             context.tokens,
         );
         match command {
-            None => self.execute_data(request, &mask, context),
+            None => self.execute_data(request, &mask, context)?,
             Some(command) => self.answer(request, command, context)?,
         }
         if context.dispatcher.nodes().is_some()
@@ -225,7 +226,7 @@ impl Client {
         request: &mut Request<'_, '_>,
         mask: &ShardMask,
         context: &mut Context<'_, '_>,
-    ) {
+    ) -> Attempt {
         let (argv, form, mode) = (&request.argv, &request.form, self.mode());
         let call = Call {
             spec: request.spec,
@@ -243,12 +244,12 @@ impl Client {
             }
         };
         leave_untouched(context.tokens, true);
-        let may_read_later = self.may_read_later(request, context);
+        let may_take_steps = self.may_take_steps(request, context);
         let dispatcher = &mut *context.dispatcher;
         let mut shards = dispatcher.shards(context.tokens, self.limited());
         shards.select(self.state.database);
         (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
-        (shards.endpoint, shards.may_read_later) = (self.endpoint(), may_read_later);
+        (shards.endpoint, shards.may_take_steps) = (self.endpoint(), may_take_steps);
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
             && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())
@@ -259,19 +260,34 @@ impl Client {
         dispatcher.execute(call, request.chains, &mut shards, context.output.replies());
         request.chains.clear();
         (dispatcher.process().tracking).track_read(dispatcher.core(), call.spec, call.argv.args);
-        let long_read = shards.long_read.take();
-        if let Some(script) = shards.suspended {
+        let (steps, suspended) = (shards.steps, shards.suspended);
+        if steps.is_some() || suspended.is_some() {
             // The reply to another node has a frame even if it is empty.
             context.output.writer().truncate(replied);
+        }
+        if let Some(script) = suspended {
             context.detach(script, mask, self, (call.spec.id, argv.args, *form));
         }
         leave_untouched(context.tokens, false);
-        if let Some(read) = long_read {
-            self.begin(
-                Work::LongReply(Box::new(LongReply::new(request, read))),
-                request.form,
-            );
+        match steps {
+            Some(Steps::Again) => return Err(Event::Step.into()),
+            Some(Steps::Read(read)) => {
+                let reply = Box::new(LongReply::new(request, read));
+                self.begin(Work::LongReply(reply), request.form);
+            }
+            None => {}
         }
+        Ok(())
+    }
+
+    /// Whether a request may be executed in steps. An invalidation must not overtake the reply that it is about.
+    #[inline(always)]
+    fn may_take_steps(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
+        request.spec.may_take_steps
+            && context.dispatcher.process().has_large_collections()
+            && matches!(request.form, ReplyForm::Resp(_) | ReplyForm::Node { .. })
+            && context.aside.is_none()
+            && (request.spec.is_write() || !self.state.tracking.is_on && !self.reads_at_once)
     }
 }
 

@@ -5,90 +5,93 @@
 use std::collections::VecDeque;
 
 use fulmar_commands::table::CommandSpec;
+use fulmar_protocol::node::{Encoder, PART_BYTES_MAX};
 use fulmar_shard::{LongRead, Progress, ShardMask};
 
 use super::pending::Pending;
-use super::{Attempt, Client, Context, Event, Request};
+use super::waiting::Work;
+use super::{Attempt, Context, Event, Request};
 use crate::connection::replies::Replies;
 use crate::shards::dispatch::with_sink;
 use crate::shards::message::ReplyForm;
 
 /// Such a reply.
-pub(super) struct LongReply {
+pub(crate) struct LongReply {
     command: (&'static CommandSpec, Pending),
+    form: ReplyForm,
     /// `None` once all parts are made.
     read: Option<LongRead>,
     parts: VecDeque<Vec<u8>>,
     parts_bytes: usize,
+    sent_bytes: u64,
 }
 
 impl LongReply {
     pub(super) fn new(request: &Request<'_, '_>, read: LongRead) -> Self {
         Self {
             command: (request.spec, Pending::of(request.argv.args)),
+            form: request.form,
             read: Some(read),
             parts: VecDeque::new(),
             parts_bytes: 0,
+            sent_bytes: 0,
         }
     }
 
     /// A read has reserved the memory of its parts.
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         self.command.1.heap_bytes() + self.read.as_ref().map_or(self.parts_bytes, |_| 0)
     }
 
-    /// Makes the next part, or passes one on. Returns the command if that has to be executed again.
-    pub(super) fn step(
-        &mut self,
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt<Option<(&'static CommandSpec, Pending)>> {
+    /// Its command, to be executed again.
+    pub(super) fn again(&self) -> Work {
+        Work::Request(self.command.0, Pending::of(&self.command.1.args()))
+    }
+
+    /// Makes the next part, or passes one on. Ends with false if the read was given up.
+    pub(crate) fn step(&mut self, context: &mut Context<'_, '_>) -> Attempt<bool> {
         let Some(read) = &mut self.read else {
-            let part = self.parts.pop_front().unwrap_or_default();
-            self.parts_bytes -= part.len();
-            context.output.replies().bytes.extend_from_slice(&part);
+            self.send_part(context.output.writer());
             return match self.parts.is_empty() {
-                true => Ok(None),
-                false => Err(Event::Turn.into()),
+                true => Ok(true),
+                false => Err(Event::Step.into()),
             };
         };
         let (dispatcher, mut mask) = (&*context.dispatcher, ShardMask::EMPTY);
         mask.insert(dispatcher.placement().place(read.key()).0);
         if !dispatcher.try_take_all(context.tokens, &mask) {
-            return Err(Event::Turn.into());
+            return Err(Event::Step.into());
         }
         let (mut shards, mut part) = (dispatcher.shards(context.tokens, None), Replies::default());
-        match with_sink(form, &mut part, |sink| {
+        match with_sink(self.form.unframed(), &mut part, |sink| {
             read.step(&mut shards, dispatcher.now(), sink)
         }) {
             Progress::More => {}
             Progress::Done => self.read = None,
-            Progress::GivenUp => {
-                let (spec, args) = &self.command;
-                return Ok(Some((spec, Pending::of(&args.args()))));
-            }
+            Progress::GivenUp => return Ok(false),
         }
         part.bytes.shrink_to_fit();
         self.parts_bytes += part.bytes.len();
         self.parts.push_back(part.bytes);
-        Err(Event::Turn.into())
+        Err(Event::Step.into())
     }
-}
 
-impl Client {
-    /// Whether a request may get such a reply. An invalidation must not overtake the reply that it is about.
-    #[inline(always)]
-    pub(super) fn may_read_later(
-        &self,
-        request: &Request<'_, '_>,
-        context: &Context<'_, '_>,
-    ) -> bool {
-        request.spec.reads_range
-            && context.dispatcher.process().has_large_collections()
-            && matches!(request.form, ReplyForm::Resp(_))
-            && self.origin.can_wait()
-            && context.aside.is_none()
-            && !self.state.tracking.is_on
-            && !self.reads_at_once
+    fn send_part(&mut self, out: &mut Vec<u8>) {
+        let part = self.parts.pop_front().unwrap_or_default();
+        self.parts_bytes -= part.len();
+        let ReplyForm::Node { request, .. } = self.form else {
+            return out.extend_from_slice(&part);
+        };
+        let mut encoder = Encoder::new(out);
+        if self.sent_bytes == 0 {
+            encoder.reply(request, None, &[], false);
+        }
+        for bytes in part.chunks(PART_BYTES_MAX) {
+            encoder.part(request, self.sent_bytes, bytes, false);
+            self.sent_bytes += bytes.len() as u64;
+        }
+        if self.parts.is_empty() {
+            encoder.part(request, self.sent_bytes, &[], true);
+        }
     }
 }

@@ -41,6 +41,7 @@ use fulmar_shard::StagedChain;
 pub(crate) use self::client::{Client, Origin};
 pub(crate) use self::context::Context;
 pub(crate) use self::forward::{Returned, execute_returned, try_again};
+pub(crate) use self::long_reply::LongReply;
 use self::place::Place;
 pub(crate) use self::queue::Rights;
 pub(crate) use self::script::{Ended, resume_script};
@@ -107,6 +108,8 @@ impl<'a, 'c> Request<'a, 'c> {
 pub(crate) enum Event {
     /// The next turn, in which a token may be free. A long script ends the wait with BUSY.
     Turn,
+    /// The next turn as well, since it has taken one of several steps.
+    Step,
     /// A reply of another core or node, which has its own deadline, or a replica's acknowledgement.
     Reply,
     /// The next tick, until a pause or a sleep is over.

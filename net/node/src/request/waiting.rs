@@ -158,6 +158,15 @@ impl Client {
         }));
     }
 
+    /// Takes the rest of another node's request, which waits in its session.
+    #[inline]
+    pub(crate) fn take_long_reply(&mut self) -> Option<Box<LongReply>> {
+        match self.waiting.take()?.work {
+            Work::LongReply(reply) => Some(reply),
+            _ => None,
+        }
+    }
+
     /// Continues the request that is not done, if there is one.
     ///
     /// # Errors
@@ -188,10 +197,10 @@ impl Client {
                 attempt
             }
             Work::Slices(sliced, us) => self.run_slice(sliced, us, form, context),
-            Work::LongReply(reply) => reply.step(form, context).map(|again| {
-                if let Some((spec, pending)) = again {
+            Work::LongReply(reply) => reply.step(context).map(|is_sent| {
+                if !is_sent {
                     self.reads_at_once = true;
-                    self.begin(Work::Request(spec, pending), form);
+                    self.begin(reply.again(), form);
                 }
             }),
             Work::Gather(gather) => self.run_parts(gather, form, context),
@@ -213,6 +222,7 @@ impl Client {
             Ok(()) => return Ok(()),
             Err(Halt::Wait(Event::Cluster)) if waiting.is_late(context) => CommandError::TryAgain,
             Err(Halt::Wait(event)) => {
+                waiting.deadline.take_if(|_| event == Event::Step);
                 self.waiting = Some(waiting);
                 return Err(event);
             }

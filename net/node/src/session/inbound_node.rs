@@ -161,7 +161,7 @@ impl InboundNodeSession {
             None => self.decode(input, context),
         };
         if matches!(served.stop, Stop::NeedInput | Stop::Wait) {
-            if !are_waits_checked {
+            if !are_waits_checked || self.deferred.is_busy() && !context.output.is_full() {
                 served.stop = Stop::Again;
             } else if !self.deferred.is_empty() {
                 served.stop = commands::try_later(context);

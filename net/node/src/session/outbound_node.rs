@@ -3,7 +3,7 @@
 
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{
-    Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Part, Purpose,
+    Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Purpose,
 };
 
 use super::stop::{Served, Stop};
@@ -89,19 +89,14 @@ impl OutboundNodeSession {
                     frame,
                     consumed: used,
                 } => {
-                    let awaited = |part: &Part<'_>| {
-                        context
-                            .dispatcher
-                            .nodes_mut()
-                            .is_some_and(|nodes| nodes.awaits(part))
-                    };
                     if let Frame::Part(part) = &frame
-                        && { awaited }(part)
+                        && let Some(nodes) = context.dispatcher.nodes_mut()
+                        && let Some(is_only_copy) = nodes.awaiting(part).map(|one| one.may_write())
                     {
                         let memory = &mut context.dispatcher.memory;
                         match memory.admit_frame(
                             (id, &mut self.holding),
-                            part.bytes.len(),
+                            (part.bytes.len(), is_only_copy),
                             context.tokens,
                             now,
                         ) {

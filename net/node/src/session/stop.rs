@@ -40,7 +40,7 @@ pub(super) fn with_copy(bytes: usize) -> usize {
 #[cold]
 pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
     match (event, context.dispatcher.nodes_mut()) {
-        (Event::Turn, _) | (Event::Cluster, None) => Stop::Again,
+        (Event::Turn | Event::Step, _) | (Event::Cluster, None) => Stop::Again,
         (Event::Reply | Event::Memory, _) => Stop::Wait,
         (Event::Tick, _) => Stop::Later,
         (Event::Cluster, Some(nodes)) => {

@@ -345,7 +345,7 @@ impl<'n> Dispatcher<'n> {
         Ok(())
     }
 
-    /// Executes a command on shards that are held and serve its keys, and counts it unless it is a long script.
+    /// Executes a command on shards that are held and serve its keys, and counts it unless it is unfinished.
     #[inline(always)]
     pub(crate) fn execute(
         &self,
@@ -366,7 +366,7 @@ impl<'n> Dispatcher<'n> {
             ),
             _ => self.execute_in_form(call, chains, shards, out),
         };
-        if shards.has_suspended_script() {
+        if shards.is_unfinished() {
             return;
         }
         if timing.is_some()
@@ -507,8 +507,8 @@ impl<'n> Dispatcher<'n> {
             may_suspend: false,
             long_since_us: None,
             suspended: None,
-            may_read_later: false,
-            long_read: None,
+            may_take_steps: false,
+            steps: None,
         }
     }
 

@@ -9,7 +9,7 @@ use fulmar_commands::QUEUE_BYTES_MAX;
 use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
-use fulmar_shard::{Access, Budget, Held, LongRead};
+use fulmar_shard::{Access, Budget, Held, Steps};
 use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet, ValueSink};
 
 use super::token::Tokens;
@@ -39,9 +39,9 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) suspended: Option<Box<Suspended>>,
     /// When the first long script of a transaction began. The time limits of all its scripts count from then.
     pub(crate) long_since_us: Option<u64>,
-    /// A read of very many elements is left in `long_read`. Otherwise it keeps the core until it ends.
-    pub(crate) may_read_later: bool,
-    pub(crate) long_read: Option<LongRead>,
+    /// A command on a large collection leaves its rest in `steps`. Otherwise it keeps the core until it ends.
+    pub(crate) may_take_steps: bool,
+    pub(crate) steps: Option<Steps>,
 }
 
 impl Held for HeldShards<'_, '_> {
@@ -99,12 +99,20 @@ impl ShardSet for HeldShards<'_, '_> {
         self.scan_part
     }
 
-    fn has_suspended_script(&self) -> bool {
-        self.suspended.is_some()
+    fn is_unfinished(&self) -> bool {
+        self.suspended.is_some() || matches!(self.steps, Some(Steps::Again))
     }
 
-    fn long_read(&mut self) -> Option<&mut Option<LongRead>> {
-        self.may_read_later.then_some(&mut self.long_read)
+    fn may_have_copies(&self) -> bool {
+        self.publisher.process.cluster.is_some()
+    }
+
+    fn may_take_steps(&self) -> bool {
+        self.may_take_steps
+    }
+
+    fn leave(&mut self, steps: Steps) {
+        self.steps = Some(steps);
     }
 
     fn database(&self) -> Database {

@@ -19,7 +19,7 @@ pub enum Denied {
 
 /// A command's error reply.
 ///
-/// All of them occur in normal operation. None of them changed state, except perhaps for `OutcomeUnknown`.
+/// All of them occur in normal operation. None of them changed state, except perhaps for `OutcomeUnknown` and `ReplyLost`.
 /// `Display` is the text after the `-` of RESP, code word included; it replaces quoted bytes that are not
 /// UTF-8, and [`write_to`](Self::write_to) keeps them. An error allocates only if it quotes the client; MOVED
 /// shares the address with the cluster's map.
@@ -281,6 +281,11 @@ pub enum CommandError {
     /// This is the one error after which a write may have been executed, wholly or in part.
     #[error("ERR outcome is unknown: a node that holds a key did not answer in time")]
     OutcomeUnknown,
+    /// The same, for another cause.
+    #[error(
+        "ERR outcome is unknown: this node has no memory for the reply of the node that has the key"
+    )]
+    ReplyLost,
     #[error("ERR Invalid slot")]
     InvalidSlot,
     #[error("ERR Invalid slot or number of keys")]

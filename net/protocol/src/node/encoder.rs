@@ -382,7 +382,7 @@ impl ReplyEncoder<'_> {
         self.draft.as_mut().expect(UNFINISHED).out
     }
 
-    /// Completes the frame, or as many as the answer needs. Bytes beyond the first frame are copied once.
+    /// Completes the frame, or as many as the answer needs.
     #[inline]
     pub fn finish(mut self) {
         let mut draft = self.draft.take().expect(UNFINISHED);
@@ -391,18 +391,42 @@ impl ReplyEncoder<'_> {
             let flags = self.flags.with(Flags::LAST, true);
             return draft.finish(Kind::Reply, flags, self.request);
         }
-        let rest = draft
-            .out
-            .split_off(draft.start + HEADER_BYTES + first_bytes_max);
-        draft.finish(Kind::Reply, self.flags, self.request);
-        let mut encoder = Encoder::new(draft.out);
-        let mut offset = 0;
-        while offset < rest.len() {
-            let end = (offset + PART_BYTES_MAX).min(rest.len());
-            let is_last = end == rest.len();
-            encoder.part(self.request, offset as u64, &rest[offset..end], is_last);
-            offset = end;
+        let first = draft.start..draft.start + HEADER_BYTES + first_bytes_max;
+        let mut frame = draft.out[first.clone()].to_vec();
+        Draft {
+            out: &mut frame,
+            start: 0,
         }
+        .finish(Kind::Reply, self.flags, self.request);
+        draft.out[first.clone()].copy_from_slice(&frame);
+        divide(draft.out, first.end, self.request);
+    }
+}
+
+/// Turns the bytes from `start` on into parts. They are moved apart in place, since a copy would double their memory.
+#[cold]
+fn divide(out: &mut Vec<u8>, start: usize, stream: u32) {
+    let (mut end, mut headers, mut header_starts) = (out.len(), Vec::new(), Vec::new());
+    for (part, offset) in out[start..]
+        .chunks(PART_BYTES_MAX)
+        .zip((0..).step_by(PART_BYTES_MAX))
+    {
+        let is_last = start + offset + part.len() == end;
+        header_starts.push(headers.len());
+        Encoder::new(&mut headers).part_header(
+            stream,
+            offset as u64,
+            is_last,
+            std::iter::once(part),
+        );
+    }
+    out.resize(end + headers.len(), 0);
+    for (index, header_start) in header_starts.into_iter().enumerate().rev() {
+        let from = start + index * PART_BYTES_MAX;
+        out.copy_within(from..end, from + headers.len());
+        out[from + header_start..from + headers.len()].copy_from_slice(&headers[header_start..]);
+        headers.truncate(header_start);
+        end = from;
     }
 }
 

@@ -166,6 +166,8 @@ pub enum ForwardStatus {
     OtherIncarnation = 4,
     /// The node has no quorum and does not serve.
     Down = 5,
+    /// Not yet: it, or a command before it, handles a large collection. The real answer follows.
+    Working = 6,
 }
 
 /// The answer to a command that was not executed.
@@ -381,6 +383,7 @@ impl Status {
             3 => ForwardStatus::Refused,
             4 => ForwardStatus::OtherIncarnation,
             5 => ForwardStatus::Down,
+            6 => ForwardStatus::Working,
             _ => return Err(WireError::Malformed),
         };
         let epoch = body.varint()?;

@@ -285,6 +285,7 @@ fn forwarding() -> impl Strategy<Value = Sample> {
         ForwardStatus::Refused,
         ForwardStatus::OtherIncarnation,
         ForwardStatus::Down,
+        ForwardStatus::Working,
     ];
     let status = (stream(), select(statuses.to_vec()), number());
     let status = status.prop_map(|(request, status, epoch)| Status {

@@ -4,15 +4,12 @@
     reason = "a call fails on another type, without memory or beyond a limit"
 )]
 
-use fulmar_engine::{Collection, CollectionType, Database, Draft, Expiry, Item};
+use fulmar_engine::{Collection, CollectionType, Database, Expiry, Item};
 use fulmar_protocol::CommandError;
 
 use super::{Entry, Keyspace};
-use crate::replica::{ElementChanges, encode_elements};
-use crate::{CollectionEdit, KeyEvent, Random};
-
-/// A collection is copied in pieces of about this size.
-const COPIED_BYTES_MAX: usize = 64 * 1_024;
+use crate::copies::{Copied, copy};
+use crate::{CollectionEdit, KeyEvent, Random, Steps};
 
 #[inline]
 fn collection_of<'a>(
@@ -91,48 +88,40 @@ impl Entry<'_, '_> {
 }
 
 impl Keyspace<'_> {
-    /// Gives another key the collection of `from`. True if that has left `from`, which it may if `moves`.
+    /// Gives another key the collection of `from`. `None` if the command has to be attempted again for the next step of
+    /// that; else true if the collection has left `from`, which it may if `moves`.
     pub(super) fn transfer_collection(
         &mut self,
         (from, kind): (&[u8], CollectionType),
         (database, to): (Database, &[u8]),
         (expiry, moves): (Expiry, bool),
-    ) -> Result<bool, CommandError> {
-        let ((source, from_key), (target, to_key)) =
-            (self.shards.place(from), self.shards.place(to));
-        let (to_key, shard) = (to_key.in_database(database), self.shards.at(target.index()));
-        if moves && source == target && shard.rename_tree(&from_key, &to_key, self.now)? {
-            return Ok(true);
+    ) -> Result<Option<bool>, CommandError> {
+        let (from, (target, to), now) = (self.shards.place(from), self.shards.place(to), self.now);
+        let (to, may_pause) = (to.in_database(database), self.may_take_steps());
+        if moves
+            && from.0 == target
+            && self
+                .shards
+                .at(target.index())
+                .rename_tree(&from.1, &to, now)?
+        {
+            return Ok(Some(true));
         }
-        let mut draft = shard.cache.draft_begin(kind);
-        let copied = self.copy_elements(from, (to, &mut draft));
-        let shard = self.shards.at(target.index());
-        match copied {
-            Some(()) => shard.store_draft(&to_key, (draft, expiry), None, self.now)?,
-            None => {
-                shard.cache.draft_free(draft);
-                return Err(CommandError::OutOfMemory);
+        match copy(
+            self.shards,
+            (&from, &(target, to)),
+            (kind, may_pause),
+            now.time,
+        ) {
+            Copied::Whole(draft) => {
+                (self.shards.at(target.index())).store_draft(&to, (draft, expiry), None, now)?;
+                Ok(Some(false))
             }
-        }
-        Ok(false)
-    }
-
-    /// Fills a draft in the shard of `to`; `None` if there is no room for both collections.
-    fn copy_elements(&mut self, from: &[u8], (to, draft): (&[u8], &mut Draft)) -> Option<()> {
-        let (mut cursor, mut piece) = (0, Vec::new());
-        loop {
-            piece.clear();
-            let (shard, key) = self.shards.locate(from);
-            shard.cache.touch(&key, self.now.time);
-            let collection = shard.cache.peek(&key, self.now.time)?.collection()?;
-            match encode_elements(&collection, (cursor, COPIED_BYTES_MAX), &mut piece) {
-                Some((_, next)) => cursor = next,
-                None => return Some(()),
+            Copied::Partly => {
+                self.shards.leave(Steps::Again);
+                Ok(None)
             }
-            let mut editor = self.shards.locate(to).0.cache.draft_editor(draft)?;
-            ElementChanges::new(&piece)?
-                .apply(&mut editor)
-                .then_some(())?;
+            Copied::NoRoom => Err(CommandError::OutOfMemory),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use fulmar_engine::{Database, Direction, Element, Progress, SnapshotId};
 
 use super::Keyspace;
-use crate::{Charge, Now, ShardSet, ValueSink};
+use crate::{Charge, Now, ShardSet, Steps, ValueSink};
 
 /// A step ends after about this many bytes of elements, each of which counts this much more.
 const STEP_BYTES: usize = 256 << 10;
@@ -47,13 +47,8 @@ impl LongRead {
 }
 
 impl Keyspace<'_> {
-    /// Whether the command may leave its reply to [`read_later`](Self::read_later).
-    #[inline]
-    pub fn may_read_later(&mut self) -> bool {
-        self.shards.long_read().is_some()
-    }
-
     /// Lets `write` make the command's reply later, from these elements of a collection that is not packed.
+    /// The command must be one that [may take steps](Self::may_take_steps).
     pub fn read_later(
         &mut self,
         key: &[u8],
@@ -67,6 +62,6 @@ impl Keyspace<'_> {
             write,
             _charge: self.copies.take(),
         };
-        *self.shards.long_read().expect("the caller has asked") = Some(read);
+        self.shards.leave(Steps::Read(read));
     }
 }

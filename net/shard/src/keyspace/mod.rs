@@ -61,6 +61,12 @@ impl<'s> Keyspace<'s> {
         self.shards.reply_bytes_max()
     }
 
+    /// Whether the command may leave some of its work to later steps.
+    #[inline]
+    pub fn may_take_steps(&self) -> bool {
+        self.shards.may_take_steps()
+    }
+
     /// A key, which may not exist. Its shard must be held.
     #[inline]
     pub fn entry<'k>(&mut self, key: &'k [u8]) -> Entry<'_, 'k> {
@@ -176,7 +182,8 @@ impl<'s> Keyspace<'s> {
     }
 
     /// Gives another key the value and the deadline of `from`, which is deleted if there is an event for its leaving.
-    /// False if `from` is missing, or if the other exists and is not to be replaced.
+    /// False if `from` is missing, or if the other exists and is not to be replaced. `None` after a step of a large
+    /// collection: the command must not reply, and is executed again.
     ///
     /// # Errors
     /// There is no memory; nothing has changed.
@@ -186,18 +193,22 @@ impl<'s> Keyspace<'s> {
         (database, to): (Database, &[u8]),
         replaces: bool,
         (left, came): (Option<KeyEvent>, KeyEvent),
-    ) -> Result<bool, CommandError> {
+    ) -> Result<Option<bool>, CommandError> {
         let (shard, key) = self.shards.locate(from);
-        let Some(item) = shard.cache.get(&key, self.now.time) else {
+        let item = match shard.copies.follow(&key) {
+            true => shard.cache.peek(&key, self.now.time),
+            false => shard.cache.get(&key, self.now.time),
+        };
+        let Some(item) = item else {
             if left.is_none() {
                 shard.report(KeyEvent::KeyMiss, &key);
             }
-            return Ok(false);
+            return Ok(Some(false));
         };
         let expiry = item.deadline().map_or(Expiry::Never, Expiry::At);
         let kind = item.collection().map(|collection| collection.kind());
         if !replaces && self.entry_in(database, to).exists() {
-            return Ok(false);
+            return Ok(Some(false));
         }
         let has_left = match kind {
             Some(kind) => {
@@ -208,8 +219,11 @@ impl<'s> Keyspace<'s> {
                 let _charge = source.reserve_copies(1)?;
                 let value = source.peek_string()?.expect("the key is live").to_vec();
                 (self.entry_in(database, to)).store_string(Content::Bytes(&value), expiry, None)?;
-                false
+                Some(false)
             }
+        };
+        let Some(has_left) = has_left else {
+            return Ok(None);
         };
         if let Some(left) = left {
             let (shard, key) = self.shards.locate(from);
@@ -219,7 +233,7 @@ impl<'s> Keyspace<'s> {
             shard.report(left, &key);
         }
         self.entry_in(database, to).report(came);
-        Ok(true)
+        Ok(Some(true))
     }
 
     fn entry_in<'k>(&mut self, database: Database, key: &'k [u8]) -> Entry<'_, 'k> {

@@ -169,7 +169,7 @@ impl<'a> ElementChanges<'a> {
     }
 
     /// The same for a subset of the collection. Of a list that is a prefix.
-    pub(super) fn apply_to_part(self, editor: &mut Editor<'_>) -> bool {
+    pub(crate) fn apply_to_part(self, editor: &mut Editor<'_>) -> bool {
         let mut apply = |change: ElementChange<&[u8]>| {
             (change.within(editor.view().len())).is_none_or(|change| change.apply(editor))
         };

@@ -105,7 +105,7 @@ impl Elements for Source<'_> {
 }
 
 /// Where the cursor of a collection that is being sent stands after an effect on it.
-pub(super) fn cursor_after(changes: &[u8], cursor: u64) -> u64 {
+pub(crate) fn cursor_after(changes: &[u8], cursor: u64) -> u64 {
     let of_list = ElementChanges::new(changes).filter(|one| one.kind == CollectionType::List);
     let moved = of_list.zip(usize::try_from(cursor).ok());
     moved.map_or(cursor, |(changes, len)| changes.prefix_after(len) as u64)

@@ -112,7 +112,7 @@ fn sum(one: f64, other: f64) -> f64 {
 }
 
 impl<'a> Algebra<'a> {
-    /// Reads all but the options. As in Redis, these come after the types of the keys.
+    /// Reads the arguments. As in Redis, the options for sorted sets are left until the types of the keys are known.
     fn new(name: &'static str, args: &'a [&'a [u8]]) -> Parsed<Self> {
         let kind = if name.starts_with('z') {
             SortedSet
@@ -157,7 +157,7 @@ impl<'a> Algebra<'a> {
                 }
             },
         };
-        Ok(Self {
+        let mut algebra = Self {
             kind,
             operation,
             output,
@@ -165,7 +165,11 @@ impl<'a> Algebra<'a> {
             options,
             weights: vec![1.0; keys.len()],
             aggregate: sum,
-        })
+        };
+        if kind == Set {
+            algebra.parse_options()?;
+        }
+        Ok(algebra)
     }
 
     fn parse_options(&mut self) -> Parsed<()> {
@@ -199,9 +203,6 @@ impl<'a> Algebra<'a> {
     }
 
     fn compute(&mut self, operands: &mut dyn Operands) -> Parsed<Members> {
-        if self.kind == Set {
-            self.parse_options()?;
-        }
         let sizes = (0..self.keys.len()).map(|index| Ok((index, operands.len(index)?)));
         let mut sizes = sizes.collect::<Parsed<Vec<_>>>()?;
         self.parse_options()?;
@@ -334,13 +335,24 @@ pub fn combine<'r>(
     reply: &mut dyn ValueSink,
 ) {
     let combined = Algebra::new(spec.name, args).and_then(|mut algebra| {
-        let operands: Option<Vec<_>> = replies.map(|one| decode(one, algebra.kind)).collect();
-        let operands = operands.filter(|all| all.len() == algebra.keys.len());
-        let result = algebra.compute(&mut operands.ok_or(CommandError::TryAgain)?)?;
+        let operands = replies.map(|one| match is_wrong_type(one) {
+            true => Err(CommandError::WrongType),
+            false => decode(one, algebra.kind).ok_or(CommandError::TryAgain),
+        });
+        let mut operands = operands.collect::<Parsed<Vec<_>>>()?;
+        if operands.len() != algebra.keys.len() {
+            return Err(CommandError::TryAgain);
+        }
+        let result = algebra.compute(&mut operands)?;
         algebra.reply(&result, reply);
         Ok(())
     });
     combined.unwrap_or_else(|error| reply.error(&error));
+}
+
+/// Whether a reply is the one error that [`combine`] takes, since an error in the arguments comes before it.
+pub fn is_wrong_type(reply: &[u8]) -> bool {
+    reply.starts_with(b"-WRONGTYPE")
 }
 
 fn decode(mut reply: &[u8], kind: CollectionType) -> Option<Members> {

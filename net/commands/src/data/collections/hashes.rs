@@ -35,15 +35,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("hlen", 2), Group::Hash, FAST, COUNTED, |call| count_elements(call, Hash))
         .docs("2.0.0", "O(1)", "Count a hash's fields"),
     read(("hgetall", 2), Group::Hash, SLOW, READ, |call| Shown::FieldsAsMap.reply_all(call, Hash))
-        .reads_range()
+        .may_take_steps()
         .tips(ANY_ORDER)
         .docs("2.0.0", "O(N)", "Read all fields with their values"),
     read(("hkeys", 2), Group::Hash, SLOW, READ, |call| Shown::Names.reply_all(call, Hash))
-        .reads_range()
+        .may_take_steps()
         .tips(ANY_ORDER)
         .docs("2.0.0", "O(N)", "Read the names of all fields"),
     read(("hvals", 2), Group::Hash, SLOW, READ, |call| Shown::Values.reply_all(call, Hash))
-        .reads_range()
+        .may_take_steps()
         .tips(ANY_ORDER)
         .docs("2.0.0", "O(N)", "Read the values of all fields"),
     read(("hrandfield", -2), Group::Hash, SLOW, READ, |call| reply_random(call, Hash, Some(("WITHVALUES", Shown::Fields))))

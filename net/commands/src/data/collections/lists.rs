@@ -43,7 +43,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("lindex", 3), Group::List, SLOW, READ, index)
         .docs("1.0.0", "O(log N)", "Read the element at an index"),
     read(("lrange", 4), Group::List, SLOW, READ, range)
-        .reads_range()
+        .may_take_steps()
         .docs("1.0.0", "O(log N + count)", "Read a range of a list"),
     read(("lpos", -3), Group::List, SLOW, READ, position)
         .docs("6.0.6", "O(N)", "Find the indexes of elements that equal one"),

@@ -17,26 +17,26 @@ const REMOVING: &str = "O(log N) for each member";
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("zrange", -4), Group::SortedSet, SLOW, READ, |call| range(call, None, None))
-        .reads_range()
+        .may_take_steps()
         .docs("1.2.0", READING, "Read a range of members"),
     read(("zrevrange", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Rank), BACKWARD))
-        .reads_range()
+        .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... REV`")
         .docs("1.2.0", READING, "Read a range of ranks, highest score first"),
     read(("zrangebyscore", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Score), FORWARD))
-        .reads_range()
+        .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYSCORE`")
         .docs("1.0.5", READING, "Read a range of scores"),
     read(("zrevrangebyscore", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Score), BACKWARD))
-        .reads_range()
+        .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYSCORE REV`")
         .docs("2.2.0", READING, "Read a range of scores, highest first"),
     read(("zrangebylex", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Name), FORWARD))
-        .reads_range()
+        .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYLEX`")
         .docs("2.8.9", READING, "Read a range of names"),
     read(("zrevrangebylex", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Name), BACKWARD))
-        .reads_range()
+        .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYLEX REV`")
         .docs("2.8.9", READING, "Read a range of names, last first"),
     write(("zrangestore", -5), Group::SortedSet, STORES, Repeat::Never,

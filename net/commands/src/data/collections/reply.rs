@@ -152,7 +152,7 @@ impl Shown {
         choose: impl Fn(&Collection<'_>) -> (Range<usize>, Direction),
     ) -> Replied {
         let missing = |reply: &mut dyn ValueSink| _ = self.begin(0, reply);
-        let (may_wait, mut later) = (call.keys.may_read_later(), None);
+        let (may_wait, mut later) = (call.keys.may_take_steps(), None);
         reply_from(call, kind, missing, |collection, room, reply| {
             let chosen = choose(collection);
             match may_wait && room.reserved_bytes > AT_ONCE_BYTES_MAX && !chosen.0.is_empty() {

@@ -25,7 +25,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("smismember", -3), Group::Set, FAST, READ, are_members)
         .docs("6.2.0", "O(log N) for each member", "Tell which of these members a set has"),
     read(("smembers", 2), Group::Set, SLOW, READ, |call| Shown::NamesAsSet.reply_all(call, Set))
-        .reads_range()
+        .may_take_steps()
         .tips(ANY_ORDER)
         .docs("1.0.0", "O(N)", "Read all members"),
     read(("srandmember", -2), Group::Set, SLOW, READ, |call| reply_random(call, Set, None))

@@ -1,7 +1,7 @@
 //! Merges the replies to the pieces of one command, as its row says. They stay in the client's version of RESP.
 
-use fulmar_commands::combine;
 use fulmar_commands::table::{CommandSpec, Merge};
+use fulmar_commands::{combine, is_wrong_type};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
 
@@ -64,10 +64,12 @@ impl Whole {
         let is_begun = self.spec.is_write() && (self.may_be_begun || !others.is_empty());
         let is_unknown = self.is_unsure && self.spec.is_write()
             || errors.iter().any(|(_, error)| *error == unknown);
+        let is_combined =
+            self.combined.is_some() && errors.iter().all(|(_, error)| is_wrong_type(error));
         let start = out.len();
         let merged = match (&errors[..], &others[..], self.spec.merge()) {
             _ if is_unknown => None,
-            ([], ..) if self.combined.is_some() => self.combined.as_ref().map(|args| {
+            _ if is_combined => self.combined.as_ref().map(|args| {
                 let operands = replies.iter().map(|(_, reply)| &reply[..]);
                 combine(
                     (self.spec, &args.args()),

@@ -13,7 +13,7 @@ use fulmar_protocol::node::{
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
 
-use super::deferred::ranges_of;
+use super::deferred::{DeferredCommand, State, ranges_of};
 use super::{Context, InboundNodeSession, Phase, Stop};
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
@@ -29,6 +29,8 @@ use crate::shards::message::{self, Keep};
 const ASSEMBLIES_MAX: usize = 64;
 /// How often waiting commands are tried.
 const RETRY_MS: u64 = 4;
+/// How often their sender is told to go on waiting, while one of them takes steps.
+const WORKING_MS: u64 = 500;
 
 /// A command of another node's client, without its arguments.
 #[derive(Clone, Copy)]
@@ -151,7 +153,12 @@ impl InboundNodeSession {
             (context.id, &mut self.holding),
             context.dispatcher.now().time,
         );
-        (context.dispatcher.memory).admit_frame(holder, PART_BYTES_MAX, context.tokens, now)
+        (context.dispatcher.memory).admit_frame(
+            holder,
+            (PART_BYTES_MAX, false),
+            context.tokens,
+            now,
+        )
     }
 
     fn place(&self, request: u32) -> Option<usize> {
@@ -212,15 +219,17 @@ impl InboundNodeSession {
         }
         let is_next =
             self.deferred.is_empty() || !self.deferred.delays(&ranges_of(args, context.dispatcher));
+        let mut state = State::Waiting;
         if is_next || context.dispatcher.has_bug(Bug::OvertakesDeferred) {
             match self.attempt(&forwarded, args, context) {
-                Ok(false) => {}
+                Ok(Some(begun)) => state = begun,
                 answered => return answered.err(),
             }
         }
         let now = context.dispatcher.now().cluster_time();
         let ranges = ranges_of(args, context.dispatcher);
-        (!self.deferred.try_push(forwarded, args, ranges, now)).then(|| try_later(context))
+        (!(self.deferred).try_push((forwarded, state), args, ranges, now))
+            .then(|| try_later(context))
     }
 
     /// Tries the waiting commands, if it is time to. If this must stop, returns why.
@@ -228,29 +237,33 @@ impl InboundNodeSession {
         if self.deferred.is_empty() {
             return None;
         }
-        let now = context.dispatcher.now().cluster_time();
-        let scripted_count = context.tokens.scripted_count();
-        if now.ms_since(self.tried.0) < RETRY_MS && scripted_count == self.tried.1 {
+        let (now, epoch) = (context.now(), context.dispatcher.epoch());
+        let (scripted_count, is_busy) = (context.tokens.scripted_count(), self.deferred.is_busy());
+        if !is_busy && now.ms_since(self.tried.0) < RETRY_MS && scripted_count == self.tried.1 {
             return None;
         }
         let mut stop = None;
-        for command in self.deferred.take() {
+        for mut command in self.deferred.take() {
+            let is_delayed = self.deferred.delays(&command.ranges);
+            let is_served = command.state.is_busy() || is_delayed && self.deferred.is_busy();
+            if is_served && now.ms_since(command.since) >= WORKING_MS {
+                put_status(command.head.request, ForwardStatus::Working, epoch, context);
+                command.since = now;
+            }
             let answered = match stop {
                 _ if now.ms_since(command.since) >= DEFERRED_MS_MAX => {
                     put_status(
                         command.head.request,
                         ForwardStatus::TryAgain,
-                        context.dispatcher.epoch(),
+                        epoch,
                         context,
                     );
                     continue;
                 }
                 Some(stop) => Err(stop),
-                None if self.deferred.delays(&command.ranges) => Ok(false),
+                None if is_delayed => Ok(false),
                 None if context.output.is_full() => Err(Stop::Wait),
-                None => {
-                    (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context))
-                }
+                None => self.resume(&mut command, context),
             };
             stop = answered.err();
             if answered != Ok(true) {
@@ -263,7 +276,26 @@ impl InboundNodeSession {
         stop
     }
 
-    /// Executes or refuses a command; false if it has to be deferred.
+    /// Takes a deferred command further; true if it has its answer. Fails like `attempt`.
+    fn resume(
+        &mut self,
+        command: &mut DeferredCommand<ForwardedCommand>,
+        context: &mut Context<'_, '_>,
+    ) -> Result<bool, Stop> {
+        if let State::Replying(reply) = &mut command.state {
+            match reply.step(context) {
+                Ok(false) => self.client.reads_at_once = true,
+                stepped => return Ok(stepped.is_ok()),
+            }
+            command.state = State::Waiting;
+        }
+        let state =
+            (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context));
+        self.client.reads_at_once = false;
+        Ok(state?.map(|state| command.state = state).is_none())
+    }
+
+    /// Executes or refuses a command. Returns its state if it has to be deferred.
     ///
     /// # Errors
     /// Why the connection must stop before it.
@@ -272,7 +304,7 @@ impl InboundNodeSession {
         forwarded: &ForwardedCommand,
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
-    ) -> Result<bool, Stop> {
+    ) -> Result<Option<State>, Stop> {
         if !{ self.generation.as_ref() }.is_some_and(ConnectionGeneration::is_current)
             && !context.dispatcher.has_bug(Bug::ExecutesLateCommands)
         {
@@ -281,7 +313,8 @@ impl InboundNodeSession {
         let (epoch, serving) = (context.dispatcher.epoch(), serving(context));
         let sent_in = Epoch(forwarded.head.fence.epoch);
         match self.dispatch(forwarded, args, context) {
-            Ok(()) => {}
+            Ok(()) => return Ok(self.client.take_long_reply().map(State::Replying)),
+            Err(Halt::Wait(Event::Step)) => return Ok(Some(State::Working)),
             Err(Halt::Refuse(error)) => (context.dispatcher).refuse(
                 None,
                 &error,
@@ -294,10 +327,10 @@ impl InboundNodeSession {
             Err(Halt::Wait(Event::Reply)) if context.tokens.scripted_count() == 0 => {
                 return Err(Stop::Wait);
             }
-            Err(Halt::Wait(_)) => return Ok(false),
+            Err(Halt::Wait(_)) => return Ok(Some(State::Waiting)),
             // The sender has a newer topology.
             Err(Halt::Return(ForwardStatus::Moved | ForwardStatus::Down)) if sent_in > epoch => {
-                return Ok(false);
+                return Ok(Some(State::Waiting));
             }
             // With the command's own epoch this is final.
             Err(Halt::Return(status @ ForwardStatus::Down)) if serving == Serving::Reads => {
@@ -305,7 +338,7 @@ impl InboundNodeSession {
             }
             Err(Halt::Return(status)) => put_status(forwarded.request, status, epoch, context),
         }
-        Ok(true)
+        Ok(None)
     }
 
     /// Tells the commands of clients from those that only nodes send.

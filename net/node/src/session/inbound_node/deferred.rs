@@ -1,4 +1,5 @@
-//! Commands of another node that wait here for a pause of writes, a long script, a topology or a quorum.
+//! Commands of another node that wait here for a pause of writes, a long script, a topology or a quorum, or that
+//! take several steps.
 //!
 //! They are not sent back, since later commands of the same client are already on their way and would overtake
 //! them. Those wait here as well if they share a range with one that waits. All others go ahead.
@@ -12,6 +13,7 @@ use fulmar_commands::table::{Merge, Scope, lookup};
 use fulmar_protocol::node::AS_USER;
 
 use crate::forward::transaction_codec::decode_transaction;
+use crate::request::LongReply;
 use crate::request::pending::Pending;
 use crate::shards::dispatch::Dispatcher;
 
@@ -25,6 +27,21 @@ pub(super) struct DeferredCommand<H> {
     pub(super) args: Pending,
     pub(super) ranges: RangeSet,
     pub(super) since: Time,
+    pub(super) state: State,
+}
+
+/// How far a command that has no answer is.
+pub(super) enum State {
+    Waiting,
+    /// It is attempted in each turn.
+    Working,
+    Replying(Box<LongReply>),
+}
+
+impl State {
+    pub(super) fn is_busy(&self) -> bool {
+        !matches!(self, Self::Waiting)
+    }
 }
 
 /// The waiting commands of one connection, in their order.
@@ -32,6 +49,8 @@ pub(super) struct Deferred<H> {
     commands: VecDeque<DeferredCommand<H>>,
     ranges: RangeSet,
     bytes: usize,
+    replies_bytes: usize,
+    is_busy: bool,
 }
 
 impl<H> Deferred<H> {
@@ -40,6 +59,8 @@ impl<H> Deferred<H> {
             commands: VecDeque::new(),
             ranges: RangeSet::EMPTY,
             bytes: 0,
+            replies_bytes: 0,
+            is_busy: false,
         }
     }
 
@@ -47,8 +68,13 @@ impl<H> Deferred<H> {
         self.commands.is_empty()
     }
 
+    /// Whether some of them are taking steps.
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
-        self.bytes + self.commands.capacity() * size_of::<DeferredCommand<H>>()
+        self.bytes + self.replies_bytes + self.commands.capacity() * size_of::<DeferredCommand<H>>()
     }
 
     /// Whether a command on these ranges has to wait behind the others.
@@ -56,16 +82,18 @@ impl<H> Deferred<H> {
         self.ranges.intersects(ranges)
     }
 
-    /// Appends a copy of a command; false if there is no room.
+    /// Appends a copy of a command; false if there is no room. There always is for one that has begun: at most one in each
+    /// range has.
     pub(super) fn try_push(
         &mut self,
-        head: H,
+        (head, state): (H, State),
         args: &[&[u8]],
         ranges: RangeSet,
         since: Time,
     ) -> bool {
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-        let has_room = self.commands.len() < COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX;
+        let has_room = state.is_busy()
+            || self.commands.len() < COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX;
         if has_room {
             let args = Pending::of(args);
             self.push(DeferredCommand {
@@ -73,6 +101,7 @@ impl<H> Deferred<H> {
                 args,
                 ranges,
                 since,
+                state,
             });
         }
         has_room
@@ -81,6 +110,10 @@ impl<H> Deferred<H> {
     pub(super) fn push(&mut self, command: DeferredCommand<H>) {
         self.ranges.insert_all(&command.ranges);
         self.bytes += command.args.heap_bytes();
+        self.is_busy |= command.state.is_busy();
+        if let State::Replying(reply) = &command.state {
+            self.replies_bytes += reply.heap_bytes();
+        }
         self.commands.push_back(command);
     }
 
@@ -135,8 +168,14 @@ mod tests {
     #[test]
     fn their_number_and_bytes_are_bounded() {
         let mut deferred = Deferred::new();
-        let mut push =
-            |value: &[u8]| deferred.try_push((), &[b"SET", b"a", value], RangeSet::ALL, Time(0));
+        let mut push = |value: &[u8]| {
+            deferred.try_push(
+                ((), super::State::Waiting),
+                &[b"SET", b"a", value],
+                RangeSet::ALL,
+                Time(0),
+            )
+        };
         assert!(!push(&vec![0; BYTES_MAX]));
         assert_eq!(
             (0..2 * COMMANDS_MAX).filter(|_| push(b"v")).count(),

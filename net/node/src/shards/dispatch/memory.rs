@@ -278,16 +278,18 @@ impl<'n> Memory<'n> {
         }
     }
 
-    /// The same for what another node sends. That delays all of its clients, so it does not wait for long.
+    /// The same for what another node sends. That delays all of its clients, so it does not wait for long. The
+    /// only copy of something, such as popped elements, may take more than the usual share.
     pub(crate) fn admit_frame(
         &mut self,
         (id, holding): (ConnectionId, &mut Holding),
-        bytes: usize,
+        (bytes, is_only_copy): (usize, bool),
         held: &mut dyn Held,
         now: Time,
     ) -> Attempt {
         let budget = &self.process.budget;
-        if budget.in_transit_bytes() > budget.limit() / 4 || self.reserve(bytes, held).is_err() {
+        let has_share = is_only_copy || budget.in_transit_bytes() <= budget.limit() / 4;
+        if !has_share || self.reserve(bytes, held).is_err() {
             self.starve(now);
             return self.wait((id, holding), TURN_MS, now);
         }

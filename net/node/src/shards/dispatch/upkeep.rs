@@ -56,7 +56,7 @@ impl<'n> Dispatcher<'n> {
             self.process.tracking.tick(tokens.shard(self.own));
             let eviction = self.process.tuning.eviction();
             tokens.shard(self.own).cache.set_eviction(eviction);
-            tokens.shard(self.own).advance_hot_keys(self.now());
+            tokens.shard(self.own).tick(self.now());
             if tokens.shard(self.own).cache.may_have_large_tree() {
                 self.process.note_large_collections();
             }
