@@ -19,6 +19,9 @@ IN_SCRIPT = "redis.setresp(ARGV[1] + 0) return redis.pcall(unpack(ARGV, 2))"
 
 def comparable(name, frame):
     """What must be equal of two replies."""
+    if name.startswith("Z"):
+        # Redis keeps the sign of a zero only in large sorted sets.
+        frame = frame.replace(b",-0\r", b",0\r").replace(b"$2\r\n-0\r", b"$1\r\n0\r")
     if frame[:1] not in b"*~%" and name in AT_RANDOM:
         return frame if frame[:1] in b"-_" or frame.startswith(b"$-1") else "one"
     if name in AT_RANDOM:
