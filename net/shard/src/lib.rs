@@ -37,6 +37,7 @@ mod shard_mask;
 mod shard_set;
 mod stats;
 mod value_sink;
+mod waiters;
 mod watch;
 
 pub use balancer::Balancer;
@@ -66,4 +67,5 @@ pub use shard_mask::{SHARDS_COUNT_MAX, ShardMask};
 pub use shard_set::{Outcome, Placement, RangeOf, ShardSet, Single, Steps};
 pub use stats::{KeyCounts, ShardStats};
 pub use value_sink::{LEASED_BYTES_MIN, Leased, ValueSink};
+pub use waiters::Waiter;
 pub use watch::{WATCHED_BYTES_MAX, WATCHED_KEYS_MAX, WatchToken, WatchesFull};

@@ -14,6 +14,7 @@ use crate::copies::Copies;
 use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
+use crate::waiters::Waiters;
 use crate::watch::{WatchToken, Watches, WatchesFull};
 use crate::{Budget, Databases, Held, Now, Random, ShardStats};
 
@@ -33,10 +34,11 @@ pub struct Shard {
     listener: Option<KeyListener>,
     /// The listener for changed keys.
     pub(crate) changes: Option<ChangeListener>,
-    /// There is a listener or a watched key. This is the only flag that a write has to check.
+    /// There is a listener, a watched key or a waiter. This is the only flag that a write has to check.
     pub(crate) is_observed: bool,
     hot_keys: HotKeys,
     pub(crate) copies: Copies,
+    pub(crate) waiters: Waiters,
     pub(crate) replica: Option<Box<Replica>>,
     /// Ranges whose writes are paused until they are handed over.
     paused_writes: RangeSet,
@@ -93,6 +95,7 @@ impl Shard {
             is_observed: false,
             hot_keys: HotKeys::new(0, seed),
             copies: Copies::default(),
+            waiters: Waiters::default(),
             replica: None,
             paused_writes: RangeSet::EMPTY,
             writes_paused_since: Time(0),
@@ -225,9 +228,9 @@ impl Shard {
         self.note_observers();
     }
 
-    fn note_observers(&mut self) {
+    pub(crate) fn note_observers(&mut self) {
         let is_heard = self.listener.is_some() || self.changes.is_some();
-        self.is_observed = is_heard || self.watches.keys_count() > 0;
+        self.is_observed = is_heard || self.watches.keys_count() > 0 || !self.waiters.is_empty();
     }
 
     /// Reports an event of a key to the listener.
@@ -338,6 +341,7 @@ impl Shard {
             self.watches
                 .bump_databases(databases, &self.cache, now.time);
             self.cache.swap_databases(one, two);
+            self.waiters.wake_all(&self.cache, now.time);
         }
     }
 
@@ -382,6 +386,8 @@ impl Shard {
     /// Measures the hot keys if the time has come, and drops abandoned work. To be called at every tick.
     pub fn tick(&mut self, now: Now) {
         self.drop_idle_copies(now.time);
+        self.waiters.tick(&self.cache, now.time);
+        self.note_observers();
         self.hot_keys.advance(now.time);
     }
 
@@ -404,15 +410,21 @@ impl Shard {
         now: Now,
     ) {
         if self.is_observed {
-            self.tell_observers(key, event, is_new);
+            self.tell_observers(key, (event, is_new), now);
         }
         self.hot_keys.note(Use::Write, key);
         self.log_write(key, logged, now);
     }
 
     #[cold]
-    fn tell_observers(&mut self, key: &Key<'_>, event: Option<KeyEvent>, is_new: bool) {
+    fn tell_observers(
+        &mut self,
+        key: &Key<'_>,
+        (event, is_new): (Option<KeyEvent>, bool),
+        now: Now,
+    ) {
         self.watches.bump(key);
+        self.waiters.wake(key, &self.cache, now.time);
         if is_new {
             self.report(KeyEvent::New, key);
         }

@@ -80,7 +80,7 @@ pub trait ShardSet: Held {
     }
 
     /// Whether the last command has no reply yet: a suspended script, for which its transaction must wait, or one that
-    /// has left [`Steps::Again`].
+    /// has to be executed again.
     fn is_unfinished(&self) -> bool {
         false
     }
@@ -93,6 +93,11 @@ pub trait ShardSet: Held {
     /// Whether the command may [`leave`](Self::leave) some of its work to later steps.
     fn may_take_steps(&self) -> bool {
         false
+    }
+
+    /// The command as a waiter, if it may leave [`Steps::Blocked`].
+    fn waiter(&self) -> Option<Arc<crate::Waiter>> {
+        None
     }
 
     /// Takes that work.
@@ -266,10 +271,12 @@ fn recognize<'k>(routed: Option<&Key<'_>>, key: &'k [u8]) -> Option<Key<'k>> {
         .map(|known| Key::new(key, known.range(), known.hash()))
 }
 
-/// What is left of a command on a large collection. Other commands are served between its steps.
+/// What is left of a command that blocks, or handles a large collection. Other commands are served between its steps.
 pub enum Steps {
     /// Its whole reply.
     Read(LongRead),
     /// It has had no visible effect yet, and goes on when it is executed again.
     Again,
+    /// The same, once its waiter is woken.
+    Blocked,
 }

@@ -46,6 +46,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("client|no-evict", 3), Group::Connection, OPERATOR,
         |args| Ok(Command::Client(ClientCommand::NoEvict { on: on_or_off(&args[2..])? })))
         .docs("7.0.0", "O(1)", "Set client eviction mode for the current connection"),
+    server(("client|unblock", -3), Group::Connection, OPERATOR, |args| client_unblock(&args[2..]))
+        .docs("5.0.0", "O(log N) where N is the number of client connections", "End a client's blocking command"),
     server(("client|kill", -3), Group::Connection, OPERATOR, |args| client_kill(&args[2..]))
         .docs(
             "2.4.0",
@@ -152,6 +154,22 @@ fn on_or_off(args: &[&[u8]]) -> Parsed<bool> {
 }
 
 /// CLIENT KILL: one address, the old form, or pairs of options.
+fn client_unblock<'a>(args: &[&[u8]]) -> Parsed<Command<'a>> {
+    let with_error = match args[1..] {
+        [] => false,
+        [reason] if is(reason, b"TIMEOUT") => false,
+        [reason] if is(reason, b"ERROR") => true,
+        [_] => {
+            return Err(CommandError::Other(
+                "CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
+            ));
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+    let id = crate::arguments::integer(args[0])?;
+    Ok(Command::Client(ClientCommand::Unblock { id, with_error }))
+}
+
 fn client_kill<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
     let mut filter = ClientFilter {
         skips_me: true,

@@ -212,6 +212,8 @@ pub enum ClientCommand<'a> {
     Id,
     /// CLIENT SETNAME name; already checked for spaces and control characters.
     SetName { name: &'a [u8] },
+    /// CLIENT UNBLOCK id \[TIMEOUT|ERROR\]
+    Unblock { id: i64, with_error: bool },
     /// CLIENT GETNAME
     GetName,
     /// CLIENT SETINFO LIB-NAME|LIB-VER value

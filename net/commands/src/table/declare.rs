@@ -3,7 +3,7 @@
 //! A constructor asks for all that could be wrong in silence. What the methods add is for clients to read, or has a
 //! default that fails loudly. Rows are formatted by hand, with a line for each property.
 
-use super::spec::Parser;
+use super::spec::{Blocks, Parser};
 pub(crate) use super::{Category, CommandSpec, Flags, Group, KeySpec, Keys, Merge, Repeat, Span};
 use super::{CommandId, Handler, Scope};
 pub(crate) use crate::arguments::Parsed;
@@ -106,6 +106,7 @@ const fn row(
         keys: Keys::None,
         has_one_key: false,
         may_take_steps: false,
+        blocks: None,
         values: Span::NONE,
         has_texts: matches!(
             group,
@@ -173,6 +174,11 @@ impl CommandSpec {
     pub(crate) const fn may_take_steps(mut self) -> Self {
         self.may_take_steps = true;
         self
+    }
+
+    pub(crate) const fn blocks(mut self, blocks: Blocks) -> Self {
+        self.blocks = Some(blocks);
+        self.may_take_steps()
     }
 
     pub(crate) const fn channels(mut self, channels: Span) -> Self {

@@ -37,15 +37,18 @@ impl Flags {
     pub const NO_MULTI: Self = Self(1 << 13);
     /// It is executed as if ASKING came before it.
     pub const ASKING: Self = Self(1 << 14);
+    /// It may wait for another client's write.
+    pub const BLOCKING: Self = Self(1 << 15);
 
     /// Each flag with Redis's name for it, in Redis's order.
-    const NAMES: [(Self, &'static str); 15] = [
+    const NAMES: [(Self, &'static str); 16] = [
         (Self::WRITE, "write"),
         (Self::READONLY, "readonly"),
         (Self::DENY_OOM, "denyoom"),
         (Self::ADMIN, "admin"),
         (Self::PUBSUB, "pubsub"),
         (Self::NO_SCRIPT, "noscript"),
+        (Self::BLOCKING, "blocking"),
         (Self::LOADING, "loading"),
         (Self::STALE, "stale"),
         (Self::SKIP_SLOWLOG, "skip_slowlog"),

@@ -18,7 +18,7 @@ pub use id::CommandId;
 pub use keys::{KeySpec, Keys, Merge, Positions, Span};
 pub use long_arguments::long_argument;
 pub use lookup::{find, find_any, lookup};
-pub use spec::{CommandSpec, Handler, Repeat, Scope};
+pub use spec::{Blocking, CommandSpec, Handler, Repeat, Scope};
 
 use crate::{data, server};
 
@@ -38,6 +38,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     data::collections::sorted_sets::COMMANDS,
     data::collections::ranges::COMMANDS,
     data::collections::algebra::COMMANDS,
+    data::collections::blocking::COMMANDS,
     data::keys::COMMANDS,
     data::expiry::COMMANDS,
     data::dump::COMMANDS,

@@ -54,6 +54,21 @@ pub struct CommandSpec {
     pub has_one_key: bool,
     /// It may handle very many elements, and then leaves [`Steps`](fulmar_shard::Steps) if it can.
     pub may_take_steps: bool,
+    /// If it may wait for elements: checks all its arguments, and says for what.
+    pub blocks: Option<Blocks>,
+}
+
+pub(crate) type Blocks = fn(&[&[u8]]) -> Result<Blocking, CommandError>;
+
+/// What a command waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blocking {
+    /// The positions of the keys of which any will do. With fewer of them it is still a valid command.
+    pub keys: std::ops::Range<usize>,
+    /// The argument before them is their number.
+    pub are_counted: bool,
+    /// `None`: for ever.
+    pub timeout_ms: Option<u64>,
 }
 
 /// Reads the arguments of a command on the connection or the node, whose number has been checked.
@@ -217,6 +232,7 @@ impl CommandSpec {
                     Category::Write => has(Flags::WRITE),
                     Category::Read => has(Flags::READONLY) && self.group != Group::Scripting,
                     Category::PubSub => has(Flags::PUBSUB),
+                    Category::Blocking => has(Flags::BLOCKING),
                     Category::Fast => has(Flags::FAST),
                     Category::Slow => !has(Flags::FAST),
                     Category::Admin | Category::Dangerous => has(Flags::ADMIN),

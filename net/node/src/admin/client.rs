@@ -82,6 +82,8 @@ pub struct ClientState {
     pub replying: Replying,
     /// It speaks TLS.
     pub is_encrypted: bool,
+    /// It waits for an element.
+    pub is_blocked: bool,
     /// CLIENT NO-EVICT ON: it is the last to be disconnected when memory is short.
     pub is_no_evict: bool,
     /// CLIENT NO-TOUCH ON: its commands don't count as uses of the keys.
@@ -134,6 +136,7 @@ impl ClientState {
             has_proven: false,
             replying: Replying::On,
             is_encrypted: false,
+            is_blocked: false,
             is_no_evict: false,
             is_no_touch: false,
             endpoint: Endpoint::Primary,
@@ -291,6 +294,7 @@ impl ClientState {
             (self.is_monitor, 'O'),
             (self.is_subscriber(), 'P'),
             (self.queued_commands.is_some(), 'x'),
+            (self.is_blocked, 'b'),
             (self.tracking.is_on, 't'),
             (self.tracking.is_redirect_broken, 'R'),
             (self.tracking.is_broadcast, 'B'),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::session::clients::Unblocking;
 use crate::stats::commands::Durations;
 use fulmar_cluster::replication::Lag;
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
@@ -214,6 +215,19 @@ impl Node for InfoView<'_, '_> {
         let count = process.clients.kill(is_meant);
         process.access.renew();
         count
+    }
+
+    fn unblock_client(&mut self, id: u64, with_error: bool) -> bool {
+        let process = self.dispatcher.process();
+        let how = if with_error {
+            Unblocking::Error
+        } else {
+            Unblocking::Timeout
+        };
+        let client = process.clients.get(id).filter(|client| client.unblock(how));
+        client
+            .inspect(|client| process.pushes.wake(&client.mailbox))
+            .is_some()
     }
 
     fn pause_clients(&mut self, until: Option<(Time, bool)>) {

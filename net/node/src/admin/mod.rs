@@ -302,6 +302,9 @@ fn answer_client(
             reply.ok();
         }
         ClientCommand::Kill(ref filter) => return kill(filter, client, node, reply),
+        ClientCommand::Unblock { id, with_error } => {
+            reply.integer(node.unblock_client(id.cast_unsigned(), with_error).into());
+        }
         ClientCommand::Pause { ms, only_writes } => {
             node.pause_clients(Some((Time(now.time.0.saturating_add(ms)), only_writes)));
             reply.ok();

@@ -131,6 +131,12 @@ pub trait Node {
         0
     }
 
+    /// Ends the blocking command of the client with this id; false if it has none.
+    fn unblock_client(&mut self, id: u64, with_error: bool) -> bool {
+        let _ = (id, with_error);
+        false
+    }
+
     /// Pauses the commands of clients until this time, or only their writes if the flag is set; `None`: ends
     /// the pause.
     fn pause_clients(&mut self, until: Option<(Time, bool)>) {

@@ -593,6 +593,11 @@ impl Connection {
         self.session.wakes_at()
     }
 
+    /// Its waiter with this ticket must be looked at when it is served.
+    pub(crate) fn note_woken(&mut self, ticket: u64) {
+        self.session.note_woken(ticket);
+    }
+
     /// Accepts no more input, and closes when all received commands are answered.
     pub(crate) fn finish(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> Progress {
         self.session

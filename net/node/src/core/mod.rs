@@ -284,6 +284,7 @@ impl<'n, B: Backend> Core<'n, B> {
             self.handle_messages();
         }
         self.resume_script();
+        self.serve_woken();
         self.rearm_starved();
         self.reclaim_expired();
         self.pool.shrink();
@@ -356,6 +357,7 @@ impl<'n, B: Backend> Core<'n, B> {
             Operation::Datagram => self.handle_datagram(completion),
             Operation::Control => self.handle_control_timer(),
             Operation::WaitTimeout => self.waits.timer_fired(),
+            Operation::BlockTimeout => self.wake_due(),
             Operation::Wake => self.handle_disk(completion.more),
             Operation::Retry => self.handle_retry_timer(),
         }

@@ -1,24 +1,73 @@
-//! Delivers messages to clients that came from other connections; see `crate::push::pushes`.
+//! Serves the connections for which another one has left a notice: a message (see `crate::push::pushes`), or an element.
 
 use super::Core;
 use crate::connection::Progress;
-use crate::host::Backend;
+use crate::host::{Backend, ConnectionId, Operation};
+use crate::push::pushes::Notice;
 
 impl<B: Backend> Core<'_, B> {
     pub(super) fn deliver_pushes(&mut self) {
-        let pushes = &self.process.pushes;
+        let lists = &self.process.pushes.lists;
         // This comes before this core's own list is read, so that later messages wake it again.
-        for core in pushes.take_updated().filter(|&core| core != self.index) {
+        for core in lists.take_updated().filter(|&core| core != self.index) {
             if self.process.cores[core].notify() {
                 self.doorbells
                     .push(u32::try_from(core).expect("at most 1,024 cores"));
             }
         }
-        for id in pushes.take(self.index) {
-            if let Some(connection) = self.connections.get_mut(id) {
-                connection.take_pushes(&mut self.dispatcher, &mut self.pool);
-                self.follow(id, Progress::Idle);
+        if lists.has_some(self.index) {
+            self.handle_notices(Self::wake_later);
+        }
+        if let Some(at) = self.dispatcher.blocked.timer_wanted() {
+            self.network.timer(Operation::BlockTimeout, at.0);
+        }
+    }
+
+    /// Lets a waiter have its element in the turn in which that was pushed.
+    #[inline]
+    pub(super) fn serve_woken(&mut self) {
+        if !self.dispatcher.blocked.is_empty() {
+            self.handle_notices(Self::wake_now);
+        }
+    }
+
+    fn handle_notices(&mut self, wake: fn(&mut Self, ConnectionId, u64)) {
+        for notice in self.process.pushes.lists.take(self.index) {
+            match notice {
+                Notice::Mail(id) => {
+                    if let Some(connection) = self.connections.get_mut(id) {
+                        connection.take_pushes(&mut self.dispatcher, &mut self.pool);
+                        self.follow(id, Progress::Idle);
+                    }
+                }
+                Notice::Woken(id, ticket) => wake(self, id, ticket),
             }
+        }
+    }
+
+    /// Serves the waiters whose time is over, or all if the cluster has changed.
+    pub(super) fn wake_due(&mut self) {
+        let (now, cluster) = (
+            self.dispatcher.now().cluster_time(),
+            self.dispatcher.cluster_state(),
+        );
+        for (id, ticket) in self.dispatcher.blocked.take_due(now, cluster) {
+            self.wake_later(id, ticket);
+        }
+    }
+
+    fn wake_later(&mut self, id: ConnectionId, ticket: u64) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.note_woken(ticket);
+            self.follow(id, Progress::Again);
+        }
+    }
+
+    fn wake_now(&mut self, id: ConnectionId, ticket: u64) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.note_woken(ticket);
+            let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
+            self.follow(id, progress);
         }
     }
 }

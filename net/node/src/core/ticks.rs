@@ -19,6 +19,7 @@ impl<B: Backend> Core<'_, B> {
         self.dispatcher.tick();
         self.tick_memory();
         self.waits.tick();
+        self.wake_due();
         if self.index == 0 {
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);

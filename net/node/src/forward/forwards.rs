@@ -123,6 +123,8 @@ pub(crate) struct Forward {
     pub(crate) redirection: Option<Redirection>,
     hops: u8,
     deadline: Time,
+    /// How long it is meant to wait at that node.
+    lasts_ms: u64,
     /// How long the node to which it was sent may still answer, if it has left since.
     answer_by: Option<Time>,
     /// When it is tried again if nothing changes.
@@ -232,6 +234,7 @@ impl Forward {
             redirection: None,
             hops: 1,
             deadline: now.plus_ms(FORWARD_MS_MAX),
+            lasts_ms: 0,
             answer_by: None,
             retry_at: now,
             epoch_sent: Epoch(0),
@@ -244,9 +247,15 @@ impl Forward {
         }
     }
 
+    /// It is meant to wait this long at the other node.
+    pub(crate) fn lasting(mut self, ms: u64) -> Self {
+        (self.lasts_ms, self.deadline) = (ms, self.deadline.plus_ms(ms));
+        self
+    }
+
     /// Makes its deadline earlier.
     pub(crate) fn due_by(&mut self, deadline: Time) {
-        self.deadline = self.deadline.min(deadline);
+        self.deadline = self.deadline.min(deadline.plus_ms(self.lasts_ms));
     }
 
     /// The number of this attempt, in which only those count that reached an owner with the same topology but

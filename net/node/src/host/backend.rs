@@ -13,13 +13,14 @@ use super::socket::{Descriptor, Socket};
 use crate::connection::replies::Replies;
 
 /// The operations that are timers.
-pub const TIMERS: [Operation; 6] = [
+pub const TIMERS: [Operation; 7] = [
     Operation::Tick,
     Operation::Expire,
     Operation::Control,
     Operation::WaitTimeout,
     Operation::Retry,
     Operation::Memory,
+    Operation::BlockTimeout,
 ];
 
 /// The index in [`TIMERS`] of an operation.

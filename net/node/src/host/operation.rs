@@ -79,6 +79,8 @@ pub enum Operation {
     Retry,
     /// The timer for connections and transfers that wait for memory.
     Memory,
+    /// The timer of blocking commands.
+    BlockTimeout,
 }
 
 impl Operation {
@@ -100,7 +102,8 @@ impl Operation {
             13 => Self::Wake,
             14 => Self::WaitTimeout,
             15 => Self::Retry,
-            _ => Self::Memory,
+            16 => Self::Memory,
+            _ => Self::BlockTimeout,
         }
     }
 }

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 
 use fulmar_protocol::resp::RespVersion;
 
+use super::core_lists::CoreLists;
 use crate::admin::BufferLimit;
 use crate::connection::replies::Replies;
 use crate::connection::segment::Shared;
@@ -111,9 +112,7 @@ impl Mailbox {
 
 /// The connections with messages in their mailboxes, by core.
 pub(crate) struct Pushes {
-    cores: Box<[CoreList]>,
-    /// Some core may not know yet that its list has entries.
-    has_updates: AtomicBool,
+    pub(crate) lists: CoreLists<Notice>,
     limit: Mutex<BufferLimit>,
     /// The hard limit in bytes; `usize::MAX`: none.
     bytes_max: AtomicUsize,
@@ -121,17 +120,19 @@ pub(crate) struct Pushes {
     soft_bytes_max: AtomicUsize,
 }
 
-#[derive(Default)]
-struct CoreList {
-    has_some: AtomicBool,
-    ids: Mutex<Vec<ConnectionId>>,
+/// What a core must do for one of its connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Notice {
+    /// Its mailbox has messages.
+    Mail(ConnectionId),
+    /// Its waiter with this ticket was woken.
+    Woken(ConnectionId, u64),
 }
 
 impl Pushes {
     pub(crate) fn new(cores_count: usize) -> Self {
         let pushes = Self {
-            cores: (0..cores_count).map(|_| CoreList::default()).collect(),
-            has_updates: AtomicBool::new(false),
+            lists: CoreLists::new(cores_count),
             limit: Mutex::default(),
             bytes_max: AtomicUsize::new(0),
             soft_bytes_max: AtomicUsize::new(0),
@@ -186,36 +187,17 @@ impl Pushes {
         }
     }
 
-    fn list(&self, place: Option<(usize, ConnectionId)>) {
-        let Some((core, id)) = place else {
-            return;
-        };
-        let list = &self.cores[core];
-        lock(&list.ids).push(id);
-        // This comes after the entry, and before `has_updates` is set.
-        list.has_some.store(true, Ordering::Release);
-        self.has_updates.store(true, Ordering::Release);
-    }
-
-    /// The connections of a core that have messages.
-    #[inline]
-    pub(crate) fn take(&self, core: usize) -> Vec<ConnectionId> {
-        let list = &self.cores[core];
-        if !list.has_some.load(Ordering::Relaxed) {
-            return Vec::new();
+    /// Has a blocked client served again.
+    pub(crate) fn wake(&self, mailbox: &Mailbox) {
+        if let Some((core, id)) = lock(&mailbox.contents).place {
+            self.lists.push(core, Notice::Woken(id, 0));
         }
-        list.has_some.store(false, Ordering::Relaxed);
-        std::mem::take(&mut *lock(&list.ids))
     }
 
-    /// The cores whose lists have new entries. The caller must wake them.
-    #[inline]
-    pub(crate) fn take_updated(&self) -> impl Iterator<Item = usize> {
-        let has_updates = self.has_updates.load(Ordering::Relaxed)
-            && self.has_updates.swap(false, Ordering::Acquire);
-        let cores = self.cores.iter().enumerate().filter(move |_| has_updates);
-        let with_some = cores.filter(|(_, list)| list.has_some.load(Ordering::Acquire));
-        with_some.map(|(core, _)| core)
+    fn list(&self, place: Option<(usize, ConnectionId)>) {
+        if let Some((core, id)) = place {
+            self.lists.push(core, Notice::Mail(id));
+        }
     }
 }
 
@@ -223,7 +205,7 @@ impl Pushes {
 mod tests {
     use fulmar_protocol::resp::RespVersion;
 
-    use super::{Mailbox, Push, Pushes};
+    use super::{Mailbox, Notice, Push, Pushes};
     use crate::host::ConnectionId;
 
     const HEADS: [&str; 2] = ["*1\r\n", ">1\r\n"];
@@ -251,16 +233,20 @@ mod tests {
         for text in [":1\r\n", ":2\r\n"] {
             pushes.send(&mailbox, push(text));
         }
-        assert_eq!(pushes.take_updated().collect::<Vec<_>>(), [1]);
-        assert_eq!(pushes.take_updated().count(), 0, "told once");
-        assert_eq!(pushes.take(0), []);
-        assert_eq!(pushes.take(1), [id]);
+        assert_eq!(pushes.lists.take_updated().collect::<Vec<_>>(), [1]);
+        assert_eq!(pushes.lists.take_updated().count(), 0, "told once");
+        assert_eq!(pushes.lists.take(0), []);
+        assert_eq!(pushes.lists.take(1), [Notice::Mail(id)]);
         assert_eq!(
             contents(&mailbox, RespVersion::Resp3),
             ">1\r\n:1\r\n>1\r\n:2\r\n"
         );
         pushes.send(&mailbox, push(":3\r\n"));
-        assert_eq!(pushes.take(1), [id], "it is empty again");
+        assert_eq!(
+            pushes.lists.take(1),
+            [Notice::Mail(id)],
+            "it is empty again"
+        );
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "*1\r\n:3\r\n");
     }
 
@@ -271,11 +257,11 @@ mod tests {
         pushes.send(&mailbox, push(":1\r\n"));
         let id = ConnectionId::new(5, 0);
         pushes.place(&mailbox, 1, id);
-        assert_eq!(pushes.take(1), [id]);
+        assert_eq!(pushes.lists.take(1), [Notice::Mail(id)]);
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "*1\r\n:1\r\n");
         mailbox.close();
         pushes.send(&mailbox, push(":2\r\n"));
-        assert_eq!(pushes.take(1), []);
+        assert_eq!(pushes.lists.take(1), []);
     }
 
     #[test]
@@ -287,10 +273,10 @@ mod tests {
             pushes.send(&mailbox, large.clone());
         }
         assert!(!mailbox.is_overfull());
-        assert_eq!(pushes.take(0).len(), 1);
+        assert_eq!(pushes.lists.take(0).len(), 1);
         pushes.send(&mailbox, large);
         assert!(mailbox.is_overfull());
-        assert_eq!(pushes.take(0).len(), 1, "its core must disconnect it");
+        assert_eq!(pushes.lists.take(0).len(), 1, "its core must disconnect it");
         assert_eq!(contents(&mailbox, RespVersion::Resp2), "");
     }
 }

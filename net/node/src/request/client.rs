@@ -6,11 +6,11 @@ use std::sync::Arc;
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
-use fulmar_shard::Now;
+use fulmar_shard::{Now, Waiter};
 
 use super::pending::Pending;
 use super::place::ClientMode;
-use super::waiting::Waiting;
+use super::waiting::{Waiting, Work};
 use super::writes::Writes;
 use super::{Attempt, Context};
 use crate::admin::info_view::InfoView;
@@ -79,6 +79,8 @@ pub(crate) struct Client {
     pub(super) is_monitored: bool,
     /// A [long reply](super::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
+    /// Set while a command is executed that may wait for an element.
+    pub(crate) waiter: Option<Arc<Waiter>>,
     /// It must stay on its core: another one's links could overtake its messages, and that core's hot copies may be
     /// older than its writes.
     pub(crate) has_used_links: bool,
@@ -152,6 +154,7 @@ impl Client {
             is_paused: false,
             is_monitored: false,
             reads_at_once: false,
+            waiter: None,
             has_used_links: false,
             is_input_over: false,
         }
@@ -335,6 +338,9 @@ impl Client {
             .end_transaction(self.transaction.abandon());
         if let Some(mut waiting) = self.waiting.take() {
             waiting.set_blocked(false, dispatcher);
+            if let Work::Blocked(blocked) = &mut waiting.work {
+                blocked.end(dispatcher);
+            }
             dispatcher.cleanups.free(&mut waiting.into_chains());
         }
         if self.state.is_subscriber() {

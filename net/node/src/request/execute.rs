@@ -250,6 +250,7 @@ impl Client {
         shards.select(self.state.database);
         (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
         (shards.endpoint, shards.may_take_steps) = (self.endpoint(), may_take_steps);
+        shards.waiter.clone_from(&self.waiter);
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
             && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())
@@ -271,6 +272,7 @@ impl Client {
         leave_untouched(context.tokens, false);
         match steps {
             Some(Steps::Again) => return Err(Event::Step.into()),
+            Some(Steps::Blocked) => return Err(Event::Element.into()),
             Some(Steps::Read(read)) => {
                 let reply = Box::new(LongReply::new(request, read));
                 self.begin(Work::LongReply(reply), request.form);
@@ -283,11 +285,13 @@ impl Client {
     /// Whether a request may be executed in steps. An invalidation must not overtake the reply that it is about.
     #[inline(always)]
     fn may_take_steps(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
-        request.spec.may_take_steps
-            && context.dispatcher.process().has_large_collections()
-            && matches!(request.form, ReplyForm::Resp(_) | ReplyForm::Node { .. })
-            && context.aside.is_none()
-            && (request.spec.is_write() || !self.state.tracking.is_on && !self.reads_at_once)
+        let is_large = || {
+            context.dispatcher.process().has_large_collections()
+                && matches!(request.form, ReplyForm::Resp(_) | ReplyForm::Node { .. })
+                && context.aside.is_none()
+                && (request.spec.is_write() || !self.state.tracking.is_on && !self.reads_at_once)
+        };
+        request.spec.may_take_steps && (self.waiter.is_some() || is_large())
     }
 }
 

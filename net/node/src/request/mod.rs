@@ -3,6 +3,7 @@
 //! ```text
 //! admit     may this client send it now?
 //! queue     is it kept for EXEC?
+//! block     may it wait for an element? Then the steps below are taken for each attempt
 //! place     here, on another node (`forward`), or on several (`gather`)?
 //! execute   take its shards, check that they are this node's, run it, reply
 //! ```
@@ -13,6 +14,7 @@
 pub(crate) mod acknowledgements;
 mod admit;
 mod answer;
+mod blocking;
 mod client;
 mod context;
 mod execute;
@@ -112,6 +114,8 @@ pub(crate) enum Event {
     Step,
     /// A reply of another core or node, which has its own deadline, or a replica's acknowledgement.
     Reply,
+    /// An element for its waiter, until its timeout.
+    Element,
     /// The next tick, until a pause or a sleep is over.
     Tick,
     /// Memory that other clients hold, for some seconds.
@@ -161,6 +165,9 @@ impl Client {
         }
         if self.transaction.is_open() && is_queued(spec.id) {
             return self.queue(request, context);
+        }
+        if spec.blocks.is_some() && self.origin.can_wait() {
+            return self.begin_blocking(request, context);
         }
         if context.dispatcher.nodes().is_some() {
             let place = self.place(request, context.dispatcher)?;

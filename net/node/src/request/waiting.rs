@@ -7,6 +7,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::StagedChain;
 
+use super::blocking::Blocked;
 use super::long_reply::LongReply;
 use super::pending::Pending;
 use super::wait::Acknowledged;
@@ -18,7 +19,7 @@ use crate::shards::message::ReplyForm;
 
 /// The one request for which a client waits.
 pub(super) struct Waiting {
-    work: Work,
+    pub(super) work: Work,
     form: ReplyForm,
     /// Until when it waits for the cluster, once it does.
     deadline: Option<Time>,
@@ -36,6 +37,8 @@ pub(super) enum Work {
     LongReply(Box<LongReply>),
     /// Parts on several nodes.
     Gather(Box<Gather>),
+    /// A command that waits for an element.
+    Blocked(Box<Blocked>),
     /// WAIT.
     Acknowledgements(Box<Acknowledged>),
     /// DEBUG SLEEP: its arguments, and its start and length in microseconds.
@@ -52,6 +55,7 @@ impl Waiting {
             Work::LongReply(reply) => reply.heap_bytes(),
             Work::Gather(gather) => gather.heap_bytes(),
             Work::Acknowledgements(wait) => wait.heap_bytes(),
+            Work::Blocked(blocked) => blocked.heap_bytes(),
             Work::News(_) => 0,
         }
     }
@@ -204,6 +208,7 @@ impl Client {
                 }
             }),
             Work::Gather(gather) => self.run_parts(gather, form, context),
+            Work::Blocked(blocked) => self.run_blocked(blocked, form, context),
             Work::Acknowledgements(wait) => self.run_wait(wait, form, context),
             Work::Sleep(args, since_us, us) => self.sleep(args, (*since_us, *us), form, context),
             Work::News(0) => {
@@ -215,6 +220,7 @@ impl Client {
         let is_blocked = match waiting.work {
             Work::Request(..) => attempt == Err(Event::Tick.into()),
             Work::Acknowledgements(_) => attempt.is_err(),
+            Work::Blocked(_) => self.registration.is_blocked(),
             _ => false,
         };
         waiting.set_blocked(is_blocked, context.dispatcher);
@@ -274,6 +280,7 @@ impl Client {
         match self.waiting.as_mut().map(|waiting| &mut waiting.work) {
             Some(Work::Gather(gather)) => gather.fill(part, reply),
             Some(Work::Acknowledgements(wait)) => wait.answered(part, &reply),
+            Some(Work::Blocked(blocked)) => blocked.answered(part, reply),
             Some(Work::News(missing)) if part == self.parts_count => *missing -= 1,
             _ => {}
         }

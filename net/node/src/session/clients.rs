@@ -5,7 +5,7 @@
 //! disconnects, changes its settings, or lists the others, but never per command.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
@@ -30,6 +30,15 @@ const PAGES_MAX: usize = 16;
 /// RESP connections from this machine beyond `maxclients`, for an operator.
 const OPERATORS_MAX: usize = 1;
 
+const BLOCKED: u8 = 1;
+
+/// How CLIENT UNBLOCK ends a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unblocking {
+    Timeout = 2,
+    Error,
+}
+
 /// The register of clients.
 pub(crate) struct Clients {
     count: AtomicUsize,
@@ -39,6 +48,7 @@ pub(crate) struct Clients {
     count_max: AtomicU32,
     timeout_seconds: AtomicU32,
     next_id: AtomicU64,
+    next_ticket: AtomicU64,
     blocked: AtomicU64,
     /// When a wrong password was last logged.
     refused_ms: AtomicU64,
@@ -70,6 +80,8 @@ pub(crate) struct Entry {
     is_redirect_broken: AtomicBool,
     /// Its connection must be closed.
     is_killed: AtomicBool,
+    /// 0 unless it waits for an element; then [`BLOCKED`], or an [`Unblocking`] once it is to stop.
+    blocking: AtomicU8,
     /// It is no cluster client.
     is_plain: AtomicBool,
     /// The number of its [`Endpoint`].
@@ -91,6 +103,7 @@ impl Clients {
             count_max: AtomicU32::new(count_max),
             timeout_seconds: AtomicU32::new(0),
             next_id: AtomicU64::new(1),
+            next_ticket: AtomicU64::new(1),
             blocked: AtomicU64::new(0),
             refused_ms: AtomicU64::new(0),
             entries: Mutex::default(),
@@ -129,12 +142,16 @@ impl Clients {
         counts.iter().sum()
     }
 
-    /// A client begins or ceases to wait for replicas, or for the end of a pause.
+    /// A client begins or ceases to wait for an element, for replicas, or for the end of a pause.
     pub(crate) fn set_blocked(&self, is_blocked: bool) {
         match is_blocked {
             true => self.blocked.fetch_add(1, Ordering::Relaxed),
             false => self.blocked.fetch_sub(1, Ordering::Relaxed),
         };
+    }
+
+    pub(crate) fn next_ticket(&self) -> u64 {
+        self.next_ticket.fetch_add(1, Ordering::Relaxed)
     }
 
     pub(crate) fn blocked_count(&self) -> u64 {
@@ -254,6 +271,7 @@ impl Entry {
             output_bytes: AtomicUsize::new(0),
             is_redirect_broken: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
+            blocking: AtomicU8::new(0),
             is_plain: AtomicBool::new(true),
             endpoint: AtomicU32::new(Endpoint::Primary.number()),
             id: state.id,
@@ -309,6 +327,30 @@ impl Entry {
         if state.version() == RespVersion::Resp3 || is_for_subscribers && !names.is_empty() {
             pushes.send(&self.mailbox, push);
         }
+    }
+
+    pub(crate) fn set_blocked(&self, is_blocked: bool) {
+        self.blocking.store(is_blocked.into(), Ordering::Relaxed);
+    }
+
+    /// Whether it waits for an element.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.blocking.load(Ordering::Relaxed) > 0
+    }
+
+    /// Tells it to stop waiting; false if it does not wait. The caller must have it served.
+    pub(crate) fn unblock(&self, how: Unblocking) -> bool {
+        (self
+            .blocking
+            .compare_exchange(BLOCKED, how as u8, Ordering::Relaxed, Ordering::Relaxed))
+        .is_ok()
+    }
+
+    pub(crate) fn unblocking(&self) -> Option<Unblocking> {
+        let told = self.blocking.load(Ordering::Relaxed);
+        [Unblocking::Timeout, Unblocking::Error]
+            .into_iter()
+            .find(|&how| how as u8 == told)
     }
 
     pub(crate) fn is_killed(&self) -> bool {
@@ -367,6 +409,7 @@ impl Entry {
         state.last_active = self.last_active();
         let last_command = self.last_command.load(Ordering::Relaxed);
         state.last_command = COMMANDS.get(last_command).map(|spec| spec.id);
+        state.is_blocked = self.is_blocked();
         self.describe_load(&mut state);
         state
     }

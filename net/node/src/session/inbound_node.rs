@@ -4,6 +4,7 @@
 
 mod commands;
 mod deferred;
+mod tickets;
 
 use std::net::SocketAddr;
 
@@ -17,12 +18,14 @@ use fulmar_protocol::resp::FRAME_BYTES_MAX;
 
 use self::commands::ForwardedCommand;
 use self::deferred::Deferred;
+use self::tickets::Tickets;
 use super::inbound_waits::InboundWaits;
 use super::stop::with_copy;
 use super::stop::{Served, Stop};
 use crate::connection::output::Output;
 use crate::forward::frames::Assembly;
 use crate::forward::lateness::Lateness;
+use crate::host::ConnectionId;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
 use crate::process::cluster::ControlMessage;
@@ -70,6 +73,7 @@ pub(crate) struct InboundNodeSession {
     client: crate::request::Client,
     /// WAITs of its clients.
     waits: InboundWaits,
+    tickets: Tickets,
     /// Commands that come in several frames.
     assemblies: Vec<Assembly>,
     /// The first part of a message for channels.
@@ -102,6 +106,7 @@ impl InboundNodeSession {
             lateness: Lateness::default(),
             ahead_since: None,
             waits: InboundWaits::default(),
+            tickets: Tickets::default(),
             assemblies: Vec::new(),
             published: Vec::new(),
             is_message_dropped: false,
@@ -134,7 +139,15 @@ impl InboundNodeSession {
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.complete.is_some() || !self.deferred.is_empty()
+        self.complete.is_some() || !self.deferred.is_empty() || self.tickets.have_work()
+    }
+
+    pub(crate) fn note_woken(&mut self, ticket: u64) {
+        self.tickets.note_woken(ticket);
+    }
+
+    pub(crate) fn close(&self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
+        self.tickets.close(id, dispatcher);
     }
 
     /// Its memory outside of the shards.
@@ -143,6 +156,7 @@ impl InboundNodeSession {
         all.map(Assembly::heap_bytes).sum::<usize>()
             + with_copy(self.published.len())
             + self.deferred.heap_bytes()
+            + self.tickets.heap_bytes()
     }
 
     /// Announces that the connection will be closed.
@@ -155,6 +169,7 @@ impl InboundNodeSession {
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         self.heard_at = context.dispatcher.now().cluster_time();
         self.needed_bytes = 0;
+        self.tickets.run(context);
         let are_waits_checked = self.waits.run(context);
         let mut served = match self.run_deferred(context) {
             Some(stop) => Served { consumed: 0, stop },

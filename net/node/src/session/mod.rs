@@ -270,7 +270,7 @@ impl Session {
         match self {
             Self::Resp(session) => session.close(dispatcher),
             Self::OutboundNode(session) => session.close(id, dispatcher),
-            Self::InboundNode(_) => {}
+            Self::InboundNode(session) => session.close(id, dispatcher),
             Self::Relay(_) => {
                 if let Some(nodes) = dispatcher.nodes_mut() {
                     nodes.relays.ended(id);
@@ -288,6 +288,13 @@ impl Session {
     }
 
     // --- where another node is at the other end ---
+
+    /// One of its clients' waiters must be looked at.
+    pub(crate) fn note_woken(&mut self, ticket: u64) {
+        if let Self::InboundNode(session) = self {
+            session.note_woken(ticket);
+        }
+    }
 
     /// Length of the incomplete frame in the input; 0 if it is not known.
     #[inline]

@@ -36,9 +36,11 @@ impl RespSession {
         }
     }
 
-    /// `None` for a subscriber or a monitor, which wait for messages.
+    /// `None` for a subscriber, a monitor or a blocked client, which wait for others.
     pub(crate) fn last_active(&self) -> Option<Time> {
-        let waits = self.client.state.is_subscriber() || self.client.state.is_monitor;
+        let waits = self.client.state.is_subscriber()
+            || self.client.state.is_monitor
+            || self.client.registration.is_blocked();
         (!waits).then(|| self.client.registration.last_active())
     }
 

@@ -41,7 +41,7 @@ pub(super) fn with_copy(bytes: usize) -> usize {
 pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
     match (event, context.dispatcher.nodes_mut()) {
         (Event::Turn | Event::Step, _) | (Event::Cluster, None) => Stop::Again,
-        (Event::Reply | Event::Memory, _) => Stop::Wait,
+        (Event::Reply | Event::Memory | Event::Element, _) => Stop::Wait,
         (Event::Tick, _) => Stop::Later,
         (Event::Cluster, Some(nodes)) => {
             nodes.park(context.id);

@@ -13,6 +13,7 @@
 //! one, a full batch makes connections wait.
 
 mod batches;
+pub(crate) mod blocked;
 mod cleanups;
 mod long_scripts;
 mod memory;
@@ -116,6 +117,7 @@ pub(crate) struct Dispatcher<'n> {
     pub(crate) cleanups: Cleanups<'n>,
     pub(crate) memory: Memory<'n>,
     pub(crate) wakeups: Wakeups,
+    pub(crate) blocked: blocked::Blocked,
     pub(crate) long_scripts: LongScripts<'n>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
@@ -148,6 +150,7 @@ impl<'n> Dispatcher<'n> {
             cleanups: Cleanups::new(process),
             memory: Memory::new(process, own),
             wakeups: Wakeups::default(),
+            blocked: blocked::Blocked::default(),
             long_scripts: LongScripts::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
@@ -508,6 +511,7 @@ impl<'n> Dispatcher<'n> {
             long_since_us: None,
             suspended: None,
             may_take_steps: false,
+            waiter: None,
             steps: None,
         }
     }

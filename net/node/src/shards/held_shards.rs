@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use fulmar_cluster::replication::Role;
 use fulmar_cluster::{HomeTable, ShardIndex};
@@ -9,7 +10,7 @@ use fulmar_commands::QUEUE_BYTES_MAX;
 use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
-use fulmar_shard::{Access, Budget, Held, Steps};
+use fulmar_shard::{Access, Budget, Held, Steps, Waiter};
 use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet, ValueSink};
 
 use super::token::Tokens;
@@ -42,6 +43,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     /// A command on a large collection leaves its rest in `steps`. Otherwise it keeps the core until it ends.
     pub(crate) may_take_steps: bool,
     pub(crate) steps: Option<Steps>,
+    /// A command that finds no element waits as this. Otherwise it replies with null.
+    pub(crate) waiter: Option<Arc<Waiter>>,
 }
 
 impl Held for HeldShards<'_, '_> {
@@ -51,7 +54,7 @@ impl Held for HeldShards<'_, '_> {
 }
 
 impl ShardSet for HeldShards<'_, '_> {
-    fn budget(&self) -> Option<&std::sync::Arc<Budget>> {
+    fn budget(&self) -> Option<&Arc<Budget>> {
         Some(&self.publisher.process.budget)
     }
 
@@ -100,7 +103,7 @@ impl ShardSet for HeldShards<'_, '_> {
     }
 
     fn is_unfinished(&self) -> bool {
-        self.suspended.is_some() || matches!(self.steps, Some(Steps::Again))
+        self.suspended.is_some() || matches!(self.steps, Some(Steps::Again | Steps::Blocked))
     }
 
     fn may_have_copies(&self) -> bool {
@@ -109,6 +112,10 @@ impl ShardSet for HeldShards<'_, '_> {
 
     fn may_take_steps(&self) -> bool {
         self.may_take_steps
+    }
+
+    fn waiter(&self) -> Option<Arc<Waiter>> {
+        self.waiter.clone()
     }
 
     fn leave(&mut self, steps: Steps) {

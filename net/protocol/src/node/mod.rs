@@ -89,6 +89,14 @@ pub const PUBLISHED_BYTES_MAX: usize = DATA_BYTES_MAX;
 pub const ARGUMENTS_MAX: usize = crate::resp::ARGUMENTS_MAX;
 /// Stands before a command, with the name of the user whose rights limit its scripts.
 pub const AS_USER: &[u8] = b"AS";
+/// Stands before a blocking command, with a ticket. If it finds nothing, the reply is [`BLOCKED`], and the ticket
+/// keeps a place in the queues of its keys.
+pub const AS_WAITER: &[u8] = b"AS-WAITER";
+/// That reply, as a status.
+pub const BLOCKED: &str = "BLOCKED";
+/// With a ticket and milliseconds: it is answered when that waiter is woken, with 1, or else after that time, with 0.
+/// A time of 0 ends the ticket.
+pub const AWAIT: &[u8] = b"AWAIT";
 
 /// How often a command may be forwarded.
 pub const HOPS_MAX: u8 = 2;

@@ -2,6 +2,7 @@
 //!
 //! Whatever is read or written here is counted, reported to watchers and listeners, and logged for the replicas.
 
+mod blocking;
 mod collections;
 mod entry;
 pub(crate) mod failure;

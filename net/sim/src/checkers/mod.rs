@@ -6,6 +6,7 @@ pub(crate) mod counters;
 pub(crate) mod history;
 pub(crate) mod memory;
 pub(crate) mod messages;
+mod queues;
 pub(crate) mod reference;
 pub(crate) mod replicas;
 pub(crate) mod replies;
@@ -21,6 +22,7 @@ use std::fmt;
 use self::counters::Counters;
 use self::history::History;
 use self::messages::Messages;
+use self::queues::Queues;
 use self::timeline::Timeline;
 use self::transactions::Transactions;
 use crate::plan::Plan;
@@ -53,6 +55,7 @@ pub(crate) struct Checkers {
     pub(crate) history: History,
     pub(crate) counters: Counters,
     pub(crate) messages: Messages,
+    pub(crate) queues: Queues,
     pub(crate) transactions: Transactions,
 }
 
@@ -63,6 +66,7 @@ impl Checkers {
             history: History::default(),
             counters: Counters::default(),
             messages: Messages::default(),
+            queues: Queues::default(),
             transactions: Transactions::default(),
         }
     }

@@ -29,6 +29,8 @@ pub(crate) struct Connection {
     unanswered: VecDeque<Unanswered>,
     waited_us: u64,
     look_at: u64,
+    /// How long its commands are meant to block.
+    pub(super) blocks_us: u64,
     /// Pushes of RESP3 that came between the replies.
     pub(super) pushes: Vec<Reply>,
 }
@@ -63,6 +65,7 @@ impl Connection {
             unanswered: VecDeque::new(),
             waited_us: 0,
             look_at: 0,
+            blocks_us: 0,
             pushes: Vec::new(),
         })
     }
@@ -105,7 +108,12 @@ impl Connection {
         } = self.unanswered.pop_front().expect("a command was sent");
         let since = self.scene.kernel.now();
         let reply = poll_fn(|_| {
-            let now = self.scene.kernel.now();
+            let now = self
+                .scene
+                .kernel
+                .now()
+                .saturating_sub(self.blocks_us)
+                .max(since);
             let wait = Wait {
                 machine: self.machine,
                 sent_at,

@@ -6,6 +6,7 @@ mod connection;
 mod http;
 mod keys;
 mod load;
+mod queues;
 mod reply;
 mod rights;
 mod scan;
@@ -68,6 +69,10 @@ pub(crate) enum Workload {
     /// Changes a user's rights, and acts as that user.
     Rights,
     Scan,
+    /// Pushes jobs onto queues.
+    Producer,
+    /// Blocks on them.
+    Consumer,
     LongScripts,
     /// Keeps the memory full.
     Filler,
@@ -79,7 +84,7 @@ pub(crate) enum Workload {
 
 impl Workload {
     /// Those that any run may have.
-    pub(crate) const USUAL: [Self; 12] = [
+    pub(crate) const USUAL: [Self; 14] = [
         Self::Keys,
         Self::KeysByMap,
         Self::KeysByHttp,
@@ -92,6 +97,8 @@ impl Workload {
         Self::Caching,
         Self::Rights,
         Self::Scan,
+        Self::Producer,
+        Self::Consumer,
     ];
 
     pub(crate) fn start(self, mut client: Client) -> Task {
@@ -123,6 +130,8 @@ impl Workload {
             Self::Caching => caching::read_and_keep(client).await,
             Self::Rights => rights::change_and_use(client).await,
             Self::Scan => scan::scan(client).await,
+            Self::Producer => queues::produce(client).await,
+            Self::Consumer => queues::consume(client).await,
             Self::LongScripts => load::long_scripts(client).await,
             Self::Filler => load::fill(client).await,
             Self::LastReads | Self::Flush => None,

@@ -12,7 +12,7 @@ use crate::plan::pick;
 use crate::world::REFERENCE;
 
 /// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
-const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause cluster|adopt cluster|drain cluster|failover \
+const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause client|unblock cluster|adopt cluster|drain cluster|failover \
     cluster|rebalance config|set debug discard exec flushall flushdb monitor multi psubscribe punsubscribe \
     quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
     subscribe swapdb unsubscribe wait watch";
@@ -151,12 +151,30 @@ fn generate(client: &mut Client, spec: &'static CommandSpec, keys: &[String]) ->
             break;
         }
     }
+    shorten_timeout(spec, &mut command);
     for position in spec.values.positions(command.len()) {
         if client.one_in(30) {
             command[position] = vec![b'v'; client.rng.usize(3_000..40_000)];
         }
     }
     command
+}
+
+/// Nobody else writes to the keys, so a blocking command would wait until its end.
+fn shorten_timeout(spec: &CommandSpec, command: &mut Command) {
+    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+    if let Some(Ok(blocking)) = spec
+        .blocks
+        .filter(|_| spec.takes(args.len()))
+        .map(|blocks| blocks(&args))
+    {
+        let position = if blocking.are_counted {
+            1
+        } else {
+            command.len() - 1
+        };
+        command[position] = b"0.01".into();
+    }
 }
 
 fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Command {

@@ -154,6 +154,9 @@ fn choose_clients(setup: &Setup, rng: &mut Rng) -> Vec<Client> {
             .contains(&Workload::Transactions)
             .then_some(Workload::Transactions),
     );
+    if workloads.contains(&Workload::Producer) {
+        workloads.extend([Workload::Consumer; 2]);
+    }
     workloads.extend(setup.full_memory.map(|_| Workload::Filler));
     let client = |workload| Client {
         workload,

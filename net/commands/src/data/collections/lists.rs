@@ -22,12 +22,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("rpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::RIGHT))
         .docs("1.0.0", "O(log N + count)", "Take elements from a list's end"),
     write(("lmpop", -4), Group::List, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
-        |call| pop_from_first(call, List, Shown::Names))
+        |call| pop_from_first(call, List))
         .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first list that has any"),
     write(("lmove", 5), Group::List, STORES, Repeat::Never, MOVED,
-        |call| move_element(call, End::parse(call.args[3], List)?, End::parse(call.args[4], List)?))
+        |call| move_or_null(call, (End::parse(call.args[3], List)?, End::parse(call.args[4], List)?)))
         .docs("6.2.0", "O(log N)", "Move an element from an end of one list to an end of another"),
-    write(("rpoplpush", 3), Group::List, STORES, Repeat::Never, MOVED, |call| move_element(call, End::RIGHT, End::LEFT))
+    write(("rpoplpush", 3), Group::List, STORES, Repeat::Never, MOVED, |call| move_or_null(call, (End::RIGHT, End::LEFT)))
         .deprecated("6.2.0", "`LMOVE`")
         .docs("1.2.0", "O(log N)", "Move a list's last element to the beginning of another"),
     write(("linsert", 5), Group::List, STORES, Repeat::Never, INSERTED, insert)
@@ -80,7 +80,7 @@ fn pop(call: &mut Call<'_>, end: End) -> Replied {
         [_, key, count] => (key, pop_count(count)?),
         _ => return Err(CommandError::WrongArity(call.name)),
     };
-    if !end.pop(call, key, (count, Shown::Names), |_| {})? {
+    if !end.pop(call, key, (count, Shown::Names))? {
         call.reply.null_array();
     }
     Ok(())
@@ -99,14 +99,21 @@ fn pop_one(call: &mut Call<'_>, key: &[u8], end: End) -> Replied {
     })
 }
 
-fn move_element(call: &mut Call<'_>, from: End, to: End) -> Replied {
+fn move_or_null(call: &mut Call<'_>, ends: (End, End)) -> Replied {
+    if !move_element(call, ends)? {
+        call.reply.null();
+    }
+    Ok(())
+}
+
+/// False, and there is no reply, if the source is missing.
+pub(super) fn move_element(call: &mut Call<'_>, (from, to): (End, End)) -> Parsed<bool> {
     let (source, target) = (call.args[1], call.args[2]);
     let rank_in = |list: &Collection<'_>| from.ranks(1, list.len()).start;
     let found = (call.keys.entry(source).peek_collection(List)?)
         .map(|list| list.at(rank_in(&list)).name.len());
     let Some(bytes) = found else {
-        call.reply.null();
-        return Ok(());
+        return Ok(false);
     };
     // One copy is stored, and the other is the reply.
     call.keys.reserve_for(source, 2 * bytes)?;
@@ -121,7 +128,7 @@ fn move_element(call: &mut Call<'_>, from: End, to: End) -> Replied {
         Ok(())
     })?;
     call.reply.bulk(&element);
-    Ok(())
+    Ok(true)
 }
 
 /// Visits the ranks of the elements that equal `wanted`, among the `count_max` nearest to an end, while `visit` says true.

@@ -1,6 +1,7 @@
 //! Commands on hashes, sets, sorted sets and lists, and the arguments that they share.
 
 pub(crate) mod algebra;
+pub(crate) mod blocking;
 pub(crate) mod hashes;
 pub(crate) mod lists;
 mod members;

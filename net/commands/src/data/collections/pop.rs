@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use fulmar_protocol::CommandError;
-use fulmar_shard::{CollectionType, Direction, KeyEvent, ValueSink};
+use fulmar_shard::{Collection, CollectionType, Direction, KeyEvent, ValueSink};
 
 use super::reply::{Shown, with_room};
 use super::{at_least, keys_count};
@@ -63,13 +63,13 @@ impl End {
         }
     }
 
-    /// Pops up to `count` elements into a reply that `begin` begins. False, and there is no reply, if the key is missing.
-    pub(super) fn pop(
+    /// Pops up to `count` elements, whose ranks `write` gets first. False, and there is no reply, if the key is missing.
+    pub(super) fn pop_with(
         self,
         call: &mut Call<'_>,
         key: &[u8],
-        (count, shown): (usize, Shown),
-        begin: impl Fn(&mut dyn ValueSink),
+        count: usize,
+        write: impl Fn(&Collection<'_>, Range<usize>, &mut dyn ValueSink),
     ) -> Parsed<bool> {
         let mut exists = false;
         with_room(call, key, |call, room| {
@@ -77,8 +77,7 @@ impl End {
                 let (all, ranks) = (edit.view(), self.ranks(count, edit.view().len()));
                 exists = !all.is_empty();
                 if exists && room.has_ranks(&all, ranks.clone()) {
-                    begin(call.reply);
-                    shown.reply(&all, (ranks.clone(), self.direction), room, call.reply);
+                    write(&all, ranks.clone(), call.reply);
                     edit.remove_range(ranks);
                 }
                 Ok(())
@@ -86,29 +85,67 @@ impl End {
         })?;
         Ok(exists)
     }
+
+    /// The same into an aggregate.
+    pub(super) fn pop(
+        self,
+        call: &mut Call<'_>,
+        key: &[u8],
+        (count, shown): (usize, Shown),
+    ) -> Parsed<bool> {
+        self.pop_with(call, key, count, |all, ranks, reply| {
+            shown.write(all, (ranks, self.direction), reply);
+        })
+    }
+}
+
+/// The arguments of LMPOP and its kin.
+pub(super) struct ManyPop<'a> {
+    pub(super) keys: &'a [&'a [u8]],
+    end: End,
+    count: usize,
+}
+
+impl<'a> ManyPop<'a> {
+    /// Reads them from the number of keys on.
+    pub(super) fn parse(args: &'a [&'a [u8]], kind: CollectionType) -> Parsed<Self> {
+        let Some((keys, [end, options @ ..])) = args[1..].split_at_checked(keys_count(args[0])?)
+        else {
+            return Err(CommandError::Syntax);
+        };
+        let (end, mut count) = (End::parse(end, kind)?, None);
+        for option in options.chunks(2) {
+            match *option {
+                [name, value] if is(name, b"COUNT") && count.is_none() => {
+                    count = Some(at_least(1, value, "count should be greater than 0")?);
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        let count = count.unwrap_or(1);
+        Ok(Self { keys, end, count })
+    }
+
+    /// Replies with a key and its popped elements; false if it is missing.
+    pub(super) fn pop(&self, call: &mut Call<'_>, key: &[u8]) -> Parsed<bool> {
+        let shown = match self.end.kind {
+            CollectionType::List => Shown::Names,
+            _ => Shown::ScoresPaired,
+        };
+        self.end
+            .pop_with(call, key, self.count, |all, ranks, reply| {
+                reply.array(2);
+                reply.bulk(key);
+                shown.write(all, (ranks, self.end.direction), reply);
+            })
+    }
 }
 
 /// LMPOP and ZMPOP.
-pub(super) fn pop_from_first(call: &mut Call<'_>, kind: CollectionType, shown: Shown) -> Replied {
-    let split = call.args[2..].split_at_checked(keys_count(call.args[1])?);
-    let Some((keys, [end, options @ ..])) = split else {
-        return Err(CommandError::Syntax);
-    };
-    let (end, mut count) = (End::parse(end, kind)?, None);
-    for option in options.chunks(2) {
-        match *option {
-            [name, value] if is(name, b"COUNT") && count.is_none() => {
-                count = Some(at_least(1, value, "count should be greater than 0")?);
-            }
-            _ => return Err(CommandError::Syntax),
-        }
-    }
-    for key in keys {
-        let begin = |reply: &mut dyn ValueSink| {
-            reply.array(2);
-            reply.bulk(key);
-        };
-        if end.pop(call, key, (count.unwrap_or(1), shown), begin)? {
+pub(super) fn pop_from_first(call: &mut Call<'_>, kind: CollectionType) -> Replied {
+    let many = ManyPop::parse(&call.args[1..], kind)?;
+    for key in many.keys {
+        if many.pop(call, key)? {
             return Ok(());
         }
     }

@@ -134,13 +134,24 @@ impl Shown {
     ) -> bool {
         let has_room = room.has_ranks(collection, ranks.clone());
         if has_room {
-            let writer = self.begin(ranks.len(), reply);
-            collection.visit(ranks, direction, |element| {
-                writer.write(element, reply);
-                true
-            });
+            self.write(collection, (ranks, direction), reply);
         }
         has_room
+    }
+
+    /// The same, once there is room.
+    #[inline]
+    pub(super) fn write(
+        self,
+        collection: &Collection<'_>,
+        (ranks, direction): (Range<usize>, Direction),
+        reply: &mut dyn ValueSink,
+    ) {
+        let writer = self.begin(ranks.len(), reply);
+        collection.visit(ranks, direction, |element| {
+            writer.write(element, reply);
+            true
+        });
     }
 
     /// Replies with the elements of the first key that `choose` names.

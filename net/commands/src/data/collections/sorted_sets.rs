@@ -27,7 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("zpopmax", -2), Group::SortedSet, FAST, Repeat::Never, POPPED, |call| pop(call, End::MAX))
         .docs("5.0.0", "O(log N) for each member", "Take the members with the highest scores"),
     write(("zmpop", -4), Group::SortedSet, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
-        |call| pop_from_first(call, SortedSet, Shown::ScoresPaired))
+        |call| pop_from_first(call, SortedSet))
         .docs("7.0.0", "O(keys), and O(log N) for each member", "Take members from the first sorted set that has any"),
     read(("zcard", 2), Group::SortedSet, FAST, COUNTED, |call| count_elements(call, SortedSet))
         .docs("1.2.0", "O(1)", "Count a sorted set's members"),
@@ -165,7 +165,7 @@ fn pop(call: &mut Call<'_>, end: End) -> Replied {
         [count] => (pop_count(count)?, Shown::Scores),
         _ => return Err(CommandError::Syntax),
     };
-    if !end.pop(call, call.args[1], wanted, |_| {})? {
+    if !end.pop(call, call.args[1], wanted)? {
         call.reply.array(0);
     }
     Ok(())

@@ -8,8 +8,8 @@ use fulmar_commands::Transaction;
 use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
-    AS_USER, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments, OutOfStep,
-    PART_BYTES_MAX, Part, ReplyForm, Status,
+    AS_USER, AS_WAITER, AWAIT, BLOCKED, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye,
+    MoreArguments, OutOfStep, PART_BYTES_MAX, Part, ReplyForm, Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
 
@@ -367,8 +367,40 @@ impl InboundNodeSession {
                 _ => (self.waits.begin(forwarded.form(), args, context))
                     .unwrap_or(Err(Halt::Return(ForwardStatus::Refused))),
             },
+            (&[AWAIT, ticket, ms], _) => {
+                self.tickets
+                    .ask((number(ticket)?, number(ms)?), forwarded.form(), context);
+                Ok(())
+            }
+            (&[AS_WAITER, ticket, ref args @ ..], _) if !args.is_empty() => {
+                self.run_blocking(number(ticket)?, forwarded, args, context)
+            }
             _ => self.run_command(forwarded, args, context),
         }
+    }
+
+    fn run_blocking(
+        &mut self,
+        ticket: u64,
+        forwarded: &ForwardedCommand,
+        args: &[&[u8]],
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        self.client.waiter = Some(self.tickets.waiter(ticket, context));
+        match (
+            self.run_command(forwarded, args, context),
+            self.client.waiter.take(),
+        ) {
+            (Err(Halt::Wait(Event::Element)), Some(waiter)) => {
+                with_sink(forwarded.form(), context.output.replies(), |sink| {
+                    sink.status(BLOCKED);
+                });
+                self.tickets.keep(ticket, waiter, context);
+            }
+            (Ok(()), _) => self.tickets.end(ticket, context),
+            (halted, _) => return halted,
+        }
+        Ok(())
     }
 
     fn run_command(
@@ -423,6 +455,13 @@ pub(super) fn try_later(context: &mut Context<'_, '_>) -> Stop {
         }
         _ => Stop::Again,
     }
+}
+
+fn number(text: &[u8]) -> Attempt<u64> {
+    let number = std::str::from_utf8(text)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    number.ok_or(Halt::Return(ForwardStatus::Refused))
 }
 
 fn bytes_max(context: &Context<'_, '_>) -> usize {

@@ -10,7 +10,7 @@ use fulmar_cluster::{Range, RangeSet, Time};
 use fulmar_commands::Route;
 use fulmar_commands::server::parse_eval;
 use fulmar_commands::table::{Merge, Scope, lookup};
-use fulmar_protocol::node::AS_USER;
+use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
 use crate::forward::transaction_codec::decode_transaction;
 use crate::request::LongReply;
@@ -125,7 +125,7 @@ impl<H> Deferred<H> {
 /// The ranges in which a command or a transaction must keep its place.
 pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet {
     let args = match args {
-        [AS_USER, _, args @ ..] if !args.is_empty() => args,
+        [AS_USER | AS_WAITER, _, args @ ..] if !args.is_empty() => args,
         _ => args,
     };
     let mut ranges = RangeSet::EMPTY;

@@ -1,0 +1,158 @@
+//! Pops that wait for an element. Where they can't, as in a transaction or a script, they reply with null.
+
+use fulmar_shard::CollectionType::{List, SortedSet};
+use fulmar_shard::{Element, ValueSink};
+
+use super::lists::move_element;
+use super::pop::{End, ManyPop};
+use super::reply::reply_text;
+use super::score::{reply_score, score};
+use super::*;
+use crate::table::Blocking;
+
+const BLOCKS: Flags = Flags::BLOCKING;
+const BEFORE_TIMEOUT: Keys = Keys::One(KeySpec::range(1, -2, 1, TAKEN));
+const BEHIND_TIMEOUT: Keys = Keys::One(KeySpec::counted(2, TAKEN));
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("blpop", -3), Group::List, BLOCKS, Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::LEFT))
+        .blocks(on_all_but_last)
+        .docs("2.0.0", "O(keys + log N)", "Take the first element of the first list that has any, or wait for one"),
+    write(("brpop", -3), Group::List, BLOCKS, Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::RIGHT))
+        .blocks(on_all_but_last)
+        .docs("2.0.0", "O(keys + log N)", "Take the last element of the first list that has any, or wait for one"),
+    write(("blmpop", -5), Group::List, BLOCKS, Repeat::Never, BEHIND_TIMEOUT, |call| pop_many(call, List))
+        .blocks(|args| on_counted(args, List))
+        .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first list that has any, or wait for one"),
+    write(("blmove", 6), Group::List, BLOCKS.and(STORES), Repeat::Never, MOVED, move_one)
+        .blocks(on_source)
+        .docs("6.2.0", "O(log N)", "Move an element from one list to another, or wait for one"),
+    write(("brpoplpush", 4), Group::List, BLOCKS.and(STORES), Repeat::Never, MOVED, move_one)
+        .blocks(on_source)
+        .deprecated("6.2.0", "`BLMOVE`")
+        .docs("2.2.0", "O(log N)", "Move a list's last element to the beginning of another, or wait for one"),
+    write(("bzpopmin", -3), Group::SortedSet, BLOCKS.and(FAST), Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::MIN))
+        .blocks(on_all_but_last)
+        .docs("5.0.0", "O(keys + log N)", "Take the lowest member of the first sorted set that has any, or wait for one"),
+    write(("bzpopmax", -3), Group::SortedSet, BLOCKS.and(FAST), Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::MAX))
+        .blocks(on_all_but_last)
+        .docs("5.0.0", "O(keys + log N)", "Take the highest member of the first sorted set that has any, or wait for one"),
+    write(("bzmpop", -5), Group::SortedSet, BLOCKS, Repeat::Never, BEHIND_TIMEOUT, |call| pop_many(call, SortedSet))
+        .blocks(|args| on_counted(args, SortedSet))
+        .docs("7.0.0", "O(keys), and O(log N) for each member", "Take members from the first sorted set that has any, or wait"),
+];
+
+/// Reads seconds as milliseconds; `None` is for ever.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "it is checked"
+)]
+fn timeout_ms(text: &[u8]) -> Parsed<Option<u64>> {
+    let seconds =
+        score(text).map_err(|_| CommandError::Other("timeout is not a float or out of range"))?;
+    match (seconds * 1_000.0).ceil() {
+        ..0.0 => Err(CommandError::Other("timeout is negative")),
+        0.0 => Ok(None),
+        ms if ms < i64::MAX as f64 => Ok(Some(ms as u64)),
+        _ => Err(CommandError::Other("timeout is out of range")),
+    }
+}
+
+fn on_all_but_last(args: &[&[u8]]) -> Parsed<Blocking> {
+    Ok(Blocking {
+        keys: 1..args.len() - 1,
+        are_counted: false,
+        timeout_ms: timeout_ms(args[args.len() - 1])?,
+    })
+}
+
+fn on_counted(args: &[&[u8]], kind: CollectionType) -> Parsed<Blocking> {
+    Ok(Blocking {
+        keys: 3..3 + ManyPop::parse(&args[2..], kind)?.keys.len(),
+        are_counted: true,
+        timeout_ms: timeout_ms(args[1])?,
+    })
+}
+
+fn on_source(args: &[&[u8]]) -> Parsed<Blocking> {
+    ends_of(args)?;
+    Ok(Blocking {
+        keys: 1..2,
+        ..on_all_but_last(args)?
+    })
+}
+
+fn ends_of(args: &[&[u8]]) -> Parsed<(End, End)> {
+    match args[3..] {
+        [from, to, _] => Ok((End::parse(from, List)?, End::parse(to, List)?)),
+        _ => Ok((End::RIGHT, End::LEFT)),
+    }
+}
+
+/// Tries `take` on each key, until it has replied and says true. If it never does, the command waits or gets `nothing`.
+fn take_or_wait(
+    call: &mut Call<'_>,
+    (blocking, kind): (Blocking, CollectionType),
+    nothing: fn(&mut dyn ValueSink),
+    take: impl Fn(&mut Call<'_>, &[u8]) -> Parsed<bool>,
+) -> Replied {
+    let keys = &call.args[blocking.keys];
+    for key in keys {
+        let taken = call.keys.is_turn(key, kind).then(|| take(call, key));
+        if let Some(ended @ (Ok(true) | Err(_))) = taken {
+            call.keys.stop_waiting(keys);
+            return ended.map(drop);
+        }
+    }
+    if !call.keys.wait_for(keys, kind) {
+        nothing(call.reply);
+    }
+    Ok(())
+}
+
+fn pop_one(call: &mut Call<'_>, end: End) -> Replied {
+    let write = |key: &[u8], element: Element<'_>, reply: &mut dyn ValueSink| {
+        reply.array(if end.kind == List { 2 } else { 3 });
+        reply.bulk(key);
+        reply_text(element.name, reply);
+        if end.kind == SortedSet {
+            reply_score(element.score(), reply);
+        }
+    };
+    let wanted = (on_all_but_last(call.args)?, end.kind);
+    take_or_wait(
+        call,
+        wanted,
+        |reply| reply.null_array(),
+        |call, key| {
+            end.pop_with(call, key, 1, |all, ranks, reply| {
+                write(key, all.at(ranks.start), reply);
+            })
+        },
+    )
+}
+
+fn pop_many(call: &mut Call<'_>, kind: CollectionType) -> Replied {
+    let (wanted, many) = (
+        (on_counted(call.args, kind)?, kind),
+        ManyPop::parse(&call.args[2..], kind)?,
+    );
+    take_or_wait(
+        call,
+        wanted,
+        |reply| reply.null_array(),
+        |call, key| many.pop(call, key),
+    )
+}
+
+fn move_one(call: &mut Call<'_>) -> Replied {
+    let (wanted, ends) = ((on_source(call.args)?, List), ends_of(call.args)?);
+    take_or_wait(
+        call,
+        wanted,
+        |reply| reply.null(),
+        |call, _| move_element(call, ends),
+    )
+}

@@ -1,0 +1,446 @@
+//! Commands that wait for an element: BLPOP and its kin.
+//!
+//! Such a command is divided into *runs* of keys that are on one node. Each run is attempted in turn, as an ordinary
+//! command. One that finds nothing has got a place in its keys' queues, and is attempted again when it is woken.
+//!
+//! ```text
+//! this node                          the node of a run
+//!   AS-WAITER 7 BLPOP a b 0    -->     +BLOCKED            never sent twice, since it may pop
+//!   AWAIT 7 10000              -->     :1 after a push     may be repeated, since it changes nothing
+//!   AS-WAITER 7 BLPOP a b 0    -->     the element
+//! ```
+//! Only one run is attempted at a time, so a command gets one element. While it only waits, a failover costs it nothing.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use fulmar_cluster::{self as cluster, NodeId, Time};
+use fulmar_commands::table::{Blocking, CommandId, CommandSpec};
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::node::{AS_WAITER, AWAIT, BLOCKED};
+use fulmar_protocol::resp::{RespVersion, Token, next_token};
+use fulmar_shard::{Outcome, Waiter};
+use smallvec::SmallVec;
+
+use super::pending::Pending;
+use super::place::Place;
+use super::waiting::Work;
+use super::{Attempt, Client, Context, Event, Halt, Request};
+use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Failure, Forward, Reply, Target};
+use crate::host::ConnectionId;
+use crate::session::clients::Unblocking;
+use crate::shards::dispatch::Dispatcher;
+use crate::shards::dispatch::blocked::{Alarm, ClusterState};
+use crate::shards::message::ReplyForm;
+
+/// How long one AWAIT lasts at most.
+const AWAIT_MS_MAX: u64 = 10_000;
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+/// What a key takes in its shard's queues, beside its bytes.
+const PLACE_BYTES: usize = 400;
+
+/// Such a command.
+pub(super) struct Blocked {
+    spec: &'static CommandSpec,
+    args: Pending,
+    blocking: Blocking,
+    /// Its deadline and its connection.
+    alarm: Alarm,
+    /// What its runs were made for; `None`: they must be made.
+    cluster: Option<ClusterState>,
+    runs: SmallVec<[Run; 1]>,
+    /// All its runs have found nothing. Until then a timeout would claim what is not known.
+    has_waited: bool,
+    /// When it gives up if the cluster does not let it look.
+    refused_at: Time,
+    /// The result of another node's attempt.
+    result: Option<Result<Vec<u8>, Failure>>,
+}
+
+struct Run {
+    keys: Range<usize>,
+    held: Held,
+    state: State,
+}
+
+/// Its places in the queues.
+enum Held {
+    Nowhere,
+    Here(Arc<Waiter>),
+    /// By this ticket.
+    At(NodeId, u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Due,
+    /// Another node attempts it, as the part with this number.
+    Sent(usize),
+    /// It has found nothing.
+    Empty,
+    /// The same, and the part with this number is an AWAIT.
+    Awaited(usize),
+}
+
+impl Client {
+    #[inline(never)]
+    pub(super) fn begin_blocking(
+        &mut self,
+        request: &Request<'_, '_>,
+        context: &Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, args) = (request.spec, request.argv.args);
+        let blocking = spec.blocks.expect("the caller has checked")(args)?;
+        context.require_no_pending()?;
+        // The clock is rounded down, and a timeout must not come early.
+        let deadline = (blocking.timeout_ms).map_or(u64::MAX, |ms| context.now().0 + ms + 1);
+        let blocked = Blocked {
+            spec,
+            args: Pending::of(args),
+            blocking,
+            alarm: (Time(deadline), context.id, 0),
+            cluster: None,
+            runs: SmallVec::new(),
+            has_waited: false,
+            refused_at: Time(deadline).max(context.waits_since().plus_ms(FORWARD_MS_MAX)),
+            result: None,
+        };
+        self.begin(Work::Blocked(Box::new(blocked)), request.form);
+        Ok(())
+    }
+
+    pub(super) fn run_blocked(
+        &mut self,
+        blocked: &mut Blocked,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let attempt = match self.attempt_runs(blocked, form, context) {
+            Err(Halt::Wait(Event::Cluster))
+                if !blocked.has_waited && context.now() >= blocked.refused_at =>
+            {
+                Err(CommandError::TryAgain.into())
+            }
+            Err(Halt::Wait(Event::Element | Event::Cluster | Event::Tick))
+                if blocked.has_waited
+                    && (context.now() >= blocked.alarm.0 || self.is_input_over) =>
+            {
+                self.time_out(blocked, form, context)
+            }
+            attempt => attempt,
+        };
+        if !matches!(attempt, Err(Halt::Wait(_))) {
+            blocked.end(context.dispatcher);
+            self.registration.set_blocked(false);
+        }
+        attempt
+    }
+
+    fn time_out(
+        &mut self,
+        blocked: &Blocked,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        // The commands behind it must not pop for a client that is gone either.
+        self.state.is_closing |= self.is_input_over;
+        context.reply(blocked.spec.id, form, |sink| sink.null_array());
+        Ok(())
+    }
+
+    fn attempt_runs(
+        &mut self,
+        blocked: &mut Blocked,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if (blocked.runs.iter()).any(|run| matches!(run.state, State::Sent(_))) {
+            return Err(Event::Reply.into());
+        }
+        match (blocked.result.take(), self.registration.unblocking()) {
+            (Some(Ok(reply)), _) => {
+                pass_on(blocked.spec.id, &reply, form, context);
+                return Ok(());
+            }
+            (Some(Err(Failure::NotExecuted)), _) => return Err(Event::Cluster.into()),
+            (Some(Err(failure)), _) => return Err(CommandError::from(failure).into()),
+            (None, Some(Unblocking::Error)) => return Err(CommandError::script(UNBLOCKED).into()),
+            (None, Some(Unblocking::Timeout)) => return self.time_out(blocked, form, context),
+            (None, None) if blocked.has_waited && self.is_input_over => {
+                return Err(Event::Element.into());
+            }
+            (None, None) => {}
+        }
+        if let Some(nodes) = context
+            .dispatcher
+            .nodes_mut()
+            .filter(|_| blocked.has_waited)
+        {
+            // The time that it has waited for an element does not count against its parts.
+            nodes.note_fresh_input(context.id);
+        }
+        blocked.divide(self.mode().is_cluster_aware, context.dispatcher);
+        while let Some(index) = blocked.runs.iter().position(Run::is_due) {
+            match self.attempt_run(blocked, index, form, context) {
+                Err(Halt::Wait(Event::Element)) => blocked.runs[index].state = State::Empty,
+                other => return other,
+            }
+        }
+        if !std::mem::replace(&mut blocked.has_waited, true) {
+            context.dispatcher.blocked.set(blocked.alarm);
+            self.registration.set_blocked(true);
+        }
+        self.await_others(blocked, context)
+    }
+
+    fn attempt_run(
+        &mut self,
+        blocked: &mut Blocked,
+        index: usize,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, run, mut count) = (blocked.spec, &mut blocked.runs[index], itoa::Buffer::new());
+        let mut args = blocked.args.args();
+        let Blocking {
+            keys, are_counted, ..
+        } = &blocked.blocking;
+        args.drain(run.keys.end..keys.end);
+        args.drain(keys.start..run.keys.start);
+        if *are_counted {
+            args[keys.start - 1] = count.format(run.keys.len()).as_bytes();
+        }
+        if self.is_restricted {
+            self.admit(spec, &args, context)?;
+        }
+        let chains = &mut Vec::new();
+        let request = &mut Request::new(
+            spec,
+            Argv {
+                args: &args,
+                staged: &[],
+            },
+            chains,
+            form,
+        );
+        let place = self.place(request, context.dispatcher)?;
+        self.record_writes(request, context.dispatcher);
+        let Place::Node(node) = place else {
+            if place == Place::Several {
+                return Err(Event::Cluster.into());
+            }
+            self.waiter = Some(run.waiter(context));
+            let attempt = self.execute(request, context);
+            self.waiter = None;
+            return attempt;
+        };
+        context.require_room(1)?;
+        let mut ticket = itoa::Buffer::new();
+        args.splice(
+            ..0,
+            [
+                AS_WAITER,
+                ticket.format(run.ticket(node, context)).as_bytes(),
+            ],
+        );
+        (self.parts_count, self.has_used_links) = (self.parts_count + 1, true);
+        run.state = State::Sent(self.parts_count);
+        let to = destination(context.id, self.parts_count, form.version());
+        let forward = Forward::new(
+            to,
+            spec.id,
+            Pending::of(&args),
+            false,
+            node,
+            None,
+            context.now(),
+        );
+        send(forward, context.dispatcher);
+        Err(Event::Reply.into())
+    }
+
+    /// Asks other nodes to tell when their runs are woken.
+    fn await_others(&mut self, blocked: &mut Blocked, context: &mut Context<'_, '_>) -> Attempt {
+        let ms = blocked.alarm.0.ms_since(context.now()).min(AWAIT_MS_MAX);
+        for run in blocked
+            .runs
+            .iter_mut()
+            .filter(|run| run.state == State::Empty)
+        {
+            if let (Held::At(node, ticket), 1..) = (&run.held, ms) {
+                let (node, ticket) = (*node, *ticket);
+                context.require_room(1).map_err(|_| Event::Element)?;
+                self.parts_count += 1;
+                run.state = State::Awaited(self.parts_count);
+                send_await(
+                    (context.id, self.parts_count),
+                    (node, ticket),
+                    ms,
+                    context.dispatcher,
+                );
+            }
+        }
+        Err(Event::Element.into())
+    }
+}
+
+fn pass_on(id: CommandId, reply: &[u8], form: ReplyForm, context: &mut Context<'_, '_>) {
+    let is_error = reply.starts_with(b"-");
+    (context.dispatcher).count(
+        id,
+        if is_error {
+            Outcome::Failed
+        } else {
+            Outcome::Done
+        },
+    );
+    if let ReplyForm::Resp(_) = form {
+        context.output.writer().extend_from_slice(reply);
+        if is_error {
+            context.dispatcher.count_error(reply);
+        }
+    }
+}
+
+fn destination(connection: ConnectionId, part: usize, version: RespVersion) -> Destination {
+    Destination {
+        connection,
+        target: Target::Part(part),
+        form: ReplyForm::Part(version),
+    }
+}
+
+/// Without room, which only the end of a ticket may lack, nothing is sent.
+fn send(forward: Forward, dispatcher: &mut Dispatcher<'_>) {
+    if let Some(nodes) = dispatcher.nodes_mut().filter(|nodes| !nodes.is_full()) {
+        nodes.forward(forward);
+    }
+}
+
+fn send_await(
+    (connection, part): (ConnectionId, usize),
+    (node, ticket): (NodeId, u64),
+    ms: u64,
+    dispatcher: &mut Dispatcher<'_>,
+) {
+    let (mut texts, now) = ([itoa::Buffer::new(); 2], dispatcher.now().cluster_time());
+    let [one, other] = &mut texts;
+    let args = Pending::of(&[
+        AWAIT,
+        one.format(ticket).as_bytes(),
+        other.format(ms).as_bytes(),
+    ]);
+    let to = destination(connection, part, RespVersion::Resp2);
+    send(
+        Forward::new(to, CommandId::WAIT, args, true, node, None, now).lasting(ms),
+        dispatcher,
+    );
+}
+
+impl Blocked {
+    pub(super) fn heap_bytes(&self) -> usize {
+        size_of::<Self>() + 2 * self.args.heap_bytes() + self.blocking.keys.len() * PLACE_BYTES
+    }
+
+    /// Makes its runs, if the cluster has changed. One that stays the same keeps its places.
+    fn divide(&mut self, stays_whole: bool, dispatcher: &mut Dispatcher<'_>) {
+        let cluster = Some(dispatcher.cluster_state());
+        if std::mem::replace(&mut self.cluster, cluster) == cluster {
+            return;
+        }
+        let (keys, mut earlier) = (self.blocking.keys.clone(), std::mem::take(&mut self.runs));
+        let mut add = |keys: Range<usize>| {
+            let same = earlier.iter_mut().find(|run| run.keys == keys);
+            let held = same.map_or(Held::Nowhere, |run| {
+                std::mem::replace(&mut run.held, Held::Nowhere)
+            });
+            self.runs.push(Run {
+                keys,
+                held,
+                state: State::Due,
+            });
+        };
+        match dispatcher
+            .nodes()
+            .and_then(|nodes| nodes.view())
+            .filter(|_| !stays_whole)
+        {
+            None => add(keys),
+            Some(view) => {
+                let (owner, mut start) = (|key| view.owner(cluster::Range::of(key)), keys.start);
+                for run in self.args.args()[keys].chunk_by(|one, next| owner(one) == owner(next)) {
+                    add(start..start + run.len());
+                    start += run.len();
+                }
+            }
+        }
+        for mut run in earlier {
+            run.leave(self.alarm.1, dispatcher);
+        }
+    }
+
+    /// Handles another node's answer to a part, or its absence.
+    pub(super) fn answered(&mut self, part: usize, reply: Reply) {
+        let is_meant =
+            |run: &&mut Run| [State::Sent(part), State::Awaited(part)].contains(&run.state);
+        let Some(run) = self.runs.iter_mut().find(is_meant) else {
+            return;
+        };
+        let was_attempt = std::mem::replace(&mut run.state, State::Due) == State::Sent(part);
+        let is_empty = |bytes: &[u8]| match next_token(&mut &*bytes) {
+            Some(Token::Status(text)) => text == BLOCKED.as_bytes(),
+            token => !was_attempt && token == Some(Token::Integer(0)),
+        };
+        match reply {
+            Reply::Bytes(bytes) if is_empty(&bytes) => run.state = State::Empty,
+            _ if !was_attempt => {}
+            Reply::Bytes(bytes) => (run.held, self.result) = (Held::Nowhere, Some(Ok(bytes))),
+            Reply::Failed(failure) => self.result = Some(Err(failure)),
+            Reply::Returned(_) => self.result = Some(Err(Failure::NotExecuted)),
+        }
+    }
+
+    /// Gives up its places.
+    pub(super) fn end(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        dispatcher.blocked.clear(&self.alarm);
+        for run in &mut self.runs {
+            run.leave(self.alarm.1, dispatcher);
+        }
+    }
+}
+
+impl Run {
+    fn is_due(&self) -> bool {
+        self.state == State::Due || matches!(&self.held, Held::Here(waiter) if waiter.is_woken())
+    }
+
+    fn waiter(&mut self, context: &mut Context<'_, '_>) -> Arc<Waiter> {
+        if let Held::Here(waiter) = &self.held {
+            return Arc::clone(waiter);
+        }
+        self.leave(context.id, context.dispatcher);
+        let waiter = context.dispatcher.new_waiter(context.id, 0);
+        self.held = Held::Here(Arc::clone(&waiter));
+        waiter
+    }
+
+    fn ticket(&mut self, node: NodeId, context: &mut Context<'_, '_>) -> u64 {
+        if let Held::At(at, ticket) = self.held
+            && at == node
+        {
+            return ticket;
+        }
+        self.leave(context.id, context.dispatcher);
+        let ticket = context.dispatcher.next_ticket();
+        self.held = Held::At(node, ticket);
+        ticket
+    }
+
+    fn leave(&mut self, connection: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
+        if let Held::At(node, ticket) = std::mem::replace(&mut self.held, Held::Nowhere) {
+            // No part has this number, so the answer is ignored.
+            send_await((connection, 0), (node, ticket), 0, dispatcher);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Commands that wait until one of their keys has elements.
+
+use fulmar_engine::CollectionType;
+
+use super::Keyspace;
+use crate::Steps;
+
+impl Keyspace<'_> {
+    /// Whether the command may take elements from a key now, or must leave them to those who have waited longer.
+    pub fn is_turn(&mut self, key: &[u8], kind: CollectionType) -> bool {
+        self.shards.waiter().is_none_or(|waiter| {
+            let (shard, key) = self.shards.locate(key);
+            (shard.waiters).is_turn(&waiter, (&key, kind), (&shard.cache, self.now.time))
+        })
+    }
+
+    /// Has the command executed again when one of these keys has a collection of this type, and must not reply now.
+    /// False if it can't wait, as in a transaction.
+    pub fn wait_for(&mut self, keys: &[&[u8]], kind: CollectionType) -> bool {
+        let Some(waiter) = self.shards.waiter() else {
+            return false;
+        };
+        for key in keys {
+            let (shard, key) = self.shards.locate(key);
+            shard.waiters.join(&waiter, &key, kind);
+            shard.note_observers();
+        }
+        // Those before it may not know yet of elements that a failover has brought.
+        self.wake_next(keys);
+        self.shards.leave(Steps::Blocked);
+        true
+    }
+
+    /// The command has ended, so the next waiters get their turn.
+    pub fn stop_waiting(&mut self, keys: &[&[u8]]) {
+        if let Some(waiter) = self.shards.waiter() {
+            for key in keys {
+                let (shard, key) = self.shards.locate(key);
+                shard.waiters.leave(&waiter, &key);
+            }
+            self.wake_next(keys);
+        }
+    }
+
+    fn wake_next(&mut self, keys: &[&[u8]]) {
+        for key in keys {
+            let (shard, key) = self.shards.locate(key);
+            shard.waiters.wake(&key, &shard.cache, self.now.time);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! The clients that wait for elements: a queue for each key, in the order of their arrival.
+//!
+//! A write to a key wakes its first waiter, whose own core then executes its command again. Until it has, the key is
+//! not taken by the waiters behind it, nor by a blocking command that has just come. A waiter that leaves wakes the next.
+//!
+//! A waiter is gone once its owner drops it, which needs no shard. So is the turn of one that does not come in time.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use fulmar_engine::{Cache, CollectionType, Database, Key, Time};
+use hashbrown::HashTable;
+
+/// How long a waiter that was woken keeps its turn.
+const TURN_MS: u64 = 100;
+/// Waiters that are gone are removed after this time, or when they may be half of all.
+const SWEEP_MS: u64 = 10_000;
+const SWEEP_COUNT_MIN: usize = 1_024;
+
+/// A command that waits for elements.
+pub struct Waiter {
+    /// Lower numbers have come earlier.
+    number: u64,
+    is_woken: AtomicBool,
+    ring: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Waiter {
+    /// Any thread may call `ring`, to have the command executed again.
+    pub fn new(number: u64, ring: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            number,
+            is_woken: AtomicBool::new(false),
+            ring: Box::new(ring),
+        })
+    }
+
+    /// Whether it was woken since its command last found nothing.
+    pub fn is_woken(&self) -> bool {
+        self.is_woken.load(Ordering::Acquire)
+    }
+
+    fn wake(&self) {
+        if !self.is_woken.swap(true, Ordering::Release) {
+            (self.ring)();
+        }
+    }
+}
+
+/// A waiter in a queue.
+struct Place {
+    waiter: Weak<Waiter>,
+    kind: CollectionType,
+    woken_at: Option<Time>,
+}
+
+impl Place {
+    /// Whether it comes before those behind it, for a collection of this type.
+    fn holds_up(&self, kind: CollectionType, now: Time) -> bool {
+        let is_late = self.woken_at.is_some_and(|at| now.0 >= at.0 + TURN_MS);
+        self.kind == kind && self.waiter.strong_count() > 0 && !is_late
+    }
+}
+
+struct Queue {
+    key: Box<[u8]>,
+    placed: (Database, u16, u64),
+    places: BTreeMap<u64, Place>,
+    /// It is among those in which a waiter has its turn.
+    is_listed: bool,
+}
+
+impl Queue {
+    fn key(&self) -> Key<'_> {
+        let (database, range, hash) = self.placed;
+        Key::new(&self.key, range, hash).in_database(database)
+    }
+
+    fn is_of(&self, key: &Key<'_>) -> bool {
+        self.placed.0 == key.database() && *self.key == *key.bytes()
+    }
+
+    /// Wakes the waiter whose turn it is; false if there is none, or nothing for it.
+    fn wake_first(&mut self, cache: &Cache, now: Time) -> bool {
+        while let Some(first) = self.places.first_entry()
+            && first.get().waiter.strong_count() == 0
+        {
+            first.remove();
+        }
+        let Some(kind) = kind_of(&self.key(), cache, now) else {
+            return false;
+        };
+        let Some(place) = self.places.values_mut().find(|one| one.holds_up(kind, now)) else {
+            return false;
+        };
+        place.woken_at.get_or_insert(now);
+        place.waiter.upgrade().inspect(|waiter| waiter.wake());
+        true
+    }
+}
+
+fn kind_of(key: &Key<'_>, cache: &Cache, now: Time) -> Option<CollectionType> {
+    Some(cache.peek(key, now)?.collection()?.kind())
+}
+
+/// The queues of a shard.
+#[derive(Default)]
+pub(crate) struct Waiters {
+    queues: HashTable<Queue>,
+    /// The hashes of the keys for which a waiter has its turn.
+    listed: Vec<u64>,
+    joined_count: usize,
+    /// The places that the last sweep has left, and its time.
+    swept: (usize, u64),
+}
+
+impl Waiters {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// Whether a waiter may take elements of this type from a key now. If it has waited, a value of another type is not
+    /// its business; otherwise that is an error, which it must get.
+    pub(crate) fn is_turn(
+        &self,
+        waiter: &Waiter,
+        (key, kind): (&Key<'_>, CollectionType),
+        (cache, now): (&Cache, Time),
+    ) -> bool {
+        let Some(queue) = self.queues.find(key.hash(), |queue| queue.is_of(key)) else {
+            return true;
+        };
+        match kind_of(key, cache, now) == Some(kind) {
+            true => !(queue.places.range(..waiter.number)).any(|(_, one)| one.holds_up(kind, now)),
+            false => !queue.places.contains_key(&waiter.number),
+        }
+    }
+
+    /// A waiter has found nothing. It keeps its place if it has one.
+    pub(crate) fn join(&mut self, waiter: &Arc<Waiter>, key: &Key<'_>, kind: CollectionType) {
+        let entry =
+            (self.queues).entry(key.hash(), |queue| queue.is_of(key), |queue| queue.placed.2);
+        let queue = entry.or_insert_with(|| Queue {
+            key: key.bytes().into(),
+            placed: (key.database(), key.range(), key.hash()),
+            places: BTreeMap::new(),
+            is_listed: false,
+        });
+        let place = Place {
+            waiter: Arc::downgrade(waiter),
+            kind,
+            woken_at: None,
+        };
+        queue.into_mut().places.insert(waiter.number, place);
+        waiter.is_woken.store(false, Ordering::Relaxed);
+        self.joined_count += 1;
+    }
+
+    pub(crate) fn leave(&mut self, waiter: &Waiter, key: &Key<'_>) {
+        if let Ok(mut entry) = self.queues.find_entry(key.hash(), |queue| queue.is_of(key)) {
+            entry.get_mut().places.remove(&waiter.number);
+            if entry.get().places.is_empty() {
+                entry.remove();
+            }
+        }
+    }
+
+    /// A key may have elements for the first in its queue.
+    pub(crate) fn wake(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
+        if let Some(queue) = self.queues.find_mut(key.hash(), |queue| queue.is_of(key))
+            && queue.wake_first(cache, now)
+            && !std::mem::replace(&mut queue.is_listed, true)
+        {
+            self.listed.push(key.hash());
+        }
+    }
+
+    /// The same for any key.
+    pub(crate) fn wake_all(&mut self, cache: &Cache, now: Time) {
+        self.listed = self.queues.iter().map(|queue| queue.placed.2).collect();
+        self.tick(cache, now);
+    }
+
+    /// Passes on the turns of waiters that are late or gone.
+    pub(crate) fn tick(&mut self, cache: &Cache, now: Time) {
+        let mut listed = std::mem::take(&mut self.listed);
+        listed.sort_unstable();
+        listed.dedup();
+        for hash in listed {
+            for queue in self
+                .queues
+                .iter_hash_mut(hash)
+                .filter(|one| one.placed.2 == hash)
+            {
+                queue.is_listed = queue.wake_first(cache, now);
+                self.listed.extend(queue.is_listed.then_some(hash));
+            }
+        }
+        let (left_count, swept_ms) = self.swept;
+        if self.joined_count > left_count + SWEEP_COUNT_MIN || now.0 >= swept_ms + SWEEP_MS {
+            self.sweep(now);
+        }
+    }
+
+    fn sweep(&mut self, now: Time) {
+        (self.joined_count, self.swept) = (0, (0, now.0));
+        self.queues.retain(|queue| {
+            queue.places.retain(|_, one| one.waiter.strong_count() > 0);
+            self.swept.0 += queue.places.len();
+            !queue.places.is_empty()
+        });
+        self.queues
+            .shrink_to(SWEEP_COUNT_MIN, |queue| queue.placed.2);
+    }
+}
