@@ -27,7 +27,7 @@ except ImportError:
     redis = None
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
-NPM_PACKAGES = ("ioredis@5", "redis@5", "@keyv/redis@5", "express@5", "express-rate-limit@8", "keyv@5",
+NPM_PACKAGES = ("bullmq@5", "ioredis@5", "redis@5", "@keyv/redis@5", "express@5", "express-rate-limit@8", "keyv@5",
                 "rate-limit-redis@6", "rate-limiter-flexible@11", "redlock@4")
 SIZES = [0, 1, 100, 16_383, 16_384, 16_385, 65_536, 1 << 20]
 LARGE_SIZES = [8 << 20, 64 << 20]

@@ -382,11 +382,6 @@ def dumps_are_restored(context):
                     if len(value) <= 20:
                         # Redis compresses nothing that short.
                         require(target.ok("DUMP", "k") == payload, f"{value!r} is dumped in two ways")
-            referee.ok("DEL", "k")
-            referee.ok("XADD", "k", "*", "a", "b")
-            got = subject.call("RESTORE", "list", 0, referee.ok("DUMP", "k"))
-            require(got == "ERR Bad data format: only strings, hashes, sets, sorted sets and lists can be restored here",
-                    repr(got))
 
 
 @check(timeout=20, only="fulmar")

@@ -377,7 +377,7 @@ impl Cache {
     pub(super) fn tree_bytes(collection: &Collection<'_>) -> usize {
         let overhead_bytes = match collection.kind() {
             _ if collection.is_packed() => return 0,
-            CollectionType::List => 1,
+            CollectionType::List | CollectionType::Stream => 1,
             CollectionType::Hash | CollectionType::Set => 3,
             CollectionType::SortedSet => 11,
         };

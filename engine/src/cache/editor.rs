@@ -55,7 +55,7 @@ impl Editor<'_> {
             CollectionType::Hash => true,
             CollectionType::Set => value.is_empty(),
             CollectionType::SortedSet => value.len() == 8 && !score_of(value).is_nan(),
-            CollectionType::List => false,
+            CollectionType::List | CollectionType::Stream => false,
         });
         self.check_lengths(name, value)?;
         let packed = match self.content {
@@ -113,7 +113,7 @@ impl Editor<'_> {
 
     /// Adds an element to a list, so that it has this rank. O(log n).
     pub fn insert(&mut self, rank: usize, element: &[u8]) -> Result<(), StoreError> {
-        assert!(self.kind == CollectionType::List && rank <= self.view().len());
+        assert!(self.kind.is_list() && rank <= self.view().len());
         self.check_lengths(element, &[])?;
         match self.content {
             Content::Packed(buffer) if buffer.has_room(element, &[]) => {
@@ -132,7 +132,7 @@ impl Editor<'_> {
 
     /// Replaces a list's element with this rank. O(log n).
     pub fn replace(&mut self, rank: usize, element: &[u8]) -> Result<(), StoreError> {
-        assert!(self.kind == CollectionType::List && rank < self.view().len());
+        assert!(self.kind.is_list() && rank < self.view().len());
         self.check_lengths(element, &[])?;
         match self.content {
             Content::Packed(buffer) if buffer.has_bytes(element, &[]) => {
@@ -155,7 +155,7 @@ impl Editor<'_> {
 
     /// Removes a list's elements with these ranks. O(log n), however many they are.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
-        assert!(self.kind == CollectionType::List && ranks.end <= self.view().len());
+        assert!(self.kind.is_list() && ranks.end <= self.view().len());
         self.has_changed |= !ranks.is_empty();
         self.save(ranks.clone());
         match self.content {
@@ -320,7 +320,7 @@ impl Cache {
                 has_changed: false,
             };
             (buffer.view().iter().enumerate()).try_for_each(|(rank, one)| match kind {
-                CollectionType::List => editor.insert(rank, one.name),
+                CollectionType::List | CollectionType::Stream => editor.insert(rank, one.name),
                 _ => editor.put(one.name, one.value).map(drop),
             })
         });

@@ -1,6 +1,6 @@
-//! Hashes, sets, sorted sets and lists: their formats, and how they are read.
+//! Hashes, sets, sorted sets, lists and streams: their formats, and how they are read.
 //!
-//! All four are sequences of [`Element`]s. A small one is `packed` into its item's value, and is an ordinary item to
+//! All are sequences of [`Element`]s. A small one is `packed` into its item's value, and is an ordinary item to
 //! the rest of the engine. A large one is a `tree` of chunks. `cache::editor` changes both.
 
 mod element;
@@ -24,9 +24,23 @@ pub enum CollectionType {
     SortedSet,
     /// Names in the order that they are given; they may repeat.
     List,
+    /// A list of records, whose meaning is the caller's.
+    Stream,
 }
 
 impl CollectionType {
     /// All of them. Their places are stored and sent, so they never change.
-    pub const ALL: [Self; 4] = [Self::Hash, Self::Set, Self::SortedSet, Self::List];
+    pub const ALL: [Self; 5] = [
+        Self::Hash,
+        Self::Set,
+        Self::SortedSet,
+        Self::List,
+        Self::Stream,
+    ];
+
+    /// Whether its elements have positions and no names. Whatever is said of lists holds for these.
+    #[inline]
+    pub fn is_list(self) -> bool {
+        matches!(self, Self::List | Self::Stream)
+    }
 }

@@ -15,9 +15,9 @@ use super::element::SCORE_BYTES;
 use super::{CollectionType, Element};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
 
-const TYPE_MASK: u8 = 3;
-const STAMPED: u8 = 1 << 2;
-const PADDED: u8 = 1 << 3;
+const TYPE_MASK: u8 = 7;
+const STAMPED: u8 = 1 << 3;
+const PADDED: u8 = 1 << 4;
 const COUNT_AT: usize = 1;
 const STAMP: Range<usize> = 2..18;
 const LONG_LENGTH: u8 = 0x80;
@@ -80,7 +80,7 @@ impl<'a> Packed<'a> {
         let (value, end) = match self.kind() {
             CollectionType::Hash => self.text_at(end),
             CollectionType::SortedSet => (&self.0[end..end + SCORE_BYTES], end + SCORE_BYTES),
-            CollectionType::Set | CollectionType::List => (&[][..], end),
+            CollectionType::Set | CollectionType::List | CollectionType::Stream => (&[][..], end),
         };
         let bytes = start..end;
         Found { bytes, name, value }

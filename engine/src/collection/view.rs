@@ -163,7 +163,7 @@ impl<'a> Collection<'a> {
     /// another type is visited whole.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(Element<'a>) -> bool) -> Option<u64> {
         match (self.0, self.kind()) {
-            (_, CollectionType::List) => {
+            (_, CollectionType::List | CollectionType::Stream) => {
                 let mut rank = usize::try_from(cursor).ok()?.min(self.len());
                 self.visit(rank..self.len(), Direction::Forward, |element| {
                     rank += 1;

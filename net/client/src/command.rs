@@ -139,10 +139,23 @@ impl Command {
         self.arg(key)
     }
 
+    /// Whether it is XREAD or XREADGROUP, and its keys are yet to come.
+    fn is_stream_read(&self) -> bool {
+        let name = self.arguments[..]
+            .split(|&byte| byte == b'\n')
+            .nth(1)
+            .unwrap_or_default();
+        self.keys_count == 0
+            && name
+                .get(..5)
+                .is_some_and(|name| name.eq_ignore_ascii_case(b"XREAD"))
+    }
+
     /// Appends an argument.
     #[must_use]
     pub fn arg(mut self, argument: impl AsRef<[u8]>) -> Self {
         let argument = argument.as_ref();
+        self.is_refused |= argument.eq_ignore_ascii_case(b"BLOCK") && self.is_stream_read();
         self.arguments_count += 1;
         put_header(b'$', argument.len(), &mut self.arguments);
         self.arguments.reserve(argument.len() + 2);

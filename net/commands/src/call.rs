@@ -7,7 +7,7 @@ use fulmar_protocol::command::{Argv, Value};
 use fulmar_shard::{Content, Keyspace, Now, Outcome, ShardSet, StagedChain, ValueSink};
 
 use crate::server::parse_eval;
-use crate::table::{CommandSpec, Flags, Handler};
+use crate::table::{CommandId, CommandSpec, Flags, Handler};
 
 /// A handler either writes exactly one reply, or returns the error to reply and has written nothing. It checks all
 /// conditions before it changes anything.
@@ -121,6 +121,15 @@ impl<'c> Call<'c> {
             Content::Bytes(bytes) => Cow::Borrowed(bytes),
             Content::Chain(staged) => Cow::Owned(self.keys.unstage(staged)?),
         })
+    }
+
+    /// Checks a key that stands behind a keyword. Only the first such word counts for the shards and the rights, but
+    /// it may be repeated, or be the value of another option.
+    pub(crate) fn require_key(&self, key: &[u8]) -> Replied {
+        let mut keys = CommandId::named(self.name).spec().keys_in(self.args);
+        keys.any(|one| std::ptr::eq(one, key))
+            .then_some(())
+            .ok_or(CommandError::Syntax)
     }
 
     pub(crate) fn reply_ok(&mut self) -> Replied {

@@ -52,6 +52,7 @@ pub fn route<'a>(spec: &CommandSpec, args: &[&'a [u8]], placement: &Placement<'_
         Scope::Connection => Route::Connection,
         // A script may use keys that it does not declare.
         Scope::AllShards | Scope::Script => Route::All,
+        Scope::Keys if spec.has_other_keys(args) => Route::All,
         Scope::Keys => {
             let mut keys = spec.keys_in(args);
             // A command without its keys is answered with an error.

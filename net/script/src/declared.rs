@@ -123,7 +123,9 @@ impl Proof<'_, '_> {
         else {
             return false;
         };
-        let Some(spec) = find(name).filter(|spec| !spec.is_container()) else {
+        let Some(spec) =
+            find(name).filter(|spec| !spec.is_container() && spec.reads_other_keys.is_none())
+        else {
             return false;
         };
         match spec.scope {

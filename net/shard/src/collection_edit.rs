@@ -83,7 +83,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
     /// Removes the elements with these ranks: in a list all at once, else one by one.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
         let (rank, count) = (ranks.start, ranks.len());
-        if self.view().kind() != CollectionType::List {
+        if !self.view().kind().is_list() {
             let mut name = Vec::new();
             for _ in ranks {
                 name.clear();
@@ -186,6 +186,7 @@ impl Shard {
         self.pin_if_sending(key, now);
         (self.cache.set_draft(key, draft, expiry, now.time)).map_err(failure::store)?;
         self.note_write(key, (event, is_new), Logged::Whole, now);
+        self.waiters.tell(key, &self.cache, now.time);
         Ok(())
     }
 
@@ -202,6 +203,9 @@ impl Shard {
         if is_renamed {
             self.note_write(to, (None, true), Logged::Whole, now);
             self.note_write(from, (None, false), Logged::Deleted, now);
+            for key in [to, from] {
+                self.waiters.tell(key, &self.cache, now.time);
+            }
         }
         Ok(is_renamed)
     }

@@ -57,6 +57,19 @@ pub enum KeyEvent {
     ZInterStore,
     ZUnionStore,
     ZDiffStore,
+    XAdd,
+    XTrim,
+    XDel,
+    XSetId,
+    XGroupCreate,
+    XGroupSetId,
+    XGroupDestroy,
+    XGroupCreateConsumer,
+    XGroupDelConsumer,
+    PfAdd,
+    GeoRadiusStore,
+    GeoSearchStore,
+    SortStore,
     Expired,
     Evicted,
     KeyMiss,
@@ -116,6 +129,19 @@ impl KeyEvent {
             Self::ZInterStore => "zinterstore",
             Self::ZUnionStore => "zunionstore",
             Self::ZDiffStore => "zdiffstore",
+            Self::XAdd => "xadd",
+            Self::XTrim => "xtrim",
+            Self::XDel => "xdel",
+            Self::XSetId => "xsetid",
+            Self::XGroupCreate => "xgroup-create",
+            Self::XGroupSetId => "xgroup-setid",
+            Self::XGroupDestroy => "xgroup-destroy",
+            Self::XGroupCreateConsumer => "xgroup-createconsumer",
+            Self::XGroupDelConsumer => "xgroup-delconsumer",
+            Self::PfAdd => "pfadd",
+            Self::GeoRadiusStore => "georadiusstore",
+            Self::GeoSearchStore => "geosearchstore",
+            Self::SortStore => "sortstore",
             Self::Expired => "expired",
             Self::Evicted => "evicted",
             Self::KeyMiss => "keymiss",
@@ -131,7 +157,8 @@ impl KeyEvent {
             | Self::SetRange
             | Self::SetBit
             | Self::IncrBy
-            | Self::IncrByFloat => b'$',
+            | Self::IncrByFloat
+            | Self::PfAdd => b'$',
             Self::Expire
             | Self::Persist
             | Self::Del
@@ -155,7 +182,8 @@ impl KeyEvent {
             | Self::LInsert
             | Self::LSet
             | Self::LRem
-            | Self::LTrim => b'l',
+            | Self::LTrim
+            | Self::SortStore => b'l',
             Self::ZAdd
             | Self::ZIncr
             | Self::ZRem
@@ -167,7 +195,18 @@ impl KeyEvent {
             | Self::ZRangeStore
             | Self::ZInterStore
             | Self::ZUnionStore
-            | Self::ZDiffStore => b'z',
+            | Self::ZDiffStore
+            | Self::GeoRadiusStore
+            | Self::GeoSearchStore => b'z',
+            Self::XAdd
+            | Self::XTrim
+            | Self::XDel
+            | Self::XSetId
+            | Self::XGroupCreate
+            | Self::XGroupSetId
+            | Self::XGroupDestroy
+            | Self::XGroupCreateConsumer
+            | Self::XGroupDelConsumer => b't',
             Self::Expired => b'x',
             Self::Evicted => b'e',
             Self::KeyMiss => b'm',

@@ -111,6 +111,7 @@ impl Shard {
         let Self {
             cache,
             watches,
+            waiters,
             changes,
             replica,
             budget,
@@ -126,6 +127,7 @@ impl Shard {
         let mut store = ShardStore {
             cache,
             watches,
+            waiters,
             changes: changes.as_ref(),
             stages,
             budget: budget.as_ref(),

@@ -320,8 +320,9 @@ impl Shard {
         let was_there = self.cache.delete(key, now.time);
         self.hot_keys.note(Use::Write, key);
         self.log_write(key, Logged::Deleted, now);
-        if was_there {
+        if was_there && self.is_observed {
             self.note_change(key);
+            self.waiters.tell(key, &self.cache, now.time);
         }
         was_there
     }
@@ -341,7 +342,7 @@ impl Shard {
             self.watches
                 .bump_databases(databases, &self.cache, now.time);
             self.cache.swap_databases(one, two);
-            self.waiters.wake_all(&self.cache, now.time);
+            self.waiters.tell_all(&self.cache, now.time);
         }
     }
 
@@ -424,7 +425,10 @@ impl Shard {
         now: Now,
     ) {
         self.watches.bump(key);
-        self.waiters.wake(key, &self.cache, now.time);
+        // What a group's readers note has no event, and must not wake each other.
+        if event.is_some() {
+            self.waiters.tell(key, &self.cache, now.time);
+        }
         if is_new {
             self.report(KeyEvent::New, key);
         }

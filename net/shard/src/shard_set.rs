@@ -277,6 +277,6 @@ pub enum Steps {
     Read(LongRead),
     /// It has had no visible effect yet, and goes on when it is executed again.
     Again,
-    /// The same, once its waiter is woken.
-    Blocked,
+    /// The same, once its waiter is woken. These words, divided by spaces, then replace its last arguments.
+    Blocked(String),
 }

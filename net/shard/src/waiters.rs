@@ -3,6 +3,8 @@
 //! A write to a key wakes its first waiter, whose own core then executes its command again. Until it has, the key is
 //! not taken by the waiters behind it, nor by a blocking command that has just come. A waiter that leaves wakes the next.
 //!
+//! A stream keeps its entries, so its readers are woken by *news*: all plain ones, and the first of each group.
+//!
 //! A waiter is gone once its owner drops it, which needs no shard. So is the turn of one that does not come in time.
 
 use std::collections::BTreeMap;
@@ -48,18 +50,34 @@ impl Waiter {
     }
 }
 
+/// What a waiter wants of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Interest {
+    /// To take elements of a collection of this type.
+    Elements(CollectionType),
+    /// To read new entries of a stream; with others of the group whose name has this hash.
+    Entries(Option<u64>),
+}
+
 /// A waiter in a queue.
 struct Place {
     waiter: Weak<Waiter>,
-    kind: CollectionType,
+    interest: Interest,
     woken_at: Option<Time>,
+    /// Its stream has changed since it, or another of its group, has found nothing.
+    has_news: bool,
 }
 
 impl Place {
-    /// Whether it comes before those behind it, for a collection of this type.
-    fn holds_up(&self, kind: CollectionType, now: Time) -> bool {
+    /// Whether it comes before those behind it that have this interest.
+    fn holds_up(&self, interest: Interest, now: Time) -> bool {
         let is_late = self.woken_at.is_some_and(|at| now.0 >= at.0 + TURN_MS);
-        self.kind == kind && self.waiter.strong_count() > 0 && !is_late
+        self.interest == interest && self.waiter.strong_count() > 0 && !is_late
+    }
+
+    fn wake(&mut self, now: Time) {
+        self.woken_at.get_or_insert(now);
+        self.waiter.upgrade().inspect(|waiter| waiter.wake());
     }
 }
 
@@ -69,6 +87,8 @@ struct Queue {
     places: BTreeMap<u64, Place>,
     /// It is among those in which a waiter has its turn.
     is_listed: bool,
+    /// Some of them have wanted entries.
+    has_readers: bool,
 }
 
 impl Queue {
@@ -88,15 +108,36 @@ impl Queue {
         {
             first.remove();
         }
-        let Some(kind) = kind_of(&self.key(), cache, now) else {
-            return false;
-        };
-        let Some(place) = self.places.values_mut().find(|one| one.holds_up(kind, now)) else {
-            return false;
-        };
-        place.woken_at.get_or_insert(now);
-        place.waiter.upgrade().inspect(|waiter| waiter.wake());
-        true
+        let has_woken_readers = self.has_readers && self.wake_readers(now);
+        let there = kind_of(&self.key(), cache, now).map(Interest::Elements);
+        let first = there.and_then(|there| {
+            self.places
+                .values_mut()
+                .find(|one| one.holds_up(there, now))
+        });
+        first.map(|first| first.wake(now)).is_some() || has_woken_readers
+    }
+
+    fn note_news(&mut self) {
+        for place in self.places.values_mut().take_while(|_| self.has_readers) {
+            place.has_news = matches!(place.interest, Interest::Entries(_));
+        }
+    }
+
+    /// True if a group is among them.
+    fn wake_readers(&mut self, now: Time) -> bool {
+        let mut groups = Vec::new();
+        for place in self.places.values_mut() {
+            if place.has_news
+                && place.holds_up(place.interest, now)
+                && !groups.contains(&place.interest)
+            {
+                place.wake(now);
+                groups
+                    .extend((place.interest != Interest::Entries(None)).then_some(place.interest));
+            }
+        }
+        !groups.is_empty()
     }
 }
 
@@ -132,13 +173,14 @@ impl Waiters {
             return true;
         };
         match kind_of(key, cache, now) == Some(kind) {
-            true => !(queue.places.range(..waiter.number)).any(|(_, one)| one.holds_up(kind, now)),
+            true => !(queue.places.range(..waiter.number))
+                .any(|(_, one)| one.holds_up(Interest::Elements(kind), now)),
             false => !queue.places.contains_key(&waiter.number),
         }
     }
 
     /// A waiter has found nothing. It keeps its place if it has one.
-    pub(crate) fn join(&mut self, waiter: &Arc<Waiter>, key: &Key<'_>, kind: CollectionType) {
+    pub(crate) fn join(&mut self, waiter: &Arc<Waiter>, key: &Key<'_>, interest: Interest) {
         let entry =
             (self.queues).entry(key.hash(), |queue| queue.is_of(key), |queue| queue.placed.2);
         let queue = entry.or_insert_with(|| Queue {
@@ -146,13 +188,24 @@ impl Waiters {
             placed: (key.database(), key.range(), key.hash()),
             places: BTreeMap::new(),
             is_listed: false,
+            has_readers: false,
         });
+        let queue = queue.into_mut();
+        queue.has_readers |= matches!(interest, Interest::Entries(_));
+        if let Interest::Entries(Some(_)) = interest {
+            let group = queue
+                .places
+                .values_mut()
+                .filter(|one| one.interest == interest);
+            group.for_each(|one| one.has_news = false);
+        }
         let place = Place {
             waiter: Arc::downgrade(waiter),
-            kind,
+            interest,
             woken_at: None,
+            has_news: false,
         };
-        queue.into_mut().places.insert(waiter.number, place);
+        queue.places.insert(waiter.number, place);
         waiter.is_woken.store(false, Ordering::Relaxed);
         self.joined_count += 1;
     }
@@ -176,8 +229,17 @@ impl Waiters {
         }
     }
 
+    /// The same after a change that concerns the readers of a stream too.
+    pub(crate) fn tell(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
+        if let Some(queue) = self.queues.find_mut(key.hash(), |queue| queue.is_of(key)) {
+            queue.note_news();
+            self.wake(key, cache, now);
+        }
+    }
+
     /// The same for any key.
-    pub(crate) fn wake_all(&mut self, cache: &Cache, now: Time) {
+    pub(crate) fn tell_all(&mut self, cache: &Cache, now: Time) {
+        self.queues.iter_mut().for_each(Queue::note_news);
         self.listed = self.queues.iter().map(|queue| queue.placed.2).collect();
         self.tick(cache, now);
     }

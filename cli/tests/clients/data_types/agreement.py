@@ -1,24 +1,43 @@
-"""Hashes, sets, sorted sets and lists beside redis-server: replies, events, dumps, scans and random choices."""
+"""Collections beside redis-server: replies, events, dumps, scans and random choices."""
 
 import collections
 import contextlib
+import os
 
 from checks import check
 from cluster import Cluster
 from data_types.commands import Commands
-from harness import require
+from data_types.more_commands import MoreCommands
+from harness import CheckFailed, require
 from resp import Connection, decode, encode
 
 ANY_ORDER = {"HKEYS", "HVALS", "HGETALL", "SMEMBERS", "SUNION", "SINTER", "SDIFF"}
 AT_RANDOM = {"HRANDFIELD", "SRANDMEMBER", "ZRANDMEMBER", "SPOP"}
 READS = {b"hash": ("HGETALL",), b"set": ("SMEMBERS",), b"zset": ("ZRANGE", 0, -1, "WITHSCORES"), b"list": ("LRANGE", 0, -1),
-         b"string": ("GET",), b"none": ("GET",)}
+         b"stream": ("XRANGE", "-", "+"), b"string": ("GET",), b"none": ("GET",)}
+NOT_IN_SCRIPTS = {*AT_RANDOM, "HGETALL", "XINFO", "BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX", "BLMOVE", "BRPOPLPUSH"}
 PIPELINE_COMMANDS = 40
 IN_SCRIPT = "redis.setresp(ARGV[1] + 0) return redis.pcall(unpack(ARGV, 2))"
 
 
+def without_times(value):
+    """A description of a stream without what depends on the clock or the server."""
+    if isinstance(value, dict):
+        value = [one for pair in value.items() for one in pair]
+    if not isinstance(value, list):
+        return None if isinstance(value, int) and value > 10**12 else value
+    is_pending = len(value) == 4 and [type(one) for one in value[2:]] == [int, int]
+    return [None if at and value[at - 1] in (b"radix-tree-keys", b"radix-tree-nodes", b"idle") or is_pending and at == 2
+            else without_times(one) for at, one in enumerate(value)]
+
+
 def comparable(name, frame):
     """What must be equal of two replies."""
+    if name in ("XINFO", "XPENDING") and frame[:1] != b"-":
+        return without_times(decode(frame))
+    if name.startswith(("GEOSEARCH", "GEORADIUS")) and frame[:1] == b"*":
+        # Places at the same distance, and unsorted ones, have any order.
+        return sorted(decode(frame), key=repr)
     if name.startswith("Z"):
         # Redis keeps the sign of a zero only in large sorted sets.
         frame = frame.replace(b",-0\r", b",0\r").replace(b"$2\r\n-0\r", b"$1\r\n0\r")
@@ -35,7 +54,9 @@ def comparable(name, frame):
 
 
 def content(link, key):
-    name, *rest = READS[link.call("TYPE", key)]
+    name, *rest = ("PFCOUNT",) if "}p" in key else READS[link.call("TYPE", key)]
+    if name == "XRANGE":
+        return without_times(link.call("XINFO", "STREAM", key, "FULL", "COUNT", 0))
     link.send(encode(name, key, *rest))
     return comparable(name, link.frame())
 
@@ -43,6 +64,13 @@ def content(link, key):
 def shorten(value):
     text = repr(value).replace("." * 20, "")
     return text if len(text) < 600 else text[:400] + " ... " + text[-150:]
+
+
+def difference(want, got):
+    """Both, from a little before the first place at which they differ."""
+    texts = [repr(one).replace("." * 20, "") for one in (want, got)]
+    start = max(len(os.path.commonprefix(texts)) - 150, 0)
+    return f"\n want {texts[0][start:start + 400]}\n got  {texts[1][start:start + 400]}"
 
 
 def run_batch(batch, referee, subject):
@@ -62,12 +90,14 @@ def run_batch(batch, referee, subject):
             require(referee.call("SREM", args[1], *popped) == len(popped) == wanted, f"{args}: {shorten(popped)}")
             continue
         name = args[3 + 2] if args[0] == "EVAL" else args[0]
-        require(comparable(name, want) == comparable(name, got), f"{shorten(args)}\n want {shorten(want)}\n got  {shorten(got)}")
+        want, got = comparable(name, want), comparable(name, got)
+        if want != got:
+            raise CheckFailed(shorten(args) + difference(want, got))
 
 
-def agree(context, referee, subjects, count):
+def agree(context, referee, subjects, count, generator=Commands):
     """Runs random commands, each batch through the next of the connections, and compares all keys now and then."""
-    commands = Commands(context.seed)
+    commands = generator(context.seed)
     for turn in range(count // PIPELINE_COMMANDS):
         subject, version, batch = subjects[turn % len(subjects)], 2 + turn // 7 % 2, []
         for link in (referee, subject):
@@ -75,7 +105,7 @@ def agree(context, referee, subjects, count):
         for _ in range(PIPELINE_COMMANDS):
             args = commands.next()
             keys = {arg for arg in args if arg.startswith("{") or arg == "words"}
-            if turn % 5 == 0 and len(keys) == 1 and args[0] not in AT_RANDOM | {"HGETALL"} and len(args) < 100:
+            if turn % 5 == 0 and len(keys) == 1 and args[0] not in NOT_IN_SCRIPTS and len(args) < 100 and "BLOCK" not in args:
                 args = ["EVAL", IN_SCRIPT, 1, *keys, version, *args]
             batch.append(args)
             if args[0] == "SPOP" or sum(len(str(arg)) for args in batch for arg in args) > 50_000:
@@ -83,7 +113,8 @@ def agree(context, referee, subjects, count):
                 batch = []
         run_batch(batch, referee, subject)
         for key in commands.all_keys() if turn % 50 == 49 else []:
-            require(content(referee, key) == content(subject, key), f"{key} differs")
+            want, got = content(referee, key), content(subject, key)
+            require(want == got, key + difference(want, got))
     return commands.all_keys()
 
 
@@ -92,6 +123,8 @@ def both(context):
     """Connections to the referee and to the server under test."""
     with (context.serve_referee(max_memory="256MiB") as referee, context.serve() as server,
           Connection(referee.port, 30) as one, Connection(server.port, 30) as other):
+        # It looks at the timeouts of blocking commands only this often.
+        one.ok("CONFIG", "SET", "hz", 500)
         yield one, other
 
 
@@ -99,7 +132,10 @@ def both(context):
 def same_as_redis(context):
     """A million commands in the long form."""
     with both(context) as (referee, subject):
-        agree(context, referee, [subject], 1_000_000 if context.long else 8_000)
+        agree(context, referee, [subject], 1_000_000 if context.long else 6_000)
+        for link in (referee, subject):
+            link.ok("FLUSHALL")
+        agree(context, referee, [subject], 200_000 if context.long else 4_000, MoreCommands)
 
 
 @check(timeout=120, only="fulmar")
@@ -108,7 +144,9 @@ def through_three_nodes(context):
     with (context.serve_referee(max_memory="256MiB") as server, Connection(server.port, 30) as referee,
           Cluster(context, 3, max_memory="256MiB") as cluster, contextlib.ExitStack() as stack):
         links = [stack.enter_context(node.connect(30)) for node in cluster.nodes]
-        keys = agree(context, referee, links, 1_000_000 if context.long else 8_000)
+        referee.ok("CONFIG", "SET", "hz", 500)
+        keys = agree(context, referee, links, 1_000_000 if context.long else 6_000)
+        keys += agree(context, referee, links, 200_000 if context.long else 4_000, MoreCommands)
         cluster.verify()
         cluster.nodes[0].terminate()
         for link in (referee, links[1]):
@@ -124,7 +162,7 @@ def events_and_dumps(context):
         for link, listener in zip(links, listeners, strict=True):
             link.ok("CONFIG", "SET", "notify-keyspace-events", "KA")
             listener.ok("PSUBSCRIBE", "__keyspace*")
-        keys = agree(context, links[0], links[1:], 4_000)
+        keys = agree(context, links[0], links[1:], 4_000) + agree(context, links[0], links[1:], 3_000, MoreCommands)
         events = [collections.defaultdict(list), collections.defaultdict(list)]
         for link, listener, heard in zip(links, listeners, events, strict=True):
             link.ok("PUBLISH", "__keyspace", "end")
@@ -140,8 +178,8 @@ def events_and_dumps(context):
         for source, target in (links, links[::-1]):
             for key in [*keys, "words", "integers", "numbers"]:
                 if dump := source.call("DUMP", key):
-                    target.ok("RESTORE", "restored", 0, dump, "REPLACE")
-                    require(content(target, "restored") == content(source, key), f"{key} is restored otherwise")
+                    target.ok("RESTORE", f"{key}:restored", 0, dump, "REPLACE")
+                    require(content(target, f"{key}:restored") == content(source, key), f"{key} is restored otherwise")
 
 
 @check(timeout=60, shards=(1,))

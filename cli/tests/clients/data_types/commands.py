@@ -55,26 +55,29 @@ def expand(generator, words):
 class Commands:
     """Keys that a command writes together have one hash tag, so the same commands suit a cluster."""
 
+    templates, types, of_any_type, odd = TEMPLATES, TYPES, OF_ANY_TYPE, ODD
+
     def __init__(self, seed):
         self.random = random.Random(seed)
         self.kind, self.group, self.names_count = "h", 0, 10
 
     def all_keys(self):
-        return [f"{{{group}}}{kind}{number}" for group in range(4) for kind in TYPES for number in range(2)]
+        return [f"{{{group}}}{kind}{number}" for group in range(4) for kind in sorted(set(self.types)) for number in range(2)]
 
     def next(self):
         """The arguments of a command."""
         choose = self.random.choice
-        self.kind, self.group = choose(TYPES), self.random.randrange(4)
+        self.kind, self.group = choose(self.types), self.random.randrange(4)
         self.names_count = (6, 40, 140, 2_000)[self.group]
-        templates = OF_ANY_TYPE if self.random.random() < 0.02 else TEMPLATES[self.kind]
+        templates = self.of_any_type if self.random.random() < 0.02 else self.templates[self.kind]
         words = expand(self.random, iter(choose(templates.split(";")).replace("[", "[ ").replace("]", " ]").split()))
         args = [arg for word in words for arg in (getattr(self, word)() if word.islower() and word != "u8" else [word])]
         # Keys stay where they are, or writes could span nodes.
         plain = [at for at, arg in enumerate(args) if at > 2 and not arg.startswith("{") and not args[at - 1].startswith("{")]
-        if plain and args[1] != "words" and self.random.random() < 0.03:
+        # A blocking command with a timeout of 0 would never end.
+        if plain and args[1] != "words" and args[0][0] != "B" and "BLOCK" not in args and self.random.random() < 0.03:
             at = choose(plain)
-            args[at:] = choose([[choose(ODD), *args[at + 1:]], [], [*args[at:], choose(ODD)]])
+            args[at:] = choose([[choose(self.odd), *args[at + 1:]], [], [*args[at:], choose(self.odd)]])
         return args
 
     def _key(self, group):

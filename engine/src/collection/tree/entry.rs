@@ -4,6 +4,7 @@
 //! Fields      length of the name 1 | name | value
 //! Members     name
 //! Positions   name
+//! Records     name
 //! Scores      score 8 | name
 //! Index       32 bits of a member's hash | its leaf 4
 //! a stub      score 8 | hash of the name 8 | first segment 4 | length of the name 4 | length of the value 4
@@ -38,17 +39,20 @@ pub(crate) enum Format {
     Scores,
     /// Of a list. All keys are 0.
     Positions,
+    /// The same, of a stream.
+    Records,
     /// Of a sorted set's index. The key is the hash in the entry.
     Index,
 }
 
 impl Format {
     /// Those of collections are in the order of [`CollectionType::ALL`].
-    pub(super) const ALL: [Self; 5] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::Fields,
         Self::Members,
         Self::Scores,
         Self::Positions,
+        Self::Records,
         Self::Index,
     ];
 
@@ -68,7 +72,7 @@ impl Format {
         match self {
             Self::Fields | Self::Members => hash >> 12,
             Self::Scores => key_of_score(score_of(value)),
-            Self::Positions => 0,
+            Self::Positions | Self::Records => 0,
             Self::Index => hash >> 32,
         }
     }
@@ -144,7 +148,7 @@ impl<'a> Entry<'a> {
         match self.format {
             Format::Index => self.word(0).into(),
             Format::Fields | Format::Members => self.format.key(self.hash(hasher), &[]),
-            Format::Scores | Format::Positions => self.format.key(0, self.bytes),
+            Format::Scores | Format::Positions | Format::Records => self.format.key(0, self.bytes),
         }
     }
 

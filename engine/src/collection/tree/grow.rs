@@ -61,9 +61,11 @@ impl TreeMut<'_> {
     fn is_at_an_end(&self, Place { leaf, index }: Place) -> bool {
         let tree = self.read();
         let is_end = |direction| tree.neighbour(leaf, direction).is_none();
-        matches!(tree.leaf(leaf).format(), Format::Positions | Format::Scores)
-            && (index == 0 && is_end(Direction::Backward)
-                || index == tree.leaf(leaf).count() && is_end(Direction::Forward))
+        matches!(
+            tree.leaf(leaf).format(),
+            Format::Positions | Format::Records | Format::Scores
+        ) && (index == 0 && is_end(Direction::Backward)
+            || index == tree.leaf(leaf).count() && is_end(Direction::Forward))
     }
 
     /// Evens a leaf out with its emptier sibling, and returns where `place` is then.

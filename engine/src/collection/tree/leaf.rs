@@ -91,7 +91,9 @@ impl Leaf {
         let Range { start, end } = indexes;
         match self.format() {
             Format::Index => (end - start) * INDEX_ENTRY_BYTES,
-            Format::Positions => self.body[start..end].chunks_exact(1).map(length_in).sum(),
+            Format::Positions | Format::Records => {
+                self.body[start..end].chunks_exact(1).map(length_in).sum()
+            }
             _ => (self.body[2 * start..2 * end].chunks_exact(2).map(length_in)).sum(),
         }
     }

@@ -87,6 +87,11 @@ impl Selector {
             return Err(Denied::Command);
         }
         if !self.keys.are_all {
+            let reads_all =
+                |(pattern, rights): &(Box<[u8]>, u8)| **pattern == *b"*" && rights & READ != 0;
+            if spec.has_other_keys(args) && !self.keys.list.iter().any(reads_all) {
+                return Err(Denied::Key(1));
+            }
             for (position, access) in spec.key_uses(args) {
                 if !self.keys.allow(args[position], needs(access)) {
                     return Err(Denied::Key(position));

@@ -2,6 +2,7 @@
 
 mod collections;
 mod payload;
+mod streams;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;

@@ -203,6 +203,7 @@ fn encoding(value: Value<'_>) -> &'static str {
         Value::String(value) if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
         Value::String(_) => "raw",
         Value::Collection(collection) => match collection.kind() {
+            CollectionType::Stream => "stream",
             _ if collection.is_packed() => "listpack",
             CollectionType::Hash | CollectionType::Set => "hashtable",
             CollectionType::SortedSet => "skiplist",

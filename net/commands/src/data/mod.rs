@@ -7,10 +7,14 @@ pub(crate) mod databases;
 pub(crate) mod dump;
 pub(crate) mod expiry;
 mod f80;
+pub(crate) mod geo;
+pub(crate) mod hyperloglog;
 pub(crate) mod keys;
 pub(crate) mod lcs;
 pub(crate) mod numbers;
 pub(crate) mod set;
+pub(crate) mod sort;
+pub(crate) mod streams;
 pub(crate) mod strings;
 
 pub use collections::algebra::{combine, is_wrong_type, operand_command};

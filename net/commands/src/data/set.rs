@@ -1,10 +1,13 @@
-//! Commands that store whole strings: SET and its variants, MSET, MSETNX.
+//! Commands that store whole strings: SET and its variants, and MSET and its own.
+
+use std::ops::Range;
 
 use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_shard::{Expiry, KeyEvent};
 
-use crate::arguments::{Clock, Unit, is, positive_deadline, time_option};
+use crate::arguments::{Clock, Time, Unit, is, positive_deadline, time_option};
 use crate::table::declare::*;
 
 const SET_KEY: KeySpec =
@@ -50,6 +53,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "O(N) where N is the number of keys to set.",
             "Set multiple keys to multiple values, only if none of the keys exist",
         ),
+    write(("msetex", -4), Group::String, STORES, Repeat::Never, Keys::One(KeySpec::counted_pairs(1, &["OW", "update"])), mset_ex)
+        .values(Span::from(3, 2))
+        .ruled_like("mset")
+        .docs("8.4.0", "O(keys)", "Set several keys with one time to live; with NX or XX all or none"),
 ];
 
 /// When SET stores at all.
@@ -108,11 +115,7 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
             return Err(CommandError::Syntax);
         }
     }
-    let expiry = match time {
-        Some(time) => call.keys.expiry_at(time.deadline(call.name)?),
-        None if keeps => Expiry::Keep,
-        None => Expiry::Never,
-    };
+    let expiry = expiry_of(call, time, keeps)?;
     let is_due = match condition {
         Condition::Always => true,
         Condition::IfAbsent => !call.keys.entry(call.args[1]).exists(),
@@ -172,50 +175,97 @@ fn store(call: &mut Call<'_>, position: usize, expiry: Expiry) -> Replied {
 }
 
 fn mset(call: &mut Call<'_>) -> Replied {
-    check_pairs(call)?;
-    store_pairs(call)?;
+    let pairs = Pairs::check(call, 1..call.args.len())?;
+    pairs.store(call, Expiry::Never)?;
     call.reply_ok()
 }
 
 fn mset_nx(call: &mut Call<'_>) -> Replied {
-    check_pairs(call)?;
-    let is_due = !keys_of_pairs(call.args).any(|key| call.keys.entry(key).exists());
-    if is_due {
-        store_pairs(call)?;
-    }
-    call.reply_integer(is_due)
+    Pairs::check(call, 1..call.args.len())?.store_if(call, Condition::IfAbsent, Expiry::Never)
 }
 
-/// Before the first pair is stored, checks for what no shard would accept.
-fn check_pairs(call: &mut Call<'_>) -> Replied {
-    let value_bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
-    if call.args.len().is_multiple_of(2) {
-        Err(CommandError::WrongArity(call.name))
-    } else if keys_of_pairs(call.args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
-        Err(CommandError::KeyTooLong)
-    } else if (call.args.iter().skip(2).step_by(2)).any(|value| value.len() > value_bytes_max) {
-        Err(CommandError::ValueTooLong)
-    } else if call.values.is_one_missing() {
-        Err(CommandError::OutOfMemory)
-    } else {
-        Ok(())
+fn mset_ex(call: &mut Call<'_>) -> Replied {
+    let count = parse_i64(call.args[1]).and_then(|count| usize::try_from(count).ok());
+    let count = count
+        .filter(|&count| count > 0)
+        .ok_or(CommandError::Other("invalid numkeys value"))?;
+    let end = count.saturating_add(1).saturating_mul(2);
+    let options = call
+        .args
+        .get(end..)
+        .ok_or(CommandError::Other("wrong number of key-value pairs"))?;
+    let (mut options, mut condition, mut keeps, mut time) =
+        (options.iter(), Condition::Always, false, None);
+    while let Some(option) = options.next() {
+        if is(option, b"NX") && condition != Condition::IfPresent {
+            condition = Condition::IfAbsent;
+        } else if is(option, b"XX") && condition != Condition::IfAbsent {
+            condition = Condition::IfPresent;
+        } else if is(option, b"KEEPTTL") && time.is_none() {
+            keeps = true;
+        } else {
+            time = Some(time_option(option, time, &mut options)?).filter(|_| !keeps);
+            time.ok_or(CommandError::Syntax)?;
+        }
     }
+    let expiry = expiry_of(call, time, keeps)?;
+    Pairs::check(call, 2..end)?.store_if(call, condition, expiry)
 }
 
-fn store_pairs(call: &mut Call<'_>) -> Replied {
-    let _claim = call.keys.claim(call.args.iter().map(|arg| arg.len()))?;
-    let mut position = 0;
-    call.keys
-        .try_for_each(keys_of_pairs(call.args), |mut entry| {
+#[inline]
+fn expiry_of(call: &Call<'_>, time: Option<Time<'_>>, keeps: bool) -> Parsed<Expiry> {
+    Ok(match time {
+        Some(time) => call.keys.expiry_at(time.deadline(call.name)?),
+        None if keeps => Expiry::Keep,
+        None => Expiry::Never,
+    })
+}
+
+/// The positions of keys that are each followed by a value.
+struct Pairs(Range<usize>);
+
+impl Pairs {
+    /// Before the first pair is stored, checks for what no shard would accept.
+    fn check(call: &mut Call<'_>, positions: Range<usize>) -> Parsed<Self> {
+        let (args, pairs) = (&call.args[positions.clone()], Self(positions));
+        let value_bytes_max = call.keys.entry(args[0]).value_bytes_max();
+        if !args.len().is_multiple_of(2) {
+            Err(CommandError::WrongArity(call.name))
+        } else if pairs
+            .keys(call.args)
+            .any(|key| key.len() > ARGUMENT_BYTES_MAX)
+        {
+            Err(CommandError::KeyTooLong)
+        } else if (args.iter().skip(1).step_by(2)).any(|value| value.len() > value_bytes_max) {
+            Err(CommandError::ValueTooLong)
+        } else if call.values.is_one_missing() {
+            Err(CommandError::OutOfMemory)
+        } else {
+            Ok(pairs)
+        }
+    }
+
+    fn keys<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        args[self.0.clone()].iter().copied().step_by(2)
+    }
+
+    fn store(&self, call: &mut Call<'_>, expiry: Expiry) -> Replied {
+        let _claim = call.keys.claim(call.args.iter().map(|arg| arg.len()))?;
+        let mut position = self.0.start - 1;
+        call.keys.try_for_each(self.keys(call.args), |mut entry| {
             position += 2;
-            entry.store_string(
-                call.values.take(position)?,
-                Expiry::Never,
-                Some(KeyEvent::Set),
-            )
+            entry.store_string(call.values.take(position)?, expiry, Some(KeyEvent::Set))
         })
-}
+    }
 
-fn keys_of_pairs<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-    args.iter().copied().skip(1).step_by(2)
+    /// Stores them if the condition holds for all keys, and replies whether it does.
+    fn store_if(&self, call: &mut Call<'_>, condition: Condition, expiry: Expiry) -> Replied {
+        let is_due = condition == Condition::Always
+            || (self.keys(call.args))
+                .all(|key| call.keys.entry(key).exists() == (condition == Condition::IfPresent));
+        if is_due {
+            self.store(call, expiry)?;
+        }
+        call.reply_integer(is_due)
+    }
 }

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::BULK_BYTES_MAX;
-use fulmar_shard::{Expiry, KeyEvent};
+use fulmar_shard::{Expiry, KeyEvent, StringValue};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::arguments::{integer, is, time_option};
 use crate::call::length;
@@ -28,6 +29,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .values(Span::one(2))
         .ruled_like("getdel")
         .docs("9.0.0", "O(1)", "Delete key if value matches string."),
+    write(("delex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if)
+        .values(Span::one(3))
+        .ruled_like("getdel")
+        .docs("8.4.0", "O(N) where N is the length of the value", "Delete a key, if its value or its digest is, or is not, the given one"),
+    read(("digest", 2), Group::String, FAST, Keys::first(&["RO", "access"]), digest)
+        .ruled_like("get")
+        .docs("8.4.0", "O(N) where N is the length of the value", "Get the XXH3 digest of a key's value"),
     write(("getex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), get_ex)
         .docs("6.2.0", "O(1)", "Get the value of a key and optionally set its expiration"),
     read(("strlen", 2), Group::String, FAST, Keys::first(&["RO"]), str_len)
@@ -93,6 +101,56 @@ fn del_if_equal(call: &mut Call<'_>) -> Replied {
     let mut entry = call.keys.entry(call.args[1]);
     let is_deleted = entry.has_string(&value)? && entry.delete();
     call.reply_integer(is_deleted)
+}
+
+fn digest_of(value: &StringValue<'_>) -> String {
+    let mut hasher = Xxh3Default::new();
+    value.parts().for_each(|part| hasher.update(part));
+    format!("{:016x}", hasher.digest())
+}
+
+fn digest(call: &mut Call<'_>) -> Replied {
+    match call.keys.entry(call.args[1]).read_string(digest_of)? {
+        Some(digest) => call.reply.bulk(digest.as_bytes()),
+        None => call.reply.null(),
+    }
+    Ok(())
+}
+
+fn del_if(call: &mut Call<'_>) -> Replied {
+    let is_due = match call.args[2..] {
+        [] => true,
+        [_, _] if !call.keys.entry(call.args[1]).exists() => false,
+        [condition, _] => holds(call, condition)?,
+        _ => return Err(CommandError::WrongArity(call.name)),
+    };
+    let is_deleted = is_due && call.keys.entry(call.args[1]).delete();
+    call.reply_integer(is_deleted)
+}
+
+/// Whether a condition of DELEX holds for a key that exists.
+fn holds(call: &mut Call<'_>, condition: &[u8]) -> Parsed<bool> {
+    let (given, not_string) = (
+        call.value(3)?,
+        CommandError::Other("Key should be of string type if conditions are specified"),
+    );
+    let entry = call.keys.entry(call.args[1]);
+    let Some(value) = entry.peek_string().map_err(|_| not_string)? else {
+        return Ok(false);
+    };
+    if is(condition, b"IFEQ") || is(condition, b"IFNE") {
+        Ok(entry.has_string(&given)? == is(condition, b"IFEQ"))
+    } else if !is(condition, b"IFDEQ") && !is(condition, b"IFDNE") {
+        Err(CommandError::Other(
+            "Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE",
+        ))
+    } else if given.len() == 16 {
+        Ok(given.eq_ignore_ascii_case(digest_of(&value).as_bytes()) == is(condition, b"IFDEQ"))
+    } else {
+        Err(CommandError::Other(
+            "must be exactly 16 hexadecimal characters",
+        ))
+    }
 }
 
 fn get_ex(call: &mut Call<'_>) -> Replied {

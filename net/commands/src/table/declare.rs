@@ -107,10 +107,17 @@ const fn row(
         has_one_key: false,
         may_take_steps: false,
         blocks: None,
+        reads_other_keys: None,
         values: Span::NONE,
         has_texts: matches!(
             group,
-            Group::Hash | Group::Set | Group::SortedSet | Group::List
+            Group::Hash
+                | Group::Set
+                | Group::SortedSet
+                | Group::List
+                | Group::Stream
+                | Group::HyperLogLog
+                | Group::Geo
         ),
         channels: Span::NONE,
         ruled_like: None,
@@ -124,6 +131,9 @@ const fn row(
             Group::Set => Category::Set.bit(),
             Group::SortedSet => Category::SortedSet.bit(),
             Group::List => Category::List.bit(),
+            Group::Stream => Category::Stream.bit(),
+            Group::HyperLogLog => Category::HyperLogLog.bit(),
+            Group::Geo => Category::Geo.bit(),
             Group::Connection => Category::Connection.bit(),
             Group::Server | Group::Cluster | Group::PubSub => 0,
             Group::Transactions => Category::Transaction.bit(),
@@ -179,6 +189,11 @@ impl CommandSpec {
     pub(crate) const fn blocks(mut self, blocks: Blocks) -> Self {
         self.blocks = Some(blocks);
         self.may_take_steps()
+    }
+
+    pub(crate) const fn reads_other_keys(mut self, does: fn(&[&[u8]]) -> bool) -> Self {
+        self.reads_other_keys = Some(does);
+        self
     }
 
     pub(crate) const fn channels(mut self, channels: Span) -> Self {

@@ -138,9 +138,9 @@ fn reply_key_spec(keys: &KeySpec, reply: &mut dyn ReplySink) {
     let (kind, numbers) = match keys.find {
         Find::Range { last, step } => ("range", range(last.into(), step.into(), 0)),
         Find::Half => ("range", range(-1, 1, 2)),
-        Find::Counted => (
+        Find::Counted { step } => (
             "keynum",
-            [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)],
+            [("keynumidx", 0), ("firstkey", 1), ("keystep", step.into())],
         ),
     };
     reply.bulk(b"find_keys");

@@ -99,6 +99,12 @@ pub enum Group {
     SortedSet,
     /// Lists.
     List,
+    /// Streams.
+    Stream,
+    /// Estimates of the number of different elements.
+    HyperLogLog,
+    /// Places on the earth, in sorted sets.
+    Geo,
     /// The connection.
     Connection,
     /// The server.
@@ -125,6 +131,9 @@ impl Group {
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
             Self::List => "list",
+            Self::Stream => "stream",
+            Self::HyperLogLog => "hyperloglog",
+            Self::Geo => "geo",
             Self::Connection => "connection",
             Self::Server => "server",
             Self::Transactions => "transactions",

@@ -68,8 +68,8 @@ pub(super) enum Find {
     Range { last: i8, step: u8 },
     /// The first half of the rest.
     Half,
-    /// The first is the number of keys that follow.
-    Counted,
+    /// The first is the number of keys that follow, at this distance.
+    Counted { step: u8 },
 }
 
 impl Keys {
@@ -111,7 +111,12 @@ impl KeySpec {
 
     /// As many keys as the argument at `index` says, behind it.
     pub const fn counted(index: u8, access: Access) -> Self {
-        Self::new(index, Find::Counted, access)
+        Self::new(index, Find::Counted { step: 1 }, access)
+    }
+
+    /// The same with a value behind each key.
+    pub const fn counted_pairs(index: u8, access: Access) -> Self {
+        Self::new(index, Find::Counted { step: 2 }, access)
     }
 
     /// The first half of the arguments from `index` on.
@@ -135,14 +140,15 @@ impl KeySpec {
     /// The distance between two keys.
     pub const fn step(&self) -> usize {
         match self.find {
-            Find::Range { step, .. } => step as usize,
-            Find::Half | Find::Counted => 1,
+            Find::Range { step, .. } | Find::Counted { step } => step as usize,
+            Find::Half => 1,
         }
     }
 
     /// Whether `args` should give the number of its keys, and give 0 or no number.
     pub(super) fn counts_none(&self, args: &[&[u8]]) -> bool {
-        self.find == Find::Counted && self.positions(args, args.len()).next().is_none()
+        matches!(self.find, Find::Counted { .. })
+            && self.positions(args, args.len()).next().is_none()
     }
 
     /// Its keys, if they don't depend on the arguments.
@@ -185,9 +191,12 @@ impl KeySpec {
             ),
             Find::Range { last, .. } => (first, first + usize::from(last.unsigned_abs()) + 1),
             Find::Half => (first, first.midpoint(args_count)),
-            Find::Counted => {
+            Find::Counted { step } => {
                 let count = usize::try_from(parse_i64(args.get(first)?)?).ok()?;
-                (first + 1, count.saturating_add(first + 1))
+                (
+                    first + 1,
+                    count.saturating_mul(step.into()).saturating_add(first + 1),
+                )
             }
         };
         Some(Positions {

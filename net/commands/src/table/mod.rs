@@ -18,7 +18,7 @@ pub use id::CommandId;
 pub use keys::{KeySpec, Keys, Merge, Positions, Span};
 pub use long_arguments::long_argument;
 pub use lookup::{find, find_any, lookup};
-pub use spec::{Blocking, CommandSpec, Handler, Repeat, Scope};
+pub use spec::{Blocking, CommandSpec, Division, Handler, Repeat, Scope};
 
 use crate::{data, server};
 
@@ -39,6 +39,15 @@ const FAMILIES: &[&[CommandSpec]] = &[
     data::collections::ranges::COMMANDS,
     data::collections::algebra::COMMANDS,
     data::collections::blocking::COMMANDS,
+    data::streams::entries::COMMANDS,
+    data::streams::read::COMMANDS,
+    data::streams::groups::COMMANDS,
+    data::streams::pending::COMMANDS,
+    data::streams::info::COMMANDS,
+    data::hyperloglog::COMMANDS,
+    data::geo::COMMANDS,
+    data::geo::search::COMMANDS,
+    data::sort::COMMANDS,
     data::keys::COMMANDS,
     data::expiry::COMMANDS,
     data::dump::COMMANDS,

@@ -54,19 +54,35 @@ pub struct CommandSpec {
     pub has_one_key: bool,
     /// It may handle very many elements, and then leaves [`Steps`](fulmar_shard::Steps) if it can.
     pub may_take_steps: bool,
-    /// If it may wait for elements: checks all its arguments, and says for what.
+    /// If it may wait for elements: checks its arguments, and says for what it waits with these.
     pub blocks: Option<Blocks>,
+    /// If it may read keys that are not among its arguments: whether it does with these. It then needs all shards, and
+    /// the right to all keys.
+    pub reads_other_keys: Option<Holds>,
 }
 
-pub(crate) type Blocks = fn(&[&[u8]]) -> Result<Blocking, CommandError>;
+pub(crate) type Holds = fn(&[&[u8]]) -> bool;
+
+pub(crate) type Blocks = fn(&[&[u8]]) -> Result<Option<Blocking>, CommandError>;
+
+/// How a blocking command is divided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Division {
+    /// Keys are left out.
+    Plain,
+    /// The same, and the argument before them is their number.
+    Counted,
+    /// It is not, so its keys must be on one node.
+    None,
+}
 
 /// What a command waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocking {
-    /// The positions of the keys of which any will do. With fewer of them it is still a valid command.
+    /// The positions of the keys of which any will do.
     pub keys: std::ops::Range<usize>,
-    /// The argument before them is their number.
-    pub are_counted: bool,
+    /// How a command on some of them is made.
+    pub division: Division,
     /// `None`: for ever.
     pub timeout_ms: Option<u64>,
 }
@@ -170,6 +186,12 @@ impl CommandSpec {
             let access = spec.access_by.map_or(spec.access, |access| access(args));
             (spec.positions(args, args.len())).map(move |position| (position, access))
         })
+    }
+
+    /// Whether it reads keys that are not among these arguments.
+    #[inline]
+    pub fn has_other_keys(&self, args: &[&[u8]]) -> bool {
+        self.reads_other_keys.is_some_and(|reads| reads(args))
     }
 
     /// How the replies of its parts are merged; `None` if it can't be divided.

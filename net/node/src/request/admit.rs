@@ -150,6 +150,9 @@ fn is_about_the_server(spec: &CommandSpec) -> bool {
         | Group::Set
         | Group::SortedSet
         | Group::List
+        | Group::Stream
+        | Group::HyperLogLog
+        | Group::Geo
         | Group::Bitmap
         | Group::Transactions
         | Group::Scripting

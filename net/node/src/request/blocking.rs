@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use fulmar_cluster::{self as cluster, NodeId, Time};
-use fulmar_commands::table::{Blocking, CommandId, CommandSpec};
+use fulmar_commands::table::{Blocking, CommandId, CommandSpec, Division};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{AS_WAITER, AWAIT, BLOCKED};
@@ -84,14 +84,18 @@ enum State {
 }
 
 impl Client {
+    /// False if the request is to be executed as any other.
     #[inline(never)]
     pub(super) fn begin_blocking(
         &mut self,
         request: &Request<'_, '_>,
         context: &Context<'_, '_>,
-    ) -> Attempt {
+    ) -> Attempt<bool> {
         let (spec, args) = (request.spec, request.argv.args);
-        let blocking = spec.blocks.expect("the caller has checked")(args)?;
+        let blocks = spec.blocks.filter(|_| self.origin.can_wait());
+        let Some(blocking) = blocks.map_or(Ok(None), |blocks| blocks(args))? else {
+            return Ok(false);
+        };
         context.require_no_pending()?;
         // The clock is rounded down, and a timeout must not come early.
         let deadline = (blocking.timeout_ms).map_or(u64::MAX, |ms| context.now().0 + ms + 1);
@@ -107,7 +111,7 @@ impl Client {
             result: None,
         };
         self.begin(Work::Blocked(Box::new(blocked)), request.form);
-        Ok(())
+        Ok(true)
     }
 
     pub(super) fn run_blocked(
@@ -183,7 +187,10 @@ impl Client {
         blocked.divide(self.mode().is_cluster_aware, context.dispatcher);
         while let Some(index) = blocked.runs.iter().position(Run::is_due) {
             match self.attempt_run(blocked, index, form, context) {
-                Err(Halt::Wait(Event::Element)) => blocked.runs[index].state = State::Empty,
+                Err(Halt::Wait(Event::Element)) => {
+                    blocked.runs[index].state = State::Empty;
+                    blocked.resolve(std::mem::take(&mut self.resolved).as_bytes());
+                }
                 other => return other,
             }
         }
@@ -203,12 +210,10 @@ impl Client {
     ) -> Attempt {
         let (spec, run, mut count) = (blocked.spec, &mut blocked.runs[index], itoa::Buffer::new());
         let mut args = blocked.args.args();
-        let Blocking {
-            keys, are_counted, ..
-        } = &blocked.blocking;
+        let Blocking { keys, division, .. } = &blocked.blocking;
         args.drain(run.keys.end..keys.end);
         args.drain(keys.start..run.keys.start);
-        if *are_counted {
+        if *division == Division::Counted {
             args[keys.start - 1] = count.format(run.keys.len()).as_bytes();
         }
         if self.is_restricted {
@@ -225,7 +230,9 @@ impl Client {
             form,
         );
         let place = self.place(request, context.dispatcher)?;
-        self.record_writes(request, context.dispatcher);
+        if spec.is_write() {
+            self.record_writes(request, context.dispatcher);
+        }
         let Place::Node(node) = place else {
             if place == Place::Several {
                 return Err(Event::Cluster.into());
@@ -236,7 +243,7 @@ impl Client {
             return attempt;
         };
         context.require_room(1)?;
-        let mut ticket = itoa::Buffer::new();
+        let (mut ticket, may_repeat) = (itoa::Buffer::new(), spec.may_repeat(&args));
         args.splice(
             ..0,
             [
@@ -251,7 +258,7 @@ impl Client {
             to,
             spec.id,
             Pending::of(&args),
-            false,
+            may_repeat,
             node,
             None,
             context.now(),
@@ -282,6 +289,14 @@ impl Client {
             }
         }
         Err(Event::Element.into())
+    }
+}
+
+/// What follows the word, if a reply says that its command has found nothing.
+fn resolved_in(mut reply: &[u8]) -> Option<&[u8]> {
+    match next_token(&mut reply)? {
+        Token::Status(text) => text.strip_prefix(BLOCKED.as_bytes()),
+        _ => None,
     }
 }
 
@@ -345,6 +360,7 @@ impl Blocked {
 
     /// Makes its runs, if the cluster has changed. One that stays the same keeps its places.
     fn divide(&mut self, stays_whole: bool, dispatcher: &mut Dispatcher<'_>) {
+        let stays_whole = stays_whole || self.blocking.division == Division::None;
         let cluster = Some(dispatcher.cluster_state());
         if std::mem::replace(&mut self.cluster, cluster) == cluster {
             return;
@@ -388,16 +404,35 @@ impl Blocked {
             return;
         };
         let was_attempt = std::mem::replace(&mut run.state, State::Due) == State::Sent(part);
-        let is_empty = |bytes: &[u8]| match next_token(&mut &*bytes) {
-            Some(Token::Status(text)) => text == BLOCKED.as_bytes(),
-            token => !was_attempt && token == Some(Token::Integer(0)),
-        };
         match reply {
-            Reply::Bytes(bytes) if is_empty(&bytes) => run.state = State::Empty,
+            Reply::Bytes(bytes) if !was_attempt && bytes == b":0\r\n" => run.state = State::Empty,
+            Reply::Bytes(bytes) if resolved_in(&bytes).is_some() => {
+                run.state = State::Empty;
+                self.resolve(resolved_in(&bytes).unwrap_or_default());
+            }
             _ if !was_attempt => {}
             Reply::Bytes(bytes) => (run.held, self.result) = (Held::Nowhere, Some(Ok(bytes))),
             Reply::Failed(failure) => self.result = Some(Err(failure)),
             Reply::Returned(_) => self.result = Some(Err(Failure::NotExecuted)),
+        }
+    }
+
+    /// Replaces its last arguments by these words.
+    fn resolve(&mut self, words: &[u8]) {
+        let words = words
+            .split(|&byte| byte == b' ')
+            .filter(|word| !word.is_empty());
+        if let Some(kept @ 1..) = self.args.count().checked_sub(words.clone().count())
+            && (self.blocking.keys.end..self.args.count()).contains(&kept)
+        {
+            let args: Vec<_> = self
+                .args
+                .args()
+                .into_iter()
+                .take(kept)
+                .chain(words)
+                .collect();
+            self.args = Pending::of(&args);
         }
     }
 

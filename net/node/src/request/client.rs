@@ -81,6 +81,8 @@ pub(crate) struct Client {
     pub(crate) reads_at_once: bool,
     /// Set while a command is executed that may wait for an element.
     pub(crate) waiter: Option<Arc<Waiter>>,
+    /// What that command has left with [`Steps::Blocked`](fulmar_shard::Steps).
+    pub(crate) resolved: Box<str>,
     /// It must stay on its core: another one's links could overtake its messages, and that core's hot copies may be
     /// older than its writes.
     pub(crate) has_used_links: bool,
@@ -155,6 +157,7 @@ impl Client {
             is_monitored: false,
             reads_at_once: false,
             waiter: None,
+            resolved: Box::default(),
             has_used_links: false,
             is_input_over: false,
         }

@@ -272,7 +272,10 @@ impl Client {
         leave_untouched(context.tokens, false);
         match steps {
             Some(Steps::Again) => return Err(Event::Step.into()),
-            Some(Steps::Blocked) => return Err(Event::Element.into()),
+            Some(Steps::Blocked(resolved)) => {
+                self.resolved = resolved.into();
+                return Err(Event::Element.into());
+            }
             Some(Steps::Read(read)) => {
                 let reply = Box::new(LongReply::new(request, read));
                 self.begin(Work::LongReply(reply), request.form);

@@ -166,8 +166,8 @@ impl Client {
         if self.transaction.is_open() && is_queued(spec.id) {
             return self.queue(request, context);
         }
-        if spec.blocks.is_some() && self.origin.can_wait() {
-            return self.begin_blocking(request, context);
+        if spec.blocks.is_some() && self.begin_blocking(request, context)? {
+            return Ok(());
         }
         if context.dispatcher.nodes().is_some() {
             let place = self.place(request, context.dispatcher)?;

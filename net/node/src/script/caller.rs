@@ -235,10 +235,10 @@ impl Caller<'_, '_, '_> {
     /// needs fewer.
     fn holds(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
         let held = |shard| self.shards.tokens.holds(shard);
-        match spec.scope {
-            Scope::AllShards => (0..self.shards.count())
+        match spec.scope == Scope::AllShards || spec.has_other_keys(args) {
+            true => (0..self.shards.count())
                 .all(|shard| held(ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX)))),
-            _ => spec.keys_in(args).all(|key| held(self.shards.place(key).0)),
+            false => spec.keys_in(args).all(|key| held(self.shards.place(key).0)),
         }
     }
 }

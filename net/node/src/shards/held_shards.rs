@@ -103,7 +103,7 @@ impl ShardSet for HeldShards<'_, '_> {
     }
 
     fn is_unfinished(&self) -> bool {
-        self.suspended.is_some() || matches!(self.steps, Some(Steps::Again | Steps::Blocked))
+        self.suspended.is_some() || matches!(self.steps, Some(Steps::Again | Steps::Blocked(_)))
     }
 
     fn may_have_copies(&self) -> bool {

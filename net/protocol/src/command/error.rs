@@ -207,7 +207,7 @@ pub enum CommandError {
     DumpFormat,
     /// RESTORE of a stream, say.
     #[error(
-        "ERR Bad data format: only strings, hashes, sets, sorted sets and lists can be restored here"
+        "ERR Bad data format: only strings, hashes, sets, sorted sets, lists and streams can be restored here"
     )]
     DumpOfOtherType,
     /// CLIENT KILL.

@@ -92,7 +92,7 @@ pub const AS_USER: &[u8] = b"AS";
 /// Stands before a blocking command, with a ticket. If it finds nothing, the reply is [`BLOCKED`], and the ticket
 /// keeps a place in the queues of its keys.
 pub const AS_WAITER: &[u8] = b"AS-WAITER";
-/// That reply, as a status.
+/// That reply, as a status. Further words in it replace the last arguments of the next attempts.
 pub const BLOCKED: &str = "BLOCKED";
 /// With a ticket and milliseconds: it is answered when that waiter is woken, with 1, or else after that time, with 0.
 /// A time of 0 ends the ticket.

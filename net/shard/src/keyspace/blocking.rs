@@ -4,6 +4,7 @@ use fulmar_engine::CollectionType;
 
 use super::Keyspace;
 use crate::Steps;
+use crate::waiters::Interest;
 
 impl Keyspace<'_> {
     /// Whether the command may take elements from a key now, or must leave them to those who have waited longer.
@@ -17,17 +18,33 @@ impl Keyspace<'_> {
     /// Has the command executed again when one of these keys has a collection of this type, and must not reply now.
     /// False if it can't wait, as in a transaction.
     pub fn wait_for(&mut self, keys: &[&[u8]], kind: CollectionType) -> bool {
+        self.wait(keys, Interest::Elements(kind), String::new())
+    }
+
+    /// The same for new entries of streams, as a reader of its own or of a group. From now on the words of `resolved`
+    /// replace the command's last arguments.
+    pub fn wait_for_entries(
+        &mut self,
+        keys: &[&[u8]],
+        group: Option<&[u8]>,
+        resolved: String,
+    ) -> bool {
+        let group = group.map(|name| self.shards.place(name).1.hash());
+        self.wait(keys, Interest::Entries(group), resolved)
+    }
+
+    fn wait(&mut self, keys: &[&[u8]], interest: Interest, resolved: String) -> bool {
         let Some(waiter) = self.shards.waiter() else {
             return false;
         };
         for key in keys {
             let (shard, key) = self.shards.locate(key);
-            shard.waiters.join(&waiter, &key, kind);
+            shard.waiters.join(&waiter, &key, interest);
             shard.note_observers();
         }
         // Those before it may not know yet of elements that a failover has brought.
         self.wake_next(keys);
-        self.shards.leave(Steps::Blocked);
+        self.shards.leave(Steps::Blocked(resolved));
         true
     }
 

@@ -33,7 +33,7 @@ pub struct Entry<'s, 'k> {
 pub enum Value<'a> {
     /// A string.
     String(ItemValue<'a>),
-    /// A hash, a set, a sorted set or a list.
+    /// A hash, a set, a sorted set, a list or a stream.
     Collection(Collection<'a>),
 }
 
@@ -51,6 +51,7 @@ impl<'a> Value<'a> {
                 CollectionType::Set => "set",
                 CollectionType::SortedSet => "zset",
                 CollectionType::List => "list",
+                CollectionType::Stream => "stream",
             },
         }
     }

@@ -203,7 +203,7 @@ impl ElementChange<&[u8]> {
     /// It comes from another node, so nothing about it is taken for granted.
     fn apply(self, editor: &mut Editor<'_>) -> bool {
         let (kind, len) = (editor.view().kind(), editor.view().len());
-        let is_list = kind == CollectionType::List;
+        let is_list = kind.is_list();
         match self {
             Self::Put(name, value) if is_value(kind, value) => editor.put(name, value).is_ok(),
             Self::Remove(name) if !is_list => {
@@ -228,7 +228,7 @@ fn is_value(kind: CollectionType, value: &[u8]) -> bool {
         CollectionType::SortedSet => {
             (value.try_into()).is_ok_and(|score| !f64::from_le_bytes(score).is_nan())
         }
-        CollectionType::List => false,
+        CollectionType::List | CollectionType::Stream => false,
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::replication::limits::{EFFECT_BYTES_MAX, ELEMENT_COST_BYTES};
 use fulmar_cluster::replication::{Elements, Piece};
-use fulmar_engine::{Cache, Collection, CollectionType, Direction, Draft, Editor};
+use fulmar_engine::{Cache, Collection, Direction, Draft, Editor};
 
 use super::changes::{ChangesEncoder, ElementChange, ElementChanges};
 use crate::{Budget, Charge};
@@ -45,10 +45,7 @@ pub(crate) fn encode_elements(
     (cursor, bytes_max): (u64, usize),
     out: &mut Vec<u8>,
 ) -> Option<(usize, u64)> {
-    let (is_list, mut changes) = (
-        collection.kind() == CollectionType::List,
-        ChangesEncoder(out),
-    );
+    let (is_list, mut changes) = (collection.kind().is_list(), ChangesEncoder(out));
     let (first, mut count) = (usize::try_from(cursor).ok().filter(|_| cursor != END)?, 0);
     changes.collection(collection.kind());
     let next = collection.scan(cursor, &mut |element| {
@@ -98,7 +95,7 @@ impl Elements for Source<'_> {
                 record.extend(text.parts().flatten().take(SAMPLED_BYTES_MAX));
             }
             visit(&record);
-            rank += u32::from(kind == CollectionType::List);
+            rank += u32::from(kind.is_list());
             true
         });
     }
@@ -106,7 +103,7 @@ impl Elements for Source<'_> {
 
 /// Where the cursor of a collection that is being sent stands after an effect on it.
 pub(crate) fn cursor_after(changes: &[u8], cursor: u64) -> u64 {
-    let of_list = ElementChanges::new(changes).filter(|one| one.kind == CollectionType::List);
+    let of_list = ElementChanges::new(changes).filter(|one| one.kind.is_list());
     let moved = of_list.zip(usize::try_from(cursor).ok());
     moved.map_or(cursor, |(changes, len)| changes.prefix_after(len) as u64)
 }

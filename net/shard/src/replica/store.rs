@@ -12,6 +12,7 @@ use super::pins::Pins;
 use super::set_stamp;
 use crate::Budget;
 use crate::changes::{Change, ChangeListener};
+use crate::waiters::Waiters;
 use crate::watch::Watches;
 
 /// A value that is arriving.
@@ -24,6 +25,7 @@ pub(crate) enum Stage {
 pub struct ShardStore<'s> {
     pub(super) cache: &'s mut Cache,
     pub(super) watches: &'s mut Watches,
+    pub(super) waiters: &'s mut Waiters,
     pub(super) changes: Option<&'s ChangeListener>,
     pub(super) stages: &'s mut Vec<Option<Stage>>,
     pub(super) budget: Option<&'s Arc<Budget>>,
@@ -74,6 +76,9 @@ impl ShardStore<'_> {
     #[inline]
     fn end_write(&mut self, key: &Key<'_>, is_stored: bool, stamp: Option<Stamp>) {
         self.watches.bump(key);
+        if !self.waiters.is_empty() {
+            self.waiters.tell(key, self.cache, self.time);
+        }
         if is_stored {
             set_stamp(self.cache, key, stamp);
         } else {

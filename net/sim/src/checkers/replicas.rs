@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fulmar_cluster::Range;
-use fulmar_engine::{Database, Eviction, Item, Time};
+use fulmar_engine::{Collection, Database, Eviction, Item, Time};
 
 use crate::plan::Setup;
 use crate::world::Process;
@@ -48,8 +48,10 @@ pub(crate) fn compare(processes: &[&Process<'_>], setup: &Setup) -> Result<(), S
 pub(super) fn content(process: &Process<'_>) -> Option<Content> {
     let mut content = Content::new();
     let mut add = |item: Item<'_>| {
-        item.value()
-            .copy_to(content.entry(item.key().to_vec()).or_default());
+        let value = item
+            .collection()
+            .map_or_else(|| item.value().to_vec(), |all| describe(&all));
+        content.insert(item.key().to_vec(), value);
     };
     for index in process.shards() {
         let (mut shard, mut cursor) = (process.node.take_shard(index)?, 0);
@@ -63,4 +65,15 @@ pub(super) fn content(process: &Process<'_>) -> Option<Content> {
         }
     }
     Some(content)
+}
+
+/// The same for equal collections, whatever their form and the order of their names.
+fn describe(collection: &Collection<'_>) -> Vec<u8> {
+    let mut elements = Vec::new();
+    collection
+        .for_each(|one| elements.push([one.name, one.value].map(|text| text.bytes().into_owned())));
+    if !collection.kind().is_list() {
+        elements.sort_unstable();
+    }
+    format!("{:?} {elements:?}", collection.kind()).into_bytes()
 }

@@ -3,7 +3,7 @@
 //! A command gets keys and values where the table has them, and words from a list elsewhere. That is tried again until
 //! the command accepts its arguments, or a few times for the sake of the errors.
 
-use fulmar_commands::table::{COMMANDS, CommandId, CommandSpec, Flags, Scope};
+use fulmar_commands::table::{COMMANDS, CommandId, CommandSpec, Division, Flags, Scope};
 use fulmar_node::Port;
 
 use super::{Client, Command, command, trial};
@@ -24,7 +24,7 @@ const LIMITS: [&str; 4] = ["0", "-1", "-7", "9223372036854775807"];
 const SMALL_NUMBERS: [&str; 5] = ["1", "2", "7", "1.5", "#3"];
 const OPTIONS: &str = "NX XX GT LT GET KEEPTTL EX PX PERSIST IFEQ REPLACE BYTE BIT AND OR XOR NOT SET INCRBY OVERFLOW SAT FAIL u8 i5 LEN \
     IDX WITHMATCHLEN MATCH COUNT TYPE string * ON OFF YES BCAST NOLOOP OPTIN get default memory LEFT RIGHT MIN MAX BEFORE \
-    WITHSCORES BYSCORE BYLEX REV LIMIT WEIGHTS - + (1 [a";
+    WITHSCORES BYSCORE BYLEX REV LIMIT WEIGHTS - + (1 [a STREAMS MKSTREAM MAXLEN MINID ~ $ > 1-1 5-* GROUP NOACK FORCE JUSTID KM";
 const VALUES: [&str; 5] = ["", "7", "-3", "1.25", "a value"];
 const TRIES_MAX: usize = 200;
 
@@ -83,9 +83,9 @@ pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
     Some(())
 }
 
-/// A cluster has no databases, and says so in its own words. Random choices differ from node to node.
+/// A cluster has no databases, and says so in its own words. Random choices and the ids of entries differ from node to node.
 fn is_compared(spec: &CommandSpec) -> bool {
-    let is_random = spec.name == "spop" || spec.name.contains("rand");
+    let is_random = spec.name == "spop" || spec.name.contains("rand") || spec.name.starts_with('x');
     spec.scope == Scope::Keys && spec.id != CommandId::MOVE && !is_random
 }
 
@@ -163,17 +163,15 @@ fn generate(client: &mut Client, spec: &'static CommandSpec, keys: &[String]) ->
 /// Nobody else writes to the keys, so a blocking command would wait until its end.
 fn shorten_timeout(spec: &CommandSpec, command: &mut Command) {
     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-    if let Some(Ok(blocking)) = spec
-        .blocks
-        .filter(|_| spec.takes(args.len()))
-        .map(|blocks| blocks(&args))
+    let blocks = spec.blocks.filter(|_| spec.takes(args.len()));
+    match blocks
+        .and_then(|blocks| blocks(&args).ok()?)
+        .map(|one| one.division)
     {
-        let position = if blocking.are_counted {
-            1
-        } else {
-            command.len() - 1
-        };
-        command[position] = b"0.01".into();
+        Some(Division::Plain) => *command.last_mut().expect("it has a timeout") = b"0.01".into(),
+        Some(Division::Counted) => command[1] = b"0.01".into(),
+        Some(Division::None) => unreachable!("BLOCK is not among the options"),
+        None => {}
     }
 }
 

@@ -8,7 +8,7 @@ use super::pop::{End, ManyPop};
 use super::reply::reply_text;
 use super::score::{reply_score, score};
 use super::*;
-use crate::table::Blocking;
+use crate::table::{Blocking, Division};
 
 const BLOCKS: Flags = Flags::BLOCKING;
 const BEFORE_TIMEOUT: Keys = Keys::One(KeySpec::range(1, -2, 1, TAKEN));
@@ -17,29 +17,29 @@ const BEHIND_TIMEOUT: Keys = Keys::One(KeySpec::counted(2, TAKEN));
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("blpop", -3), Group::List, BLOCKS, Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::LEFT))
-        .blocks(on_all_but_last)
+        .blocks(|args| on_all_but_last(args).map(Some))
         .docs("2.0.0", "O(keys + log N)", "Take the first element of the first list that has any, or wait for one"),
     write(("brpop", -3), Group::List, BLOCKS, Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::RIGHT))
-        .blocks(on_all_but_last)
+        .blocks(|args| on_all_but_last(args).map(Some))
         .docs("2.0.0", "O(keys + log N)", "Take the last element of the first list that has any, or wait for one"),
     write(("blmpop", -5), Group::List, BLOCKS, Repeat::Never, BEHIND_TIMEOUT, |call| pop_many(call, List))
-        .blocks(|args| on_counted(args, List))
+        .blocks(|args| on_counted(args, List).map(Some))
         .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first list that has any, or wait for one"),
     write(("blmove", 6), Group::List, BLOCKS.and(STORES), Repeat::Never, MOVED, move_one)
-        .blocks(on_source)
+        .blocks(|args| on_source(args).map(Some))
         .docs("6.2.0", "O(log N)", "Move an element from one list to another, or wait for one"),
     write(("brpoplpush", 4), Group::List, BLOCKS.and(STORES), Repeat::Never, MOVED, move_one)
-        .blocks(on_source)
+        .blocks(|args| on_source(args).map(Some))
         .deprecated("6.2.0", "`BLMOVE`")
         .docs("2.2.0", "O(log N)", "Move a list's last element to the beginning of another, or wait for one"),
     write(("bzpopmin", -3), Group::SortedSet, BLOCKS.and(FAST), Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::MIN))
-        .blocks(on_all_but_last)
+        .blocks(|args| on_all_but_last(args).map(Some))
         .docs("5.0.0", "O(keys + log N)", "Take the lowest member of the first sorted set that has any, or wait for one"),
     write(("bzpopmax", -3), Group::SortedSet, BLOCKS.and(FAST), Repeat::Never, BEFORE_TIMEOUT, |call| pop_one(call, End::MAX))
-        .blocks(on_all_but_last)
+        .blocks(|args| on_all_but_last(args).map(Some))
         .docs("5.0.0", "O(keys + log N)", "Take the highest member of the first sorted set that has any, or wait for one"),
     write(("bzmpop", -5), Group::SortedSet, BLOCKS, Repeat::Never, BEHIND_TIMEOUT, |call| pop_many(call, SortedSet))
-        .blocks(|args| on_counted(args, SortedSet))
+        .blocks(|args| on_counted(args, SortedSet).map(Some))
         .docs("7.0.0", "O(keys), and O(log N) for each member", "Take members from the first sorted set that has any, or wait"),
 ];
 
@@ -63,7 +63,7 @@ fn timeout_ms(text: &[u8]) -> Parsed<Option<u64>> {
 fn on_all_but_last(args: &[&[u8]]) -> Parsed<Blocking> {
     Ok(Blocking {
         keys: 1..args.len() - 1,
-        are_counted: false,
+        division: Division::Plain,
         timeout_ms: timeout_ms(args[args.len() - 1])?,
     })
 }
@@ -71,7 +71,7 @@ fn on_all_but_last(args: &[&[u8]]) -> Parsed<Blocking> {
 fn on_counted(args: &[&[u8]], kind: CollectionType) -> Parsed<Blocking> {
     Ok(Blocking {
         keys: 3..3 + ManyPop::parse(&args[2..], kind)?.keys.len(),
-        are_counted: true,
+        division: Division::Counted,
         timeout_ms: timeout_ms(args[1])?,
     })
 }

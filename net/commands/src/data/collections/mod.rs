@@ -8,9 +8,9 @@ mod members;
 mod pop;
 mod random;
 pub(crate) mod ranges;
-mod reply;
+pub(super) mod reply;
 mod scan;
-mod score;
+pub(super) mod score;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 

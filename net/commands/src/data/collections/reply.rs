@@ -12,7 +12,7 @@ use crate::table::declare::*;
 /// The most that RESP adds to an element.
 const FRAMING_BYTES: usize = 32;
 /// A longer reply is written in steps, where that is possible.
-const AT_ONCE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const AT_ONCE_BYTES_MAX: usize = 1 << 20;
 
 /// The memory for a reply. A short one needs no reservation.
 pub(super) struct Room {

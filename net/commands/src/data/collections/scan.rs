@@ -51,7 +51,7 @@ pub(super) fn scan(call: &mut Call<'_>, kind: CollectionType) -> Replied {
                     CollectionType::SortedSet => {
                         with_text(element.score(), |text| reply.bulk(text.as_bytes()));
                     }
-                    CollectionType::Set | CollectionType::List => {}
+                    CollectionType::Set | CollectionType::List | CollectionType::Stream => {}
                 }
             }
             Ok(())

@@ -11,14 +11,14 @@ const DIGITS_COUNT: i32 = 17;
 
 /// Reads a score; infinities are valid.
 #[inline]
-pub(super) fn score(text: &[u8]) -> Parsed<f64> {
+pub(crate) fn score(text: &[u8]) -> Parsed<f64> {
     let whole = parse_i64(text).map(|whole| whole as f64);
     (whole.or_else(|| parse_float(text))).ok_or(CommandError::NotAFloat)
 }
 
 /// Reads the end of a range. Unlike a score it may be empty, which is 0, or too large, which is infinite.
 #[inline]
-pub(super) fn bound(text: &[u8]) -> Option<f64> {
+pub(crate) fn bound(text: &[u8]) -> Option<f64> {
     score(text).ok().or_else(|| match text {
         [] => Some(0.0),
         _ => (std::str::from_utf8(text).ok()?.parse().ok()).filter(|end: &f64| end.is_infinite()),

@@ -10,6 +10,7 @@ use fulmar_protocol::command::number::parse_float;
 use fulmar_shard::{Collection, CollectionEdit, CollectionType, Put, Text};
 
 use super::payload::{Allow, read_length, read_string, seal, write_length};
+use super::streams;
 use crate::arguments::Parsed;
 
 const LIST: u8 = 1;
@@ -30,7 +31,7 @@ const SET_LISTPACK: u8 = 20;
 /// A part of a list of listpacks that is one element by itself.
 const PLAIN_PART: usize = 1;
 /// Ends a ziplist and a listpack.
-const END: u8 = 0xff;
+pub(super) const END: u8 = 0xff;
 
 const WRONG: CommandError = CommandError::DumpFormat;
 
@@ -41,19 +42,24 @@ pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
         CollectionType::Set => SET,
         CollectionType::SortedSet => SORTED_SET,
         CollectionType::List => LIST,
+        CollectionType::Stream => streams::FORMS[1],
     }];
     let write = |text: Text<'_>, out: &mut Vec<u8>| {
         write_length(text.len(), out);
         text.parts().for_each(|part| out.extend_from_slice(part));
     };
-    write_length(collection.len(), &mut out);
-    collection.for_each(|element| {
-        write(element.name, &mut out);
-        match kind {
-            CollectionType::Hash => write(element.value, &mut out),
-            _ => out.extend_from_slice(&element.value.bytes()),
-        }
-    });
+    if kind == CollectionType::Stream {
+        streams::encode(collection, &mut out);
+    } else {
+        write_length(collection.len(), &mut out);
+        collection.for_each(|element| {
+            write(element.name, &mut out);
+            match kind {
+                CollectionType::Hash => write(element.value, &mut out),
+                _ => out.extend_from_slice(&element.value.bytes()),
+            }
+        });
+    }
     out.extend(seal([&out[..]].into_iter()));
     out
 }
@@ -67,7 +73,9 @@ pub(super) fn kind_of(form: u8) -> Option<CollectionType> {
             Some(CollectionType::SortedSet)
         }
         LIST | LIST_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_LISTPACKS => Some(CollectionType::List),
-        _ => None,
+        _ => streams::FORMS
+            .contains(&form)
+            .then_some(CollectionType::Stream),
     }
 }
 
@@ -79,6 +87,9 @@ pub(super) fn decode(
     edit: &mut CollectionEdit<'_, '_>,
 ) -> Parsed<()> {
     let input = &mut input;
+    if streams::FORMS.contains(&form) {
+        return streams::decode(form, input, allow, edit);
+    }
     let mut filler = Filler { edit, name: None };
     let is_sequence = matches!(
         form,
@@ -114,7 +125,9 @@ struct Filler<'f, 'a, 'c> {
 impl Filler<'_, '_, '_> {
     fn take(&mut self, text: &[u8]) -> Parsed<()> {
         match (self.edit.view().kind(), &self.name) {
-            (CollectionType::List, _) => self.edit.insert(self.edit.view().len(), text),
+            (CollectionType::List | CollectionType::Stream, _) => {
+                self.edit.insert(self.edit.view().len(), text)
+            }
             (CollectionType::Set, _) => self.add(text, &[]),
             (_, None) => {
                 self.name = Some(text.to_vec());
@@ -146,7 +159,7 @@ impl Filler<'_, '_, '_> {
     }
 }
 
-fn array<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn array<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
     input.split_off(..N)?.try_into().ok()
 }
 
@@ -223,7 +236,7 @@ fn next_in_ziplist<'a>(input: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
 }
 
 /// `form | content | length of both, in groups of 7 bits`
-fn next_in_listpack<'a>(input: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
+pub(super) fn next_in_listpack<'a>(input: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
     let before = input.len();
     let text = |input: &mut &'a [u8], length| input.split_off(..length).map(Cow::Borrowed);
     let entry = match byte(input)? {
@@ -243,7 +256,12 @@ fn next_in_listpack<'a>(input: &mut &'a [u8]) -> Option<Cow<'a, [u8]>> {
         form @ 0xf1..=0xf4 => integer(input, [2, 3, 4, 8][form - 0xf1])?,
         _ => return None,
     };
-    let limits = [128, 16_383, 2_097_151, 268_435_455];
-    let length_bytes = 1 + limits.partition_point(|&limit| limit <= before - input.len());
-    input.split_off(..length_bytes).map(|_| entry)
+    input
+        .split_off(..back_length_bytes(before - input.len()))
+        .map(|_| entry)
+}
+
+/// The size of the length that ends a listpack's entry.
+pub(super) fn back_length_bytes(length: usize) -> usize {
+    1 + [128, 16_383, 2_097_151, 268_435_455].partition_point(|&limit| limit <= length)
 }

@@ -61,13 +61,15 @@ pub(super) fn encode(value: &StringValue<'_>) -> (Vec<u8>, usize, Vec<u8>) {
 }
 
 pub(super) fn write_length(length: usize, out: &mut Vec<u8>) {
-    match u32::try_from(length).expect("values and collections are smaller") {
-        length @ ..0x40 => out.extend(&length.to_be_bytes()[3..]),
-        length @ ..0x4000 => out.extend(&(length | 0x4000).to_be_bytes()[2..]),
-        length => {
-            out.push(0x80);
-            out.extend(length.to_be_bytes());
-        }
+    write_number(length as u64, out);
+}
+
+pub(super) fn write_number(number: u64, out: &mut Vec<u8>) {
+    match number {
+        ..0x40 => out.extend(&number.to_be_bytes()[7..]),
+        0x40..0x4000 => out.extend(&(number | 0x4000).to_be_bytes()[6..]),
+        0x4000..=0xffff_ffff => out.extend([0x80].iter().chain(&number.to_be_bytes()[4..])),
+        _ => out.extend([0x81].into_iter().chain(number.to_be_bytes())),
     }
 }
 
@@ -132,6 +134,11 @@ pub(super) fn read_string<'a>(input: &mut &'a [u8], allow: Allow<'_>) -> Parsed<
 
 /// Takes a length from the front of `input`.
 pub(super) fn read_length(input: &mut &[u8]) -> Parsed<usize> {
+    usize::try_from(read_number(input)?).map_err(|_| CommandError::DumpFormat)
+}
+
+/// The same for any number.
+pub(super) fn read_number(input: &mut &[u8]) -> Parsed<u64> {
     let found = match **input {
         [first @ ..0x40, ref rest @ ..] => Some((first.into(), rest)),
         [first @ ..0x80, second, ref rest @ ..] => {
@@ -144,9 +151,9 @@ pub(super) fn read_length(input: &mut &[u8]) -> Parsed<usize> {
         }
         _ => None,
     };
-    let (length, rest) = found.ok_or(CommandError::DumpFormat)?;
+    let (number, rest) = found.ok_or(CommandError::DumpFormat)?;
     *input = rest;
-    usize::try_from(length).map_err(|_| CommandError::DumpFormat)
+    Ok(number)
 }
 
 /// Decompresses LZF: runs of plain bytes, and references to earlier output. `None` unless the result has

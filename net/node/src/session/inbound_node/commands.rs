@@ -392,8 +392,9 @@ impl InboundNodeSession {
             self.client.waiter.take(),
         ) {
             (Err(Halt::Wait(Event::Element)), Some(waiter)) => {
+                let text = [BLOCKED, &std::mem::take(&mut self.client.resolved)].join(" ");
                 with_sink(forwarded.form(), context.output.replies(), |sink| {
-                    sink.status(BLOCKED);
+                    sink.status(&text);
                 });
                 self.tickets.keep(ticket, waiter, context);
             }

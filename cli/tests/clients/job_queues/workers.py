@@ -1,0 +1,86 @@
+"""Unmodified job queues with real workers: BullMQ, Celery, RQ and Sidekiq."""
+
+import collections
+import concurrent.futures
+import contextlib
+import importlib.util
+import os
+import re
+import shutil
+import sys
+
+from checks import check
+from cluster import Cluster, slot_of
+from cluster_clients import npm_folder, run_tool
+from harness import Server, Skip, require, wait_until
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+# Evicting a key without a TTL would lose jobs.
+POLICY = "volatile-lru"
+
+
+class Library:
+    """A library's worker, and the jobs that it was given."""
+
+    def __init__(self, name, ports):
+        self.name, self.count, (self.port, worker_port) = name, 0, ports
+        sidekiq = ["env", f"PORT={worker_port}", "sidekiq", "-c", "2", "-r", f"{HERE}/jobs.rb"]
+        self.worker = Server.spawn(sidekiq if name == "sidekiq" else self.command("work", worker_port))
+
+    def command(self, action, port):
+        if self.name == "sidekiq":
+            return ["env", f"PORT={port}", "ruby", f"{HERE}/jobs.rb"]
+        start = ["node", f"{HERE}/jobs.cjs", npm_folder()] if self.name == "bullmq" else [sys.executable, f"{HERE}/jobs.py", self.name]
+        return [*start, action, str(port)]
+
+    def add(self, count):
+        self.count += count
+        run_tool(*self.command("add", self.port), self.count - count, count, timeout=150)
+
+    def done(self):
+        return collections.Counter(map(int, re.findall(r"done (\d+)", self.worker.output("stdout"))))
+
+    def finish(self):
+        """Each job must have been done once."""
+        wait_until(lambda: len(self.done()) == self.count, 60, f"{self.name} does all jobs: {self.worker.output('stderr')[-600:]}")
+        require(set(self.done().values()) == {1}, f"{self.name} has repeated {self.done().most_common(3)}")
+
+
+def libraries(names, ports):
+    if not shutil.which("sidekiq") or not all(map(importlib.util.find_spec, ("celery", "rq"))):
+        raise Skip("ruby-sidekiq, celery or rq is not installed")
+    return [Library(name, ports) for name in names]
+
+
+@contextlib.contextmanager
+def adding(queues, count):
+    """Gives each queue jobs meanwhile, and then waits until they are done."""
+    with concurrent.futures.ThreadPoolExecutor(len(queues)) as pool:
+        results = pool.map(lambda one: one.add(count), queues)
+        yield
+        list(results)
+    for one in queues:
+        one.finish()
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",))
+def on_one_node(context):
+    """10,000 jobs of each in the long form."""
+    with context.serve(eviction=POLICY) as server:
+        queues = libraries(("bullmq", "celery", "rq", "sidekiq"), (server.port, server.port))
+        with adding(queues, 10_000 if context.long else 100):
+            pass
+
+
+@check(timeout=180, shards=(2,), dispatch=("borrow",), only="fulmar")
+def while_nodes_change(context):
+    """By plain connections, while the nodes that they don't use leave and come back. RQ needs WATCH at any node."""
+    with Cluster(context, 3, eviction=POLICY) as cluster:
+        leaving = cluster.holders()[slot_of("jobs")][0]
+        queues = libraries(("bullmq", "celery", "sidekiq"), [node.port for node in cluster.nodes if node is not leaving])
+        with adding(queues, 10_000 if context.long else 400):
+            wait_until(lambda: all(one.done() for one in queues), 60, "all workers are at work")
+            for _ in range(5 if context.long else 1):
+                leaving.terminate()
+                leaving.start()
+                cluster.wait_ready(60)

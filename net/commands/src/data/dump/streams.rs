@@ -1,0 +1,304 @@
+//! Streams in the payload of DUMP and RESTORE.
+//!
+//! ```text
+//! stream     nodes | length | last id | first id, highest deleted id, entries added (from form 19 on) | groups
+//! node       base id | listpack: count, deleted count, names, 0, then its entries
+//! entry      flags | id less the base | values, or a count and names with values | number of these items
+//! group      name | last id | entries read (from form 19 on) | pending: id, time, count | consumers: name, times, ids
+//! ```
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::{Collection, CollectionEdit, Direction};
+
+use super::collections::{END, array, next_in_listpack};
+use super::payload::{Allow, read_number, read_string, write_number};
+use crate::arguments::Parsed;
+use crate::data::streams::books::{self, Group, Pending};
+use crate::data::streams::entry::Entry;
+use crate::data::streams::id::Id;
+use crate::data::streams::stream::{self, Header, Stream};
+
+/// The forms of Redis 5, 7.0 and 7.2.
+pub(super) const FORMS: [u8; 3] = [15, 19, 21];
+
+const DELETED: i64 = 1;
+const SAME_NAMES: i64 = 2;
+const ENTRIES_PER_NODE: usize = 100;
+const LISTPACK_HEADER_BYTES: usize = 6;
+
+const WRONG: CommandError = CommandError::DumpFormat;
+
+fn write_text(text: &[u8], out: &mut Vec<u8>) {
+    write_number(text.len() as u64, out);
+    out.extend_from_slice(text);
+}
+
+fn write_id(id: Id, out: &mut Vec<u8>) {
+    write_number(id.ms(), out);
+    write_number(id.sequence(), out);
+}
+
+/// A listpack that is being written.
+#[derive(Default)]
+struct Listpack {
+    items: Vec<u8>,
+    count: usize,
+}
+
+impl Listpack {
+    fn integer(&mut self, number: i64) {
+        match u8::try_from(number) {
+            Ok(small @ ..0x80) => self.item(&[small], &[]),
+            _ => self.item(&[0xf4], &number.to_le_bytes()),
+        }
+    }
+
+    fn text(&mut self, text: &[u8]) {
+        let length = u32::try_from(text.len())
+            .expect("values are shorter")
+            .to_le_bytes();
+        match text.len() {
+            ..0x40 => self.item(&[0x80 | length[0]], text),
+            _ => self.item(&[&[0xf0][..], &length].concat(), text),
+        }
+    }
+
+    fn item(&mut self, form: &[u8], content: &[u8]) {
+        self.items.extend(form.iter().chain(content));
+        let length = form.len() + content.len();
+        let groups_count = super::collections::back_length_bytes(length);
+        for group in (0..groups_count).rev() {
+            let is_further = group + 1 < groups_count;
+            self.items
+                .push((length >> (7 * group) & 0x7f).to_le_bytes()[0] | u8::from(is_further) << 7);
+        }
+        self.count += 1;
+    }
+
+    fn finish(self) -> Vec<u8> {
+        let bytes = u32::try_from(LISTPACK_HEADER_BYTES + self.items.len() + 1).unwrap_or(u32::MAX);
+        let count = u16::try_from(self.count).unwrap_or(u16::MAX);
+        [
+            &bytes.to_le_bytes()[..],
+            &count.to_le_bytes(),
+            &self.items,
+            &[END],
+        ]
+        .concat()
+    }
+}
+
+pub(super) fn encode(collection: &Collection<'_>, out: &mut Vec<u8>) {
+    let stream = Stream::new(*collection);
+    let (header, ranks, templates) = (stream.header(), stream.entries(), stream.templates());
+    write_number(ranks.len().div_ceil(ENTRIES_PER_NODE) as u64, out);
+    for start in ranks.clone().step_by(ENTRIES_PER_NODE) {
+        let (ranks, mut pack, mut base) = (
+            start..ranks.end.min(start + ENTRIES_PER_NODE),
+            Listpack::default(),
+            None,
+        );
+        // No entry is deleted, and the node has no names of its own.
+        [crate::call::length(ranks.len()), 0, 0, 0]
+            .into_iter()
+            .for_each(|number| pack.integer(number));
+        stream.visit(ranks, Direction::Forward, |record| {
+            let entry = Entry::decode(record);
+            let (base, count) = (
+                *base.get_or_insert(entry.id),
+                crate::call::length(entry.fields(&templates).count()),
+            );
+            let [ms, sequence] = [Id::ms, Id::sequence]
+                .map(|part| part(entry.id).wrapping_sub(part(base)).cast_signed());
+            [0, ms, sequence, count / 2]
+                .into_iter()
+                .for_each(|number| pack.integer(number));
+            entry.fields(&templates).for_each(|text| pack.text(text));
+            pack.integer(count + 4);
+        });
+        write_text(&base.unwrap_or_default().0.to_be_bytes(), out);
+        write_text(&pack.finish(), out);
+    }
+    write_number(ranks.len() as u64, out);
+    [header.last_id, stream.first_id(), header.max_deleted_id]
+        .into_iter()
+        .for_each(|id| write_id(id, out));
+    write_number(stream.added_count(), out);
+    let groups = books::groups(&stream);
+    write_number(groups.len() as u64, out);
+    groups
+        .iter()
+        .for_each(|(name, group)| encode_group(&stream, (name, group), out));
+}
+
+fn encode_group(stream: &Stream<'_>, (name, group): (&[u8], &Group), out: &mut Vec<u8>) {
+    let pending_of = |consumer: Option<&[u8]>| -> Vec<_> {
+        let ranks = books::pending_ranks(stream, (name, consumer), Id::ZERO..=Id::MAX);
+        ranks
+            .filter_map(|rank| books::pending_at(stream, (name, consumer), rank))
+            .collect()
+    };
+    write_text(name, out);
+    write_id(group.last_id, out);
+    write_number(group.read_count.unwrap_or(u64::MAX), out);
+    let (pending, consumers) = (pending_of(None), books::consumers(stream, name));
+    write_number(pending.len() as u64, out);
+    for one in pending {
+        out.extend(
+            one.id
+                .0
+                .to_be_bytes()
+                .into_iter()
+                .chain(one.delivered_ms.to_le_bytes()),
+        );
+        write_number(one.deliveries_count, out);
+    }
+    write_number(consumers.len() as u64, out);
+    for (consumer, seen_ms) in consumers {
+        write_text(&consumer, out);
+        out.extend(seen_ms.to_le_bytes());
+        let owned = pending_of(Some(&consumer));
+        write_number(owned.len() as u64, out);
+        out.extend(owned.iter().flat_map(|one| one.id.0.to_be_bytes()));
+    }
+}
+
+fn read_id(input: &mut &[u8]) -> Parsed<Id> {
+    Ok(Id::new(read_number(input)?, read_number(input)?))
+}
+
+fn read_raw_id(input: &mut &[u8]) -> Parsed<Id> {
+    Ok(Id(u128::from_be_bytes(array(input).ok_or(WRONG)?)))
+}
+
+fn read_ms(input: &mut &[u8]) -> Parsed<u64> {
+    array(input).map(u64::from_le_bytes).ok_or(WRONG)
+}
+
+/// Makes an empty collection the stream of a payload.
+pub(super) fn decode(
+    form: u8,
+    input: &mut &[u8],
+    allow: Allow<'_>,
+    edit: &mut CollectionEdit<'_, '_>,
+) -> Parsed<()> {
+    stream::begin(edit)?;
+    for _ in 0..read_number(input)? {
+        let base = read_raw_id(&mut &*read_string(input, allow)?)?;
+        let pack = read_string(input, allow)?;
+        let Some([items @ .., END]) = pack.get(LISTPACK_HEADER_BYTES..) else {
+            return Err(WRONG);
+        };
+        decode_node(base, Items(items), edit)?;
+    }
+    let (len, last_id, mut header) = (read_number(input)?, read_id(input)?, Header::default());
+    if form > FORMS[0] {
+        read_id(input)?;
+        header.max_deleted_id = read_id(input)?;
+        header.removed_count = read_number(input)?.saturating_sub(len);
+    }
+    if Stream::new(edit.view()).len() as u64 != len {
+        return Err(WRONG);
+    }
+    Header { last_id, ..header }.store(edit)?;
+    (0..read_number(input)?).try_for_each(|_| decode_group(form, input, allow, edit))
+}
+
+/// The rest of a listpack.
+struct Items<'a>(&'a [u8]);
+
+impl<'a> Items<'a> {
+    fn text(&mut self) -> Parsed<Cow<'a, [u8]>> {
+        next_in_listpack(&mut self.0).ok_or(WRONG)
+    }
+
+    fn integer(&mut self) -> Parsed<i64> {
+        parse_i64(&self.text()?).ok_or(WRONG)
+    }
+
+    fn texts(&mut self, count: i64) -> Parsed<Vec<Cow<'a, [u8]>>> {
+        (0..count).map(|_| self.text()).collect()
+    }
+}
+
+fn decode_node(base: Id, mut items: Items<'_>, edit: &mut CollectionEdit<'_, '_>) -> Parsed<()> {
+    let [_, _, names_count] = [items.integer()?, items.integer()?, items.integer()?];
+    let (names, _) = (items.texts(names_count)?, items.integer()?);
+    while !items.0.is_empty() {
+        let [flags, ms, sequence] = [items.integer()?, items.integer()?, items.integer()?];
+        let id = Id::new(
+            base.ms().wrapping_add_signed(ms),
+            base.sequence().wrapping_add_signed(sequence),
+        );
+        let has_names = flags & SAME_NAMES == 0;
+        let count = if has_names {
+            items.integer()?.saturating_mul(2)
+        } else {
+            names_count
+        };
+        let (texts, _) = (items.texts(count)?, items.integer()?);
+        let fields: Vec<&[u8]> = match has_names {
+            true => texts.iter().map(|text| &**text).collect(),
+            false => names
+                .iter()
+                .zip(&texts)
+                .flat_map(|(name, value)| [&**name, value])
+                .collect(),
+        };
+        if fields.is_empty() || id <= Stream::new(edit.view()).header().last_id {
+            return Err(WRONG);
+        } else if flags & DELETED == 0 {
+            stream::append(edit, id, &fields)?;
+        }
+    }
+    Ok(())
+}
+
+fn decode_group(
+    form: u8,
+    input: &mut &[u8],
+    allow: Allow<'_>,
+    edit: &mut CollectionEdit<'_, '_>,
+) -> Parsed<()> {
+    let (name, last_id) = (read_string(input, allow)?, read_id(input)?);
+    let read_count = match form > FORMS[0] {
+        true => Some(read_number(input)?).filter(|&count| count != u64::MAX),
+        false => books::count_up_to(&Stream::new(edit.view()), last_id),
+    };
+    books::put_group(
+        edit,
+        &name,
+        Group {
+            last_id,
+            read_count,
+        },
+    )?;
+    let count = read_number(input)?;
+    let read_pending = |_| Ok((read_raw_id(input)?, (read_ms(input)?, read_number(input)?)));
+    let mut unowned = (0..count)
+        .map(read_pending)
+        .collect::<Parsed<BTreeMap<_, _>>>()?;
+    for _ in 0..read_number(input)? {
+        let consumer = read_string(input, allow)?;
+        books::put_consumer(edit, (&name, &consumer), read_ms(input)?)?;
+        if form > FORMS[1] {
+            read_ms(input)?;
+        }
+        for _ in 0..read_number(input)? {
+            let (id, (delivered_ms, deliveries_count)) =
+                unowned.remove_entry(&read_raw_id(input)?).ok_or(WRONG)?;
+            Pending {
+                id,
+                delivered_ms,
+                deliveries_count,
+                consumer: consumer.to_vec(),
+            }
+            .store(edit, &name)?;
+        }
+    }
+    unowned.is_empty().then_some(()).ok_or(WRONG)
+}

@@ -1,0 +1,346 @@
+//! Finds the places in a circle or a box.
+
+use fulmar_shard::{Collection, Direction, Expiry};
+
+use super::point::Shape;
+use super::*;
+use crate::arguments::integer;
+
+/// About what a place takes in a list of them and in the reply, beside its name.
+const PLACE_BYTES: usize = 200;
+
+const SOURCE: KeySpec = KeySpec::at(1, &["RO", "access"]);
+const TARGET: &[&str] = &["OW", "update"];
+const AROUND_POINT: Keys = Keys::Together(&[
+    SOURCE,
+    KeySpec::at(6, TARGET).behind("STORE"),
+    KeySpec::at(6, TARGET).behind("STOREDIST"),
+]);
+const AROUND_MEMBER: Keys = Keys::Together(&[
+    SOURCE,
+    KeySpec::at(5, TARGET).behind("STORE"),
+    KeySpec::at(5, TARGET).behind("STOREDIST"),
+]);
+const COMPLEXITY: &str = "O(log N + places near the area)";
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    read(("geosearch", -7), Group::Geo, SLOW, READ, |call| execute(call, Form::Search, false))
+        .docs("6.2.0", COMPLEXITY, "Find the places in a circle or a box"),
+    write(("geosearchstore", -8), Group::Geo, STORES, Repeat::Never,
+        Keys::Together(&[KeySpec::at(1, TARGET), KeySpec::at(2, &["RO", "access"])]), |call| execute(call, Form::Search, true))
+        .docs("6.2.0", COMPLEXITY, "Store the places in a circle or a box"),
+    write(("georadius", -6), Group::Geo, STORES, Repeat::Never, AROUND_POINT, |call| execute(call, Form::Point, true))
+        .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE`")
+        .docs("3.2.0", COMPLEXITY, "Find or store the places around a point"),
+    read(("georadius_ro", -6), Group::Geo, SLOW, READ, |call| execute(call, Form::Point, false))
+        .deprecated("6.2.0", "`GEOSEARCH`")
+        .docs("3.2.10", COMPLEXITY, "Find the places around a point"),
+    write(("georadiusbymember", -5), Group::Geo, STORES, Repeat::Never, AROUND_MEMBER, |call| execute(call, Form::Member, true))
+        .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE`")
+        .docs("3.2.0", COMPLEXITY, "Find or store the places around another"),
+    read(("georadiusbymember_ro", -5), Group::Geo, SLOW, READ, |call| execute(call, Form::Member, false))
+        .deprecated("6.2.0", "`GEOSEARCH`")
+        .docs("3.2.10", COMPLEXITY, "Find the places around another"),
+];
+
+/// What follows the keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// Only options.
+    Search,
+    /// A point and a radius.
+    Point,
+    /// A member and a radius.
+    Member,
+}
+
+#[derive(Default)]
+struct Search<'a> {
+    /// With true if it was given as a member.
+    centre: Option<(Point, bool)>,
+    /// With the metres of its unit.
+    shape: Option<(Shape, f64)>,
+    /// Whether the distance, the score and the coordinates are shown.
+    shown: [bool; 3],
+    order: Option<Direction>,
+    count: Option<usize>,
+    takes_any: bool,
+    target: Option<&'a [u8]>,
+    stores_distance: bool,
+}
+
+struct Found {
+    name: Vec<u8>,
+    score: f64,
+    distance: f64,
+}
+
+fn parse_length(text: &[u8], error: &'static str) -> Parsed<f64> {
+    score(text).map_err(|_| CommandError::Other(error))
+}
+
+fn parse_circle(radius: &[u8], unit: &[u8]) -> Parsed<(Shape, f64)> {
+    match parse_length(radius, "need numeric radius")? {
+        ..0.0 => Err(CommandError::Other("radius cannot be negative")),
+        radius => parse_unit(unit).map(|unit| (Shape::Circle(radius * unit), unit)),
+    }
+}
+
+fn parse_box([width, height, unit]: [&[u8]; 3]) -> Parsed<(Shape, f64)> {
+    match (
+        parse_length(width, "need numeric width")?,
+        parse_length(height, "need numeric height")?,
+    ) {
+        (..0.0, _) | (_, ..0.0) => Err(CommandError::Other("height or width cannot be negative")),
+        (width, height) => parse_unit(unit).map(|unit| {
+            (
+                Shape::Box {
+                    width: width * unit,
+                    height: height * unit,
+                },
+                unit,
+            )
+        }),
+    }
+}
+
+/// Any point will do if the key is missing.
+fn member_of(set: Option<&Collection<'_>>, name: &[u8]) -> Parsed<(Point, bool)> {
+    let missing = CommandError::Other("could not decode requested zset member");
+    let member = set.map(|set| set.get(name).ok_or(missing)).transpose()?;
+    Ok((
+        member.map(|one| Point::of(one.score())).unwrap_or_default(),
+        true,
+    ))
+}
+
+impl<'a> Search<'a> {
+    fn parse(
+        args: &[&'a [u8]],
+        (form, may_store): (Form, bool),
+        set: Option<&Collection<'_>>,
+    ) -> Parsed<Self> {
+        let mut search = Self::default();
+        let mut rest = match form {
+            Form::Search => {
+                search.target = may_store.then_some(args[1]);
+                &args[2 + usize::from(may_store)..]
+            }
+            Form::Point => {
+                search.centre = Some((parse_point(args[2], args[3])?, false));
+                search.shape = Some(parse_circle(args[4], args[5])?);
+                &args[6..]
+            }
+            Form::Member => {
+                search.centre = Some(member_of(set, args[2])?);
+                let shape = set.map(|_| parse_circle(args[3], args[4])).transpose()?;
+                search.shape = shape.or(Some((Shape::Circle(0.0), 1.0)));
+                &args[5..]
+            }
+        };
+        while !rest.is_empty() {
+            rest = &rest[search.parse_option(rest, (form, may_store), set)?..];
+        }
+        let name = String::from_utf8_lossy(args[0]);
+        Err(CommandError::script(
+            if search.target.is_some() && search.shown.contains(&true) {
+                let what = if form == Form::Search {
+                    "GEOSEARCHSTORE"
+                } else {
+                    "STORE option in GEORADIUS"
+                };
+                format!(
+                    "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+                )
+            } else if search.centre.is_none() {
+                format!("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}")
+            } else if search.shape.is_none() {
+                format!("ERR exactly one of BYRADIUS and BYBOX can be specified for {name}")
+            } else if search.takes_any && search.count.is_none() {
+                "ERR the ANY argument requires COUNT argument".to_owned()
+            } else {
+                return Ok(search);
+            },
+        ))
+    }
+
+    /// Reads the first option, and returns the number of its words.
+    fn parse_option(
+        &mut self,
+        args: &[&'a [u8]],
+        (form, may_store): (Form, bool),
+        set: Option<&Collection<'_>>,
+    ) -> Parsed<usize> {
+        let is_circle = self
+            .shape
+            .map(|(shape, _)| matches!(shape, Shape::Circle(_)));
+        let is_member = self.centre.map(|(_, is_member)| is_member);
+        match (
+            &args[0].to_ascii_uppercase()[..],
+            &args[1..],
+            form == Form::Search,
+        ) {
+            (b"WITHDIST", ..) => self.shown[0] = true,
+            (b"WITHHASH", ..) => self.shown[1] = true,
+            (b"WITHCOORD", ..) => self.shown[2] = true,
+            (b"ANY", ..) => self.takes_any = true,
+            (b"ASC", ..) => self.order = Some(Direction::Forward),
+            (b"DESC", ..) => self.order = Some(Direction::Backward),
+            (b"STOREDIST", _, true) if may_store => self.stores_distance = true,
+            (b"COUNT", [count, ..], _) => {
+                let count = usize::try_from(integer(count)?)
+                    .ok()
+                    .filter(|&count| count > 0);
+                self.count = Some(count.ok_or(CommandError::Other("COUNT must be > 0"))?);
+                return Ok(2);
+            }
+            (word @ (b"STORE" | b"STOREDIST"), [key, ..], false) if may_store => {
+                (self.target, self.stores_distance) = (Some(*key), word != b"STORE");
+                return Ok(2);
+            }
+            (b"FROMMEMBER", [name, ..], true) if is_member != Some(false) => {
+                self.centre = Some(member_of(set, name)?);
+                return Ok(2);
+            }
+            (b"FROMLONLAT", [longitude, latitude, ..], true) if is_member != Some(true) => {
+                self.centre = Some((parse_point(longitude, latitude)?, false));
+                return Ok(3);
+            }
+            (b"BYRADIUS", [radius, unit, ..], true) if is_circle != Some(false) => {
+                self.shape = Some(parse_circle(radius, unit)?);
+                return Ok(3);
+            }
+            (b"BYBOX", &[width, height, unit, ..], true) if is_circle != Some(true) => {
+                self.shape = Some(parse_box([width, height, unit])?);
+                return Ok(4);
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+        Ok(1)
+    }
+
+    /// The ranks of the members that may be inside.
+    fn candidates(&self, set: &Collection<'_>) -> Vec<std::ops::Range<usize>> {
+        let cells =
+            (self.shape.zip(self.centre)).map(|((shape, _), (centre, _))| shape.cells(centre));
+        let ranks = |scores: &std::ops::Range<f64>| {
+            set.count_below(scores.start, false)..set.count_below(scores.end, false)
+        };
+        cells.iter().flatten().map(ranks).collect()
+    }
+
+    fn find(&self, set: &Collection<'_>) -> Vec<Found> {
+        let (Some((shape, unit)), Some((centre, _))) = (self.shape, self.centre) else {
+            return Vec::new();
+        };
+        let (mut all, enough) = (
+            Vec::new(),
+            self.count.filter(|_| self.takes_any).unwrap_or(usize::MAX),
+        );
+        for ranks in self.candidates(set) {
+            set.visit(ranks, Direction::Forward, |member| {
+                let score = member.score();
+                if let Some(metres) = shape
+                    .distance_within(centre, Point::of(score))
+                    .filter(|_| all.len() < enough)
+                {
+                    all.push(Found {
+                        name: member.name.bytes().into(),
+                        score,
+                        distance: metres / unit,
+                    });
+                }
+                all.len() < enough
+            });
+        }
+        match self
+            .order
+            .or_else(|| (self.count.is_some() && !self.takes_any).then_some(Direction::Forward))
+        {
+            Some(Direction::Forward) => {
+                all.sort_by(|one, other| one.distance.total_cmp(&other.distance));
+            }
+            Some(Direction::Backward) => {
+                all.sort_by(|one, other| other.distance.total_cmp(&one.distance));
+            }
+            None => {}
+        }
+        all.truncate(self.count.unwrap_or(usize::MAX));
+        all
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
+    fn reply(&self, found: &Found, reply: &mut dyn ValueSink) {
+        if let more @ 1.. = self.shown.iter().filter(|&&is_shown| is_shown).count() {
+            reply.array(1 + more);
+        }
+        reply.bulk(&found.name);
+        if self.shown[0] {
+            reply_distance(found.distance, reply);
+        }
+        if self.shown[1] {
+            reply.integer(found.score as i64);
+        }
+        if self.shown[2] {
+            reply_position(Some(Point::of(found.score)), reply);
+        }
+    }
+}
+
+fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
+    let source = call.args[if form == Form::Search && may_store {
+        2
+    } else {
+        1
+    }];
+    let entry = call.keys.entry(source);
+    let set = entry.peek_collection(SortedSet)?;
+    let search = Search::parse(call.args, (form, may_store), set.as_ref())?;
+    let bytes_of = |set: &Collection<'_>, ranks: std::ops::Range<usize>| {
+        ranks.len() * PLACE_BYTES + 2 * set.bytes_of(ranks)
+    };
+    let bytes = set.map_or(0, |set| {
+        search
+            .candidates(&set)
+            .into_iter()
+            .map(|ranks| bytes_of(&set, ranks))
+            .sum()
+    });
+    search
+        .target
+        .map(|target| call.require_key(target))
+        .transpose()?;
+    call.keys.reserve_for(source, bytes)?;
+    let all = call
+        .keys
+        .entry(source)
+        .read_collection(SortedSet, |set| search.find(set))?
+        .unwrap_or_default();
+    let Some(target) = search.target else {
+        call.reply.array(all.len());
+        all.iter().for_each(|found| search.reply(found, call.reply));
+        return Ok(());
+    };
+    let event = if form == Form::Search {
+        KeyEvent::GeoSearchStore
+    } else {
+        KeyEvent::GeoRadiusStore
+    };
+    let count = call.keys.entry(target).store_collection(
+        (SortedSet, Expiry::Never),
+        Some(event),
+        |edit| {
+            let score_of = |one: &Found| {
+                if search.stores_distance {
+                    one.distance
+                } else {
+                    one.score
+                }
+            };
+            all.iter()
+                .try_for_each(|one| edit.put(&one.name, &score_of(one).to_le_bytes()).map(drop))
+        },
+    )?;
+    call.reply_count(count)
+}

@@ -1,0 +1,209 @@
+//! XINFO.
+
+use fulmar_shard::Direction;
+
+use super::entry::Entry;
+use super::*;
+use crate::server::help;
+
+/// How many entries and pending entries FULL shows by default.
+const SHOWN_COUNT: usize = 10;
+/// Redis keeps this many entries in a node of its tree, and clients expect the number of nodes.
+const ENTRIES_PER_NODE: usize = 100;
+
+const INSPECTED: Keys = Keys::One(KeySpec::at(2, &["RO", "access"]));
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    container("xinfo", Group::Stream)
+        .only_categories(&[])
+        .docs("5.0.0", "Depends on subcommand.", "A container for commands that describe a stream"),
+    read(("xinfo|stream", -3), Group::Stream, SLOW, INSPECTED, describe_stream)
+        .docs("5.0.0", "O(log² N) for each group and each entry that is shown", "Describe a stream"),
+    read(("xinfo|groups", 3), Group::Stream, SLOW, INSPECTED, describe_groups)
+        .docs("5.0.0", "O(log² N) for each group", "Describe a stream's groups"),
+    read(("xinfo|consumers", 4), Group::Stream, SLOW, INSPECTED, describe_consumers)
+        .tips(ANY_OUTPUT)
+        .docs("5.0.0", "O(log² N) for each consumer", "Describe a group's consumers"),
+    server(("xinfo|help", 2), Group::Stream, ALWAYS, help)
+        .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+];
+
+/// Writes the name of a map's field; its value follows.
+fn field<'r>(reply: &'r mut dyn ValueSink, name: &str) -> &'r mut dyn ValueSink {
+    reply.bulk(name.as_bytes());
+    reply
+}
+
+/// Replies by `write`, once there is room for what `bytes` says.
+fn describe(
+    call: &mut Call<'_>,
+    bytes: impl FnOnce(&Stream<'_>) -> Parsed<usize>,
+    write: impl FnOnce(&Stream<'_>, &mut dyn ValueSink),
+) -> Replied {
+    let bytes = peek(call, call.args[2], bytes)?.ok_or(CommandError::NoSuchKey)??;
+    call.keys.reserve_for(call.args[2], bytes)?;
+    reply_from(call, call.args[2], write).map(drop)
+}
+
+fn pending_ranks(stream: &Stream<'_>, owner: books::Owner<'_>) -> std::ops::Range<usize> {
+    books::pending_ranks(stream, owner, Id::ZERO..=Id::MAX)
+}
+
+fn describe_stream(call: &mut Call<'_>) -> Replied {
+    let shown = match call.args[3..] {
+        [] => Ok(None),
+        [full] if is(full, b"FULL") => Ok(Some(SHOWN_COUNT)),
+        [full, name, count] if is(full, b"FULL") && is(name, b"COUNT") => {
+            integer(count).map(|count| match count {
+                0 => Some(usize::MAX),
+                count => Some(count.try_into().unwrap_or(SHOWN_COUNT)),
+            })
+        }
+        _ => Err(CommandError::arity_of(call.args[1], "XINFO HELP")),
+    };
+    let count = shown.clone().unwrap_or_default();
+    let bytes = |stream: &Stream<'_>| match shown? {
+        Some(count) => {
+            Ok(stream.reply_bytes(stream.entries().take(count)) + books::reply_bytes(stream, None))
+        }
+        None => Ok(stream.reply_bytes(stream.entries().take(1))
+            + stream.reply_bytes(stream.entries().rev().take(1))),
+    };
+    describe(call, bytes, |stream, reply| {
+        let (header, nodes_count) = (
+            stream.header(),
+            length(stream.len().div_ceil(ENTRIES_PER_NODE)),
+        );
+        reply.map(if count.is_some() { 9 } else { 10 });
+        field(reply, "length").integer(length(stream.len()));
+        field(reply, "radix-tree-keys").integer(nodes_count);
+        field(reply, "radix-tree-nodes").integer(nodes_count + 1);
+        header.last_id.reply(field(reply, "last-generated-id"));
+        header
+            .max_deleted_id
+            .reply(field(reply, "max-deleted-entry-id"));
+        reply_number(stream.added_count(), field(reply, "entries-added"));
+        stream
+            .first_id()
+            .reply(field(reply, "recorded-first-entry-id"));
+        match count {
+            Some(count) => reply_content(stream, count, reply),
+            None => reply_ends(stream, reply),
+        }
+    })
+}
+
+fn reply_ends(stream: &Stream<'_>, reply: &mut dyn ValueSink) {
+    field(reply, "groups").integer(length(books::groups(stream).len()));
+    for (name, rank) in [
+        ("first-entry", stream.entries().next()),
+        ("last-entry", stream.entries().next_back()),
+    ] {
+        match rank {
+            Some(rank) => Entry::decode(&stream.record_at(rank))
+                .reply(&stream.templates(), field(reply, name)),
+            None => field(reply, name).null(),
+        }
+    }
+}
+
+fn reply_content(stream: &Stream<'_>, count: usize, reply: &mut dyn ValueSink) {
+    stream.reply_entries(
+        stream.ranks_behind(Id::ZERO, count),
+        Direction::Forward,
+        field(reply, "entries"),
+    );
+    let groups = books::groups(stream);
+    field(reply, "groups").array(groups.len());
+    for (name, group) in &groups {
+        reply.map(7);
+        field(reply, "name").bulk(name);
+        reply_progress(stream, group, reply);
+        reply_pending(stream, (name, None), count, reply);
+        let consumers = books::consumers(stream, name);
+        field(reply, "consumers").array(consumers.len());
+        for (consumer, seen_ms) in &consumers {
+            reply.map(4);
+            field(reply, "name").bulk(consumer);
+            reply_number(*seen_ms, field(reply, "seen-time"));
+            reply_pending(stream, (name, Some(consumer)), count, reply);
+        }
+    }
+}
+
+fn reply_progress(stream: &Stream<'_>, group: &ConsumerGroup, reply: &mut dyn ValueSink) {
+    group.last_id.reply(field(reply, "last-delivered-id"));
+    for (name, count) in [
+        ("entries-read", group.read_count),
+        ("lag", group.lag(stream)),
+    ] {
+        match count {
+            Some(count) => reply_number(count, field(reply, name)),
+            None => field(reply, name).null(),
+        }
+    }
+}
+
+fn reply_pending(
+    stream: &Stream<'_>,
+    owner: books::Owner<'_>,
+    count: usize,
+    reply: &mut dyn ValueSink,
+) {
+    let ranks = pending_ranks(stream, owner);
+    field(reply, "pel-count").integer(length(ranks.len()));
+    let shown: Vec<_> = ranks
+        .take(count)
+        .filter_map(|rank| books::pending_at(stream, owner, rank))
+        .collect();
+    field(reply, "pending").array(shown.len());
+    for one in shown {
+        reply.array(if owner.1.is_some() { 3 } else { 4 });
+        one.id.reply(reply);
+        if owner.1.is_none() {
+            reply.bulk(&one.consumer);
+        }
+        reply_number(one.delivered_ms, reply);
+        reply_number(one.deliveries_count, reply);
+    }
+}
+
+fn describe_groups(call: &mut Call<'_>) -> Replied {
+    let bytes = |stream: &Stream<'_>| {
+        Ok(books::groups(stream)
+            .iter()
+            .map(|(name, _)| name.len() + 2 * PENDING_BYTES)
+            .sum())
+    };
+    describe(call, bytes, |stream, reply| {
+        let groups = books::groups(stream);
+        reply.array(groups.len());
+        for (name, group) in &groups {
+            reply.map(6);
+            field(reply, "name").bulk(name);
+            field(reply, "consumers").integer(length(books::consumers_count(stream, name)));
+            field(reply, "pending").integer(length(pending_ranks(stream, (name, None)).len()));
+            reply_progress(stream, group, reply);
+        }
+    })
+}
+
+fn describe_consumers(call: &mut Call<'_>) -> Replied {
+    let (key, group, now_ms) = (call.args[2], call.args[3], now_ms(call));
+    let bytes = |stream: &Stream<'_>| {
+        books::group(stream, group).ok_or_else(|| no_group(key, group))?;
+        Ok(books::reply_bytes(stream, Some(group)))
+    };
+    describe(call, bytes, |stream, reply| {
+        let consumers = books::consumers(stream, group);
+        reply.array(consumers.len());
+        for (name, seen_ms) in &consumers {
+            reply.map(3);
+            field(reply, "name").bulk(name);
+            field(reply, "pending")
+                .integer(length(pending_ranks(stream, (group, Some(name))).len()));
+            reply_number(now_ms.saturating_sub(*seen_ms), field(reply, "idle"));
+        }
+    })
+}

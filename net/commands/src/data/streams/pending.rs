@@ -1,0 +1,328 @@
+//! Commands on the entries that a group's consumers have got and not acknowledged.
+
+use fulmar_protocol::command::number::parse_i64;
+
+use super::books::Pending;
+use super::*;
+
+/// XAUTOCLAIM's count by default, and how many entries it looks at for each.
+const CLAIMED_COUNT: usize = 100;
+const ATTEMPTS_PER_CLAIM: usize = 10;
+
+const UPDATED: Keys = Keys::first(&["RW", "update"]);
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    write(("xack", -4), Group::Stream, FAST, Repeat::Never, UPDATED, acknowledge)
+        .docs("5.0.0", "O(log² N) for each entry", "Remove entries from a group's pending ones"),
+    read(("xpending", -3), Group::Stream, SLOW, Keys::first(&["RO", "access"]), list)
+        .tips(ANY_OUTPUT)
+        .docs("5.0.0", "O(log² N) for each entry", "Describe a group's pending entries"),
+    write(("xclaim", -6), Group::Stream, FAST, Repeat::Never, UPDATED, claim_named)
+        .tips(ANY_OUTPUT)
+        .docs("5.0.0", "O(log² N) for each entry", "Give pending entries to another consumer"),
+    write(("xautoclaim", -6), Group::Stream, FAST, Repeat::Never, Keys::first(&["RW", "delete"]), claim_idle)
+        .tips(ANY_OUTPUT)
+        .docs("6.2.0", "O(log² N) for each entry", "Give the next idle entries to another consumer"),
+];
+
+fn acknowledge(call: &mut Call<'_>) -> Replied {
+    let (key, group) = (call.args[1], call.args[2]);
+    if peek(call, key, |stream| books::group(stream, group))?
+        .flatten()
+        .is_none()
+    {
+        return call.reply_count(0);
+    }
+    let ids: Vec<_> = call.args[3..]
+        .iter()
+        .map(|text| Id::parse(text))
+        .collect::<Parsed<_>>()?;
+    let count = edit(call, key, None, |edit| {
+        Ok(ids
+            .iter()
+            .filter(|&&id| books::acknowledge(edit, group, id))
+            .count())
+    })?;
+    call.reply_count(count)
+}
+
+fn list(call: &mut Call<'_>) -> Replied {
+    let (key, group, now_ms) = (call.args[1], call.args[2], now_ms(call));
+    let (idle_ms, rest) = match call.args[3..] {
+        [] => return summarize(call),
+        [_] | [_, _] | [_, _, _, _, _, _, _, ..] => return Err(CommandError::Syntax),
+        [name, ms, ref rest @ ..] if is(name, b"IDLE") => (integer(ms)?, rest),
+        ref rest => (0, rest),
+    };
+    let [start, end, count, consumer @ ..] = rest else {
+        return Err(CommandError::Syntax);
+    };
+    let (count, owner) = (count_or_zero(count)?, (group, consumer.first().copied()));
+    let ids = Id::parse_start(start)?..=Id::parse_end(end)?;
+    require_group(call, key, group, "")?;
+    let ranks =
+        peek(call, key, |stream| books::pending_ranks(stream, owner, ids))?.unwrap_or_default();
+    call.keys
+        .reserve_for(key, 2 * PENDING_BYTES * count.min(ranks.len()))?;
+    reply_from(call, key, |stream, reply| {
+        let all = ranks.filter_map(|rank| books::pending_at(stream, owner, rank));
+        let chosen: Vec<_> = all
+            .filter(|one| one.is_idle(idle_ms, now_ms))
+            .take(count)
+            .collect();
+        reply.array(chosen.len());
+        for one in chosen {
+            reply.array(4);
+            one.id.reply(reply);
+            reply.bulk(&one.consumer);
+            reply_number(now_ms.saturating_sub(one.delivered_ms), reply);
+            reply_number(one.deliveries_count, reply);
+        }
+    })
+    .map(drop)
+}
+
+fn summarize(call: &mut Call<'_>) -> Replied {
+    let (key, group) = (call.args[1], call.args[2]);
+    require_group(call, key, group, "")?;
+    let bytes = peek(call, key, |stream| books::reply_bytes(stream, Some(group)))?;
+    call.keys.reserve_for(key, bytes.unwrap_or(0))?;
+    reply_from(call, key, |stream, reply| {
+        let ranks_of = |consumer: Option<&[u8]>| {
+            books::pending_ranks(stream, (group, consumer), Id::ZERO..=Id::MAX)
+        };
+        let ranks = ranks_of(None);
+        reply.array(4);
+        reply.integer(length(ranks.len()));
+        if ranks.is_empty() {
+            reply.null();
+            reply.null();
+            return reply.null_array();
+        }
+        for rank in [ranks.start, ranks.end - 1] {
+            books::pending_id(stream, (group, None), rank).reply(reply);
+        }
+        let counts = books::consumers(stream, group)
+            .into_iter()
+            .map(|(name, _)| (ranks_of(Some(&name)).len(), name));
+        let counts: Vec<_> = counts.filter(|(count, _)| *count > 0).collect();
+        reply.array(counts.len());
+        for (count, name) in counts {
+            reply.array(2);
+            reply.bulk(&name);
+            reply.bulk(itoa::Buffer::new().format(count).as_bytes());
+        }
+    })
+    .map(drop)
+}
+
+impl Pending {
+    fn is_idle(&self, idle_ms: i64, now_ms: u64) -> bool {
+        idle_ms <= 0 || now_ms.saturating_sub(self.delivered_ms) >= idle_ms.cast_unsigned()
+    }
+}
+
+/// What XCLAIM and XAUTOCLAIM do with an entry.
+struct Claim<'a> {
+    key: &'a [u8],
+    reader: (&'a [u8], &'a [u8]),
+    idle_ms: i64,
+    now_ms: u64,
+    delivered_ms: u64,
+    deliveries_count: Option<u64>,
+    /// An entry that is not pending becomes so.
+    is_forced: bool,
+    has_only_ids: bool,
+}
+
+/// What a claim finds.
+#[derive(PartialEq, Eq)]
+enum Found {
+    Due,
+    /// The stream no longer has it, so it is no longer pending either.
+    Deleted,
+    NotDue,
+}
+
+fn integer_or(text: &[u8], error: &'static str) -> Parsed<i64> {
+    parse_i64(text).ok_or(CommandError::Other(error))
+}
+
+impl<'a> Claim<'a> {
+    fn new(call: &Call<'a>, idle_error: &'static str) -> Parsed<Self> {
+        Ok(Self {
+            key: call.args[1],
+            reader: (call.args[2], call.args[3]),
+            idle_ms: integer_or(call.args[4], idle_error)?,
+            now_ms: now_ms(call),
+            delivered_ms: now_ms(call),
+            deliveries_count: None,
+            is_forced: false,
+            has_only_ids: false,
+        })
+    }
+
+    fn find(&self, stream: &Stream<'_>, id: Id) -> Found {
+        match books::pending(stream, self.reader.0, id) {
+            _ if stream.rank_of(id).is_none() => Found::Deleted,
+            Some(pending) if pending.is_idle(self.idle_ms, self.now_ms) => Found::Due,
+            None if self.is_forced => Found::Due,
+            _ => Found::NotDue,
+        }
+    }
+
+    /// Makes room for a reply with these entries, and claims them. Returns those that were due.
+    fn apply(&self, call: &mut Call<'_>, ids: &[Id]) -> Parsed<Vec<Id>> {
+        let (key, (group, consumer)) = (self.key, self.reader);
+        let bytes = peek(call, key, |stream| stream.reply_bytes_of_named(ids))?;
+        call.keys.reserve_for(key, bytes.unwrap_or(0))?;
+        let (mut claimed, mut is_new) = (Vec::new(), false);
+        edit(call, key, None, |edit| {
+            for &id in ids {
+                match self.find(&Stream::new(edit.view()), id) {
+                    Found::Due if claimed.is_empty() => {
+                        is_new = books::put_consumer(edit, self.reader, self.now_ms)?;
+                    }
+                    Found::Due => {}
+                    found => {
+                        _ = found == Found::Deleted && books::acknowledge(edit, group, id);
+                        continue;
+                    }
+                }
+                let before = books::pending(&Stream::new(edit.view()), group, id)
+                    .map_or(1, |one| one.deliveries_count);
+                let deliveries_count = self
+                    .deliveries_count
+                    .unwrap_or_else(|| before.saturating_add((!self.has_only_ids).into()));
+                Pending {
+                    id,
+                    delivered_ms: self.delivered_ms,
+                    deliveries_count,
+                    consumer: consumer.into(),
+                }
+                .store(edit, group)?;
+                claimed.push(id);
+            }
+            Ok(())
+        })?;
+        if is_new {
+            call.keys.entry(key).report(KeyEvent::XGroupCreateConsumer);
+        }
+        Ok(claimed)
+    }
+
+    fn reply(&self, call: &mut Call<'_>, ids: &[Id]) -> Replied {
+        if self.has_only_ids
+            || !reply_from(call, self.key, |stream, reply| {
+                stream.reply_named(ids, reply);
+            })?
+        {
+            reply_ids(ids, call.reply);
+        }
+        Ok(())
+    }
+}
+
+fn reply_ids(ids: &[Id], reply: &mut dyn ValueSink) {
+    reply.array(ids.len());
+    ids.iter().for_each(|id| id.reply(reply));
+}
+
+fn claim_named(call: &mut Call<'_>) -> Replied {
+    let mut group = require_group(call, call.args[1], call.args[2], "")?;
+    let mut claim = Claim::new(call, "Invalid min-idle-time argument for XCLAIM")?;
+    let ids: Vec<_> = call.args[5..]
+        .iter()
+        .map_while(|text| Id::parse(text).ok())
+        .collect();
+    let (mut options, mut last_id, now_ms) = (&call.args[5 + ids.len()..], Id::ZERO, claim.now_ms);
+    let past = |ms: i64| u64::try_from(ms).map_or(now_ms, |ms| ms.min(now_ms));
+    while let Some(name) = options.split_off_first() {
+        match options.first() {
+            _ if is(name, b"FORCE") => claim.is_forced = true,
+            _ if is(name, b"JUSTID") => claim.has_only_ids = true,
+            Some(value) if is(name, b"IDLE") => {
+                let idle_ms = integer_or(value, "Invalid IDLE option argument for XCLAIM")?;
+                claim.delivered_ms = past(now_ms.cast_signed().saturating_sub(idle_ms));
+            }
+            Some(value) if is(name, b"TIME") => {
+                claim.delivered_ms = past(integer_or(
+                    value,
+                    "Invalid TIME option argument for XCLAIM",
+                )?);
+            }
+            Some(value) if is(name, b"RETRYCOUNT") => {
+                claim.deliveries_count =
+                    integer_or(value, "Invalid RETRYCOUNT option argument for XCLAIM")?
+                        .try_into()
+                        .ok();
+            }
+            Some(value) if is(name, b"LASTID") => last_id = Id::parse(value)?,
+            _ => {
+                return Err(CommandError::acl(
+                    "Unrecognized XCLAIM option '",
+                    name,
+                    b"'",
+                ));
+            }
+        }
+        if !is(name, b"FORCE") && !is(name, b"JUSTID") {
+            options.split_off_first();
+        }
+    }
+    if last_id > std::mem::replace(&mut group.last_id, last_id) {
+        edit(call, claim.key, None, |edit| {
+            books::put_group(edit, claim.reader.0, group)
+        })?;
+    }
+    let claimed = claim.apply(call, &ids)?;
+    claim.reply(call, &claimed)
+}
+
+fn claim_idle(call: &mut Call<'_>) -> Replied {
+    let mut claim = Claim::new(call, "Invalid min-idle-time argument for XAUTOCLAIM")?;
+    let (start, mut count, mut options) = (
+        Id::parse_start(call.args[5])?,
+        CLAIMED_COUNT,
+        &call.args[6..],
+    );
+    while let Some(name) = options.split_off_first() {
+        if is(name, b"JUSTID") {
+            claim.has_only_ids = true;
+        } else {
+            let value = options
+                .split_off_first()
+                .filter(|_| is(name, b"COUNT"))
+                .ok_or(CommandError::Syntax)?;
+            let given = parse_i64(value).filter(|count| (1..=i64::MAX / 16).contains(count));
+            count = given
+                .and_then(|count| count.try_into().ok())
+                .ok_or(CommandError::Other("COUNT must be > 0"))?;
+        }
+    }
+    let owner = (claim.reader.0, None);
+    require_group(call, claim.key, owner.0, "")?;
+    let (mut chosen, mut deleted) = (Vec::new(), Vec::new());
+    let next = peek(call, claim.key, |stream| {
+        let ranks = books::pending_ranks(stream, owner, start..=Id::MAX);
+        let (mut ids, mut attempts) = (
+            ranks.map(|rank| books::pending_id(stream, owner, rank)),
+            0..count * ATTEMPTS_PER_CLAIM,
+        );
+        while chosen.len() < count
+            && let Some(id) = attempts.next().and_then(|_| ids.next())
+        {
+            let found = claim.find(stream, id);
+            deleted.extend((found == Found::Deleted).then_some(id));
+            chosen.extend((found != Found::NotDue).then_some(id));
+        }
+        ids.next()
+    })?;
+    let claimed = claim.apply(call, &chosen)?;
+    call.reply.array(3);
+    next.flatten().unwrap_or_default().reply(call.reply);
+    claim.reply(call, &claimed)?;
+    reply_ids(&deleted, call.reply);
+    Ok(())
+}

@@ -1,0 +1,310 @@
+//! XREAD and XREADGROUP.
+
+use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::Direction;
+
+use super::books::Pending;
+use super::*;
+use crate::table::{Blocking, Division};
+
+/// Where the search for the word STREAMS begins, without a group and with one.
+const SEARCHED_FROM: [u8; 2] = [1, 4];
+
+const fn behind_streams(from: u8) -> Keys {
+    Keys::One(KeySpec::half(from, &["RO", "access"]).behind("STREAMS"))
+}
+
+#[rustfmt::skip]
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    read(("xread", -4), Group::Stream, Flags::BLOCKING, behind_streams(SEARCHED_FROM[0]), |call| execute(call, false))
+        .blocks(|args| Ok(Read::parse(args, false)?.blocking))
+        .docs("5.0.0", "O(log² N + count) for each stream", "Read the entries behind an id, or wait for some"),
+    write(("xreadgroup", -7), Group::Stream, Flags::BLOCKING, Repeat::Never, behind_streams(SEARCHED_FROM[1]),
+        |call| execute(call, true))
+        .blocks(|args| Ok(Read::parse(args, true)?.blocking))
+        .docs("5.0.0", "O(log² N) for each entry", "Give a consumer new entries of its group, or its pending ones again"),
+];
+
+/// The arguments.
+struct Read<'a> {
+    keys: &'a [&'a [u8]],
+    ids: &'a [&'a [u8]],
+    count: usize,
+    /// The names of a group and a consumer.
+    reader: Option<(&'a [u8], &'a [u8])>,
+    needs_acknowledgements: bool,
+    blocking: Option<Blocking>,
+}
+
+/// What is read of one stream.
+enum Part {
+    /// Up to this many entries behind an id.
+    New(Id, usize),
+    /// A consumer's pending entries.
+    Again(Vec<Id>),
+}
+
+impl<'a> Read<'a> {
+    fn parse(args: &'a [&'a [u8]], is_group: bool) -> Parsed<Self> {
+        let (mut count, mut reader, mut needs_acknowledgements, mut timeout_ms) =
+            (0, None, true, None);
+        let only_in_group = |word: &str| match is_group {
+            true => Ok(()),
+            false => Err(CommandError::script(format!(
+                "ERR The {word} option is only supported by XREADGROUP. You called XREAD instead."
+            ))),
+        };
+        let mut rest = &args[1..];
+        let streams = loop {
+            rest = match *rest {
+                [name, ref streams @ ..] if is(name, b"STREAMS") && !streams.is_empty() => {
+                    break streams;
+                }
+                [name, value, ref rest @ ..] if is(name, b"BLOCK") => {
+                    let ms = parse_i64(value).ok_or(CommandError::Other(
+                        "timeout is not an integer or out of range",
+                    ))?;
+                    timeout_ms = Some(
+                        u64::try_from(ms)
+                            .map_err(|_| CommandError::Other("timeout is negative"))?,
+                    );
+                    rest
+                }
+                [name, value, ref rest @ ..] if is(name, b"COUNT") => {
+                    count = count_or_zero(value)?;
+                    rest
+                }
+                [name, group, consumer, ref rest @ ..] if is(name, b"GROUP") => {
+                    reader = only_in_group("GROUP").map(|()| Some((group, consumer)))?;
+                    rest
+                }
+                [name, ref rest @ ..] if is(name, b"NOACK") => {
+                    needs_acknowledgements = only_in_group("NOACK").map(|()| false)?;
+                    rest
+                }
+                _ => return Err(CommandError::Syntax),
+            };
+        };
+        let ((keys, ids), first) = (
+            streams.split_at(streams.len() / 2),
+            args.len() - streams.len(),
+        );
+        // The shards that are held are those behind the first such word, even if that is a name.
+        let searched = args.get(SEARCHED_FROM[usize::from(is_group)].into()..first - 1);
+        if keys.len() != ids.len() {
+            let text = "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
+            return Err(CommandError::Other(text));
+        } else if is_group && reader.is_none() {
+            return Err(CommandError::Other("Missing GROUP option for XREADGROUP"));
+        } else if searched.is_none_or(|words| words.iter().any(|word| is(word, b"STREAMS"))) {
+            return Err(CommandError::Syntax);
+        }
+        Ok(Self {
+            keys,
+            ids,
+            count: if count == 0 { usize::MAX } else { count },
+            reader,
+            needs_acknowledgements,
+            blocking: timeout_ms.map(|ms| Blocking {
+                keys: first..first + keys.len(),
+                division: Division::None,
+                timeout_ms: Some(ms).filter(|&ms| ms > 0),
+            }),
+        })
+    }
+
+    /// The id behind which a stream is read; `None` for a group's new entries.
+    fn start(&self, call: &mut Call<'_>, key: &[u8], text: &[u8]) -> Parsed<Option<Id>> {
+        let ends = peek(call, key, |stream| {
+            (stream.header().last_id, stream.top_id())
+        })?
+        .unwrap_or_default();
+        if let Some((group, _)) = self.reader {
+            require_group(call, key, group, " in XREADGROUP with GROUP option")?;
+        }
+        match (text, self.reader) {
+            (b">", Some(_)) => Ok(None),
+            (b"$", None) => Ok(Some(ends.0)),
+            (b"+", None) => Ok(Some(
+                ends.1.map_or(ends.0, |top| Id(top.0.saturating_sub(1))),
+            )),
+            (b"$", _) => Err(CommandError::Other(
+                "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+                 specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
+            )),
+            (b">", _) => Err(CommandError::Other(
+                "The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+            )),
+            _ => Id::parse(text)
+                .map(|id| Some(id).filter(|&id| id != Id::MAX || self.reader.is_none())),
+        }
+    }
+
+    /// What a stream has for it, and about the size of that in a reply.
+    fn choose(&self, stream: &Stream<'_>, start: Option<Id>) -> Option<(Part, usize)> {
+        let behind = match (self.reader, start) {
+            (Some((group, consumer)), Some(start)) => {
+                let ranks =
+                    books::pending_ranks(stream, (group, Some(consumer)), start.next()?..=Id::MAX);
+                let ids = ranks
+                    .take(self.count)
+                    .map(|rank| books::pending_id(stream, (group, Some(consumer)), rank));
+                let ids: Vec<_> = ids.collect();
+                let bytes = stream.reply_bytes_of_named(&ids);
+                return Some((Part::Again(ids), bytes));
+            }
+            (Some((group, _)), None) => books::group(stream, group)?.last_id,
+            (None, start) => start?,
+        };
+        let ranks =
+            Some(stream.ranks_behind(behind, self.count)).filter(|ranks| !ranks.is_empty())?;
+        Some((Part::New(behind, ranks.len()), stream.reply_bytes(ranks)))
+    }
+
+    /// Notes in a group's records that its consumer gets a part.
+    fn deliver(&self, call: &mut Call<'_>, key: &[u8], part: &Part) -> Replied {
+        let (Some(reader @ (name, consumer)), now_ms) = (self.reader, now_ms(call)) else {
+            return Ok(());
+        };
+        let count = match part {
+            Part::New(_, count) if self.needs_acknowledgements => *count,
+            _ => 1,
+        };
+        let _claim = call.keys.claim(std::iter::repeat_n(
+            2 * (name.len() + consumer.len()) + PENDING_BYTES,
+            count,
+        ))?;
+        // Reserving memory may have evicted it.
+        let mut group = require_group(call, key, name, " in XREADGROUP with GROUP option")?;
+        let is_new = edit(call, key, None, |edit| {
+            let is_new = books::put_consumer(edit, reader, now_ms)?;
+            match *part {
+                Part::Again(ref ids) => deliver_again(edit, name, ids, now_ms)?,
+                Part::New(behind, count) => {
+                    let stream = Stream::new(edit.view());
+                    let ids: Vec<_> = stream
+                        .ranks_behind(behind, count)
+                        .map(|rank| stream.id_at(rank))
+                        .collect();
+                    ids.iter().for_each(|&id| group.deliver(id, &stream));
+                    for id in ids.into_iter().filter(|_| self.needs_acknowledgements) {
+                        Pending {
+                            id,
+                            delivered_ms: now_ms,
+                            deliveries_count: 1,
+                            consumer: consumer.into(),
+                        }
+                        .store(edit, name)?;
+                    }
+                    books::put_group(edit, name, group)?;
+                }
+            }
+            Ok(is_new)
+        })?;
+        if is_new {
+            call.keys.entry(key).report(KeyEvent::XGroupCreateConsumer);
+        }
+        Ok(())
+    }
+
+    /// Replies if a stream has something. Otherwise returns the ids that its next attempt must use.
+    fn attempt(&self, call: &mut Call<'_>) -> Parsed<Option<String>> {
+        let starts =
+            (self.keys.iter().zip(self.ids)).map(|(key, text)| self.start(call, key, text));
+        let (starts, mut parts) = (starts.collect::<Parsed<Vec<_>>>()?, Vec::new());
+        for (&key, &start) in self.keys.iter().zip(&starts) {
+            match peek(call, key, |stream| self.choose(stream, start))?.flatten() {
+                Some((part, bytes)) => {
+                    call.keys.reserve_for(key, bytes)?;
+                    self.deliver(call, key, &part)?;
+                    parts.push((key, part));
+                }
+                None => self.introduce(call, key)?,
+            }
+        }
+        if parts.is_empty() {
+            let resolved = starts.iter().flatten().map(|id| format!("{id} "));
+            return Ok(Some(resolved.collect()));
+        }
+        let is_map = call.reply.nests_pairs();
+        match is_map {
+            true => call.reply.map(parts.len()),
+            false => call.reply.array(parts.len()),
+        }
+        for (key, part) in parts {
+            if !is_map {
+                call.reply.array(2);
+            }
+            call.reply.bulk(key);
+            if !reply_from(call, key, |stream, reply| part.reply(stream, reply))? {
+                call.reply.array(0);
+            }
+        }
+        Ok(None)
+    }
+
+    /// A consumer exists from its first read on, even if that finds nothing.
+    fn introduce(&self, call: &mut Call<'_>, key: &[u8]) -> Replied {
+        let Some(reader @ (group, consumer)) = self.reader else {
+            return Ok(());
+        };
+        if peek(call, key, |stream| {
+            books::has_consumer(stream, group, consumer)
+        })? == Some(false)
+        {
+            let now_ms = now_ms(call);
+            edit(call, key, KeyEvent::XGroupCreateConsumer, |edit| {
+                books::put_consumer(edit, reader, now_ms)
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn deliver_again(edit: Edit<'_, '_, '_>, group: &[u8], ids: &[Id], now_ms: u64) -> Replied {
+    for &id in ids {
+        let stream = Stream::new(edit.view());
+        if let Some(mut pending) = stream
+            .rank_of(id)
+            .and_then(|_| books::pending(&stream, group, id))
+        {
+            (pending.delivered_ms, pending.deliveries_count) =
+                (now_ms, pending.deliveries_count.saturating_add(1));
+            pending.store(edit, group)?;
+        }
+    }
+    Ok(())
+}
+
+impl Part {
+    fn reply(&self, stream: &Stream<'_>, reply: &mut dyn ValueSink) {
+        match *self {
+            Self::New(behind, count) => stream.reply_entries(
+                stream.ranks_behind(behind, count),
+                Direction::Forward,
+                reply,
+            ),
+            Self::Again(ref ids) => stream.reply_named(ids, reply),
+        }
+    }
+}
+
+fn execute(call: &mut Call<'_>, is_group: bool) -> Replied {
+    let read = Read::parse(call.args, is_group)?;
+    match read.attempt(call) {
+        Ok(Some(resolved)) => {
+            if !(call.keys).wait_for_entries(
+                read.keys,
+                read.reader.map(|(group, _)| group),
+                resolved,
+            ) {
+                call.reply.null_array();
+            }
+            Ok(())
+        }
+        ended => {
+            call.keys.stop_waiting(read.keys);
+            ended.map(drop)
+        }
+    }
+}
