@@ -142,7 +142,7 @@ impl Model {
             CollectionType::SortedSet => {
                 expected.sort_by(|a, b| (score(&a.1) + 0.0).total_cmp(&(score(&b.1) + 0.0)));
             }
-            CollectionType::List => {}
+            CollectionType::List | CollectionType::Stream => {}
         }
         assert!(ordered == expected, "{} of {}", found.len(), expected.len());
         for rank in [0, found.len() - 1, maker.below(found.len())] {

@@ -386,7 +386,7 @@ def dumps_are_restored(context):
 
 @check(timeout=20, only="fulmar")
 def stores_and_deletes_if_equal(context):
-    """SET IFEQ and DELIFEQ come from Valkey, so the packaged referee lacks them."""
+    """SET IFEQ and DELIFEQ come from Valkey, and MSETEX, DELEX and DIGEST from Redis 8, so the packaged referee lacks them."""
     long = "v" * 40_000
     with context.serve() as server, Connection(server.port) as connection:
         for command, want in (
@@ -403,6 +403,11 @@ def stores_and_deletes_if_equal(context):
                 (f"DELIFEQ k {long}", 0), (f"DELIFEQ k {long}y", 1),
                 ("SET k 1", b"OK"), ("MULTI", b"OK"), ("SET k 2 IFEQ 1", b"QUEUED"),
                 (f"SET k 3 IFEQ {long}", b"QUEUED"), ("DELIFEQ k 2", b"QUEUED"), ("EXEC", [b"OK", None, 1]),
+                ("MSETEX 2 a 1 b 2 XX", 0), ("MSETEX 2 a 1 b 2 NX EX 100", 1), ("MSETEX 2 a 3 c 3 NX", 0), ("TTL b", 100),
+                (f"MSETEX 2 a {long} b 4 KEEPTTL", 1), ("TTL a", 100), ("MSETEX 2 a 1 b", "ERR wrong number of key-value pairs"),
+                (f"DELEX a IFNE {long}", 0), (f"DELEX a IFEQ {long}", 1), ("DELEX a", 0),
+                ("SET b a", b"OK"), ("DIGEST b", b"e6c632b61e964e1f"), ("DELEX b IFDNE e6c632b61e964e1f", 0),
+                ("DELEX b IFDEQ E6C632B61E964E1F", 1),
                 ("EVAL return{redis.call('set','k','1'),redis.call('delifeq','k','1')} 0", [b"OK", 1])):
             got = connection.call(*command.split())
             require(got == want, f"{command[:80]}: want {want!r}, got {got!r}")

@@ -352,6 +352,7 @@ impl Shard {
             return self.flush(now);
         }
         self.cache.flush_database(database);
+        self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
     }
 
@@ -361,6 +362,7 @@ impl Shard {
             replica.log_flush_all(now);
         }
         self.cache.flush();
+        self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
     }
 
@@ -425,8 +427,8 @@ impl Shard {
         now: Now,
     ) {
         self.watches.bump(key);
-        // What a group's readers note has no event, and must not wake each other.
-        if event.is_some() {
+        // A group's readers must not wake each other by what they note.
+        if event.is_some_and(|event| event != KeyEvent::XGroupCreateConsumer) {
             self.waiters.tell(key, &self.cache, now.time);
         }
         if is_new {

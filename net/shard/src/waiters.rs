@@ -7,7 +7,7 @@
 //!
 //! A waiter is gone once its owner drops it, which needs no shard. So is the turn of one that does not come in time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -108,14 +108,20 @@ impl Queue {
         {
             first.remove();
         }
-        let has_woken_readers = self.has_readers && self.wake_readers(now);
         let there = kind_of(&self.key(), cache, now).map(Interest::Elements);
-        let first = there.and_then(|there| {
-            self.places
-                .values_mut()
-                .find(|one| one.holds_up(there, now))
-        });
-        first.map(|first| first.wake(now)).is_some() || has_woken_readers
+        there.is_some_and(|there| self.wake_one(there, now))
+    }
+
+    fn wake_one(&mut self, interest: Interest, now: Time) -> bool {
+        let is_due = |one: &&mut Place| {
+            one.holds_up(interest, now)
+                && (one.has_news || matches!(interest, Interest::Elements(_)))
+        };
+        self.places
+            .values_mut()
+            .find(is_due)
+            .map(|first| first.wake(now))
+            .is_some()
     }
 
     fn note_news(&mut self) {
@@ -124,17 +130,15 @@ impl Queue {
         }
     }
 
-    /// True if a group is among them.
+    /// Wakes those that have news; true if a group is among them.
     fn wake_readers(&mut self, now: Time) -> bool {
-        let mut groups = Vec::new();
-        for place in self.places.values_mut() {
-            if place.has_news
+        let mut groups = BTreeSet::new();
+        for place in self.places.values_mut().take_while(|_| self.has_readers) {
+            if let (true, Interest::Entries(group)) = (place.has_news, place.interest)
                 && place.holds_up(place.interest, now)
-                && !groups.contains(&place.interest)
+                && group.is_none_or(|group| groups.insert(group))
             {
                 place.wake(now);
-                groups
-                    .extend((place.interest != Interest::Entries(None)).then_some(place.interest));
             }
         }
         !groups.is_empty()
@@ -210,9 +214,12 @@ impl Waiters {
         self.joined_count += 1;
     }
 
-    pub(crate) fn leave(&mut self, waiter: &Waiter, key: &Key<'_>) {
+    pub(crate) fn leave(&mut self, waiter: &Waiter, key: &Key<'_>, now: Time) {
         if let Ok(mut entry) = self.queues.find_entry(key.hash(), |queue| queue.is_of(key)) {
-            entry.get_mut().places.remove(&waiter.number);
+            let left = entry.get_mut().places.remove(&waiter.number);
+            if let Some(group @ Interest::Entries(Some(_))) = left.map(|place| place.interest) {
+                entry.get_mut().wake_one(group, now);
+            }
             if entry.get().places.is_empty() {
                 entry.remove();
             }
@@ -233,6 +240,9 @@ impl Waiters {
     pub(crate) fn tell(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
         if let Some(queue) = self.queues.find_mut(key.hash(), |queue| queue.is_of(key)) {
             queue.note_news();
+            if queue.wake_readers(now) && !std::mem::replace(&mut queue.is_listed, true) {
+                self.listed.push(key.hash());
+            }
             self.wake(key, cache, now);
         }
     }
@@ -255,21 +265,29 @@ impl Waiters {
                 .iter_hash_mut(hash)
                 .filter(|one| one.placed.2 == hash)
             {
-                queue.is_listed = queue.wake_first(cache, now);
+                queue.is_listed = queue.wake_first(cache, now) | queue.wake_readers(now);
                 self.listed.extend(queue.is_listed.then_some(hash));
             }
         }
         let (left_count, swept_ms) = self.swept;
         if self.joined_count > left_count + SWEEP_COUNT_MIN || now.0 >= swept_ms + SWEEP_MS {
-            self.sweep(now);
+            self.sweep(cache, now);
         }
     }
 
-    fn sweep(&mut self, now: Time) {
+    /// It also tells groups of a stream that has expired or was evicted.
+    fn sweep(&mut self, cache: &Cache, now: Time) {
         (self.joined_count, self.swept) = (0, (0, now.0));
         self.queues.retain(|queue| {
             queue.places.retain(|_, one| one.waiter.strong_count() > 0);
             self.swept.0 += queue.places.len();
+            if queue.has_readers && cache.peek(&queue.key(), now).is_none() {
+                let groups = queue
+                    .places
+                    .values_mut()
+                    .filter(|one| matches!(one.interest, Interest::Entries(Some(_))));
+                groups.for_each(|one| one.wake(now));
+            }
             !queue.places.is_empty()
         });
         self.queues

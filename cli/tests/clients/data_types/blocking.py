@@ -7,6 +7,7 @@ import time
 
 from checks import check
 from cluster import Cluster, slot_of
+from cluster_data import pipeline
 from harness import require, wait_until
 from redis_py import equal
 from resp import Connection, encode
@@ -99,6 +100,15 @@ def streams(clients):
     clients.settle(1)
     clients.call("XGROUP", "DESTROY", "s", "g")
     equal(str(workers[2].reply())[:7], "NOGROUP")
+    clients.call("XGROUP", "CREATE", "s", "g", "$")
+    worker = clients.block("XREADGROUP", "GROUP", "g", "w", "BLOCK", 0, "STREAMS", "s", ">")
+    reader = clients.block("XREAD", "BLOCK", 0, "STREAMS", "s", "$")
+    clients.call("FLUSHALL")
+    equal(str(worker.reply())[:7], "NOGROUP", "after a flush")
+    for command in (("SET", "s", "text"), ("DEL", "s"), ("XADD", "s", "3-0", "a", 1)):
+        time.sleep(0.02)
+        clients.call(*command)
+    equal(reader.reply(), [[b"s", [[b"3-0", [b"a", b"1"]]]]], "after a value of another type")
 
 
 SCENES = (first_come_first_served, other_types_and_chains, ends_without_an_element, streams)
@@ -129,3 +139,19 @@ def in_a_cluster(context):
             equal([clients.call("RPUSH", "jobs", *range(4)), reader.reply()[0][1][0][0]], [4, added], stop.name)
             equal(sorted(link.reply()[1] for link in links), [b"0", b"1", b"2", b"3"], stop.name)
             cluster.wait_ready(30)
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def groups_in_full_memory(context):
+    """Long names cost a pending entry nothing, and a read that runs out of memory returns all that it has delivered."""
+    name = "n" * 1_000
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port, 30) as link:
+        pipeline(link, [("XGROUP", "CREATE", key, name, 0, "MKSTREAM") for key in "ab"] + [("XADD", "a", "*", "f", 1)])
+        pipeline(link, [("XADD", "b", "*", "f", 1)] * 70_000)
+        equal(len(link.call("XREADGROUP", "GROUP", name, name, "COUNT", 20_000, "STREAMS", "b", ">")[0][1]), 20_000)
+        for start in range(0, 400_000, 1_000):
+            if pipeline(link, [("SET", number, "x" * 200) for number in range(start, start + 1_000)])[-1] != b"OK":
+                break
+        reply = link.call("XREADGROUP", "GROUP", name, name, "STREAMS", "a", "b", ">", ">")
+        got = {key: len(entries) for key, entries in reply} if isinstance(reply, list) else {}
+        equal([link.call("XPENDING", key, name)[0] for key in "ab"], [got.get(b"a", 0), 20_000 + got.get(b"b", 0)])

@@ -53,7 +53,7 @@ impl Keyspace<'_> {
         if let Some(waiter) = self.shards.waiter() {
             for key in keys {
                 let (shard, key) = self.shards.locate(key);
-                shard.waiters.leave(&waiter, &key);
+                shard.waiters.leave(&waiter, &key, self.now.time);
             }
             self.wake_next(keys);
         }

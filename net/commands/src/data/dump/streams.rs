@@ -136,16 +136,16 @@ pub(super) fn encode(collection: &Collection<'_>, out: &mut Vec<u8>) {
 }
 
 fn encode_group(stream: &Stream<'_>, (name, group): (&[u8], &Group), out: &mut Vec<u8>) {
-    let pending_of = |consumer: Option<&[u8]>| -> Vec<_> {
-        let ranks = books::pending_ranks(stream, (name, consumer), Id::ZERO..=Id::MAX);
+    let pending_of = |consumer: Option<u32>| -> Vec<_> {
+        let ranks = books::all_pending(stream, (group.number, consumer));
         ranks
-            .filter_map(|rank| books::pending_at(stream, (name, consumer), rank))
+            .filter_map(|rank| books::pending_at(stream, group.number, rank))
             .collect()
     };
     write_text(name, out);
     write_id(group.last_id, out);
     write_number(group.read_count.unwrap_or(u64::MAX), out);
-    let (pending, consumers) = (pending_of(None), books::consumers(stream, name));
+    let (pending, consumers) = (pending_of(None), books::consumers(stream, group.number));
     write_number(pending.len() as u64, out);
     for one in pending {
         out.extend(
@@ -158,10 +158,10 @@ fn encode_group(stream: &Stream<'_>, (name, group): (&[u8], &Group), out: &mut V
         write_number(one.deliveries_count, out);
     }
     write_number(consumers.len() as u64, out);
-    for (consumer, seen_ms) in consumers {
-        write_text(&consumer, out);
-        out.extend(seen_ms.to_le_bytes());
-        let owned = pending_of(Some(&consumer));
+    for consumer in consumers {
+        write_text(&consumer.name, out);
+        out.extend(consumer.seen_ms.to_le_bytes());
+        let owned = pending_of(Some(consumer.number));
         write_number(owned.len() as u64, out);
         out.extend(owned.iter().flat_map(|one| one.id.0.to_be_bytes()));
     }
@@ -269,14 +269,7 @@ fn decode_group(
         true => Some(read_number(input)?).filter(|&count| count != u64::MAX),
         false => books::count_up_to(&Stream::new(edit.view()), last_id),
     };
-    books::put_group(
-        edit,
-        &name,
-        Group {
-            last_id,
-            read_count,
-        },
-    )?;
+    let group = books::put_group(edit, &name, (last_id, read_count))?;
     let count = read_number(input)?;
     let read_pending = |_| Ok((read_raw_id(input)?, (read_ms(input)?, read_number(input)?)));
     let mut unowned = (0..count)
@@ -284,7 +277,7 @@ fn decode_group(
         .collect::<Parsed<BTreeMap<_, _>>>()?;
     for _ in 0..read_number(input)? {
         let consumer = read_string(input, allow)?;
-        books::put_consumer(edit, (&name, &consumer), read_ms(input)?)?;
+        let (consumer, _) = books::put_consumer(edit, (group, &consumer), read_ms(input)?)?;
         if form > FORMS[1] {
             read_ms(input)?;
         }
@@ -295,9 +288,9 @@ fn decode_group(
                 id,
                 delivered_ms,
                 deliveries_count,
-                consumer: consumer.to_vec(),
+                consumer,
             }
-            .store(edit, &name)?;
+            .store(edit, group)?;
         }
     }
     unowned.is_empty().then_some(()).ok_or(WRONG)

@@ -1,10 +1,13 @@
-//! The records of consumer groups. Each is a key and a value of big-endian numbers, so they are sorted as bytes.
+//! The records of consumer groups. Each is a key and a value of big-endian numbers, so they are sorted as bytes. Groups
+//! and consumers have numbers of 4 bytes, so that a pending entry costs the same whatever their names.
 //!
 //! ```text
-//! group      2 | group | 0                     last delivered id 16 | entries read 8, or all ones
-//! consumer   2 | group | 1 | consumer          seen 8
-//! pending    2 | group | 2 | id 16             delivered 8 | deliveries 8 | consumer
-//! owned      2 | group | 3 | consumer | id 16
+//! group      2 | name                          number | last delivered id 16 | entries read 8, or all ones
+//! in use     3 | group | 0
+//! consumer   3 | group | 1 | name              number | seen 8
+//! its name   3 | group | 2 | consumer          name
+//! pending    3 | group | 3 | id 16             delivered 8 | deliveries 8 | consumer
+//! owned      3 | group | 4 | consumer | id 16
 //! ```
 
 use std::ops::{Range, RangeInclusive};
@@ -15,50 +18,68 @@ use super::entry::{read_text, write_text};
 use super::stream::{take, take_id};
 use super::*;
 
-const BOOKS: u8 = 2;
-const GROUP: u8 = 0;
+const GROUPS: u8 = 2;
+const BOOKS: u8 = 3;
+
+const IN_USE: u8 = 0;
 const CONSUMER: u8 = 1;
-const PENDING: u8 = 2;
-const OWNED: u8 = 3;
+const NAME: u8 = 2;
+const PENDING: u8 = 3;
+const OWNED: u8 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Group {
+    pub(crate) number: u32,
     pub(crate) last_id: Id,
     /// `None` if deletions have made that unknown.
     pub(crate) read_count: Option<u64>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Consumer {
+    pub(crate) name: Vec<u8>,
+    pub(crate) number: u32,
+    pub(crate) seen_ms: u64,
+}
+
 /// An entry that was delivered and not acknowledged.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub(crate) id: Id,
     pub(crate) delivered_ms: u64,
     pub(crate) deliveries_count: u64,
-    pub(crate) consumer: Vec<u8>,
+    pub(crate) consumer: u32,
 }
+
+/// A group, and one of its consumers or all.
+pub(crate) type Owner = (u32, Option<u32>);
 
 /// The key of a record, or the beginning of many.
 struct Key(Vec<u8>);
 
 impl Key {
-    fn of_all(group: &[u8]) -> Self {
-        let mut key = Vec::with_capacity(group.len() + 96);
-        key.push(BOOKS);
-        Self(key).text(group)
+    fn of_section(section: u8) -> Self {
+        let mut key = Vec::with_capacity(64);
+        key.push(section);
+        Self(key)
     }
 
-    fn new(group: &[u8], kind: u8) -> Self {
-        let mut key = Self::of_all(group);
+    fn new(group: u32, kind: u8) -> Self {
+        let mut key = Self::of_section(BOOKS).number(group);
         key.0.push(kind);
         key
     }
 
-    /// That of a group's pending entries, or of one consumer's.
-    fn of_pending(group: &[u8], consumer: Option<&[u8]>) -> Self {
+    fn of_pending((group, consumer): Owner) -> Self {
         consumer.map_or_else(
             || Self::new(group, PENDING),
-            |name| Self::new(group, OWNED).text(name),
+            |consumer| Self::new(group, OWNED).number(consumer),
         )
+    }
+
+    fn number(mut self, number: u32) -> Self {
+        self.0.extend(number.to_be_bytes());
+        self
     }
 
     fn text(mut self, text: &[u8]) -> Self {
@@ -69,6 +90,28 @@ impl Key {
     fn id(mut self, id: Id) -> Self {
         self.0.extend(id.0.to_be_bytes());
         self
+    }
+
+    /// A number above all that follow this key in records.
+    fn next_number(&self, stream: &Stream<'_>) -> Parsed<u32> {
+        let last = stream
+            .records(&self.0)
+            .next_back()
+            .map(|rank| stream.record_at(rank));
+        let highest = last.map_or(0, |record| {
+            take_u32(&mut record.get(self.0.len()..).unwrap_or_default())
+        });
+        highest.checked_add(1).ok_or(CommandError::Other(
+            "too many groups or consumers were created",
+        ))
+    }
+
+    /// Visits the name that follows this key in each record, and the value.
+    fn visit_named(&self, stream: &Stream<'_>, mut visit: impl FnMut(Vec<u8>, &[u8])) {
+        stream.visit(stream.records(&self.0), Direction::Forward, |record| {
+            let input = &mut record.get(self.0.len()..).unwrap_or_default();
+            visit(read_text(input).unwrap_or_default().to_vec(), input);
+        });
     }
 
     fn get(&self, stream: &Stream<'_>) -> Option<Vec<u8>> {
@@ -96,57 +139,86 @@ fn take_number(input: &mut &[u8]) -> u64 {
     u64::from_be_bytes(take(input))
 }
 
+fn take_u32(input: &mut &[u8]) -> u32 {
+    u32::from_be_bytes(take(input))
+}
+
 // --- groups ---
 
 pub(crate) fn group(stream: &Stream<'_>, name: &[u8]) -> Option<Group> {
-    let value = Key::new(name, GROUP).get(stream)?;
-    let input = &mut &value[..];
-    Some(Group {
-        last_id: take_id(input),
-        read_count: Some(take_number(input)).filter(|&count| count != u64::MAX),
-    })
+    Some(Group::decode(
+        &Key::of_section(GROUPS).text(name).get(stream)?,
+    ))
 }
 
 /// Sorted by name.
 pub(crate) fn groups(stream: &Stream<'_>) -> Vec<(Vec<u8>, Group)> {
-    let (mut ranks, mut all) = (stream.records(&[BOOKS]), Vec::new());
-    while let Some(rank) = ranks.next() {
-        let record = stream.record_at(rank);
-        let name = read_text(&mut record.get(1..).unwrap_or_default()).unwrap_or_default();
-        ranks.start = ranks.start.max(stream.records(&Key::of_all(name).0).end);
-        all.extend(group(stream, name).map(|group| (name.to_vec(), group)));
-    }
+    let mut all = Vec::new();
+    Key::of_section(GROUPS)
+        .visit_named(stream, |name, value| all.push((name, Group::decode(value))));
     all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     all
 }
 
-pub(crate) fn put_group(edit: Edit<'_, '_, '_>, name: &[u8], group: Group) -> Replied {
-    let read_count = group.read_count.unwrap_or(u64::MAX).to_be_bytes();
-    (Key::new(name, GROUP).put(&[&group.last_id.0.to_be_bytes(), &read_count], edit)).map(drop)
+/// Adds a group, or changes how far it has read. Returns its number.
+pub(crate) fn put_group(
+    edit: Edit<'_, '_, '_>,
+    name: &[u8],
+    (last_id, read_count): (Id, Option<u64>),
+) -> Parsed<u32> {
+    let number = match group(&Stream::new(edit.view()), name) {
+        Some(group) => group.number,
+        None => {
+            let number = Key::of_section(BOOKS).next_number(&Stream::new(edit.view()))?;
+            Key::new(number, IN_USE).put(&[], edit).map(|_| number)?
+        }
+    };
+    let value = [
+        &number.to_be_bytes()[..],
+        &last_id.0.to_be_bytes(),
+        &read_count.unwrap_or(u64::MAX).to_be_bytes(),
+    ];
+    Key::of_section(GROUPS)
+        .text(name)
+        .put(&value, edit)
+        .map(|_| number)
 }
 
 /// False if there is none.
 pub(super) fn remove_group(edit: Edit<'_, '_, '_>, name: &[u8]) -> bool {
-    let ranks = Stream::new(edit.view()).records(&Key::of_all(name).0);
-    edit.remove_range(ranks.clone());
-    !ranks.is_empty()
+    let Some(value) = Key::of_section(GROUPS).text(name).remove(edit) else {
+        return false;
+    };
+    let all = Key::of_section(BOOKS).number(Group::decode(&value).number);
+    edit.remove_range(Stream::new(edit.view()).records(&all.0));
+    true
 }
 
-/// About the size of a reply that shows all records.
-pub(super) fn reply_bytes(stream: &Stream<'_>, group: Option<&[u8]>) -> usize {
-    let ranks = group.map_or_else(
-        || stream.records(&[BOOKS]),
-        |name| stream.records(&Key::new(name, CONSUMER).0),
+/// About the size of a reply that shows a group's consumers, and up to `count` of its pending entries.
+pub(super) fn reply_bytes(stream: &Stream<'_>, group: u32, count: usize) -> usize {
+    let (mut all, mut longest) = (0, 0);
+    stream.visit(
+        stream.records(&Key::new(group, NAME).0),
+        Direction::Forward,
+        |record| {
+            (all, longest) = (
+                all + 2 * (record.len() + PENDING_BYTES),
+                record.len().max(longest),
+            );
+        },
     );
-    let longest = ranks
-        .clone()
-        .step_by(ranks.len() / 16 + 1)
-        .map(|rank| stream.record_at(rank).len())
-        .max();
-    2 * ranks.len() * (longest.unwrap_or(0) + PENDING_BYTES)
+    all + count.min(all_pending(stream, (group, None)).len()) * (longest + 2 * PENDING_BYTES)
 }
 
 impl Group {
+    fn decode(mut input: &[u8]) -> Self {
+        Self {
+            number: take_u32(&mut input),
+            last_id: take_id(&mut input),
+            read_count: Some(take_number(&mut input)).filter(|&count| count != u64::MAX),
+        }
+    }
+
     /// Counts the next entry as delivered.
     pub(super) fn deliver(&mut self, id: Id, stream: &Stream<'_>) {
         self.read_count = match self.read_count {
@@ -184,86 +256,113 @@ pub(crate) fn count_up_to(stream: &Stream<'_>, id: Id) -> Option<u64> {
 
 // --- consumers ---
 
-/// The name of each, and when it was last seen. Sorted by name.
-pub(crate) fn consumers(stream: &Stream<'_>, group: &[u8]) -> Vec<(Vec<u8>, u64)> {
-    let (key, mut all) = (Key::new(group, CONSUMER).0, Vec::new());
-    stream.visit(stream.records(&key), Direction::Forward, |record| {
-        let input = &mut record.get(key.len()..).unwrap_or_default();
-        all.push((
-            read_text(input).unwrap_or_default().to_vec(),
-            take_number(input),
-        ));
+/// Sorted by name.
+pub(crate) fn consumers(stream: &Stream<'_>, group: u32) -> Vec<Consumer> {
+    let mut all = Vec::new();
+    Key::new(group, CONSUMER).visit_named(stream, |name, mut value| {
+        all.push(Consumer {
+            name,
+            number: take_u32(&mut value),
+            seen_ms: take_number(&mut value),
+        });
     });
     all.sort_unstable();
     all
 }
 
-pub(super) fn consumers_count(stream: &Stream<'_>, group: &[u8]) -> usize {
+pub(super) fn consumers_count(stream: &Stream<'_>, group: u32) -> usize {
     stream.records(&Key::new(group, CONSUMER).0).len()
 }
 
-pub(super) fn has_consumer(stream: &Stream<'_>, group: &[u8], name: &[u8]) -> bool {
-    Key::new(group, CONSUMER).text(name).get(stream).is_some()
+pub(super) fn consumer_number(stream: &Stream<'_>, group: u32, name: &[u8]) -> Option<u32> {
+    Some(take_u32(
+        &mut &Key::new(group, CONSUMER).text(name).get(stream)?[..],
+    ))
 }
 
-/// True if it is new.
+pub(super) fn consumer_name(stream: &Stream<'_>, group: u32, number: u32) -> Vec<u8> {
+    Key::new(group, NAME)
+        .number(number)
+        .get(stream)
+        .unwrap_or_default()
+}
+
+/// Returns its number, and whether it is new.
 pub(crate) fn put_consumer(
     edit: Edit<'_, '_, '_>,
-    (group, name): (&[u8], &[u8]),
+    (group, name): (u32, &[u8]),
     seen_ms: u64,
-) -> Parsed<bool> {
-    Key::new(group, CONSUMER)
+) -> Parsed<(u32, bool)> {
+    let number = match consumer_number(&Stream::new(edit.view()), group, name) {
+        Some(number) => number,
+        None => {
+            let number = Key::new(group, NAME).next_number(&Stream::new(edit.view()))?;
+            Key::new(group, NAME)
+                .number(number)
+                .put(&[name], edit)
+                .map(|_| number)?
+        }
+    };
+    let is_new = Key::new(group, CONSUMER)
         .text(name)
-        .put(&[&seen_ms.to_be_bytes()], edit)
+        .put(&[&number.to_be_bytes(), &seen_ms.to_be_bytes()], edit)?;
+    Ok((number, is_new))
 }
 
 /// Returns the number of its pending entries, which go with it.
-pub(super) fn remove_consumer(edit: Edit<'_, '_, '_>, (group, name): (&[u8], &[u8])) -> usize {
-    let stream = Stream::new(edit.view());
-    let ranks = pending_ranks(&stream, (group, Some(name)), Id::ZERO..=Id::MAX);
+pub(super) fn remove_consumer(edit: Edit<'_, '_, '_>, (group, name): (u32, &[u8])) -> usize {
+    let Some(value) = Key::new(group, CONSUMER).text(name).remove(edit) else {
+        return 0;
+    };
+    let (stream, number) = (Stream::new(edit.view()), take_u32(&mut &value[..]));
+    let ranks = all_pending(&stream, (group, Some(number)));
     let ids: Vec<_> = ranks
         .clone()
-        .map(|rank| pending_id(&stream, (group, Some(name)), rank))
+        .map(|rank| pending_id(&stream, rank))
         .collect();
     edit.remove_range(ranks);
     for &id in &ids {
         Key::new(group, PENDING).id(id).remove(edit);
     }
-    Key::new(group, CONSUMER).text(name).remove(edit);
+    Key::new(group, NAME).number(number).remove(edit);
     ids.len()
 }
 
 // --- pending entries ---
 
-/// A group, and one of its consumers or all.
-pub(crate) type Owner<'a> = (&'a [u8], Option<&'a [u8]>);
+pub(crate) fn all_pending(stream: &Stream<'_>, owner: Owner) -> Range<usize> {
+    stream.records(&Key::of_pending(owner).0)
+}
 
-pub(crate) fn pending_ranks(
+pub(super) fn pending_ranks(
     stream: &Stream<'_>,
-    (group, consumer): Owner<'_>,
+    owner: Owner,
     ids: RangeInclusive<Id>,
 ) -> Range<usize> {
-    let key = || Key::of_pending(group, consumer);
-    let start = stream.rank_of_record(&key().id(*ids.start()).0);
-    start..stream.records(&key().id(*ids.end()).0).end.max(start)
+    let start = stream.rank_of_record(&Key::of_pending(owner).id(*ids.start()).0);
+    start
+        ..stream
+            .records(&Key::of_pending(owner).id(*ids.end()).0)
+            .end
+            .max(start)
 }
 
 /// The id of the record with one of these ranks.
-pub(crate) fn pending_id(stream: &Stream<'_>, (group, consumer): Owner<'_>, rank: usize) -> Id {
-    take_id(
-        &mut stream
-            .record_at(rank)
-            .get(Key::of_pending(group, consumer).0.len()..)
-            .unwrap_or_default(),
-    )
+pub(crate) fn pending_id(stream: &Stream<'_>, rank: usize) -> Id {
+    let record = stream.record_at(rank);
+    take_id(&mut match *record {
+        [BOOKS, _, _, _, _, PENDING, ref rest @ ..]
+        | [BOOKS, _, _, _, _, OWNED, _, _, _, _, ref rest @ ..] => rest,
+        _ => &[],
+    })
 }
 
 /// All about the same.
-pub(crate) fn pending_at(stream: &Stream<'_>, owner: Owner<'_>, rank: usize) -> Option<Pending> {
-    pending(stream, owner.0, pending_id(stream, owner, rank))
+pub(crate) fn pending_at(stream: &Stream<'_>, group: u32, rank: usize) -> Option<Pending> {
+    pending(stream, group, pending_id(stream, rank))
 }
 
-pub(crate) fn pending(stream: &Stream<'_>, group: &[u8], id: Id) -> Option<Pending> {
+pub(super) fn pending(stream: &Stream<'_>, group: u32, id: Id) -> Option<Pending> {
     Some(Pending::decode(
         id,
         &Key::new(group, PENDING).id(id).get(stream)?,
@@ -276,29 +375,29 @@ impl Pending {
             id,
             delivered_ms: take_number(&mut input),
             deliveries_count: take_number(&mut input),
-            consumer: input.to_vec(),
+            consumer: take_u32(&mut input),
         }
     }
 
-    /// Adds it, or takes it from the consumer that had it.
-    pub(crate) fn store(&self, edit: Edit<'_, '_, '_>, group: &[u8]) -> Replied {
-        let owned_by = |consumer: &[u8]| Key::of_pending(group, Some(consumer)).id(self.id);
+    /// Adds it, or takes it from the consumer that had it. On error nothing has changed.
+    pub(crate) fn store(&self, edit: Edit<'_, '_, '_>, group: u32) -> Replied {
+        let owned_by = |consumer| Key::of_pending((group, Some(consumer))).id(self.id);
         let before =
             pending(&Stream::new(edit.view()), group, self.id).map(|before| before.consumer);
-        let is_moved = before.as_ref() != Some(&self.consumer);
+        let is_moved = before != Some(self.consumer);
         if is_moved {
-            owned_by(&self.consumer).put(&[], edit)?;
+            owned_by(self.consumer).put(&[], edit)?;
         }
         let value = [
             &self.delivered_ms.to_be_bytes()[..],
             &self.deliveries_count.to_be_bytes(),
-            &self.consumer,
+            &self.consumer.to_be_bytes(),
         ];
         let stored = Key::new(group, PENDING).id(self.id).put(&value, edit);
         let loser = if stored.is_ok() {
-            before.as_ref()
+            before
         } else {
-            Some(&self.consumer)
+            Some(self.consumer)
         };
         loser
             .filter(|_| is_moved)
@@ -308,11 +407,11 @@ impl Pending {
 }
 
 /// False if it was not pending.
-pub(super) fn acknowledge(edit: Edit<'_, '_, '_>, group: &[u8], id: Id) -> bool {
+pub(super) fn acknowledge(edit: Edit<'_, '_, '_>, group: u32, id: Id) -> bool {
     let Some(value) = Key::new(group, PENDING).id(id).remove(edit) else {
         return false;
     };
-    Key::of_pending(group, Some(&Pending::decode(id, &value).consumer))
+    Key::of_pending((group, Some(Pending::decode(id, &value).consumer)))
         .id(id)
         .remove(edit);
     true

@@ -86,14 +86,7 @@ fn put(call: &mut Call<'_>, creates: bool) -> Replied {
         },
         |edit| {
             stream::begin(edit)?;
-            books::put_group(
-                edit,
-                name,
-                ConsumerGroup {
-                    last_id,
-                    read_count,
-                },
-            )
+            books::put_group(edit, name, (last_id, read_count))
         },
     )?;
     call.reply_ok()
@@ -108,27 +101,28 @@ fn destroy(call: &mut Call<'_>) -> Replied {
     call.reply_integer(is_removed)
 }
 
-/// Whether the consumer that the arguments name exists.
-fn has_consumer(call: &mut Call<'_>) -> Parsed<bool> {
+/// The number of the group that the arguments name, and whether it has the consumer.
+fn find_consumer(call: &mut Call<'_>) -> Parsed<(u32, bool)> {
     let (key, group, name) = (call.args[2], call.args[3], call.args[4]);
     let found = peek(call, key, |stream| {
-        books::group(stream, group).map(|_| books::has_consumer(stream, group, name))
+        let group = books::group(stream, group)?.number;
+        Some((group, books::consumer_number(stream, group, name).is_some()))
     })?;
     found.ok_or(NO_KEY)?.ok_or_else(|| no_group(key, group))
 }
 
 fn create_consumer(call: &mut Call<'_>) -> Replied {
-    let (reader, now_ms) = ((call.args[3], call.args[4]), now_ms(call));
-    let is_new = !has_consumer(call)?
-        && edit(call, call.args[2], KeyEvent::XGroupCreateConsumer, |edit| {
-            books::put_consumer(edit, reader, now_ms)
+    let ((group, exists), name, now_ms) = (find_consumer(call)?, call.args[4], now_ms(call));
+    if !exists {
+        edit(call, call.args[2], KeyEvent::XGroupCreateConsumer, |edit| {
+            books::put_consumer(edit, (group, name), now_ms)
         })?;
-    call.reply_integer(is_new)
+    }
+    call.reply_integer(!exists)
 }
 
 fn delete_consumer(call: &mut Call<'_>) -> Replied {
-    let reader = (call.args[3], call.args[4]);
-    has_consumer(call)?;
+    let reader = (find_consumer(call)?.0, call.args[4]);
     let count = edit(call, call.args[2], KeyEvent::XGroupDelConsumer, |edit| {
         Ok(books::remove_consumer(edit, reader))
     })?;

@@ -46,10 +46,6 @@ fn describe(
     reply_from(call, call.args[2], write).map(drop)
 }
 
-fn pending_ranks(stream: &Stream<'_>, owner: books::Owner<'_>) -> std::ops::Range<usize> {
-    books::pending_ranks(stream, owner, Id::ZERO..=Id::MAX)
-}
-
 fn describe_stream(call: &mut Call<'_>) -> Replied {
     let shown = match call.args[3..] {
         [] => Ok(None),
@@ -64,9 +60,13 @@ fn describe_stream(call: &mut Call<'_>) -> Replied {
     };
     let count = shown.clone().unwrap_or_default();
     let bytes = |stream: &Stream<'_>| match shown? {
-        Some(count) => {
-            Ok(stream.reply_bytes(stream.entries().take(count)) + books::reply_bytes(stream, None))
-        }
+        Some(count) => Ok(stream.reply_bytes(stream.entries().take(count))
+            + books::groups(stream)
+                .iter()
+                .map(|(name, group)| {
+                    name.len() + books::reply_bytes(stream, group.number, usize::MAX)
+                })
+                .sum::<usize>()),
         None => Ok(stream.reply_bytes(stream.entries().take(1))
             + stream.reply_bytes(stream.entries().rev().take(1))),
     };
@@ -120,14 +120,14 @@ fn reply_content(stream: &Stream<'_>, count: usize, reply: &mut dyn ValueSink) {
         reply.map(7);
         field(reply, "name").bulk(name);
         reply_progress(stream, group, reply);
-        reply_pending(stream, (name, None), count, reply);
-        let consumers = books::consumers(stream, name);
+        reply_pending(stream, (group.number, None), count, reply);
+        let consumers = books::consumers(stream, group.number);
         field(reply, "consumers").array(consumers.len());
-        for (consumer, seen_ms) in &consumers {
+        for consumer in &consumers {
             reply.map(4);
-            field(reply, "name").bulk(consumer);
-            reply_number(*seen_ms, field(reply, "seen-time"));
-            reply_pending(stream, (name, Some(consumer)), count, reply);
+            field(reply, "name").bulk(&consumer.name);
+            reply_number(consumer.seen_ms, field(reply, "seen-time"));
+            reply_pending(stream, (group.number, Some(consumer.number)), count, reply);
         }
     }
 }
@@ -147,22 +147,22 @@ fn reply_progress(stream: &Stream<'_>, group: &ConsumerGroup, reply: &mut dyn Va
 
 fn reply_pending(
     stream: &Stream<'_>,
-    owner: books::Owner<'_>,
+    owner: books::Owner,
     count: usize,
     reply: &mut dyn ValueSink,
 ) {
-    let ranks = pending_ranks(stream, owner);
+    let ranks = books::all_pending(stream, owner);
     field(reply, "pel-count").integer(length(ranks.len()));
     let shown: Vec<_> = ranks
         .take(count)
-        .filter_map(|rank| books::pending_at(stream, owner, rank))
+        .filter_map(|rank| books::pending_at(stream, owner.0, rank))
         .collect();
     field(reply, "pending").array(shown.len());
     for one in shown {
         reply.array(if owner.1.is_some() { 3 } else { 4 });
         one.id.reply(reply);
         if owner.1.is_none() {
-            reply.bulk(&one.consumer);
+            reply.bulk(&books::consumer_name(stream, owner.0, one.consumer));
         }
         reply_number(one.delivered_ms, reply);
         reply_number(one.deliveries_count, reply);
@@ -182,28 +182,34 @@ fn describe_groups(call: &mut Call<'_>) -> Replied {
         for (name, group) in &groups {
             reply.map(6);
             field(reply, "name").bulk(name);
-            field(reply, "consumers").integer(length(books::consumers_count(stream, name)));
-            field(reply, "pending").integer(length(pending_ranks(stream, (name, None)).len()));
+            field(reply, "consumers").integer(length(books::consumers_count(stream, group.number)));
+            field(reply, "pending").integer(length(
+                books::all_pending(stream, (group.number, None)).len(),
+            ));
             reply_progress(stream, group, reply);
         }
     })
 }
 
 fn describe_consumers(call: &mut Call<'_>) -> Replied {
-    let (key, group, now_ms) = (call.args[2], call.args[3], now_ms(call));
-    let bytes = |stream: &Stream<'_>| {
-        books::group(stream, group).ok_or_else(|| no_group(key, group))?;
-        Ok(books::reply_bytes(stream, Some(group)))
-    };
-    describe(call, bytes, |stream, reply| {
-        let consumers = books::consumers(stream, group);
-        reply.array(consumers.len());
-        for (name, seen_ms) in &consumers {
-            reply.map(3);
-            field(reply, "name").bulk(name);
-            field(reply, "pending")
-                .integer(length(pending_ranks(stream, (group, Some(name))).len()));
-            reply_number(now_ms.saturating_sub(*seen_ms), field(reply, "idle"));
-        }
-    })
+    let (key, name, now_ms) = (call.args[2], call.args[3], now_ms(call));
+    let found =
+        peek(call, key, |stream| books::group(stream, name))?.ok_or(CommandError::NoSuchKey)?;
+    let group = found.ok_or_else(|| no_group(key, name))?.number;
+    describe(
+        call,
+        |stream| Ok(books::reply_bytes(stream, group, 0)),
+        |stream, reply| {
+            let consumers = books::consumers(stream, group);
+            reply.array(consumers.len());
+            for one in &consumers {
+                reply.map(3);
+                field(reply, "name").bulk(&one.name);
+                field(reply, "pending").integer(length(
+                    books::all_pending(stream, (group, Some(one.number))).len(),
+                ));
+                reply_number(now_ms.saturating_sub(one.seen_ms), field(reply, "idle"));
+            }
+        },
+    )
 }

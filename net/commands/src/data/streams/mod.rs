@@ -4,7 +4,7 @@
 //! sorted, and found by binary search:
 //!
 //! ```text
-//! header | templates | for each group: group, consumers, pending entries by id, and by consumer | entries
+//! header | templates | groups | for each group: consumers, pending entries by id, and by consumer | entries
 //! ```
 //! `stream` and `entry` know the header, the templates and the entries; `books` knows the groups' records.
 
@@ -30,7 +30,7 @@ use crate::table::declare::*;
 
 const KIND: CollectionType = CollectionType::Stream;
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
-/// About what a pending entry takes in a stream or in a reply, beside the names of its group and its consumer.
+/// About what a pending entry takes in a reply, beside the name of its consumer.
 const PENDING_BYTES: usize = 100;
 
 type Edit<'e, 'a, 'c> = &'e mut CollectionEdit<'a, 'c>;

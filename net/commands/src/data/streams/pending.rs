@@ -27,13 +27,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 ];
 
 fn acknowledge(call: &mut Call<'_>) -> Replied {
-    let (key, group) = (call.args[1], call.args[2]);
-    if peek(call, key, |stream| books::group(stream, group))?
-        .flatten()
-        .is_none()
-    {
+    let (key, name) = (call.args[1], call.args[2]);
+    let Some(ConsumerGroup { number: group, .. }) =
+        peek(call, key, |stream| books::group(stream, name))?.flatten()
+    else {
         return call.reply_count(0);
-    }
+    };
     let ids: Vec<_> = call.args[3..]
         .iter()
         .map(|text| Id::parse(text))
@@ -58,15 +57,20 @@ fn list(call: &mut Call<'_>) -> Replied {
     let [start, end, count, consumer @ ..] = rest else {
         return Err(CommandError::Syntax);
     };
-    let (count, owner) = (count_or_zero(count)?, (group, consumer.first().copied()));
-    let ids = Id::parse_start(start)?..=Id::parse_end(end)?;
-    require_group(call, key, group, "")?;
-    let ranks =
-        peek(call, key, |stream| books::pending_ranks(stream, owner, ids))?.unwrap_or_default();
-    call.keys
-        .reserve_for(key, 2 * PENDING_BYTES * count.min(ranks.len()))?;
+    let (count, ids) = (
+        count_or_zero(count)?,
+        Id::parse_start(start)?..=Id::parse_end(end)?,
+    );
+    let group = require_group(call, key, group, "")?.number;
+    let bytes = peek(call, key, |stream| books::reply_bytes(stream, group, count))?;
+    call.keys.reserve_for(key, bytes.unwrap_or(0))?;
     reply_from(call, key, |stream, reply| {
-        let all = ranks.filter_map(|rank| books::pending_at(stream, owner, rank));
+        // No consumer has the number 0.
+        let consumer = consumer
+            .first()
+            .map(|name| books::consumer_number(stream, group, name).unwrap_or(0));
+        let ranks = books::pending_ranks(stream, (group, consumer), ids);
+        let all = ranks.filter_map(|rank| books::pending_at(stream, group, rank));
         let chosen: Vec<_> = all
             .filter(|one| one.is_idle(idle_ms, now_ms))
             .take(count)
@@ -75,7 +79,7 @@ fn list(call: &mut Call<'_>) -> Replied {
         for one in chosen {
             reply.array(4);
             one.id.reply(reply);
-            reply.bulk(&one.consumer);
+            reply.bulk(&books::consumer_name(stream, group, one.consumer));
             reply_number(now_ms.saturating_sub(one.delivered_ms), reply);
             reply_number(one.deliveries_count, reply);
         }
@@ -84,15 +88,14 @@ fn list(call: &mut Call<'_>) -> Replied {
 }
 
 fn summarize(call: &mut Call<'_>) -> Replied {
-    let (key, group) = (call.args[1], call.args[2]);
-    require_group(call, key, group, "")?;
-    let bytes = peek(call, key, |stream| books::reply_bytes(stream, Some(group)))?;
+    let (key, group) = (
+        call.args[1],
+        require_group(call, call.args[1], call.args[2], "")?.number,
+    );
+    let bytes = peek(call, key, |stream| books::reply_bytes(stream, group, 0))?;
     call.keys.reserve_for(key, bytes.unwrap_or(0))?;
     reply_from(call, key, |stream, reply| {
-        let ranks_of = |consumer: Option<&[u8]>| {
-            books::pending_ranks(stream, (group, consumer), Id::ZERO..=Id::MAX)
-        };
-        let ranks = ranks_of(None);
+        let ranks = books::all_pending(stream, (group, None));
         reply.array(4);
         reply.integer(length(ranks.len()));
         if ranks.is_empty() {
@@ -101,11 +104,14 @@ fn summarize(call: &mut Call<'_>) -> Replied {
             return reply.null_array();
         }
         for rank in [ranks.start, ranks.end - 1] {
-            books::pending_id(stream, (group, None), rank).reply(reply);
+            books::pending_id(stream, rank).reply(reply);
         }
-        let counts = books::consumers(stream, group)
-            .into_iter()
-            .map(|(name, _)| (ranks_of(Some(&name)).len(), name));
+        let counts = books::consumers(stream, group).into_iter().map(|one| {
+            (
+                books::all_pending(stream, (group, Some(one.number))).len(),
+                one.name,
+            )
+        });
         let counts: Vec<_> = counts.filter(|(count, _)| *count > 0).collect();
         reply.array(counts.len());
         for (count, name) in counts {
@@ -126,7 +132,8 @@ impl Pending {
 /// What XCLAIM and XAUTOCLAIM do with an entry.
 struct Claim<'a> {
     key: &'a [u8],
-    reader: (&'a [u8], &'a [u8]),
+    /// The number of the group, and the name of the consumer.
+    reader: (u32, &'a [u8]),
     idle_ms: i64,
     now_ms: u64,
     delivered_ms: u64,
@@ -153,7 +160,7 @@ impl<'a> Claim<'a> {
     fn new(call: &Call<'a>, idle_error: &'static str) -> Parsed<Self> {
         Ok(Self {
             key: call.args[1],
-            reader: (call.args[2], call.args[3]),
+            reader: (0, call.args[3]),
             idle_ms: integer_or(call.args[4], idle_error)?,
             now_ms: now_ms(call),
             delivered_ms: now_ms(call),
@@ -174,15 +181,15 @@ impl<'a> Claim<'a> {
 
     /// Makes room for a reply with these entries, and claims them. Returns those that were due.
     fn apply(&self, call: &mut Call<'_>, ids: &[Id]) -> Parsed<Vec<Id>> {
-        let (key, (group, consumer)) = (self.key, self.reader);
+        let (key, group) = (self.key, self.reader.0);
         let bytes = peek(call, key, |stream| stream.reply_bytes_of_named(ids))?;
         call.keys.reserve_for(key, bytes.unwrap_or(0))?;
-        let (mut claimed, mut is_new) = (Vec::new(), false);
+        let (mut claimed, mut consumer, mut is_new) = (Vec::new(), 0, false);
         edit(call, key, None, |edit| {
             for &id in ids {
                 match self.find(&Stream::new(edit.view()), id) {
                     Found::Due if claimed.is_empty() => {
-                        is_new = books::put_consumer(edit, self.reader, self.now_ms)?;
+                        (consumer, is_new) = books::put_consumer(edit, self.reader, self.now_ms)?;
                     }
                     Found::Due => {}
                     found => {
@@ -199,7 +206,7 @@ impl<'a> Claim<'a> {
                     id,
                     delivered_ms: self.delivered_ms,
                     deliveries_count,
-                    consumer: consumer.into(),
+                    consumer,
                 }
                 .store(edit, group)?;
                 claimed.push(id);
@@ -230,8 +237,9 @@ fn reply_ids(ids: &[Id], reply: &mut dyn ValueSink) {
 }
 
 fn claim_named(call: &mut Call<'_>) -> Replied {
-    let mut group = require_group(call, call.args[1], call.args[2], "")?;
+    let group = require_group(call, call.args[1], call.args[2], "")?;
     let mut claim = Claim::new(call, "Invalid min-idle-time argument for XCLAIM")?;
+    claim.reader.0 = group.number;
     let ids: Vec<_> = call.args[5..]
         .iter()
         .map_while(|text| Id::parse(text).ok())
@@ -271,9 +279,10 @@ fn claim_named(call: &mut Call<'_>) -> Replied {
             options.split_off_first();
         }
     }
-    if last_id > std::mem::replace(&mut group.last_id, last_id) {
+    if last_id > group.last_id {
+        let name = call.args[2];
         edit(call, claim.key, None, |edit| {
-            books::put_group(edit, claim.reader.0, group)
+            books::put_group(edit, name, (last_id, group.read_count))
         })?;
     }
     let claimed = claim.apply(call, &ids)?;
@@ -301,13 +310,12 @@ fn claim_idle(call: &mut Call<'_>) -> Replied {
                 .ok_or(CommandError::Other("COUNT must be > 0"))?;
         }
     }
-    let owner = (claim.reader.0, None);
-    require_group(call, claim.key, owner.0, "")?;
+    claim.reader.0 = require_group(call, claim.key, call.args[2], "")?.number;
     let (mut chosen, mut deleted) = (Vec::new(), Vec::new());
     let next = peek(call, claim.key, |stream| {
-        let ranks = books::pending_ranks(stream, owner, start..=Id::MAX);
+        let ranks = books::pending_ranks(stream, (claim.reader.0, None), start..=Id::MAX);
         let (mut ids, mut attempts) = (
-            ranks.map(|rank| books::pending_id(stream, owner, rank)),
+            ranks.map(|rank| books::pending_id(stream, rank)),
             0..count * ATTEMPTS_PER_CLAIM,
         );
         while chosen.len() < count

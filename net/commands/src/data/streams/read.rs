@@ -10,6 +10,8 @@ use crate::table::{Blocking, Division};
 /// Where the search for the word STREAMS begins, without a group and with one.
 const SEARCHED_FROM: [u8; 2] = [1, 4];
 
+const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";
+
 const fn behind_streams(from: u8) -> Keys {
     Keys::One(KeySpec::half(from, &["RO", "access"]).behind("STREAMS"))
 }
@@ -115,12 +117,16 @@ impl<'a> Read<'a> {
 
     /// The id behind which a stream is read; `None` for a group's new entries.
     fn start(&self, call: &mut Call<'_>, key: &[u8], text: &[u8]) -> Parsed<Option<Id>> {
+        // One that has waited goes on with that, whatever its key has by now.
+        if self.reader.is_none() && !call.keys.is_turn(key, KIND) {
+            return Id::parse(text).map(Some);
+        }
         let ends = peek(call, key, |stream| {
             (stream.header().last_id, stream.top_id())
         })?
         .unwrap_or_default();
         if let Some((group, _)) = self.reader {
-            require_group(call, key, group, " in XREADGROUP with GROUP option")?;
+            require_group(call, key, group, IN_XREADGROUP)?;
         }
         match (text, self.reader) {
             (b">", Some(_)) => Ok(None),
@@ -144,12 +150,17 @@ impl<'a> Read<'a> {
     fn choose(&self, stream: &Stream<'_>, start: Option<Id>) -> Option<(Part, usize)> {
         let behind = match (self.reader, start) {
             (Some((group, consumer)), Some(start)) => {
-                let ranks =
-                    books::pending_ranks(stream, (group, Some(consumer)), start.next()?..=Id::MAX);
-                let ids = ranks
+                let group = books::group(stream, group)?.number;
+                let owner = books::consumer_number(stream, group, consumer)
+                    .map(|consumer| (group, Some(consumer)));
+                let ranks = owner
+                    .zip(start.next())
+                    .map(|(owner, first)| books::pending_ranks(stream, owner, first..=Id::MAX));
+                let ids: Vec<_> = ranks
+                    .unwrap_or_default()
                     .take(self.count)
-                    .map(|rank| books::pending_id(stream, (group, Some(consumer)), rank));
-                let ids: Vec<_> = ids.collect();
+                    .map(|rank| books::pending_id(stream, rank))
+                    .collect();
                 let bytes = stream.reply_bytes_of_named(&ids);
                 return Some((Part::Again(ids), bytes));
             }
@@ -161,45 +172,48 @@ impl<'a> Read<'a> {
         Some((Part::New(behind, ranks.len()), stream.reply_bytes(ranks)))
     }
 
-    /// Notes in a group's records that its consumer gets a part.
-    fn deliver(&self, call: &mut Call<'_>, key: &[u8], part: &Part) -> Replied {
-        let (Some(reader @ (name, consumer)), now_ms) = (self.reader, now_ms(call)) else {
+    /// Notes in a group's records that its consumer gets a part, which is cut short if memory runs out.
+    fn deliver(&self, call: &mut Call<'_>, key: &[u8], part: &mut Part) -> Replied {
+        let (Some((name, consumer)), now_ms) = (self.reader, now_ms(call)) else {
             return Ok(());
         };
-        let count = match part {
-            Part::New(_, count) if self.needs_acknowledgements => *count,
-            _ => 1,
-        };
-        let _claim = call.keys.claim(std::iter::repeat_n(
-            2 * (name.len() + consumer.len()) + PENDING_BYTES,
-            count,
-        ))?;
         // Reserving memory may have evicted it.
-        let mut group = require_group(call, key, name, " in XREADGROUP with GROUP option")?;
+        let mut group = require_group(call, key, name, IN_XREADGROUP)?;
         let is_new = edit(call, key, None, |edit| {
-            let is_new = books::put_consumer(edit, reader, now_ms)?;
-            match *part {
-                Part::Again(ref ids) => deliver_again(edit, name, ids, now_ms)?,
-                Part::New(behind, count) => {
-                    let stream = Stream::new(edit.view());
-                    let ids: Vec<_> = stream
-                        .ranks_behind(behind, count)
-                        .map(|rank| stream.id_at(rank))
-                        .collect();
-                    ids.iter().for_each(|&id| group.deliver(id, &stream));
-                    for id in ids.into_iter().filter(|_| self.needs_acknowledgements) {
-                        Pending {
-                            id,
-                            delivered_ms: now_ms,
-                            deliveries_count: 1,
-                            consumer: consumer.into(),
-                        }
-                        .store(edit, name)?;
-                    }
-                    books::put_group(edit, name, group)?;
+            let (consumer, is_new) = books::put_consumer(edit, (group.number, consumer), now_ms)?;
+            let count = match part {
+                Part::Again(ids) => {
+                    return deliver_again(edit, group.number, ids, now_ms).map(|()| is_new);
                 }
+                Part::New(behind, count) => {
+                    *behind = group.last_id;
+                    count
+                }
+            };
+            let stream = Stream::new(edit.view());
+            let ids: Vec<_> = stream
+                .ranks_behind(group.last_id, *count)
+                .map(|rank| stream.id_at(rank))
+                .collect();
+            *count = 0;
+            for id in ids {
+                let pending = Pending {
+                    id,
+                    delivered_ms: now_ms,
+                    deliveries_count: 1,
+                    consumer,
+                };
+                match self
+                    .needs_acknowledgements
+                    .then(|| pending.store(edit, group.number))
+                {
+                    Some(Err(error)) if *count == 0 => return Err(error),
+                    Some(Err(_)) => break,
+                    _ => *count += 1,
+                }
+                group.deliver(id, &Stream::new(edit.view()));
             }
-            Ok(is_new)
+            books::put_group(edit, name, (group.last_id, group.read_count)).map(|_| is_new)
         })?;
         if is_new {
             call.keys.entry(key).report(KeyEvent::XGroupCreateConsumer);
@@ -211,20 +225,29 @@ impl<'a> Read<'a> {
     fn attempt(&self, call: &mut Call<'_>) -> Parsed<Option<String>> {
         let starts =
             (self.keys.iter().zip(self.ids)).map(|(key, text)| self.start(call, key, text));
-        let (starts, mut parts) = (starts.collect::<Parsed<Vec<_>>>()?, Vec::new());
+        let (starts, mut parts, mut failure) =
+            (starts.collect::<Parsed<Vec<_>>>()?, Vec::new(), None);
         for (&key, &start) in self.keys.iter().zip(&starts) {
-            match peek(call, key, |stream| self.choose(stream, start))?.flatten() {
-                Some((part, bytes)) => {
-                    call.keys.reserve_for(key, bytes)?;
-                    self.deliver(call, key, &part)?;
-                    parts.push((key, part));
-                }
-                None => self.introduce(call, key)?,
+            let Some((mut part, bytes)) = peek(call, key, |stream| self.choose(stream, start))
+                .ok()
+                .flatten()
+                .flatten()
+            else {
+                failure = self.introduce(call, key).err().or(failure);
+                continue;
+            };
+            // What other streams have delivered must reach the client, so one that fails is only left out.
+            match (call.keys.reserve_for(key, bytes))
+                .and_then(|()| self.deliver(call, key, &mut part))
+            {
+                Ok(()) if matches!(part, Part::New(_, 0)) => {}
+                Ok(()) => parts.push((key, part)),
+                Err(error) => failure = Some(error),
             }
         }
         if parts.is_empty() {
             let resolved = starts.iter().flatten().map(|id| format!("{id} "));
-            return Ok(Some(resolved.collect()));
+            return failure.map_or_else(|| Ok(Some(resolved.collect())), Err);
         }
         let is_map = call.reply.nests_pairs();
         match is_map {
@@ -245,23 +268,23 @@ impl<'a> Read<'a> {
 
     /// A consumer exists from its first read on, even if that finds nothing.
     fn introduce(&self, call: &mut Call<'_>, key: &[u8]) -> Replied {
-        let Some(reader @ (group, consumer)) = self.reader else {
+        let (Some((group, name)), now_ms) = (self.reader, now_ms(call)) else {
             return Ok(());
         };
+        let group = require_group(call, key, group, IN_XREADGROUP)?.number;
         if peek(call, key, |stream| {
-            books::has_consumer(stream, group, consumer)
-        })? == Some(false)
+            books::consumer_number(stream, group, name)
+        })? == Some(None)
         {
-            let now_ms = now_ms(call);
             edit(call, key, KeyEvent::XGroupCreateConsumer, |edit| {
-                books::put_consumer(edit, reader, now_ms)
+                books::put_consumer(edit, (group, name), now_ms)
             })?;
         }
         Ok(())
     }
 }
 
-fn deliver_again(edit: Edit<'_, '_, '_>, group: &[u8], ids: &[Id], now_ms: u64) -> Replied {
+fn deliver_again(edit: Edit<'_, '_, '_>, group: u32, ids: &[Id], now_ms: u64) -> Replied {
     for &id in ids {
         let stream = Stream::new(edit.view());
         if let Some(mut pending) = stream
