@@ -47,6 +47,8 @@ pub(super) struct RangeCopy {
     pub(super) floor: Seq,
     /// Entries of the range before this place in the log are from an earlier life of the copy.
     pub(super) log_start: LogOffset,
+    /// Entries before this place may be writes that a rewind has undone. They only say which keys to send.
+    pub(super) rewound_at: LogOffset,
     /// Set while a rewind is incomplete: from the first key that it replaces until the copy has everything
     /// its primary started with. The copy is sure to have all writes up to this one. Of later writes it has
     /// some of its own and some of its primary's.
@@ -120,6 +122,7 @@ impl RangeCopy {
             announced: Seq(0),
             floor: Seq(0),
             log_start: LogOffset(0),
+            rewound_at: LogOffset(0),
             rewound_to: None,
         }
     }

@@ -209,6 +209,28 @@ fn both_sides_know_what_a_failover_loses() {
     world.assert_nothing_is_pinned();
 }
 
+#[test]
+fn a_write_that_a_rewind_has_undone_is_not_sent_after_a_promotion() {
+    let lost: [&[&[u8]]; 3] = [
+        &[b"SETBIT", LONG, b"9", b"1"],
+        &[b"PEXPIRE", LONG, b"5000"],
+        &[b"DEL", LONG],
+    ];
+    for write in lost {
+        let mut world = with_long_value(ROOMY);
+        world.settle();
+        world.decide_copies(&[2, 1]);
+        world.learn(1);
+        world.run(0, write);
+        world.learn(0);
+        world.settle();
+        world.decide_copies(&[1, 2]);
+        world.learn_all();
+        world.settle();
+        world.assert_copies_equal(0);
+    }
+}
+
 fn raise_format_level(world: &mut World) {
     world.sizes.format_level = FormatLevel::NEWEST;
     world.decide(|_, _, _| {});

@@ -34,8 +34,19 @@ pub(crate) fn compare(processes: &[&Process<'_>], setup: &Setup) -> Result<(), S
                     .map_or(may_evict, |other| other == value)
             };
             if !copies.is_held_by(*node) || !copies.nodes().all(is_equal) {
+                let shown = |(content, _): &(Content, _)| {
+                    Some(
+                        content
+                            .get(key)?
+                            .escape_ascii()
+                            .take(300)
+                            .map(char::from)
+                            .collect(),
+                    )
+                };
+                let all: Vec<Option<String>> = contents.values().map(shown).collect();
                 return Err(format!(
-                    "the copies of {} differ, or one is left over",
+                    "the copies of {} differ, or one is left over: {all:?}",
                     key.escape_ascii()
                 ));
             }
@@ -70,8 +81,9 @@ pub(super) fn content(process: &Process<'_>) -> Option<Content> {
 /// The same for equal collections, whatever their form and the order of their names.
 fn describe(collection: &Collection<'_>) -> Vec<u8> {
     let mut elements = Vec::new();
-    collection
-        .for_each(|one| elements.push([one.name, one.value].map(|text| text.bytes().into_owned())));
+    collection.for_each(|one| {
+        elements.push([one.name, one.value].map(|text| text.bytes().escape_ascii().to_string()))
+    });
     if !collection.kind().is_list() {
         elements.sort_unstable();
     }

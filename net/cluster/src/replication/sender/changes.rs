@@ -13,7 +13,7 @@ impl FollowerSender {
         for scanned in 0..BATCH_OVERRUN_FACTOR * BATCH_SCAN_MAX {
             let is_over = (batch.is_full() || scanned >= BATCH_SCAN_MAX)
                 && (batch.is_overfull() || !context.log.is_joined(self.cursor));
-            let Some((entry, next)) = context.log.at(self.cursor).filter(|_| !is_over) else {
+            let Some((mut entry, next)) = context.log.at(self.cursor).filter(|_| !is_over) else {
                 break;
             };
             let place = context.copies.place(entry.range);
@@ -28,6 +28,9 @@ impl FollowerSender {
                 continue;
             }
             let copy = context.copies.at(place);
+            if let Some(key) = entry.kind.key().filter(|_| self.cursor < copy.rewound_at) {
+                entry.kind = LogKind::Changed(key);
+            }
             if !self.send_entry(context, &entry, copy.term, is_wanted, batch) {
                 break;
             }

@@ -90,7 +90,7 @@ impl Source {
         let from = self.from;
         for copy in copies.iter_mut().filter(|copy| copy.source() == Some(from)) {
             if let State::Rewinding { is_listed, .. } = &mut copy.state {
-                *is_listed = true;
+                (*is_listed, copy.rewound_at) = (true, log.head());
             }
         }
         self.pass = Some(Pass {
