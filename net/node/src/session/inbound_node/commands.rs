@@ -336,6 +336,10 @@ impl InboundNodeSession {
             Err(Halt::Return(status @ ForwardStatus::Down)) if serving == Serving::Reads => {
                 put_status(forwarded.request, status, sent_in, context);
             }
+            // The node has just left, and this core does not have that topology yet.
+            Err(Halt::Return(ForwardStatus::Down)) if sent_in == epoch => {
+                return Ok(Some(State::Waiting));
+            }
             Err(Halt::Return(status)) => put_status(forwarded.request, status, epoch, context),
         }
         Ok(None)
