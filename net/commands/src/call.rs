@@ -78,6 +78,8 @@ pub fn execute(
 fn end_write(spec: &CommandSpec, args: &[&[u8]], shards: &mut dyn ShardSet, now: Now) {
     let first = match spec.has_one_key {
         true => Some(args[1]),
+        // These log each of their keys themselves.
+        false if matches!(spec.id, CommandId::DEL | CommandId::UNLINK) => None,
         false => spec.keys_in(args).next(),
     };
     if let Some((shard, key)) = first.map(|key| shards.locate(key)) {

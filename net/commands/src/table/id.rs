@@ -19,6 +19,7 @@ impl CommandId {
     pub const CLUSTER_DIGEST: Self = Self::named("cluster|digest");
     pub const CONFIG_SET: Self = Self::named("config|set");
     pub const DEBUG: Self = Self::named("debug");
+    pub const DEL: Self = Self::named("del");
     pub const DISCARD: Self = Self::named("discard");
     pub const ECHO: Self = Self::named("echo");
     pub const EXEC: Self = Self::named("exec");
@@ -43,6 +44,7 @@ impl CommandId {
     pub const SUNSUBSCRIBE: Self = Self::named("sunsubscribe");
     pub const TIME: Self = Self::named("time");
     pub const TOUCH: Self = Self::named("touch");
+    pub const UNLINK: Self = Self::named("unlink");
     pub const WAIT: Self = Self::named("wait");
     pub const WATCH: Self = Self::named("watch");
 }

@@ -81,7 +81,8 @@ fn every_command_that_changes_a_key_is_logged() {
         (&["EXPIRE", "{a}k", "100"], 1),
         (&["PEXPIRE", "{a}k", "5", "GT"], 0),
         (&["EXPIREAT", "{a}k", "1"], 1),
-        (&["EXPIRE", "{a}k", "100"], 0),
+        // A follower may still have the key.
+        (&["EXPIRE", "{a}k", "100"], 1),
         (&["SET", "{a}k", "1", "EX", "10"], 1),
         (&["PERSIST", "{a}k"], 1),
         (&["PERSIST", "{a}k"], 0),
