@@ -222,6 +222,8 @@ class Generator:
         name = self.one(names)
         words, arity = name.split("|"), self.table[name][1]
         count = abs(arity) - len(words) + (self.random.randint(0, 4) if arity < 0 else 0) - self.chance(2)
+        # Redis 7.0 checks no key of a PFMERGE without sources.
+        count += name == "pfmerge" and count == 1
         return (*words, *(self.one(OPTIONS if self.chance(15) else KEYS) for _ in range(count)))
 
 

@@ -330,7 +330,7 @@ def ends_and_beginnings(context):
             connection._sock.shutdown(2)
         equal(r.get("k"), b"v")
         if not context.is_redis:
-            raises(redis.ResponseError, lambda: r.pfadd("sketch", 1), "unknown command")
+            raises(redis.ResponseError, lambda: r.json().get("document"), "unknown command")
 
 
 if __name__ == "__main__":

@@ -168,7 +168,7 @@ mod tests {
         };
         assert!(names(b"STRING").contains(&"get"));
         assert!(!names(b"string").contains(&"del"));
-        assert_eq!(names(b"geo"), Vec::<&str>::new());
+        assert_eq!(names(b"hyperloglog"), ["pfadd", "pfcount", "pfmerge"]);
         assert!(commands_in(b"nosuch").is_none());
     }
 }
