@@ -82,7 +82,7 @@ pub(super) fn content(process: &Process<'_>) -> Option<Content> {
 fn describe(collection: &Collection<'_>) -> Vec<u8> {
     let mut elements = Vec::new();
     collection.for_each(|one| {
-        elements.push([one.name, one.value].map(|text| text.bytes().escape_ascii().to_string()))
+        elements.push([one.name, one.value].map(|text| text.bytes().escape_ascii().to_string()));
     });
     if !collection.kind().is_list() {
         elements.sort_unstable();
