@@ -6,7 +6,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_shard::{CollectionType, Expiry, KeyEvent, Value};
 
-use super::collections::score::bound;
+use super::collections::score::score;
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
@@ -205,7 +205,8 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
         if sort.is_by_text {
             item.text = found.flatten();
         } else if let Some(text) = found.as_ref().map_or(Some(&item.name), Option::as_ref) {
-            item.number = bound(text).ok_or(CommandError::Other(
+            let number = score(text).ok().or_else(|| text.is_empty().then_some(0.0));
+            item.number = number.ok_or(CommandError::Other(
                 "One or more scores can't be converted into double",
             ))?;
         }

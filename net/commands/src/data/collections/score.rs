@@ -18,7 +18,7 @@ pub(crate) fn score(text: &[u8]) -> Parsed<f64> {
 
 /// Reads the end of a range. Unlike a score it may be empty, which is 0, or too large, which is infinite.
 #[inline]
-pub(crate) fn bound(text: &[u8]) -> Option<f64> {
+pub(super) fn bound(text: &[u8]) -> Option<f64> {
     score(text).ok().or_else(|| match text {
         [] => Some(0.0),
         _ => (std::str::from_utf8(text).ok()?.parse().ok()).filter(|end: &f64| end.is_infinite()),
