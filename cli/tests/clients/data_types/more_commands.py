@@ -33,7 +33,8 @@ class MoreCommands(Commands):
     templates = TEMPLATES
     types = "xxxggpqr"
     of_any_type = "DEL near; TYPE key; EXPIRE key 9999; RENAME near near; COPY near near [REPLACE]; LLEN|XLEN|ZCARD key"
-    odd = ("", "x", "0", "-1", "1-", "(", "18446744073709551616", "COUNT")
+    # No number overflows: Redis 7.0 keeps that `errno`, and then refuses a valid SORT.
+    odd = ("", "x", "0", "-1", "1-", "(", "1-x", "COUNT")
 
     def __init__(self, seed):
         super().__init__(seed)
