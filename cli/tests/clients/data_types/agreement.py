@@ -105,7 +105,9 @@ def agree(context, referee, subjects, count, generator=Commands):
         for _ in range(PIPELINE_COMMANDS):
             args = commands.next()
             keys = {arg for arg in args if arg.startswith("{") or arg == "words"}
-            if turn % 5 == 0 and len(keys) == 1 and args[0] not in NOT_IN_SCRIPTS and len(args) < 100 and "BLOCK" not in args:
+            # In a script, Redis turns a sum near 2^63 into whatever its CPU makes of that double.
+            suits_script = args[0] not in (*NOT_IN_SCRIPTS, "HINCRBY") and len(args) < 100 and "BLOCK" not in args
+            if turn % 5 == 0 and len(keys) == 1 and suits_script:
                 args = ["EVAL", IN_SCRIPT, 1, *keys, version, *args]
             batch.append(args)
             if args[0] == "SPOP" or sum(len(str(arg)) for args in batch for arg in args) > 50_000:
