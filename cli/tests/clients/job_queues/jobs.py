@@ -16,9 +16,12 @@ def announce(number):
 def celery(action, url, numbers):
     from celery import Celery
     app = Celery("jobs", broker=url, backend=url)
+    # One of its scripts uses two keys, which a cluster must have on one node.
+    app.conf.broker_transport_options = {"global_keyprefix": "{jobs}"}
     task = app.task(name="announce")(announce)
     if action == "work":
         app.worker_main(["worker", "--pool=solo", "--without-mingle", "--without-gossip"])
+        return
     results = [task.apply_async((number,), countdown=0.2 if number % 50 == 0 else None) for number in numbers]
     assert results[-1].get(timeout=120) == numbers[-1]
 

@@ -12,7 +12,7 @@ import sys
 from checks import check
 from cluster import Cluster, slot_of
 from cluster_clients import npm_folder, run_tool
-from harness import Server, Skip, require, wait_until
+from harness import CheckFailed, Server, Skip, require, wait_until
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 # Evicting a key without a TTL would lose jobs.
@@ -40,9 +40,15 @@ class Library:
     def done(self):
         return collections.Counter(map(int, re.findall(r"done (\d+)", self.worker.output("stdout"))))
 
+    def wait_for(self, count):
+        try:
+            wait_until(lambda: len(self.done()) >= count, 60, f"{self.name} does {count} jobs")
+        except CheckFailed as error:
+            raise CheckFailed(f"{error}, only {len(self.done())}:\n{self.worker.log_tail()}") from None
+
     def finish(self):
         """Each job must have been done once."""
-        wait_until(lambda: len(self.done()) == self.count, 60, f"{self.name} does all jobs: {self.worker.output('stderr')[-600:]}")
+        self.wait_for(self.count)
         require(set(self.done().values()) == {1}, f"{self.name} has repeated {self.done().most_common(3)}")
 
 
@@ -79,7 +85,8 @@ def while_nodes_change(context):
         leaving = cluster.holders()[slot_of("jobs")][0]
         queues = libraries(("bullmq", "celery", "sidekiq"), [node.port for node in cluster.nodes if node is not leaving])
         with adding(queues, 10_000 if context.long else 400):
-            wait_until(lambda: all(one.done() for one in queues), 60, "all workers are at work")
+            for one in queues:
+                one.wait_for(1)
             for _ in range(5 if context.long else 1):
                 leaving.terminate()
                 leaving.start()
