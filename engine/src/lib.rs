@@ -59,7 +59,7 @@ mod wheel;
 pub use cache::{
     Cache, Chain, Draft, Editor, End, Lease, Need, Progress, Put, Rooms, SnapshotId, Supply, Swap,
 };
-pub use collection::{Collection, CollectionType, Direction, Element, Text};
+pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};
 pub use error::{IncrError, StoreError};
 pub use eviction::Eviction;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use fulmar_engine::{
-    Cache, Collection, CollectionType, Config, Direction, Editor, Eviction, Expiry, Key, KeyHasher,
-    Progress, Put, StoreError, Time,
+    Cache, Collection, CollectionType, Config, Direction, Editor, Eviction, Expiry, FieldDeadline,
+    Key, KeyHasher, Progress, Put, StoreError, Time,
 };
 
 const HASHER: KeyHasher = KeyHasher::new([1, 2, 3, 4]);
@@ -66,6 +66,7 @@ impl Maker {
 #[derive(Clone, Default)]
 struct Model {
     named: BTreeMap<Vec<u8>, Vec<u8>>,
+    deadlines: BTreeMap<Vec<u8>, FieldDeadline>,
     list: VecDeque<Vec<u8>>,
 }
 
@@ -94,18 +95,29 @@ impl Model {
         if kind != CollectionType::List {
             if action == 0 {
                 assert_eq!(editor.remove(&name), self.named.remove(&name).is_some());
+                self.deadlines.remove(&name);
                 return true;
+            }
+            let deadline = match kind == CollectionType::Hash && action > 2 && maker.below(4) > 0 {
+                true => FieldDeadline::at(i64::try_from(maker.below(1_000)).expect("small")),
+                false => FieldDeadline::NEVER,
+            };
+            if kind == CollectionType::Hash && action == 4 && self.named.contains_key(&name) {
+                let is_set = editor.set_deadline(&name, deadline).is_ok();
+                self.deadlines.extend(is_set.then_some((name, deadline)));
+                return is_set;
             }
             let mut value = maker.value(kind, count);
             if kind == CollectionType::SortedSet && action == 1 {
                 value = (self.named.len() as f64 * 1e6).to_le_bytes().to_vec();
             }
-            let Ok(put) = editor.put(&name, &value) else {
+            let Ok(put) = editor.put_until(&name, &value, deadline) else {
                 return false;
             };
+            let old_deadline = self.deadlines.insert(name.clone(), deadline);
             let expected = match self.named.insert(name, value.clone()) {
                 None => Put::Added,
-                Some(old) if old == value => Put::Unchanged,
+                Some(old) if old == value && old_deadline == Some(deadline) => Put::Unchanged,
                 Some(_) => Put::Replaced,
             };
             assert_eq!(put, expected);
@@ -145,6 +157,14 @@ impl Model {
             CollectionType::List | CollectionType::Stream => {}
         }
         assert!(ordered == expected, "{} of {}", found.len(), expected.len());
+        let now = FieldDeadline::at(i64::try_from(maker.below(1_000)).expect("small"));
+        let is_expired = |&rank: &usize| {
+            self.deadlines
+                .get(&found[rank].0)
+                .is_some_and(|&at| at <= now)
+        };
+        let expired: Vec<_> = (0..found.len()).filter(is_expired).collect();
+        assert_eq!(collection.expired_ranks(now), expired);
         for rank in [0, found.len() - 1, maker.below(found.len())] {
             let (name, value) = &found[rank];
             assert!(collection.at(rank).name.is(name));
@@ -250,9 +270,33 @@ impl World {
             }
             11 | 12 => self.replace(number, maker, count, shape, input.below(20) == 0),
             13 | 14 => self.scan(number, maker, shape),
+            15 => self.expire_fields(FieldDeadline::at(
+                i64::try_from(input.below(400)).expect("small"),
+            )),
             _ => self.edit(number, maker, count, shape),
         }
         self.compare(number, maker);
+    }
+
+    /// The timers lead to all expired fields.
+    fn expire_fields(&mut self, now: FieldDeadline) {
+        let (cache, mut bytes) = (&mut self.cache, Vec::new());
+        while cache.next_field_deadline() <= now {
+            let key = cache
+                .take_due_hash(&mut bytes)
+                .expect("no database was flushed");
+            let remove = |editor: &mut Editor<'_>| editor.remove_expired(now, 100);
+            let removed = cache.edit_collection(&key, CollectionType::Hash, self.now, remove);
+            removed.expect("a removal needs no memory");
+            cache.restart_field_timer(&key, FieldDeadline::at(0));
+        }
+        for Model {
+            named, deadlines, ..
+        } in &mut self.models
+        {
+            deadlines.retain(|_, at| *at > now);
+            named.retain(|name, _| deadlines.contains_key(name));
+        }
     }
 
     fn edit(&mut self, number: usize, maker: &mut Maker, count: usize, shape: [usize; 3]) {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! memory_bytes_max = resident pages, of items and of the index + what the index has beside them
-//!                    + wheel + age marks + ghost + page table + lease table + reserved bytes
+//!                    + wheel + field timers + age marks + ghost + page table + lease table + reserved bytes
 //! ```
 //! A few pages are kept free, for the index and for classes that have no item to evict: they take
 //! one at once, and others are emptied step by step until the reserve is whole again.
@@ -168,7 +168,7 @@ impl Cache {
 
     /// Bytes of the limit that the cache itself needs, for its tables.
     pub fn side_bytes(&self) -> usize {
-        self.side_bytes + self.index.heap_bytes() + self.leases.bytes()
+        self.side_bytes + self.index.heap_bytes() + self.leases.bytes() + self.field_timers.bytes()
     }
 
     /// How far the limit can fall without an eviction: free pages beyond the reserve.

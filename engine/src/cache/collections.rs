@@ -51,14 +51,9 @@ impl Cache {
         let deadline = old.and_then(|old| self.deadline(old));
         let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
         self.snapshots.watch(was_tree.then_some(key));
-        let mut editor = Editor {
-            cache: self,
-            content: &mut content,
-            kind,
-            has_changed: false,
-        };
+        let mut editor = Editor::new(self, &mut content, kind);
         let result = act(&mut editor);
-        let has_changed = editor.has_changed;
+        let (has_changed, earliest) = (editor.has_changed, editor.earliest);
         self.snapshots.watch(None);
         match content {
             Content::Tree(item) if was_tree => self.close_tree(key, item, has_changed),
@@ -71,6 +66,7 @@ impl Cache {
             Content::Tree(anchor) if !has_changed => self.free_anchor(anchor),
             content => self.store_content(key, content, deadline)?,
         }
+        self.start_field_timer(key, earliest);
         Ok(result)
     }
 
@@ -197,12 +193,7 @@ impl Cache {
             }
             _ => {}
         }
-        let mut editor = Editor {
-            cache: self,
-            content: &mut content,
-            kind,
-            has_changed: false,
-        };
+        let mut editor = Editor::new(self, &mut content, kind);
         let anchor = editor.tree()?;
         let stored = self.new_tree_item(key, deadline).and_then(|item| {
             self.move_roots(anchor, item);
@@ -260,7 +251,9 @@ impl Cache {
             .and_then(|item| self.publish(to, item, self.find(to), deadline));
         self.unpin(source);
         published?;
-        self.move_roots(source, self.find(to).ok_or(StoreError::OutOfMemory)?);
+        let target = self.find(to).ok_or(StoreError::OutOfMemory)?;
+        self.move_roots(source, target);
+        self.field_timers.hand_over(source, target);
         self.remove(from, source);
         Ok(true)
     }
@@ -280,12 +273,11 @@ impl Cache {
 
     /// Access to a draft; `None` if it is spoilt.
     pub fn draft_editor<'c>(&'c mut self, draft: &'c mut Draft) -> Option<Editor<'c>> {
-        (draft.flushes_count == self.flushes_count).then_some(Editor {
-            cache: self,
-            content: &mut draft.content,
-            kind: draft.kind,
-            has_changed: false,
-        })
+        (draft.flushes_count == self.flushes_count).then_some(Editor::new(
+            self,
+            &mut draft.content,
+            draft.kind,
+        ))
     }
 
     /// Makes a draft the value of a key, whatever was there. An empty one deletes the key. On error the draft is freed.
@@ -303,7 +295,10 @@ impl Cache {
             false => Err(StoreError::OutOfMemory),
         };
         if let (Ok(()), Resolved::Deadline(deadline)) = (checked, self.resolve(expiry, old)) {
-            return self.store_content(key, draft.content, deadline);
+            let earliest = self.view(&draft.content).earliest();
+            self.store_content(key, draft.content, deadline)?;
+            self.start_field_timer(key, earliest);
+            return Ok(());
         }
         self.draft_free(draft);
         checked.map(|()| self.delete_found(key, old))

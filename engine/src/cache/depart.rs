@@ -48,6 +48,9 @@ impl Cache {
         if meta.has(Meta::TTL) {
             self.end_deadline(range, handle);
         }
+        if meta.has(Meta::COLLECTION) {
+            self.field_timers.stop(handle);
+        }
         let key_len = Layout::of(&self.slab, handle, meta).key_len;
         let value_len = ItemValue::new(&self.slab, handle, meta).len();
         self.stats.key_bytes -= key_len as u64;

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::cache::Cache;
 use crate::cache::chain::{Chain, Source};
 use crate::collection::tree::{Format, NewEntry, NodesNeeded, Tree, TreeMut};
-use crate::collection::{Collection, CollectionType, Found, PackedBuffer, score_of};
+use crate::collection::{Collection, CollectionType, FieldDeadline, Found, PackedBuffer, score_of};
 use crate::error::StoreError;
 use crate::item::Meta;
 use crate::slab::{ClassId, Handle};
@@ -28,6 +28,8 @@ pub struct Editor<'c> {
     pub(super) content: &'c mut Content,
     pub(super) kind: CollectionType,
     pub(super) has_changed: bool,
+    /// The earliest deadline that it has given to a field.
+    pub(super) earliest: FieldDeadline,
 }
 
 /// What became of an element that was put into a collection.
@@ -35,22 +37,49 @@ pub struct Editor<'c> {
 pub enum Put {
     /// Its name was new.
     Added,
-    /// Its name had another value.
+    /// Its name had another value or deadline.
     Replaced,
     /// It was there already.
     Unchanged,
 }
 
 #[expect(clippy::missing_errors_doc, reason = "see `StoreError`")]
-impl Editor<'_> {
+impl<'c> Editor<'c> {
+    #[inline]
+    pub(super) fn new(
+        cache: &'c mut Cache,
+        content: &'c mut Content,
+        kind: CollectionType,
+    ) -> Self {
+        Self {
+            cache,
+            content,
+            kind,
+            has_changed: false,
+            earliest: FieldDeadline::NEVER,
+        }
+    }
+
     /// The collection as it is by now.
     #[inline]
     pub fn view(&self) -> Collection<'_> {
         self.cache.view(self.content)
     }
 
-    /// Gives a name a value, in anything but a list. O(log n).
+    /// Gives a name a value that does not expire, in anything but a list. O(log n).
+    #[inline]
     pub fn put(&mut self, name: &[u8], value: &[u8]) -> Result<Put, StoreError> {
+        self.put_until(name, value, FieldDeadline::NEVER)
+    }
+
+    /// The same with a deadline, which only a hash's field can have.
+    pub fn put_until(
+        &mut self,
+        name: &[u8],
+        value: &[u8],
+        deadline: FieldDeadline,
+    ) -> Result<Put, StoreError> {
+        debug_assert!(self.kind == CollectionType::Hash || !deadline.is_set());
         debug_assert!(match self.kind {
             CollectionType::Hash => true,
             CollectionType::Set => value.is_empty(),
@@ -59,32 +88,72 @@ impl Editor<'_> {
         });
         self.check_lengths(name, value)?;
         let packed = match self.content {
-            Content::Packed(buffer) => put_packed(buffer, name, value),
+            Content::Packed(buffer) => put_packed(buffer, (name, value), deadline),
             Content::Tree(_) => None,
         };
         let put = match packed {
             Some(put) => put,
             None if self.cache.snapshots.are_edited => {
                 self.save_named(name);
-                let put = self.put_in_tree(name, value);
+                let put = self.put_in_tree((name, value), deadline);
                 (self.view().rank_of(name).into_iter()).for_each(|rank| self.note_added(rank));
                 put?
             }
-            None => self.put_in_tree(name, value)?,
+            None => self.put_in_tree((name, value), deadline)?,
         };
         self.has_changed |= put != Put::Unchanged;
+        self.earliest = self.earliest.min(deadline);
         Ok(put)
     }
 
-    fn put_in_tree(&mut self, name: &[u8], value: &[u8]) -> Result<Put, StoreError> {
-        let (item, entry) = (self.tree()?, self.new_entry(name, value));
+    /// Changes the deadline of a hash's field, if there is one with this name. A long value is not copied. O(log n).
+    pub fn set_deadline(&mut self, name: &[u8], deadline: FieldDeadline) -> Result<(), StoreError> {
+        let Some(rank) = self.view().rank_of(name) else {
+            return Ok(());
+        };
+        if let Content::Tree(item) = *self.content {
+            self.save(rank..rank + 1);
+            self.note_added(rank);
+            let mut tree = self.cache.tree_mut(item);
+            if tree.set_stub_deadline(tree.read().place_of(rank), deadline) {
+                (self.has_changed, self.earliest) = (true, self.earliest.min(deadline));
+                return Ok(());
+            }
+        }
+        let value = self.view().at(rank).value.bytes().into_owned();
+        self.put_until(name, &value, deadline).map(drop)
+    }
+
+    /// Removes at most `count_max` of a hash's fields that have expired by `now`, and returns their names. Its work is
+    /// bounded: more is left while [`Collection::earliest`] is past.
+    pub fn remove_expired(&mut self, now: FieldDeadline, count_max: usize) -> Vec<Vec<u8>> {
+        let names = match self.content {
+            Content::Packed(buffer) => (buffer.view().iter())
+                .filter(|one| one.deadline <= now)
+                .take(count_max)
+                .map(|one| one.name.to_vec())
+                .collect(),
+            Content::Tree(item) => self.cache.tree_mut(*item).sweep(now, count_max),
+        };
+        names.iter().for_each(|name| _ = self.remove(name));
+        names
+    }
+
+    fn put_in_tree(
+        &mut self,
+        (name, value): (&[u8], &[u8]),
+        deadline: FieldDeadline,
+    ) -> Result<Put, StoreError> {
+        let (item, mut entry) = (self.tree()?, self.new_entry(name, value));
+        entry.deadline = deadline;
         let tree = self.cache.tree_mut(item);
         let Some(old) = tree.find(&entry) else {
             self.check_count()?;
             self.change(item, entry, |tree, entry| tree.add(entry))?;
             return Ok(Put::Added);
         };
-        if tree.read().element_at(old).value.is(value) {
+        let found = tree.read().element_at(old);
+        if found.deadline == deadline && found.value.is(value) {
             return Ok(Put::Unchanged);
         }
         // The place is valid until something is allocated.
@@ -117,7 +186,7 @@ impl Editor<'_> {
         self.check_lengths(element, &[])?;
         match self.content {
             Content::Packed(buffer) if buffer.has_room(element, &[]) => {
-                buffer.insert(buffer.offset_of(rank), element, &[]);
+                buffer.insert(buffer.offset_of(rank), (element, &[]), FieldDeadline::NEVER);
             }
             _ => {
                 self.check_count()?;
@@ -138,7 +207,7 @@ impl Editor<'_> {
             Content::Packed(buffer) if buffer.has_bytes(element, &[]) => {
                 let old = buffer.view().at(buffer.offset_of(rank)).bytes;
                 buffer.remove(old.clone(), 1);
-                buffer.insert(old.start, element, &[]);
+                buffer.insert(old.start, (element, &[]), FieldDeadline::NEVER);
             }
             _ => {
                 let (item, entry) = (self.tree()?, self.new_entry(element, &[]));
@@ -261,11 +330,15 @@ impl Editor<'_> {
 
 /// `None` if there is no room.
 #[inline]
-fn put_packed(buffer: &mut PackedBuffer, name: &[u8], value: &[u8]) -> Option<Put> {
+fn put_packed(
+    buffer: &mut PackedBuffer,
+    (name, value): (&[u8], &[u8]),
+    deadline: FieldDeadline,
+) -> Option<Put> {
     let is_sorted = buffer.view().kind() == CollectionType::SortedSet;
     let (put, offset) = match buffer.view().find(name) {
-        Some(old) if old.value == value => return Some(Put::Unchanged),
-        Some(old) if old.value.len() == value.len() && !is_sorted => {
+        Some(old) if old.value == value && old.deadline == deadline => return Some(Put::Unchanged),
+        Some(old) if old.value.len() == value.len() && old.deadline == deadline && !is_sorted => {
             buffer.overwrite_before(old.bytes.end, value);
             return Some(Put::Replaced);
         }
@@ -283,7 +356,7 @@ fn put_packed(buffer: &mut PackedBuffer, name: &[u8], value: &[u8]) -> Option<Pu
             .map_or_else(|| buffer.view().0.len(), |next| next.bytes.start),
         false => offset,
     };
-    buffer.insert(offset, name, value);
+    buffer.insert(offset, (name, value), deadline);
     Some(put)
 }
 
@@ -313,15 +386,13 @@ impl Cache {
         let result = self.reserve_nodes(TreeMut::roots_count(kind));
         let result = result.and_then(|()| {
             self.tree_mut(item).begin(kind);
-            let mut editor = Editor {
-                cache: self,
-                content: &mut Content::Tree(item),
-                kind,
-                has_changed: false,
-            };
+            let content = &mut Content::Tree(item);
+            let mut editor = Editor::new(self, content, kind);
             (buffer.view().iter().enumerate()).try_for_each(|(rank, one)| match kind {
                 CollectionType::List | CollectionType::Stream => editor.insert(rank, one.name),
-                _ => editor.put(one.name, one.value).map(drop),
+                _ => editor
+                    .put_until(one.name, one.value, one.deadline)
+                    .map(drop),
             })
         });
         self.free_spares();

@@ -282,6 +282,9 @@ impl Cache {
         if meta.has(Meta::TTL) {
             self.wheel.replace(&mut self.slab, from, to);
         }
+        if meta.has(Meta::COLLECTION) {
+            self.field_timers.hand_over(from, to);
+        }
         if meta.has(Meta::CHAIN) {
             let chain = Extensions::chain(&self.slab, to, meta);
             self.give_segments(to, chain);

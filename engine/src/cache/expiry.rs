@@ -120,7 +120,7 @@ impl Cache {
         if !meta.has(Meta::CHAIN)
             && let Some((layout, class)) = Self::inline_layout(key, value_len, extensions)
         {
-            if self.is_rewritable(handle, class) {
+            if !meta.has(Meta::LEASED) && self.slab.class_of(handle) == class {
                 let (from, to) = (old.value_at(), layout.value_at());
                 if meta.has(Meta::TTL) {
                     self.end_deadline(key.range(), handle);

@@ -1,6 +1,7 @@
 //! Emptying the whole cache, or one range.
 
 use crate::cache::Cache;
+use crate::cache::field_timers::FieldTimers;
 use crate::item::{Kind, Meta};
 use crate::key::Database;
 use crate::slab::Handle;
@@ -24,6 +25,7 @@ impl Cache {
         self.flushed.clear();
         self.flushed_cursor = 0;
         self.wheel.clear();
+        self.field_timers = FieldTimers::default();
         self.lists.clear();
         self.stats.key_bytes = 0;
         self.stats.value_bytes = 0;

@@ -19,6 +19,7 @@ impl Cache {
         let mut owned = Vec::new();
         self.check_items(&mut owned);
         self.check_lists();
+        self.check_field_timers();
         self.wheel.check_integrity(&self.slab);
         let leased_chunks = self.check_leases(&mut owned);
         self.check_trees(&mut owned);

@@ -12,6 +12,7 @@
 //! | `version` | versions given to who asks; set_if_version |
 //! | `chain` | long values streamed in |
 //! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
+//! | `field_timers` | hashes whose fields expire |
 //! | `snapshots` | a large collection, read in steps |
 //! | `lease` | items pinned while they are sent |
 //! | `depart` | how an item leaves, whatever the reason |
@@ -34,6 +35,7 @@ mod editor;
 mod evacuate;
 mod evict;
 mod expiry;
+mod field_timers;
 mod flush;
 mod grow;
 mod integrity;
@@ -58,6 +60,7 @@ pub use version::Swap;
 
 use budget::Unneeded;
 use evacuate::Evacuation;
+use field_timers::FieldTimers;
 use lease::LeaseTable;
 
 use crate::collection::PackedBuffer;
@@ -91,6 +94,7 @@ pub struct Cache {
     /// next.
     unsorted: Option<Vec<(ListId, usize)>>,
     wheel: Wheel,
+    field_timers: FieldTimers,
     leases: LeaseTable,
     /// The latest `now` of any call, so that time never goes back.
     latest: Time,
@@ -162,6 +166,7 @@ impl Cache {
                 .then(|| Ghost::new(config.memory_bytes_max)),
             unsorted: None,
             wheel: Wheel::new(),
+            field_timers: FieldTimers::default(),
             leases: LeaseTable::new(),
             latest: Time(0),
             handle_generation: 0,

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use crate::cache::Cache;
-use crate::collection::{Collection, Direction, Element};
+use crate::collection::{Collection, Direction, Element, FieldDeadline};
 use crate::key::{Database, Key};
 use crate::time::Time;
 
@@ -46,8 +46,8 @@ enum Run {
     Wanted(usize),
     /// An element that was added later.
     New,
-    /// The name and the value of one that is gone.
-    Saved(Box<[Vec<u8>; 2]>),
+    /// The name, the value and the deadline of one that is gone.
+    Saved(Box<([Vec<u8>; 2], FieldDeadline)>),
 }
 
 impl Run {
@@ -121,7 +121,7 @@ impl Snapshot {
                 }
                 let texts = [element.name, element.value].map(|text| text.bytes().into_owned());
                 self.bytes += size_of_val(&texts) + texts[0].len() + texts[1].len();
-                self.insert(index, Run::Saved(Box::new(texts)));
+                self.insert(index, Run::Saved(Box::new((texts, element.deadline))));
             }
             self.ranks.end -= 1;
         }
@@ -144,9 +144,12 @@ impl Snapshot {
             let (Range { start, end }, mut passed) = (self.ranks.clone(), 0);
             match run {
                 Run::New => passed = 1,
-                Run::Saved(texts) => {
-                    let [name, value] = texts.each_ref().map(|text| text.as_slice().into());
-                    goes_on = visit(Element { name, value });
+                Run::Saved(saved) => {
+                    let ([name, value], deadline) = *saved;
+                    goes_on = visit(Element {
+                        deadline,
+                        ..Element::new(&name, &value)
+                    });
                 }
                 Run::Wanted(count) => {
                     let ranks = if is_forward {

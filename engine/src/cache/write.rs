@@ -184,11 +184,11 @@ impl Cache {
         Some((layout, class))
     }
 
-    /// Whether an item of `class` can be written over `old`.
+    /// Whether a string of `class` can be written over `old`.
     #[inline]
     pub(super) fn is_rewritable(&self, old: Handle, class: ClassId) -> bool {
         let meta = self.slab.meta(old);
-        !meta.has(Meta::LEASED | Meta::CHAIN) && self.slab.class_of(old) == class
+        !meta.has(Meta::LEASED | Meta::CHAIN | Meta::COLLECTION) && self.slab.class_of(old) == class
     }
 
     /// Gives the item at `old` another layout, in its chunk. The caller writes the value.
@@ -253,6 +253,9 @@ impl Cache {
         if let Some(old) = old {
             self.index
                 .replace(&mut self.slab, key.range(), key.hash(), old, handle);
+            if meta.has(Meta::COLLECTION) {
+                self.field_timers.hand_over(old, handle);
+            }
             self.detach(key.range(), old);
             self.dispose(old);
         } else if index_before != (self.slab.index_count(), self.index.heap_bytes()) {

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use super::FieldDeadline;
 use crate::item::{Parts, SEGMENT_HEADER_BYTES};
 use crate::slab::{Handle, Slab};
 
@@ -16,9 +17,21 @@ pub struct Element<'a> {
     pub name: Text<'a>,
     /// The field's value, or the member's score. Empty in sets and lists.
     pub value: Text<'a>,
+    /// Only a hash's field can have one. It may be past.
+    pub deadline: FieldDeadline,
 }
 
-impl Element<'_> {
+impl<'a> Element<'a> {
+    /// One that does not expire.
+    #[inline]
+    pub fn new(name: &'a [u8], value: &'a [u8]) -> Self {
+        Self {
+            name: name.into(),
+            value: value.into(),
+            deadline: FieldDeadline::NEVER,
+        }
+    }
+
     /// Its score; 0 unless it is of a sorted set.
     #[inline]
     pub fn score(&self) -> f64 {

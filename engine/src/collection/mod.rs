@@ -4,12 +4,15 @@
 //! the rest of the engine. A large one is a `tree` of chunks. `cache::editor` changes both.
 
 mod element;
+mod field_deadline;
 mod packed;
 pub(crate) mod tree;
 mod view;
 
 pub(crate) use element::score_of;
 pub use element::{Element, Text};
+pub(crate) use field_deadline::DEADLINE_BYTES;
+pub use field_deadline::FieldDeadline;
 pub(crate) use packed::{Found, Packed, PackedBuffer};
 pub use view::{Collection, Direction};
 

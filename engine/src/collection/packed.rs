@@ -4,6 +4,7 @@
 //! flags and type 1 | count 1 | stamp 16, if flagged | element* | unused bytes, if flagged
 //! element:  length | name                     set, list
 //!           length | name | length | value    hash
+//!           length | name | length | deadline 6 | value    with a flag in the second length, which has two bytes
 //!           length | name | score 8           sorted set
 //! length:   one byte below 128, else two
 //! ```
@@ -12,17 +13,20 @@
 use std::ops::Range;
 
 use super::element::SCORE_BYTES;
-use super::{CollectionType, Element};
+use super::{CollectionType, DEADLINE_BYTES, Element, FieldDeadline};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
 
 const TYPE_MASK: u8 = 7;
 const STAMPED: u8 = 1 << 3;
 const PADDED: u8 = 1 << 4;
+/// A field has, or had, a deadline.
+const TIMED: u8 = 1 << 5;
 const COUNT_AT: usize = 1;
 const STAMP: Range<usize> = 2..18;
 const LONG_LENGTH: u8 = 0x80;
+const WITH_DEADLINE: u8 = LONG_LENGTH | 0x40;
 
-const _: () = assert!(PACKED_ELEMENTS_MAX <= u8::MAX as usize && PACKED_BYTES_MAX < 1 << 15);
+const _: () = assert!(PACKED_ELEMENTS_MAX <= u8::MAX as usize && PACKED_BYTES_MAX < 1 << 14);
 
 /// A packed collection.
 #[derive(Clone, Copy)]
@@ -33,14 +37,15 @@ pub(crate) struct Found<'a> {
     pub(crate) bytes: Range<usize>,
     pub(crate) name: &'a [u8],
     pub(crate) value: &'a [u8],
+    pub(crate) deadline: FieldDeadline,
 }
 
 impl<'a> Found<'a> {
     #[inline]
     pub(crate) fn element(&self) -> Element<'a> {
         Element {
-            name: self.name.into(),
-            value: self.value.into(),
+            deadline: self.deadline,
+            ..Element::new(self.name, self.value)
         }
     }
 }
@@ -54,6 +59,12 @@ impl<'a> Packed<'a> {
     #[inline]
     pub(crate) fn len(self) -> usize {
         self.0[COUNT_AT].into()
+    }
+
+    /// Its fields, unless none of them has a deadline.
+    #[inline]
+    pub(crate) fn timed(self) -> Option<impl Iterator<Item = Found<'a>>> {
+        (self.0[0] & TIMED != 0).then(|| self.iter())
     }
 
     /// Where its stamp lies, if it has room for one.
@@ -77,13 +88,24 @@ impl<'a> Packed<'a> {
     #[inline(always)]
     pub(crate) fn at(self, start: usize) -> Found<'a> {
         let (name, end) = self.text_at(start);
+        let mut deadline = FieldDeadline::NEVER;
         let (value, end) = match self.kind() {
+            CollectionType::Hash if self.0[end] >= WITH_DEADLINE => {
+                let len = u16::from_be_bytes([self.0[end] - WITH_DEADLINE, self.0[end + 1]]);
+                let (start, len) = (end + 2 + DEADLINE_BYTES, usize::from(len));
+                deadline = FieldDeadline::read(&self.0[end + 2..]);
+                (&self.0[start..start + len], start + len)
+            }
             CollectionType::Hash => self.text_at(end),
             CollectionType::SortedSet => (&self.0[end..end + SCORE_BYTES], end + SCORE_BYTES),
             CollectionType::Set | CollectionType::List | CollectionType::Stream => (&[][..], end),
         };
-        let bytes = start..end;
-        Found { bytes, name, value }
+        Found {
+            bytes: start..end,
+            name,
+            value,
+            deadline,
+        }
     }
 
     #[inline(always)]
@@ -177,17 +199,28 @@ impl PackedBuffer {
     /// The same for an element that takes another's place.
     #[inline]
     pub(crate) fn has_bytes(&self, name: &[u8], value: &[u8]) -> bool {
-        self.0.len() + name.len() + value.len() + 4 <= PACKED_BYTES_MAX
+        self.0.len() + name.len() + value.len() + 4 + DEADLINE_BYTES <= PACKED_BYTES_MAX
     }
 
     /// Adds an element at an offset, for which it must have room.
-    pub(crate) fn insert(&mut self, offset: usize, name: &[u8], value: &[u8]) {
+    pub(crate) fn insert(
+        &mut self,
+        offset: usize,
+        (name, value): (&[u8], &[u8]),
+        deadline: FieldDeadline,
+    ) {
         let end = self.0.len();
-        self.push_text(name);
-        match self.view().kind() {
-            CollectionType::Hash => self.push_text(value),
-            _ => self.0.extend_from_slice(value),
+        self.push_length(name);
+        self.0.extend_from_slice(name);
+        if deadline.is_set() {
+            let [high, low] = length_of(value);
+            self.0.extend([high + WITH_DEADLINE, low]);
+            self.0.extend(deadline.to_bytes());
+            self.0[0] |= TIMED;
+        } else if self.view().kind() == CollectionType::Hash {
+            self.push_length(value);
         }
+        self.0.extend_from_slice(value);
         if offset < end {
             // The elements behind it are appended, and then the gap that they leave is closed.
             self.0.extend_from_within(offset..end);
@@ -196,15 +229,11 @@ impl PackedBuffer {
         self.0[COUNT_AT] += 1;
     }
 
-    fn push_text(&mut self, text: &[u8]) {
-        match u16::try_from(text.len())
-            .expect("it has room")
-            .to_be_bytes()
-        {
+    fn push_length(&mut self, text: &[u8]) {
+        match length_of(text) {
             [0, len @ ..LONG_LENGTH] => self.0.push(len),
             [high, low] => self.0.extend([high + LONG_LENGTH, low]),
         }
-        self.0.extend_from_slice(text);
     }
 
     /// Overwrites the bytes before `end`.
@@ -218,4 +247,9 @@ impl PackedBuffer {
         self.0.drain(bytes);
         self.0[COUNT_AT] -= u8::try_from(count).expect("it has them");
     }
+}
+
+#[inline]
+fn length_of(text: &[u8]) -> [u8; 2] {
+    (u16::try_from(text.len()).expect("it has room")).to_be_bytes()
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::tree::Tree;
-use super::{CollectionType, Element, Packed};
+use super::{CollectionType, Element, FieldDeadline, Packed};
 use crate::limits::PACKED_ELEMENTS_MAX;
 
 /// Up to this many elements are counted for a size; of more, a sample is taken.
@@ -133,6 +133,33 @@ impl<'a> Collection<'a> {
             visit(element);
             true
         });
+    }
+
+    /// No field of a hash expires before this. O(1).
+    #[inline]
+    pub fn earliest(&self) -> FieldDeadline {
+        match self.0 {
+            Form::Packed(packed) => (packed.timed())
+                .and_then(|all| all.map(|one| one.deadline).min())
+                .unwrap_or(FieldDeadline::NEVER),
+            Form::Tree(tree) => tree.earliest(),
+        }
+    }
+
+    /// The ranks of a hash's fields that have expired by `now`, lowest first. Looks only where there may be some.
+    #[inline]
+    pub fn expired_ranks(&self, now: FieldDeadline) -> Vec<usize> {
+        let mut ranks = Vec::new();
+        match self.0 {
+            Form::Tree(tree) => tree.collect_expired(now, &mut ranks),
+            Form::Packed(packed) => {
+                if let Some(all) = packed.timed() {
+                    let expired = all.enumerate().filter(|(_, one)| one.deadline <= now);
+                    ranks.extend(expired.map(|(rank, _)| rank));
+                }
+            }
+        }
+        ranks
     }
 
     /// The number of a sorted set's members with a lower score, or also with this one. O(log n).

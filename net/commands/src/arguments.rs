@@ -88,7 +88,7 @@ pub(crate) fn positive_deadline(
 
 /// The option that names a unit and a clock: EX, PX, EXAT or PXAT.
 #[inline]
-fn expiry_option(word: &[u8]) -> Option<(Unit, Clock)> {
+pub(crate) fn expiry_option(word: &[u8]) -> Option<(Unit, Clock)> {
     if is(word, b"EX") {
         Some((Unit::Seconds, Clock::FromNow))
     } else if is(word, b"PX") {

@@ -7,12 +7,14 @@
 use std::ops::Range;
 
 use fulmar_cluster::replication::Stamp;
-use fulmar_engine::{Collection, CollectionType, Draft, Editor, Expiry, Key, Put, Text};
+use fulmar_engine::{
+    Collection, CollectionType, Draft, Editor, Expiry, FieldDeadline, Key, Put, Text,
+};
 use fulmar_protocol::CommandError;
 
 use crate::copies::EFFECTS_BYTES_MAX;
 use crate::keyspace::failure;
-use crate::replica::{ChangesEncoder, ElementChange, Logged, WRITE_HEADER_BYTES};
+use crate::replica::{ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, Logged};
 use crate::{KeyEvent, Now, Shard};
 
 /// One command's access to one collection. All that it changes reaches a copy at once.
@@ -41,15 +43,46 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         self.editor.view()
     }
 
-    /// Gives a name a value, in anything but a list.
+    /// Gives a name a value that does not expire, in anything but a list.
     #[inline]
     pub fn put(&mut self, name: &[u8], value: &[u8]) -> Result<Put, CommandError> {
-        let put = self.editor.put(name, value).map_err(failure::store)?;
+        self.put_until(name, value, FieldDeadline::NEVER)
+    }
+
+    /// The same with a deadline, which only a hash's field can have.
+    #[inline]
+    pub fn put_until(
+        &mut self,
+        name: &[u8],
+        value: &[u8],
+        deadline: FieldDeadline,
+    ) -> Result<Put, CommandError> {
+        let put = (self.editor.put_until(name, value, deadline)).map_err(failure::store)?;
         if put != Put::Unchanged {
-            let change = || ElementChange::Put(name.into(), value.into());
+            let change = || ElementChange::Put(name.into(), value.into(), deadline);
             self.note(name.len() + value.len(), change);
         }
         Ok(put)
+    }
+
+    /// Changes the deadline of a hash's field, which must be there.
+    pub fn set_deadline(
+        &mut self,
+        name: &[u8],
+        deadline: FieldDeadline,
+    ) -> Result<(), CommandError> {
+        (self.editor.set_deadline(name, deadline)).map_err(failure::store)?;
+        self.note(name.len(), || ElementChange::Expire(name.into(), deadline));
+        Ok(())
+    }
+
+    /// Removes at most `count_max` of a hash's expired fields, and returns their number.
+    pub(crate) fn remove_expired(&mut self, now: FieldDeadline, count_max: usize) -> usize {
+        let names = self.editor.remove_expired(now, count_max);
+        for name in &names {
+            self.note(name.len(), || ElementChange::Remove(name[..].into()));
+        }
+        names.len()
     }
 
     /// Removes a name from anything but a list; false if it is not there.
@@ -105,7 +138,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
     fn note<'t>(&mut self, bytes: usize, change: impl FnOnce() -> ElementChange<Text<'t>>) {
         self.has_changed = true;
         if let Some(changes) = &mut self.changes {
-            match changes.0.len() + WRITE_HEADER_BYTES + bytes <= self.changes_bytes_max {
+            match changes.0.len() + ELEMENT_HEADER_BYTES + bytes <= self.changes_bytes_max {
                 true => changes.element(change()),
                 false => self.changes = None,
             }

@@ -31,6 +31,9 @@ pub enum KeyEvent {
     HDel,
     HIncrBy,
     HIncrByFloat,
+    HExpire,
+    HPersist,
+    HExpired,
     SAdd,
     SRem,
     SPop,
@@ -103,6 +106,9 @@ impl KeyEvent {
             Self::HDel => "hdel",
             Self::HIncrBy => "hincrby",
             Self::HIncrByFloat => "hincrbyfloat",
+            Self::HExpire => "hexpire",
+            Self::HPersist => "hpersist",
+            Self::HExpired => "hexpired",
             Self::SAdd => "sadd",
             Self::SRem => "srem",
             Self::SPop => "spop",
@@ -168,7 +174,13 @@ impl KeyEvent {
             | Self::MoveFrom
             | Self::MoveTo
             | Self::Restore => b'g',
-            Self::HSet | Self::HDel | Self::HIncrBy | Self::HIncrByFloat => b'h',
+            Self::HSet
+            | Self::HDel
+            | Self::HIncrBy
+            | Self::HIncrByFloat
+            | Self::HExpire
+            | Self::HPersist
+            | Self::HExpired => b'h',
             Self::SAdd
             | Self::SRem
             | Self::SPop

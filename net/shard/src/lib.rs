@@ -23,6 +23,7 @@ mod copies;
 mod databases;
 mod digests;
 mod edit;
+mod field_expiry;
 mod hot_keys;
 mod key_events;
 mod keyspace;
@@ -49,8 +50,8 @@ pub use digests::{Digests, parse_ranges};
 pub use edit::{Edit, Extent};
 pub use fulmar_cluster::ShardIndex;
 pub use fulmar_engine::{
-    Collection, CollectionType, Database, Direction, Element, Expiry, ItemValue as StringValue,
-    Key, Progress, Put, Text,
+    Collection, CollectionType, Database, Direction, Element, Expiry, FieldDeadline,
+    ItemValue as StringValue, Key, Progress, Put, Text,
 };
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};

@@ -1,6 +1,6 @@
 //! The time at which a command executes, and conversions of deadlines.
 
-use fulmar_engine::Time;
+use fulmar_engine::{FieldDeadline, Time};
 use fulmar_protocol::command::Deadline;
 
 /// The time at which a command executes, on both clocks.
@@ -9,9 +9,9 @@ use fulmar_protocol::command::Deadline;
 /// deadline given as a Unix time is reported as the same Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// The monotonic clock, which all deadlines use.
+    /// The monotonic clock, which the deadlines of keys use.
     pub time: Time,
-    /// The wall clock, in milliseconds since the Unix epoch. It is only used to convert Unix times.
+    /// The wall clock, in milliseconds since the Unix epoch. The deadlines of fields use it.
     pub unix_ms: i64,
 }
 
@@ -20,6 +20,12 @@ impl Now {
     #[must_use]
     pub const fn cluster_time(self) -> fulmar_cluster::Time {
         fulmar_cluster::Time(self.time.0)
+    }
+
+    /// The latest deadline of a hash's field that is past.
+    #[inline]
+    pub fn for_fields(self) -> FieldDeadline {
+        FieldDeadline::at(self.unix_ms)
     }
 
     /// Milliseconds from now to `deadline`; not positive if it is past. Saturates.

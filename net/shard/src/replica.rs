@@ -15,7 +15,9 @@ use fulmar_engine::{Cache, Key, KeyHasher};
 
 use crate::{Now, Shard};
 
-pub(crate) use changes::{ChangesEncoder, ElementChange, ElementChanges, WRITE_HEADER_BYTES};
+pub(crate) use changes::{
+    ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges, WRITE_HEADER_BYTES,
+};
 pub(crate) use pieces::{cursor_after, encode_elements};
 use pins::Pins;
 pub use store::ShardStore;

@@ -2,18 +2,19 @@
 //!
 //! ```text
 //! Fields      length of the name 1 | name | value
+//!             length of the name + 128 | deadline 6 | name | value
 //! Members     name
 //! Positions   name
 //! Records     name
 //! Scores      score 8 | name
 //! Index       32 bits of a member's hash | its leaf 4
-//! a stub      score 8 | hash of the name 8 | first segment 4 | length of the name 4 | length of the value 4
+//! a stub      score or deadline 8 | hash of the name 8 | first segment 4 | length of the name 4 | length of the value 4
 //! ```
 //! A stub stands for an element that is too long for a leaf. Its name and its field's value are a *blob*: a chain of
 //! segments that is never changed.
 
 use crate::collection::element::{SCORE_BYTES, score_of};
-use crate::collection::{CollectionType, Element, Text};
+use crate::collection::{CollectionType, DEADLINE_BYTES, Element, FieldDeadline, Text};
 use crate::key::KeyHasher;
 use crate::slab::{Handle, Slab};
 
@@ -21,6 +22,9 @@ use crate::slab::{Handle, Slab};
 pub(super) const INLINE_BYTES_MAX: usize = 254;
 pub(super) const STUB_BYTES: usize = 28;
 pub(super) const INDEX_ENTRY_BYTES: usize = 8;
+
+/// In a field's first byte. A name of this length or more needs a stub.
+const WITH_DEADLINE: u8 = 0x80;
 
 const HASH_AT: usize = 8;
 pub(super) const SEGMENT_AT: usize = 16;
@@ -107,8 +111,19 @@ impl<'a> Entry<'a> {
         }
         let (name, value) = self.split();
         Element {
-            name: name.into(),
-            value: value.into(),
+            deadline: self.deadline(),
+            ..Element::new(name, value)
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn deadline(self) -> FieldDeadline {
+        match self.format {
+            Format::Fields if self.is_stub => FieldDeadline::read(self.bytes),
+            Format::Fields if self.bytes[0] >= WITH_DEADLINE => {
+                FieldDeadline::read(&self.bytes[1..])
+            }
+            _ => FieldDeadline::NEVER,
         }
     }
 
@@ -116,7 +131,10 @@ impl<'a> Entry<'a> {
     #[inline(always)]
     fn split(self) -> (&'a [u8], &'a [u8]) {
         match self.format {
-            Format::Fields => self.bytes[1..].split_at(self.bytes[0].into()),
+            Format::Fields => match self.bytes[0].checked_sub(WITH_DEADLINE) {
+                Some(length) => self.bytes[1 + DEADLINE_BYTES..].split_at(length.into()),
+                None => self.bytes[1..].split_at(self.bytes[0].into()),
+            },
             Format::Scores => (&self.bytes[SCORE_BYTES..], &self.bytes[..SCORE_BYTES]),
             _ => (self.bytes, &[]),
         }
@@ -131,6 +149,7 @@ impl<'a> Entry<'a> {
                 Format::Scores => self.bytes[..SCORE_BYTES].into(),
                 _ => Text::in_chain(slab, first, name_bytes, self.word(VALUE_BYTES_AT) as usize),
             },
+            deadline: self.deadline(),
         }
     }
 
@@ -177,6 +196,7 @@ pub(crate) struct NewEntry<'a> {
     pub(super) name: &'a [u8],
     pub(super) value: &'a [u8],
     pub(super) hash: u64,
+    pub(crate) deadline: FieldDeadline,
     /// The first segment of its blob, if it has one.
     pub(crate) blob: Option<Handle>,
 }
@@ -193,6 +213,7 @@ impl<'a> NewEntry<'a> {
             name,
             value,
             hash,
+            deadline: FieldDeadline::NEVER,
             blob: None,
         }
     }
@@ -200,7 +221,9 @@ impl<'a> NewEntry<'a> {
     /// What its blob must have, if it is too long for a leaf.
     #[inline]
     pub(crate) fn long_parts(&self) -> Option<[&'a [u8]; 2]> {
-        (self.inline_bytes() > INLINE_BYTES_MAX).then_some(match self.format {
+        let has_long_name =
+            self.format == Format::Fields && self.name.len() >= WITH_DEADLINE.into();
+        (has_long_name || self.inline_bytes() > INLINE_BYTES_MAX).then_some(match self.format {
             Format::Scores => [self.name, &[]],
             _ => [self.name, self.value],
         })
@@ -208,7 +231,8 @@ impl<'a> NewEntry<'a> {
 
     #[inline]
     fn inline_bytes(&self) -> usize {
-        usize::from(self.format == Format::Fields) + self.name.len() + self.value.len()
+        let head_bytes = usize::from(self.format == Format::Fields) + self.deadline.stored_bytes();
+        head_bytes + self.name.len() + self.value.len()
     }
 
     /// Its length in a leaf.
@@ -230,7 +254,12 @@ impl<'a> NewEntry<'a> {
             (Some(blob), _) => return self.write_stub(blob, out),
             (None, Format::Fields) => {
                 out[0] = u8::try_from(self.name.len()).expect("it is short");
-                (&mut out[1..], self.name, self.value)
+                if self.deadline.is_set() {
+                    out[0] += WITH_DEADLINE;
+                    out[1..=DEADLINE_BYTES].copy_from_slice(&self.deadline.to_bytes());
+                }
+                let start = 1 + self.deadline.stored_bytes();
+                (&mut out[start..], self.name, self.value)
             }
             (None, Format::Scores) => (out, self.value, self.name),
             (None, _) => return out.copy_from_slice(self.name),
@@ -244,7 +273,10 @@ impl<'a> NewEntry<'a> {
     fn write_stub(&self, blob: Handle, out: &mut [u8]) {
         let length = |text: &[u8]| u32::try_from(text.len()).expect("at most 512 MiB");
         let mut put = |at: usize, bytes: &[u8]| out[at..at + bytes.len()].copy_from_slice(bytes);
-        put(0, &score_of(self.value).to_le_bytes());
+        match self.format {
+            Format::Fields => put(0, &self.deadline.to_bytes()),
+            _ => put(0, &score_of(self.value).to_le_bytes()),
+        }
         put(HASH_AT, &self.hash.to_le_bytes());
         put(SEGMENT_AT, &blob.0.to_le_bytes());
         put(NAME_BYTES_AT, &length(self.name).to_le_bytes());

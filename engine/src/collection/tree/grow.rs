@@ -138,7 +138,7 @@ impl TreeMut<'_> {
     /// Adds a node that was split off `left` to the tree.
     fn add_sibling(&mut self, left: Handle, right: Handle, key: u64) {
         match self.read().parent(left) {
-            None => self.add_root(left),
+            None => self.add_root(left, right),
             Some((parent, _)) if self.inner(parent).count() == CHILDREN_MAX => {
                 let (other, meta) = (self.trees.take_spare(), self.slab.meta(parent));
                 self.inner(other).begin(meta, Handle::NONE);
@@ -154,11 +154,13 @@ impl TreeMut<'_> {
         self.recount(parent, slot..slot + 2);
     }
 
-    fn add_root(&mut self, old: Handle) {
+    fn add_root(&mut self, old: Handle, sibling: Handle) {
         let (root, meta, item) = (self.trees.take_spare(), self.slab.meta(old), self.item);
         let meta = Meta::node(meta.node_format(), meta.node_height() + 1);
         self.inner(root).begin(meta, item);
         self.inner(root).insert(0, 0, old, 0);
+        let [one, other] = [old, sibling].map(|child| self.read().earliest_under(child));
+        self.inner(root).set_earliest(one.min(other));
         replace_child(self.slab, item, old, root);
         self.slab.set_previous(old, root);
     }
@@ -220,6 +222,8 @@ impl TreeMut<'_> {
             target.insert(target.count(), key, child, count);
             self.slab.set_previous(child, to);
         }
+        let earliest = self.inner(to).earliest().min(source.earliest());
+        self.inner(to).set_earliest(earliest);
         self.inner(from).remove(moved);
     }
 }

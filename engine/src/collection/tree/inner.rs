@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use crate::collection::{DEADLINE_BYTES, FieldDeadline};
 use crate::item::Meta;
 use crate::limits::NODE_BYTES;
 use crate::slab::{Handle, Plain};
@@ -13,7 +14,8 @@ pub(super) const CHILDREN_MAX: usize = 63;
 pub(super) struct Inner {
     meta: u32,
     parent: u32,
-    count: u64,
+    count: u16,
+    earliest: [u8; DEADLINE_BYTES],
     /// The first is not used: that bound is in an ancestor.
     keys: [u64; CHILDREN_MAX],
     children: [u32; CHILDREN_MAX],
@@ -28,13 +30,23 @@ unsafe impl Plain for Inner {}
 impl Inner {
     pub(super) fn begin(&mut self, meta: Meta, parent: Handle) {
         (self.meta, self.parent, self.count) = (meta.0, parent.0, 0);
+        self.set_earliest(FieldDeadline::NEVER);
+    }
+
+    /// No field under it expires before this.
+    #[inline]
+    pub(super) fn earliest(&self) -> FieldDeadline {
+        FieldDeadline::from_bytes(self.earliest)
+    }
+
+    pub(super) fn set_earliest(&mut self, deadline: FieldDeadline) {
+        self.earliest = deadline.to_bytes();
     }
 
     /// The number of its children.
     #[inline]
-    #[expect(clippy::cast_possible_truncation, reason = "it is small")]
     pub(super) fn count(&self) -> usize {
-        self.count as usize
+        self.count.into()
     }
 
     #[inline]
@@ -128,7 +140,7 @@ impl Inner {
     /// Moves the children from a slot on.
     fn shift(&mut self, from: usize, to: usize) {
         let moved = from..self.count();
-        self.count = (to + moved.len()) as u64;
+        self.count = u16::try_from(to + moved.len()).expect("it has room");
         self.keys.copy_within(moved.clone(), to);
         self.children.copy_within(moved.clone(), to);
         self.counts.copy_within(moved, to);

@@ -40,6 +40,7 @@ impl Tree<'_> {
             assert!(keys.contains(within.start()) && keys.contains(within.end()));
             let count = self.check_order(inner.child(slot), within);
             assert!(count > 0, "an empty node");
+            assert!(inner.earliest() <= self.earliest_under(inner.child(slot)));
             assert_eq!(count, inner.entries_count(slot..slot + 1), "a count");
         }
         inner.entries_count(0..inner.count())

@@ -13,8 +13,10 @@
 //! 3. All leaves have the same depth. Only a root is empty, and only if it is a leaf.
 //! 4. The index of a sorted set has one entry for each member, which names the member's leaf.
 //! 5. The root of a dead tree has no parent, and is pinned.
+//! 6. An inner node's `earliest` is not later than those of its children, nor than the deadlines in its leaves.
 
 mod dead;
+mod deadlines;
 mod entry;
 mod grow;
 mod inner;

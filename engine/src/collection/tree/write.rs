@@ -112,6 +112,9 @@ impl TreeMut<'_> {
         let (was_stub, old_bytes) = (was.is_stub, was.bytes.len());
         if old_bytes == entry.len() && !was_stub && entry.blob.is_none() {
             entry.write(self.leaf(old.leaf).entry_mut(old.index));
+            if entry.deadline.is_set() {
+                self.note_deadline(old.leaf, entry.deadline);
+            }
             return Ok(());
         }
         if entry.len() <= old_bytes + self.leaf(old.leaf).free_bytes() {
@@ -179,6 +182,9 @@ impl TreeMut<'_> {
         self.leaf(place.leaf).insert(place.index, entry);
         if let Some(blob) = entry.blob {
             self.slab.set_previous(blob, place.leaf);
+        }
+        if entry.deadline.is_set() {
+            self.note_deadline(place.leaf, entry.deadline);
         }
         self.count_entries(place.leaf, 1);
     }

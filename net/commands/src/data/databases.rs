@@ -96,28 +96,41 @@ pub(super) struct ScanOptions<'a> {
     pattern: Option<&'a [u8]>,
     pub(super) count: usize,
     pub(super) type_name: Option<&'a [u8]>,
+    pub(super) omits_values: bool,
 }
 
 impl<'a> ScanOptions<'a> {
-    pub(super) fn parse(options: &[&'a [u8]]) -> Parsed<Self> {
-        let (mut pattern, mut count, mut type_name) = (None, SCAN_COUNT, None);
-        for option in options.chunks(2) {
-            match *option {
-                [name, value] if is(name, b"COUNT") => {
-                    let given = usize::try_from(integer(value)?)
-                        .ok()
-                        .filter(|&count| count > 0);
-                    count = given.ok_or(CommandError::Syntax)?;
+    pub(super) fn parse(mut options: &[&'a [u8]], is_hash: bool) -> Parsed<Self> {
+        let (mut pattern, mut count, mut type_name, mut omits_values) =
+            (None, SCAN_COUNT, None, false);
+        while let Some(name) = options.split_off_first() {
+            let mut value = || {
+                options
+                    .split_off_first()
+                    .copied()
+                    .ok_or(CommandError::Syntax)
+            };
+            match name {
+                _ if is(name, b"COUNT") => {
+                    let given = usize::try_from(integer(value()?)?).ok();
+                    count = (given.filter(|&count| count > 0)).ok_or(CommandError::Syntax)?;
                 }
-                [name, value] if is(name, b"MATCH") => pattern = Some(value),
-                [name, value] if is(name, b"TYPE") => type_name = Some(value),
-                _ => return Err(CommandError::Syntax),
+                _ if is(name, b"MATCH") => pattern = Some(value()?),
+                _ if is(name, b"TYPE") => type_name = Some(value()?),
+                _ if !is(name, b"NOVALUES") => return Err(CommandError::Syntax),
+                _ if is_hash => omits_values = true,
+                _ => {
+                    return Err(CommandError::Other(
+                        "NOVALUES option can only be used in HSCAN",
+                    ));
+                }
             }
         }
         Ok(Self {
             pattern,
             count,
             type_name,
+            omits_values,
         })
     }
 
@@ -128,7 +141,7 @@ impl<'a> ScanOptions<'a> {
 
 fn scan(call: &mut Call<'_>) -> Replied {
     let cursor = scan_cursor(call.args).ok_or(CommandError::InvalidCursor)?;
-    let options = ScanOptions::parse(&call.args[2..])?;
+    let options = ScanOptions::parse(&call.args[2..], false)?;
     let is_wanted = |key: &[u8], value: Value<'_>| {
         let has_type = |name: &[u8]| name.eq_ignore_ascii_case(value.type_name().as_bytes());
         options.type_name.is_none_or(has_type) && options.matches(key)

@@ -7,9 +7,9 @@ use crate::arguments::{Clock, Unit, deadline, is};
 use crate::table::declare::*;
 
 /// TTL's reply for a key that does not exist.
-const NO_KEY: i64 = -2;
+pub(super) const NO_KEY: i64 = -2;
 /// TTL's reply for a key that does not expire.
-const NO_DEADLINE: i64 = -1;
+pub(super) const NO_DEADLINE: i64 = -1;
 
 const READ: Keys = Keys::first(&["RO", "access"]);
 const CHANGED: Keys = Keys::first(&["RW", "update"]);
@@ -48,7 +48,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
 
 /// NX, XX, GT and LT of EXPIRE: flags, since XX goes together with GT or LT.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ExpireCondition {
+pub(super) struct ExpireCondition {
     /// NX: only if the key has no TTL.
     if_none: bool,
     /// XX: only if the key has a TTL.
@@ -68,7 +68,7 @@ fn expire(call: &mut Call<'_>, unit: Unit, clock: Clock) -> Replied {
     );
     let mut entry = call.keys.entry(call.args[1]);
     let is_due =
-        (entry.ms_left()).is_some_and(|ms_left| holds(condition, ms_left, now.ms_until(at)));
+        (entry.ms_left()).is_some_and(|ms_left| condition.holds(ms_left, now.ms_until(at)));
     if is_due && now.ms_until(at) <= 0 {
         entry.delete();
     } else if is_due {
@@ -104,18 +104,9 @@ fn persist(call: &mut Call<'_>) -> Replied {
 fn expire_condition(options: &[&[u8]]) -> Parsed<ExpireCondition> {
     let mut condition = ExpireCondition::default();
     for option in options {
-        let flag = if is(option, b"NX") {
-            &mut condition.if_none
-        } else if is(option, b"XX") {
-            &mut condition.if_some
-        } else if is(option, b"GT") {
-            &mut condition.if_later
-        } else if is(option, b"LT") {
-            &mut condition.if_earlier
-        } else {
-            return Err(CommandError::unsupported_option(option));
-        };
-        *flag = true;
+        *condition
+            .flag(option)
+            .ok_or_else(|| CommandError::unsupported_option(option))? = true;
     }
     let ExpireCondition {
         if_none,
@@ -132,17 +123,31 @@ fn expire_condition(options: &[&[u8]]) -> Parsed<ExpireCondition> {
     Ok(condition)
 }
 
-/// Whether the condition of EXPIRE allows a deadline in `ms_until` milliseconds to replace one in `ms_left`,
-/// or none.
-fn holds(condition: ExpireCondition, ms_left: Option<i64>, ms_until: i64) -> bool {
-    if condition.if_none && ms_left.is_some() {
-        return false;
+impl ExpireCondition {
+    /// The condition of this one option.
+    pub(super) fn named(option: &[u8]) -> Option<Self> {
+        let mut condition = Self::default();
+        *condition.flag(option)? = true;
+        Some(condition)
     }
-    if condition.if_some && ms_left.is_none() {
-        return false;
+
+    fn flag(&mut self, option: &[u8]) -> Option<&mut bool> {
+        match option {
+            _ if is(option, b"NX") => Some(&mut self.if_none),
+            _ if is(option, b"XX") => Some(&mut self.if_some),
+            _ if is(option, b"GT") => Some(&mut self.if_later),
+            _ if is(option, b"LT") => Some(&mut self.if_earlier),
+            _ => None,
+        }
     }
-    if condition.if_later && ms_left.is_none_or(|left| ms_until <= left) {
-        return false;
+
+    /// Whether a deadline may replace another, or none. Both count from the same time.
+    pub(super) fn holds(self, old_ms: Option<i64>, new_ms: i64) -> bool {
+        match old_ms {
+            None => !self.if_some && !self.if_later,
+            Some(old_ms) if self.if_later => new_ms > old_ms,
+            Some(old_ms) if self.if_earlier => new_ms < old_ms,
+            Some(_) => !self.if_none,
+        }
     }
-    !(condition.if_earlier && ms_left.is_some_and(|left| ms_until >= left))
 }

@@ -6,6 +6,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_shard::{CollectionType, Expiry, KeyEvent, Value};
 
+use super::collections::hashes::live_field;
 use super::collections::score::score;
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
@@ -146,11 +147,17 @@ impl Finder<'_, '_> {
             &from_star[1..arrow.unwrap_or(from_star.len())],
         ]
         .concat();
+        let now = self.call.keys.now();
         let mut entry = (key.len() <= ARGUMENT_BYTES_MAX).then(|| self.call.keys.entry(&key))?;
         match arrow {
             Some(arrow) => entry
                 .read_collection(CollectionType::Hash, |hash| {
-                    Some(hash.get(&from_star[arrow + 2..])?.value.bytes().into())
+                    Some(
+                        live_field(hash, &from_star[arrow + 2..], now)?
+                            .value
+                            .bytes()
+                            .into(),
+                    )
                 })
                 .ok()??,
             None => entry.read_string(|value| value.to_vec()).ok()?,

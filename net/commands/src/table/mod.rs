@@ -33,6 +33,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     data::lcs::COMMANDS,
     data::bitmaps::COMMANDS,
     data::collections::hashes::COMMANDS,
+    data::collections::field_expiry::COMMANDS,
     data::collections::sets::COMMANDS,
     data::collections::lists::COMMANDS,
     data::collections::sorted_sets::COMMANDS,

@@ -57,6 +57,30 @@ impl Entry<'_, '_> {
         (self.shard).edit_collection(&self.key, (kind, event.into()), self.now, act)
     }
 
+    /// Removes those of these fields that have expired, so that a write does not find them.
+    #[inline]
+    pub fn expire_fields<'n>(
+        &mut self,
+        names: impl Iterator<Item = &'n [u8]>,
+    ) -> Result<(), CommandError> {
+        if !self.shard.cache.has_field_deadlines() {
+            return Ok(());
+        }
+        let now = self.now.for_fields();
+        let Some(hash) = self.peek_collection(CollectionType::Hash)? else {
+            return Ok(());
+        };
+        let is_expired = |name: &&[u8]| hash.get(name).is_some_and(|one| one.deadline <= now);
+        let expired: Vec<_> = match hash.earliest() <= now {
+            true => names.filter(is_expired).collect(),
+            false => return Ok(()),
+        };
+        self.edit_collection(CollectionType::Hash, KeyEvent::HExpired, |edit| {
+            expired.iter().for_each(|name| _ = edit.remove(name));
+            Ok(())
+        })
+    }
+
     /// Replaces its value by the collection that `fill` makes, or deletes it if that is empty. Returns the number of
     /// elements. Without an `event` the key counts as new, and the caller reports one.
     pub fn store_collection(

@@ -7,6 +7,8 @@
 //! collection  3 | type u8                  the first change, if those below follow
 //! put         4 | text | text              a name and its value
 //! remove      5 | text
+//! timed put   9 | text | text | deadline u48    of a hash, in Unix milliseconds
+//! expire     10 | text | deadline u48
 //! insert      6 | rank u32 | text          in a list, like those below
 //! replace     7 | rank u32 | text
 //! cut         8 | rank u32 | count u32
@@ -14,7 +16,7 @@
 //! ```
 
 use bytes::{Buf, BufMut};
-use fulmar_engine::{CollectionType, Editor, Text};
+use fulmar_engine::{CollectionType, Editor, FieldDeadline, Text};
 
 const WRITE: u8 = 1;
 const DEADLINE: u8 = 2;
@@ -24,9 +26,12 @@ const REMOVE: u8 = 5;
 const INSERT: u8 = 6;
 const REPLACE: u8 = 7;
 const CUT: u8 = 8;
+const TIMED_PUT: u8 = 9;
+const EXPIRE: u8 = 10;
 
-/// The most that a change takes beside its texts.
+/// The most that a change of a string, or of a collection, takes beside its texts.
 pub(crate) const WRITE_HEADER_BYTES: usize = 9;
+pub(crate) const ELEMENT_HEADER_BYTES: usize = 15;
 
 /// One change of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +43,8 @@ pub(super) enum ValueChange<'a> {
 /// One change of a collection, with texts of the type `T`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ElementChange<T> {
-    Put(T, T),
+    Put(T, T, FieldDeadline),
+    Expire(T, FieldDeadline),
     Remove(T),
     Insert(usize, T),
     Replace(usize, T),
@@ -63,7 +69,13 @@ impl ChangesEncoder<'_> {
 
     pub(crate) fn element(&mut self, change: ElementChange<Text<'_>>) {
         match change {
-            ElementChange::Put(name, value) => self.kind(PUT).text(name).text(value),
+            ElementChange::Put(name, value, FieldDeadline::NEVER) => {
+                self.kind(PUT).text(name).text(value)
+            }
+            ElementChange::Put(name, value, at) => {
+                self.kind(TIMED_PUT).text(name).text(value).time(at)
+            }
+            ElementChange::Expire(name, at) => self.kind(EXPIRE).text(name).time(at),
             ElementChange::Remove(name) => self.kind(REMOVE).text(name),
             ElementChange::Insert(rank, element) => self.begin(INSERT, rank).text(element),
             ElementChange::Replace(rank, element) => self.begin(REPLACE, rank).text(element),
@@ -82,6 +94,11 @@ impl ChangesEncoder<'_> {
 
     fn number(&mut self, number: usize) -> &mut Self {
         (self.0).put_u32_le(u32::try_from(number).expect("values and collections are smaller"));
+        self
+    }
+
+    fn time(&mut self, deadline: FieldDeadline) -> &mut Self {
+        self.0.put_slice(&deadline.to_bytes());
         self
     }
 
@@ -123,6 +140,12 @@ fn number(input: &mut &[u8]) -> Option<usize> {
     Some(input.try_get_u32_le().ok()? as usize)
 }
 
+fn time(input: &mut &[u8]) -> Option<FieldDeadline> {
+    let (&bytes, rest) = input.split_first_chunk()?;
+    *input = rest;
+    Some(FieldDeadline::from_bytes(bytes))
+}
+
 fn text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = number(input)?;
     input.split_off(..length)
@@ -148,7 +171,13 @@ impl<'a> ElementChanges<'a> {
     /// Each of them; `None` for one that can't be read.
     fn iter(self) -> impl Iterator<Item = Option<ElementChange<&'a [u8]>>> {
         let decode = |kind, input: &mut &'a [u8]| match kind {
-            PUT => Some(ElementChange::Put(text(input)?, text(input)?)),
+            PUT => Some(ElementChange::Put(
+                text(input)?,
+                text(input)?,
+                FieldDeadline::NEVER,
+            )),
+            TIMED_PUT => Some(ElementChange::Put(text(input)?, text(input)?, time(input)?)),
+            EXPIRE => Some(ElementChange::Expire(text(input)?, time(input)?)),
             REMOVE => Some(ElementChange::Remove(text(input)?)),
             INSERT => Some(ElementChange::Insert(number(input)?, text(input)?)),
             REPLACE => Some(ElementChange::Replace(number(input)?, text(input)?)),
@@ -191,7 +220,7 @@ impl ElementChange<&[u8]> {
     /// What it does to the first `len` elements of a list.
     fn within(self, len: usize) -> Option<Self> {
         match self {
-            Self::Put(..) | Self::Remove(_) => Some(self),
+            Self::Put(..) | Self::Expire(..) | Self::Remove(_) => Some(self),
             Self::Insert(rank, _) | Self::Replace(rank, _) => (rank < len).then_some(self),
             Self::Cut { rank, count } => {
                 let count = count.min(len.checked_sub(rank)?);
@@ -203,9 +232,12 @@ impl ElementChange<&[u8]> {
     /// It comes from another node, so nothing about it is taken for granted.
     fn apply(self, editor: &mut Editor<'_>) -> bool {
         let (kind, len) = (editor.view().kind(), editor.view().len());
-        let is_list = kind.is_list();
+        let (is_list, is_hash) = (kind.is_list(), kind == CollectionType::Hash);
         match self {
-            Self::Put(name, value) if is_value(kind, value) => editor.put(name, value).is_ok(),
+            Self::Put(name, value, at) if is_value(kind, value) && (is_hash || !at.is_set()) => {
+                editor.put_until(name, value, at).is_ok()
+            }
+            Self::Expire(name, at) if is_hash => editor.set_deadline(name, at).is_ok(),
             Self::Remove(name) if !is_list => {
                 editor.remove(name);
                 true

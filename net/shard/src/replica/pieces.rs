@@ -51,7 +51,7 @@ pub(crate) fn encode_elements(
     let next = collection.scan(cursor, &mut |element| {
         changes.element(match is_list {
             true => ElementChange::Insert(first + count, element.name),
-            false => ElementChange::Put(element.name, element.value),
+            false => ElementChange::Put(element.name, element.value, element.deadline),
         });
         count += 1;
         changes.0.len() + count * ELEMENT_COST_BYTES < bytes_max
@@ -90,6 +90,7 @@ impl Elements for Source<'_> {
         self.collection.visit(ranks, Direction::Forward, |element| {
             record.clear();
             record.extend(rank.to_le_bytes());
+            record.extend(element.deadline.to_bytes());
             for text in [element.name, element.value] {
                 record.extend((text.len() as u64).to_le_bytes());
                 record.extend(text.parts().flatten().take(SAMPLED_BYTES_MAX));

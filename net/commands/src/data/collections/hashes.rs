@@ -1,7 +1,9 @@
 //! Commands on hashes.
 
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_shard::{CollectionType::Hash, Put, ValueSink};
+use fulmar_shard::{
+    Collection, CollectionEdit, CollectionType::Hash, Element, FieldDeadline, Now, Put, ValueSink,
+};
 
 use super::random::reply_random;
 use super::reply::{Shown, reply_from, reply_one, reply_text};
@@ -18,7 +20,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "O(log N) for each field", "Give fields their values"),
     write(("hsetnx", 4), Group::Hash, FAST_STORES, Repeat::Never, INSERTED, set_new)
         .docs("2.0.0", "O(log N)", "Add a field unless it exists"),
-    write(("hdel", -3), Group::Hash, FAST, Repeat::Never, REMOVED, |call| remove_names(call, Hash, KeyEvent::HDel))
+    write(("hdel", -3), Group::Hash, FAST, Repeat::Never, REMOVED, delete)
         .docs("2.0.0", "O(log N) for each field", "Remove fields"),
     write(("hincrby", 4), Group::Hash, FAST_STORES, Repeat::Never, INCREMENTED, increment)
         .docs("2.0.0", "O(log N)", "Add to a field's integer"),
@@ -32,7 +34,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "O(log N)", "Tell whether a field exists"),
     read(("hstrlen", 3), Group::Hash, FAST, COUNTED, |call| measure(call, |bytes| bytes))
         .docs("3.2.0", "O(log N)", "Tell the length of a field's value"),
-    read(("hlen", 2), Group::Hash, FAST, COUNTED, |call| count_elements(call, Hash))
+    read(("hlen", 2), Group::Hash, FAST, COUNTED, count)
         .docs("2.0.0", "O(1)", "Count a hash's fields"),
     read(("hgetall", 2), Group::Hash, SLOW, READ, |call| Shown::FieldsAsMap.reply_all(call, Hash))
         .may_take_steps()
@@ -54,6 +56,33 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.0", "O(log N + COUNT)", "Walk over a hash's fields, some at a time"),
 ];
 
+/// The field with this name, unless it has expired.
+#[inline]
+pub(in crate::data) fn live_field<'a>(
+    hash: &Collection<'a>,
+    name: &[u8],
+    now: Now,
+) -> Option<Element<'a>> {
+    hash.get(name)
+        .filter(|field| !field.deadline.is_set() || field.deadline > now.for_fields())
+}
+
+/// Lets `act` change the field that stands behind the key, which it does not find if that has expired.
+#[inline]
+fn edit_field<R>(
+    call: &mut Call<'_>,
+    event: KeyEvent,
+    act: impl FnOnce(&mut CollectionEdit<'_, '_>) -> Parsed<R>,
+) -> Parsed<R> {
+    let mut entry = call.keys.entry(call.args[1]);
+    entry.expire_fields([call.args[2]].into_iter())?;
+    entry.edit_collection(Hash, event, act)
+}
+
+fn deadline_of(field: Option<Element<'_>>) -> FieldDeadline {
+    field.map_or(FieldDeadline::NEVER, |field| field.deadline)
+}
+
 fn set(call: &mut Call<'_>) -> Replied {
     let added_count = set_fields(call)?;
     call.reply_count(added_count)
@@ -69,7 +98,9 @@ fn set_fields(call: &mut Call<'_>) -> Parsed<usize> {
         return Err(CommandError::WrongArity(call.name));
     };
     let _claim = claim_beyond(call, 4)?;
-    (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HSet, |edit| {
+    let mut entry = call.keys.entry(call.args[1]);
+    entry.expire_fields(fields.iter().map(|[name, _]| *name))?;
+    entry.edit_collection(Hash, KeyEvent::HSet, |edit| {
         let mut added_count = 0;
         for [name, value] in fields {
             added_count += usize::from(edit.put(name, value)? == Put::Added);
@@ -81,20 +112,24 @@ fn set_fields(call: &mut Call<'_>) -> Parsed<usize> {
 
 fn set_new(call: &mut Call<'_>) -> Replied {
     let (name, value) = (call.args[2], call.args[3]);
-    let is_added =
-        (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HSet, |edit| {
-            Ok(edit.view().get(name).is_none() && edit.put(name, value)? == Put::Added)
-        })?;
+    let is_added = edit_field(call, KeyEvent::HSet, |edit| {
+        Ok(edit.view().get(name).is_none() && edit.put(name, value)? == Put::Added)
+    })?;
     call.reply_integer(is_added)
 }
 
 fn increment(call: &mut Call<'_>) -> Replied {
     let (name, delta) = (call.args[2], integer(call.args[3])?);
-    let sum = (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HIncrBy, |edit| {
-        let old = (edit.view().get(name)).map_or(Some(0), |old| parse_i64(old.value.as_slice()?));
+    let sum = edit_field(call, KeyEvent::HIncrBy, |edit| {
+        let field = edit.view().get(name);
+        let old = field.map_or(Some(0), |old| parse_i64(old.value.as_slice()?));
         let old = old.ok_or(CommandError::Other("hash value is not an integer"))?;
         let sum = (old.checked_add(delta)).ok_or(CommandError::IncrementOverflow)?;
-        edit.put(name, itoa::Buffer::new().format(sum).as_bytes())?;
+        edit.put_until(
+            name,
+            itoa::Buffer::new().format(sum).as_bytes(),
+            deadline_of(field),
+        )?;
         edit.count_as_write();
         Ok(sum)
     })?;
@@ -107,15 +142,16 @@ fn increment_float(call: &mut Call<'_>) -> Replied {
         NotFinite::Invalid => CommandError::NotAFloat,
     })?;
     let (name, mut text) = (call.args[2], Vec::new());
-    (call.keys.entry(call.args[1])).edit_collection(Hash, KeyEvent::HIncrByFloat, |edit| {
-        let old = (edit.view().get(name)).map_or(Ok(F80::ZERO), |old| {
+    edit_field(call, KeyEvent::HIncrByFloat, |edit| {
+        let field = edit.view().get(name);
+        let old = field.map_or(Ok(F80::ZERO), |old| {
             F80::parse(old.value.as_slice().ok_or(NotFinite::Invalid)?)
         });
         if old == Err(NotFinite::Invalid) {
             return Err(CommandError::Other("hash value is not a float"));
         }
         old?.add(delta)?.format(&mut text);
-        edit.put(name, &text)?;
+        edit.put_until(name, &text, deadline_of(field))?;
         edit.count_as_write();
         Ok(())
     })?;
@@ -123,21 +159,37 @@ fn increment_float(call: &mut Call<'_>) -> Replied {
     Ok(())
 }
 
+fn delete(call: &mut Call<'_>) -> Replied {
+    (call.keys.entry(call.args[1])).expire_fields(call.args[2..].iter().copied())?;
+    remove_names(call, Hash, KeyEvent::HDel)
+}
+
+fn count(call: &mut Call<'_>) -> Replied {
+    let now = call.keys.now().for_fields();
+    let count = (call.keys.entry(call.args[1]))
+        .read_collection(Hash, |hash| hash.len() - hash.expired_ranks(now).len())?;
+    call.reply_count(count.unwrap_or(0))
+}
+
 fn get(call: &mut Call<'_>) -> Replied {
-    let name = call.args[2];
+    let (name, now) = (call.args[2], call.keys.now());
     reply_from(
         call,
         Hash,
         |reply| reply.null(),
         |hash, room, reply| {
-            reply_one(hash.get(name).map(|field| field.value), room, reply);
+            reply_one(
+                live_field(hash, name, now).map(|field| field.value),
+                room,
+                reply,
+            );
             Ok(())
         },
     )
 }
 
 fn get_many(call: &mut Call<'_>) -> Replied {
-    let names = &call.args[2..];
+    let (names, now) = (&call.args[2..], call.keys.now());
     let missing = |reply: &mut dyn ValueSink| {
         reply.array(names.len());
         names.iter().for_each(|_| reply.null());
@@ -145,7 +197,7 @@ fn get_many(call: &mut Call<'_>) -> Replied {
     reply_from(call, Hash, missing, |hash, room, reply| {
         let values: Vec<_> = names
             .iter()
-            .map(|name| Some(hash.get(name)?.value))
+            .map(|name| Some(live_field(hash, name, now)?.value))
             .collect();
         if room.has(
             values.iter().flatten().map(|value| value.len()).sum(),
@@ -165,7 +217,8 @@ fn get_many(call: &mut Call<'_>) -> Replied {
 
 /// Replies with what `number` makes of the length of a field's value, or with 0.
 fn measure(call: &mut Call<'_>, number: fn(usize) -> usize) -> Replied {
+    let (name, now) = (call.args[2], call.keys.now());
     let bytes = (call.keys.entry(call.args[1]))
-        .read_collection(Hash, |hash| Some(hash.get(call.args[2])?.value.len()))?;
+        .read_collection(Hash, |hash| Some(live_field(hash, name, now)?.value.len()))?;
     call.reply_count(bytes.flatten().map_or(0, number))
 }

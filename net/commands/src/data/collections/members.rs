@@ -99,9 +99,7 @@ impl Members {
     pub(super) fn reply(&self, shown: Shown, reply: &mut dyn ValueSink) {
         let writer = shown.begin(self.len(), reply);
         for (name, score) in self.iter() {
-            let score = score.to_le_bytes();
-            let (name, value) = (name.into(), score[..].into());
-            writer.write(Element { name, value }, reply);
+            writer.write(Element::new(name, &score.to_le_bytes()), reply);
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod algebra;
 pub(crate) mod blocking;
+pub(crate) mod field_expiry;
 pub(crate) mod hashes;
 pub(crate) mod lists;
 mod members;

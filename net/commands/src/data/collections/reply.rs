@@ -154,7 +154,7 @@ impl Shown {
         });
     }
 
-    /// Replies with the elements of the first key that `choose` names.
+    /// Replies with the elements of the first key that `choose` names. Of a hash these are all, but not the expired ones.
     #[inline]
     pub(super) fn reply_chosen(
         self,
@@ -163,19 +163,36 @@ impl Shown {
         choose: impl Fn(&Collection<'_>) -> (Range<usize>, Direction),
     ) -> Replied {
         let missing = |reply: &mut dyn ValueSink| _ = self.begin(0, reply);
-        let (may_wait, mut later) = (call.keys.may_take_steps(), None);
+        let (may_wait, now, mut later) = (
+            call.keys.may_take_steps(),
+            call.keys.now().for_fields(),
+            None,
+        );
         reply_from(call, kind, missing, |collection, room, reply| {
-            let chosen = choose(collection);
-            match may_wait && room.reserved_bytes > AT_ONCE_BYTES_MAX && !chosen.0.is_empty() {
-                true => later = Some(chosen),
-                false => _ = self.reply(collection, chosen, room, reply),
+            let (ranks, direction) = choose(collection);
+            if !room.has_ranks(collection, ranks.clone()) {
+                return Ok(());
             }
+            let count = ranks.len() - collection.expired_ranks(now).len();
+            if may_wait && room.reserved_bytes > AT_ONCE_BYTES_MAX && count > 0 {
+                later = Some((count, (ranks, direction)));
+                return Ok(());
+            }
+            let writer = self.begin(count, reply);
+            collection.visit(ranks, direction, |element| {
+                if element.deadline > now {
+                    writer.write(element, reply);
+                }
+                true
+            });
             Ok(())
         })?;
-        if let Some(chosen) = later {
-            let (count, mut writer) = (chosen.0.len(), None);
+        if let Some((count, chosen)) = later {
+            let mut writer = None;
             let write = move |element: Element<'_>, reply: &mut dyn ValueSink| {
-                (writer.get_or_insert_with(|| self.begin(count, reply))).write(element, reply);
+                if element.deadline > now {
+                    (writer.get_or_insert_with(|| self.begin(count, reply))).write(element, reply);
+                }
             };
             call.keys.read_later(call.args[1], chosen, Box::new(write));
         }

@@ -17,8 +17,9 @@ pub(super) fn scan(call: &mut Call<'_>, kind: CollectionType) -> Replied {
     let begin = |next: u64, count, reply: &mut dyn ValueSink| {
         reply.array(2);
         reply.bulk(itoa::Buffer::new().format(next).as_bytes());
-        reply.array(count * if kind == CollectionType::Set { 1 } else { 2 });
+        reply.array(count);
     };
+    let now = call.keys.now().for_fields();
     // As in Redis, the options are read only if the key exists.
     let options = &call.args[3..];
     reply_from(
@@ -26,14 +27,14 @@ pub(super) fn scan(call: &mut Call<'_>, kind: CollectionType) -> Replied {
         kind,
         |reply| begin(0, 0, reply),
         |all, room, reply| {
-            let options = ScanOptions::parse(options)?;
+            let options = ScanOptions::parse(options, kind == CollectionType::Hash)?;
             if options.type_name.is_some() {
                 return Err(CommandError::Syntax);
             }
             let (mut found, mut bytes, mut left) =
                 (Vec::new(), 0, options.count.min(SCAN_COUNT_MAX));
             let next = all.scan(cursor, &mut |element| {
-                if options.matches(&element.name.bytes()) {
+                if element.deadline > now && options.matches(&element.name.bytes()) {
                     bytes += element.name.len() + element.value.len();
                     found.push(element);
                 }
@@ -43,15 +44,20 @@ pub(super) fn scan(call: &mut Call<'_>, kind: CollectionType) -> Replied {
             if !room.has(bytes, found.len()) {
                 return Ok(());
             }
-            begin(next.unwrap_or(0), found.len(), reply);
+            let has_values = kind != CollectionType::Set && !options.omits_values;
+            begin(
+                next.unwrap_or(0),
+                found.len() * (1 + usize::from(has_values)),
+                reply,
+            );
             for element in found {
                 reply_text(element.name, reply);
                 match kind {
-                    CollectionType::Hash => reply_text(element.value, reply),
+                    _ if !has_values => {}
                     CollectionType::SortedSet => {
                         with_text(element.score(), |text| reply.bulk(text.as_bytes()));
                     }
-                    CollectionType::Set | CollectionType::List | CollectionType::Stream => {}
+                    _ => reply_text(element.value, reply),
                 }
             }
             Ok(())

@@ -35,9 +35,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.2.0", "O(log N)", "Read a member's score"),
     read(("zmscore", -3), Group::SortedSet, FAST, READ, |call| reply_for_each_name(call, SortedSet, reply_score_of))
         .docs("6.2.0", "O(log N) for each member", "Read the scores of several members"),
-    read(("zrank", 3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Forward))
+    read(("zrank", -3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Forward))
         .docs("2.0.0", "O(log N)", "Count the members before one"),
-    read(("zrevrank", 3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Backward))
+    read(("zrevrank", -3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Backward))
         .docs("2.0.0", "O(log N)", "Count the members behind one"),
     read(("zrandmember", -2), Group::SortedSet, SLOW, READ,
         |call| reply_random(call, SortedSet, Some(("WITHSCORES", Shown::Scores))))
@@ -192,13 +192,33 @@ fn reply_score_of(set: Option<&Collection<'_>>, member: &[u8], reply: &mut dyn V
 }
 
 fn rank(call: &mut Call<'_>, direction: Direction) -> Replied {
+    let with_score = match call.args[3..] {
+        [] => false,
+        [option] if is(option, b"WITHSCORE") => true,
+        [_] => return Err(CommandError::Syntax),
+        _ => return Err(CommandError::WrongArity(call.name)),
+    };
     let found = (call.keys.entry(call.args[1])).read_collection(SortedSet, |set| {
-        Some((set.rank_of(call.args[2])?, set.len()))
+        let rank = set.rank_of(call.args[2])?;
+        let score = with_score.then(|| set.at(rank).score());
+        Some((
+            if direction == Direction::Forward {
+                rank
+            } else {
+                set.len() - 1 - rank
+            },
+            score,
+        ))
     })?;
-    match (found.flatten(), direction) {
-        (Some((rank, _)), Direction::Forward) => call.reply.integer(length(rank)),
-        (Some((rank, len)), Direction::Backward) => call.reply.integer(length(len - 1 - rank)),
-        (None, _) => call.reply.null(),
+    match found.flatten() {
+        Some((rank, None)) => call.reply.integer(length(rank)),
+        Some((rank, Some(score))) => {
+            call.reply.array(2);
+            call.reply.integer(length(rank));
+            reply_score(score, call.reply);
+        }
+        None if with_score => call.reply.null_array(),
+        None => call.reply.null(),
     }
     Ok(())
 }

@@ -6,10 +6,12 @@
 use std::borrow::Cow;
 
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::number::parse_float;
-use fulmar_shard::{Collection, CollectionEdit, CollectionType, Put, Text};
+use fulmar_protocol::command::number::{parse_float, parse_i64};
+use fulmar_shard::{Collection, CollectionEdit, CollectionType, FieldDeadline, Put, Text};
 
-use super::payload::{Allow, read_length, read_string, seal, write_length};
+use super::payload::{
+    Allow, read_length, read_number, read_string, seal, write_length, write_number,
+};
 use super::streams;
 use crate::arguments::Parsed;
 
@@ -27,6 +29,10 @@ const HASH_LISTPACK: u8 = 16;
 const SORTED_SET_LISTPACK: u8 = 17;
 const LIST_OF_LISTPACKS: u8 = 18;
 const SET_LISTPACK: u8 = 20;
+/// Hashes whose fields have deadlines: Valkey's form, and the two of Redis.
+const VALKEY_TIMED_HASH: u8 = 22;
+const TIMED_HASH: u8 = 24;
+const TIMED_HASH_LISTPACK: u8 = 25;
 
 /// A part of a list of listpacks that is one element by itself.
 const PLAIN_PART: usize = 1;
@@ -36,8 +42,12 @@ pub(super) const END: u8 = 0xff;
 const WRONG: CommandError = CommandError::DumpFormat;
 
 pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
-    let kind = collection.kind();
+    let (kind, mut earliest) = (collection.kind(), FieldDeadline::NEVER);
+    if collection.earliest().is_set() {
+        collection.for_each(|field| earliest = earliest.min(field.deadline));
+    }
     let mut out = vec![match kind {
+        CollectionType::Hash if earliest.is_set() => TIMED_HASH,
         CollectionType::Hash => HASH,
         CollectionType::Set => SET,
         CollectionType::SortedSet => SORTED_SET,
@@ -51,8 +61,13 @@ pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
     if kind == CollectionType::Stream {
         streams::encode(collection, &mut out);
     } else {
+        out.extend(earliest.unix_ms().into_iter().flat_map(i64::to_le_bytes));
         write_length(collection.len(), &mut out);
         collection.for_each(|element| {
+            if let Some(earliest_ms) = earliest.unix_ms() {
+                let after = (element.deadline.unix_ms()).map_or(0, |ms| ms - earliest_ms + 1);
+                write_number(after.cast_unsigned(), &mut out);
+            }
             write(element.name, &mut out);
             match kind {
                 CollectionType::Hash => write(element.value, &mut out),
@@ -67,7 +82,8 @@ pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
 /// The type of collection that a payload's first byte stands for.
 pub(super) fn kind_of(form: u8) -> Option<CollectionType> {
     match form {
-        HASH | HASH_ZIPLIST | HASH_LISTPACK => Some(CollectionType::Hash),
+        HASH | HASH_ZIPLIST | HASH_LISTPACK | VALKEY_TIMED_HASH | TIMED_HASH
+        | TIMED_HASH_LISTPACK => Some(CollectionType::Hash),
         SET | SET_OF_INTEGERS | SET_LISTPACK => Some(CollectionType::Set),
         SORTED_SET | SORTED_SET_OF_TEXTS | SORTED_SET_ZIPLIST | SORTED_SET_LISTPACK => {
             Some(CollectionType::SortedSet)
@@ -89,6 +105,9 @@ pub(super) fn decode(
     let input = &mut input;
     if streams::FORMS.contains(&form) {
         return streams::decode(form, input, allow, edit);
+    }
+    if form >= VALKEY_TIMED_HASH {
+        return decode_timed_hash(form, input, allow, edit);
     }
     let mut filler = Filler { edit, name: None };
     let is_sequence = matches!(
@@ -114,6 +133,52 @@ pub(super) fn decode(
     }
     let is_whole = filler.name.is_none() && !edit.view().is_empty();
     is_whole.then_some(()).ok_or(WRONG)
+}
+
+fn decode_timed_hash(
+    form: u8,
+    input: &mut &[u8],
+    allow: Allow<'_>,
+    edit: &mut CollectionEdit<'_, '_>,
+) -> Parsed<()> {
+    let read_time = |input: &mut &[u8]| array(input).map(i64::from_le_bytes).ok_or(WRONG);
+    let mut add = |name: &[u8], value: &[u8], unix_ms: i64| {
+        let deadline = if unix_ms > 0 {
+            FieldDeadline::at(unix_ms)
+        } else {
+            FieldDeadline::NEVER
+        };
+        (edit.put_until(name, value, deadline)? == Put::Added)
+            .then_some(())
+            .ok_or(WRONG)
+    };
+    let earliest_ms = if form == VALKEY_TIMED_HASH {
+        0
+    } else {
+        read_time(input)?
+    };
+    if form == TIMED_HASH_LISTPACK {
+        let packed = read_string(input, allow)?;
+        let mut entries = entries_of(&packed, 6)?;
+        while !entries.is_empty() {
+            let [name, value, time] = [(); 3].map(|()| next_in_listpack(&mut entries).ok_or(WRONG));
+            add(&name?, &value?, parse_i64(&time?).ok_or(WRONG)?)?;
+        }
+    } else {
+        for _ in 0..read_length(input)? {
+            let after = (form == TIMED_HASH)
+                .then(|| read_number(input))
+                .transpose()?;
+            let (name, value) = (read_string(input, allow)?, read_string(input, allow)?);
+            let unix_ms = match after {
+                None => read_time(input)?,
+                Some(0) => 0,
+                Some(after) => earliest_ms.saturating_add_unsigned(after - 1),
+            };
+            add(&name, &value, unix_ms)?;
+        }
+    }
+    (!edit.view().is_empty()).then_some(()).ok_or(WRONG)
 }
 
 /// Makes elements of texts, of which a hash and a sorted set have two for each.
@@ -199,16 +264,20 @@ fn read_integers(mut input: &[u8], filler: &mut Filler<'_, '_, '_>) -> Parsed<()
 }
 
 /// `header | entries | END`
+fn entries_of(packed: &[u8], header_bytes: usize) -> Parsed<&[u8]> {
+    match packed.get(header_bytes..) {
+        Some([entries @ .., END]) => Ok(entries),
+        _ => Err(WRONG),
+    }
+}
+
 fn read_packed(
     input: &[u8],
     header_bytes: usize,
     next: for<'a> fn(&mut &'a [u8]) -> Option<Cow<'a, [u8]>>,
     filler: &mut Filler<'_, '_, '_>,
 ) -> Parsed<()> {
-    let Some([entries @ .., END]) = input.get(header_bytes..) else {
-        return Err(WRONG);
-    };
-    let mut entries = entries;
+    let mut entries = entries_of(input, header_bytes)?;
     while !entries.is_empty() {
         filler.take(&next(&mut entries).ok_or(WRONG)?)?;
     }

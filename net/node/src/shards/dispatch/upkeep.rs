@@ -70,18 +70,25 @@ impl<'n> Dispatcher<'n> {
         self.memory.account_nodes(heap_bytes);
     }
 
-    /// Reclaims expired items. Returns when there will be more: now if there already are, or if the shard is
+    /// Reclaims expired items and fields. Returns when there will be more: now if there already are, or if the shard is
     /// lent.
     pub(crate) fn reclaim_expired(&mut self, items_max: usize) -> Option<Time> {
         let mut tokens = Tokens::new(&self.process.shards);
         if !tokens.try_take(self.own) {
             return Some(self.now().time);
         }
-        let cache = &mut tokens.shard(self.own).cache;
-        if cache.advance(self.now().time, items_max) {
-            return Some(self.now().time);
+        let (shard, now) = (tokens.shard(self.own), self.now());
+        let may_write = (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
+        let for_fields = shard.expire_fields(now, items_max, may_write);
+        if shard.cache.advance(now.time, items_max) {
+            return Some(now.time);
         }
-        cache.next_deadline()
+        shard
+            .cache
+            .next_deadline()
+            .into_iter()
+            .chain(for_fields)
+            .min()
     }
 
     /// Publishes the statistics of a shard, whose token must be held.

@@ -1,0 +1,41 @@
+//! Removes the fields of hashes that have expired. Only a primary does, and its copies get that as a write.
+
+use fulmar_engine::{CollectionType, FieldDeadline, Key, Time};
+
+use crate::{Access, KeyEvent, Now, Shard};
+
+/// A hash that can't be written here now is looked at again after this time.
+const RETRY_MS: i64 = 500;
+/// A look at a hash counts as the removal of this many fields.
+const WORK_PER_HASH: usize = 16;
+
+impl Shard {
+    /// Removes about `work_max` expired fields, if the node takes writes. Returns when there may be more.
+    pub fn expire_fields(&mut self, now: Now, work_max: usize, may_write: bool) -> Option<Time> {
+        let (mut work, mut bytes) = (0, Vec::new());
+        while work < work_max && self.cache.next_field_deadline() <= now.for_fields() {
+            if let Some(key) = self.cache.take_due_hash(&mut bytes) {
+                let is_writable = may_write && self.can_serve(key.range(), Access::Write);
+                work +=
+                    self.remove_expired(&key, if is_writable { work_max - work } else { 0 }, now);
+                let soonest = now.unix_ms + if is_writable { 0 } else { RETRY_MS };
+                (self.cache).restart_field_timer(&key, FieldDeadline::at(soonest));
+            }
+            work += WORK_PER_HASH;
+        }
+        let ms = self.cache.next_field_deadline().unix_ms()? - now.unix_ms;
+        Some(Time(now.time.0 + ms.max(0).cast_unsigned()))
+    }
+
+    /// Returns the number of fields. Even with a `count_max` of 0 the hash learns where it has none any more.
+    fn remove_expired(&mut self, key: &Key<'_>, count_max: usize, now: Now) -> usize {
+        self.begin_command();
+        self.cache.leave_untouched(true);
+        let kind = (CollectionType::Hash, Some(KeyEvent::HExpired));
+        let removed = self.edit_collection(key, kind, now, |edit| {
+            Ok(edit.remove_expired(now.for_fields(), count_max))
+        });
+        self.cache.leave_untouched(false);
+        removed.unwrap_or(0)
+    }
+}
