@@ -13,7 +13,7 @@ import os
 import time
 import traceback
 
-from harness import CheckFailed, Server, is_redis, require
+from harness import CheckFailed, Server, Skip, is_redis, require
 from resp import Connection
 
 REGISTRY = {}
@@ -110,6 +110,13 @@ class Context:
         """A running redis-server of the packaged version."""
         with running(Server.start(self.referee, **options)) as server:
             yield server
+
+    def serve_newer_referee(self, **options):
+        """The same for the redis-server 8 that NEWER_REDIS names."""
+        binary = os.environ.get("NEWER_REDIS", "")
+        if not os.path.exists(binary):
+            raise Skip("NEWER_REDIS names no redis-server")
+        return running(Server.start(binary, **options))
 
     def note(self, text):
         """Reports a measurement; the runner shows it even if the check passes."""

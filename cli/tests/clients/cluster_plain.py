@@ -161,8 +161,6 @@ def pipelines_and_transactions(context):
                     replies = pipe.execute(raise_on_error=False)
                 equal(isinstance(replies[1], redis.ResponseError), True, str(replies))
                 equal((replies[0], replies[2]), (True, b"text"))
-                if not watches(r, f"{{{tag}}}0"):
-                    continue
                 with r.pipeline() as pipe:
                     pipe.watch(f"{{{tag}}}0")
                     equal(other.set(f"{{{tag}}}0", "changed"), True)
@@ -176,16 +174,6 @@ def pipelines_and_transactions(context):
                     pipe.set(f"{{{tag}}}1", "right")
                     equal(pipe.execute(), [True])
                 equal(other.get(f"{{{tag}}}1"), b"right")
-
-
-def watches(client, key):
-    """Whether the client's node owns the key; WATCH of another node's key returns MOVED."""
-    with client.pipeline() as pipe:
-        try:
-            pipe.watch(key)
-        except redis.exceptions.MovedError:
-            return False
-    return True
 
 
 def many_keys(number, host, port, stop):

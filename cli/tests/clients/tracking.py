@@ -15,7 +15,6 @@ from resp import Closed, Connection, decode, encode
 try:
     import redis
     from redis.cache import CacheConfig
-    from redis.connection import CacheProxyConnection
 except ImportError:
     redis = None
 
@@ -327,8 +326,8 @@ def redis_py_cache(context):
     """redis-py's own client-side cache."""
     if redis is None:
         raise Skip("redis-py is not installed for this Python (pip install redis)")
-    # redis-py rejects servers that report a version below 7.4, including redis-server 7.0.
-    CacheProxyConnection.MIN_ALLOWED_VERSION = "7.0.0"
+    if context.is_redis:
+        raise Skip("redis-py's cache needs Redis 7.4")
     with context.serve() as server, Connection(server.port) as link:
         client = redis.Redis(port=server.port, protocol=3, cache_config=CacheConfig(), decode_responses=True)
         for value in ("1", "2"):

@@ -14,6 +14,7 @@ pub mod acl;
 mod arguments;
 mod call;
 mod data;
+mod guards;
 mod part_sink;
 mod route;
 pub mod server;
@@ -22,7 +23,10 @@ pub mod table;
 mod transaction;
 
 pub use call::{Call, execute};
-pub use data::{combine, is_wrong_type, operand_command, scan_cursor};
+pub use data::{
+    combine, dump_libraries, is_wrong_type, operand_command, restore_libraries, scan_cursor,
+};
+pub use guards::{WatchedKey, is_guard};
 pub use route::{Route, route};
 pub use sliced_command::{SLICE_KEYS, SlicedCommand};
 pub use transaction::{

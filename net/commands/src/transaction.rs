@@ -26,6 +26,7 @@ use fulmar_shard::{
     ValueSink, WatchToken,
 };
 
+use crate::guards::{self, WatchedKey, is_guard};
 use crate::server::ConnectionCommand;
 use crate::table::{CommandId, CommandSpec, Flags, Handler, Scope, lookup};
 use crate::{Route, execute, route};
@@ -75,6 +76,10 @@ pub struct Transaction {
     executed_count: usize,
     chains: Vec<Option<StagedChain>>,
     tokens: Vec<WatchToken>,
+    /// Keys that are watched by their versions, since other nodes have them.
+    foreign: Vec<WatchedKey>,
+    /// Its guards have been reserved since they were checked.
+    is_reserved: bool,
     /// While it is executed, the memory for its writes.
     claim: Option<Claim>,
 }
@@ -121,7 +126,7 @@ impl Transaction {
     /// Whether it is neither open nor watches a key.
     #[inline]
     pub fn is_unused(&self) -> bool {
-        !self.is_open && self.tokens.is_empty()
+        !self.is_open && self.watches_count() == 0
     }
 
     /// Number of commands queued.
@@ -133,7 +138,75 @@ impl Transaction {
     /// Number of keys watched.
     #[inline]
     pub fn watches_count(&self) -> usize {
-        self.tokens.len()
+        self.tokens.len() + self.foreign.len()
+    }
+
+    /// Whether it watches keys of other nodes.
+    #[inline]
+    pub fn has_foreign_watches(&self) -> bool {
+        !self.foreign.is_empty()
+    }
+
+    /// WATCH of other nodes' keys. Returns their places among such keys. Until they get their versions, they count as changed.
+    ///
+    /// # Errors
+    /// [`CommandError::TransactionTooLarge`].
+    pub fn watch_foreign(&mut self, keys: &[&[u8]]) -> Result<Range<usize>, CommandError> {
+        let (first, room) = (
+            self.foreign.len(),
+            WATCHES_MAX.saturating_sub(self.watches_count()),
+        );
+        self.foreign.extend(
+            keys.iter()
+                .take(room)
+                .map(|&key| (key.into(), (*b"unknown").into())),
+        );
+        (keys.len() <= room)
+            .then_some(first..self.foreign.len())
+            .ok_or(CommandError::TransactionTooLarge)
+    }
+
+    /// Gives one of them its version.
+    pub fn set_version(&mut self, place: usize, version: &[u8]) {
+        self.foreign[place].1 = version.into();
+    }
+
+    /// The shards of the keys that it watches on this node.
+    pub fn shards_of_watches(&self) -> ShardMask {
+        self.tokens.iter().map(WatchToken::shard).collect()
+    }
+
+    /// All watched keys with their versions, for other nodes to check; `None` if one of this node's has changed. Their
+    /// shards must be held.
+    pub fn take_watched(&mut self, shards: &mut dyn ShardSet, now: Now) -> Option<Vec<WatchedKey>> {
+        let mut watched = std::mem::take(&mut self.foreign);
+        for token in &self.tokens {
+            let shard = shards.at(token.shard().index());
+            let key: Box<[u8]> = (!shard.is_dirty(token, now))
+                .then(|| shard.watched_key(token))?
+                .into();
+            let version = Keyspace::new(shards, now).entry(&key).version().ok()?;
+            watched.push((key, version.into_bytes().into()));
+        }
+        Some(watched)
+    }
+
+    /// Whether its queue begins with guards.
+    #[inline]
+    pub fn is_guarded(&self) -> bool {
+        (self.queue.commands.first()).is_some_and(|queued| is_guard(queued.spec.id))
+    }
+
+    /// Ends the reservations of its guards, whose shards must be held, so that it does not wait for itself.
+    pub fn release_reservations(&mut self, shards: &mut dyn ShardSet, now: Now) {
+        self.is_reserved = guards::release_all(&self.guards(), &mut Keyspace::new(shards, now));
+    }
+
+    fn guards(&self) -> Vec<Vec<&[u8]>> {
+        (self
+            .commands()
+            .map_while(|(spec, args)| is_guard(spec.id).then_some(args)))
+        .collect()
     }
 
     /// An open one with these commands, none of which has a staged value.
@@ -245,6 +318,9 @@ impl Transaction {
             + size_of_val(self.queue.ends.as_slice())
             + size_of_val(self.queue.commands.as_slice())
             + size_of_val(self.tokens.as_slice())
+            + (self.foreign.iter())
+                .map(|one| size_of_val(one) + one.0.len() + one.1.len())
+                .sum::<usize>()
     }
 
     /// Bytes of its values that are staged in shards.
@@ -323,7 +399,7 @@ impl Transaction {
             return Err(CommandError::WatchInsideMulti);
         }
         for key in keys {
-            if self.tokens.len() >= WATCHES_MAX {
+            if self.watches_count() >= WATCHES_MAX {
                 return Err(CommandError::TransactionTooLarge);
             }
             let (shard, key) = shards.locate(key);
@@ -341,6 +417,7 @@ impl Transaction {
 
     /// UNWATCH: forgets the watched keys. Inside MULTI it is queued like any command.
     pub fn unwatch(&mut self) -> Leftovers {
+        self.foreign.clear();
         Leftovers {
             chains: Vec::new(),
             tokens: std::mem::take(&mut self.tokens),
@@ -365,7 +442,7 @@ impl Transaction {
             .into_iter()
             .flatten()
             .collect();
-        let tokens = std::mem::take(&mut self.tokens);
+        let Leftovers { tokens, .. } = self.unwatch();
         self.close();
         Leftovers { chains, tokens }
     }
@@ -455,9 +532,12 @@ impl Transaction {
     }
 
     fn is_dirty(&self, shards: &mut dyn ShardSet, now: Now) -> bool {
-        self.tokens
-            .iter()
-            .any(|token| shards.at(token.shard().index()).is_dirty(token, now))
+        let has_changed =
+            |token: &WatchToken| shards.at(token.shard().index()).is_dirty(token, now);
+        self.tokens.iter().any(has_changed)
+            || self.is_guarded()
+                && !self.is_reserved
+                && !guards::hold(&self.guards(), &mut Keyspace::new(shards, now))
     }
 
     fn replay(
@@ -530,6 +610,7 @@ impl Transaction {
     fn close(&mut self) {
         self.is_open = false;
         self.is_aborted = false;
+        self.is_reserved = false;
         self.needs_all = false;
         self.needed = None;
         self.executed_count = 0;

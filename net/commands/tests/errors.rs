@@ -120,9 +120,9 @@ fn errors_of_execution_have_redis_text() {
             "MOVED 12182 127.0.0.1:6381",
         ),
         (
-            CommandError::WatchOnOtherNode,
-            "CROSSSLOT WATCH and its transaction take keys of the node that is asked; use a cluster \
-             client",
+            CommandError::ScriptAcrossNodes,
+            "CROSSSLOT Keys in request don't hash to the same slot: give a script's keys one \
+             {hash tag}, for example in the name of their queue",
         ),
         (
             CommandError::CrossSlot,

@@ -18,7 +18,7 @@ pub use command::CommandError;
 pub use reply::ReplySink;
 
 /// The version of Redis with which clients find Fulmar compatible, in HELLO, INFO and scripts.
-pub const REDIS_VERSION: &str = "7.0.15";
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// The next capacity of a buffer for input. A long one counts towards the memory limit, and grows without a copy.
 fn grown_capacity(capacity: usize) -> usize {

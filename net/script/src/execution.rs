@@ -61,6 +61,10 @@ pub(crate) fn execute(stack: &mut Stack<'_>, digest: Digest) -> Result<(), Comma
     let result = call(stack).and_then(|()| answer(stack));
     let result = result.unwrap_or_else(|raised| Err(failure(stack, digest, &raised)));
     stack.set_top(ARGV.0);
+    if stack.state.function.take().is_some() {
+        // It may have kept the tables.
+        clear_input(stack);
+    }
     tidy(stack);
     result
 }
@@ -78,11 +82,21 @@ fn call(stack: &mut Stack<'_>) -> Result<(), Raised> {
     }
     recording.reset(0);
     drop(recording);
+    let is_function = state.function.borrow().is_some();
+    for (at, name) in [KEYS, ARGV].into_iter().filter(|_| is_function) {
+        stack.push_nil();
+        stack.set_field(GLOBALS, name);
+        stack.push_copy(at);
+    }
     state.heap.begin();
     // It may have been ended meanwhile.
     stack.make_room(0)?;
     stack.plan_check();
-    stack.call(0, Some(1), Some(ERROR_HANDLER))
+    stack.call(
+        if is_function { 2 } else { 0 },
+        Some(1),
+        Some(ERROR_HANDLER),
+    )
 }
 
 /// Collects garbage if scripts have left much of it.

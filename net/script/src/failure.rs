@@ -1,7 +1,5 @@
 //! The error replies for scripts that fail.
 
-use std::fmt::Display;
-
 use fulmar_protocol::CommandError;
 
 use crate::digest::Digest;
@@ -10,6 +8,7 @@ use crate::state::OUT_OF_MEMORY;
 
 /// The name of a script's text in error messages, as in Redis.
 pub(crate) const SCRIPT_NAME: &str = "@user_script";
+pub(crate) const LIBRARY_NAME: &str = "@user_function";
 
 /// The handler for errors that a script does not catch: notes the line, while the failed function is still running.
 pub(crate) fn handle_error(stack: &mut Stack<'_>) -> Returned {
@@ -19,17 +18,35 @@ pub(crate) fn handle_error(stack: &mut Stack<'_>) -> Returned {
 
 /// The error reply for a script that has raised an error, or was ended.
 pub(crate) fn failure(stack: &mut Stack<'_>, digest: Digest, raised: &Raised) -> CommandError {
-    let place = stack.state.place.take();
+    let (place, function) = (
+        stack.state.place.take(),
+        stack.state.function.borrow().clone(),
+    );
+    let name = function
+        .as_deref()
+        .map_or_else(|| digest.to_string(), str::to_owned);
     let mut text = match (raised, stack.state.ending.get()) {
         (Raised::Top, None) => error_text(stack),
-        (_, None | Some(OUT_OF_MEMORY)) => return out_of_memory(digest),
+        (_, None | Some(OUT_OF_MEMORY)) => {
+            return CommandError::script(format!(
+                "ERR Error running script {name}, {OUT_OF_MEMORY}"
+            ));
+        }
         (_, Some(ending)) => ending.as_bytes().to_vec(),
     };
     text.truncate(before_zero(&text).len());
-    match place {
-        Some(place) => failed_in(text, digest, &place.source, place.line),
-        None => failed_at(text, digest, 1),
+    if !name.is_empty() {
+        let first = if function.is_some() {
+            LIBRARY_NAME
+        } else {
+            SCRIPT_NAME
+        };
+        let (source, line) = place
+            .as_ref()
+            .map_or((first, 1), |place| (&place.source, place.line));
+        text.extend_from_slice(format!(" script: {name}, on {source}:{line}.").as_bytes());
     }
+    CommandError::script(text)
 }
 
 /// The text for the error on top of the stack.
@@ -48,19 +65,4 @@ fn error_text(stack: &mut Stack<'_>) -> Vec<u8> {
         }
     };
     [b"ERR ", text].concat()
-}
-
-/// An error with the digest and the line of the script at its end.
-pub(crate) fn failed_at(text: Vec<u8>, digest: Digest, line: impl Display) -> CommandError {
-    failed_in(text, digest, SCRIPT_NAME, line)
-}
-
-fn failed_in(mut text: Vec<u8>, digest: Digest, source: &str, line: impl Display) -> CommandError {
-    text.extend_from_slice(format!(" script: {digest}, on {source}:{line}.").as_bytes());
-    CommandError::script(text)
-}
-
-pub(crate) fn out_of_memory(digest: Digest) -> CommandError {
-    let text = format!("ERR Error running script {digest}, {OUT_OF_MEMORY}");
-    CommandError::script(text)
 }

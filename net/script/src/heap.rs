@@ -62,6 +62,11 @@ impl Heap {
         self.used.get().saturating_sub(self.kept.get())
     }
 
+    /// What stays between scripts.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        self.kept.get()
+    }
+
     /// Notes that something has changed its size.
     pub(crate) fn count(&self, old_bytes: usize, new_bytes: usize) {
         self.used.set(self.used.get() - old_bytes + new_bytes);

@@ -1,13 +1,15 @@
 //! What the caller gives to a script: its arguments, and a way to execute commands.
 
+use std::time::Duration;
+
 use fulmar_shard::ValueSink;
 
 use crate::digest::Digest;
 
 /// What the caller provides to a running script.
 pub trait Host {
-    /// Executes a command.
-    fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink);
+    /// Executes a command. False if that must wait: the script is suspended, and asks again.
+    fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) -> bool;
 
     /// Whether the script's user may execute a command; `None` if there is no such command.
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool>;
@@ -21,6 +23,11 @@ pub trait Host {
         true
     }
 
+    /// The CPU time of the thread, for `os.clock`.
+    fn cpu_time(&mut self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Whether to suspend the script. This is asked every few microseconds.
     fn is_time_up(&mut self) -> bool {
         false
@@ -32,6 +39,8 @@ pub trait Host {
 pub struct Script<'a> {
     /// The digest of its text, which must be compiled already.
     pub digest: Digest,
+    /// It is a library's function, which gets its keys and arguments as parameters.
+    pub is_function: bool,
     /// Its keys.
     pub keys: &'a [&'a [u8]],
     /// Its other arguments.

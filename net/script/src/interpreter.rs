@@ -9,11 +9,12 @@ use fulmar_shard::{Outcome, ValueSink};
 
 use crate::digest::{Digest, DigestMap};
 use crate::execution::{FUNCTIONS, execute, prepare, set_up, tidy};
-use crate::failure::SCRIPT_NAME;
+use crate::failure::{LIBRARY_NAME, SCRIPT_NAME};
 use crate::fiber::Fiber;
 use crate::host::{Host, Script};
 use crate::libraries;
-use crate::lua::{Lua, Raised};
+use crate::library::{CALLBACKS, Function, Loading, read_library};
+use crate::lua::{Lua, REGISTRY, Raised};
 use crate::shebang::read_shebang;
 use crate::state::State;
 
@@ -22,11 +23,16 @@ const TEXTS_BYTES_MAX: usize = 2 << 20;
 /// A shorter text counts as this long, since its function is not much smaller.
 const TEXT_BYTES_MIN: usize = 256;
 
+/// More than all compiled scripts take.
+const KEPT_BYTES_MAX: usize = 16 << 20;
+
 struct Compiled {
     /// Its index in the table of compiled functions.
     number: c_int,
     /// Whether it may write according to its first line, if that is a shebang.
     writes: Option<bool>,
+    /// Its name, if it is a function.
+    function: Option<Rc<str>>,
 }
 
 /// The Lua interpreter of a core.
@@ -82,8 +88,10 @@ impl Interpreter {
     ) -> Option<Outcome> {
         assert!(!self.is_running(), "one script at a time");
         let refuse = |text, reply| Some(finish(Err(CommandError::script(text)), reply));
-        let Some(compiled) = self.compiled.get(&script.digest) else {
-            return refuse("ERR no such script", reply);
+        let Some(compiled) = (self.compiled.get(&script.digest))
+            .filter(|one| one.function.is_some() == script.is_function)
+        else {
+            return refuse("NOSCRIPT No matching script. Please use EVAL.", reply);
         };
         if !script.may_write && compiled.writes == Some(true) {
             let text = "ERR Can not execute a script with write flag using *_ro command.";
@@ -92,6 +100,9 @@ impl Interpreter {
         let may_write = script.may_write && compiled.writes != Some(false);
         prepare(&mut self.lua.stack(), script, compiled.number);
         self.lua.state().begin(script.digest, may_write);
+        if script.is_function {
+            self.lua.state().function.replace(compiled.function.clone());
+        }
         self.resume(host, reply)
     }
 
@@ -132,23 +143,102 @@ impl Interpreter {
         digest: Digest,
         continues: &mut dyn FnMut() -> bool,
     ) -> Result<(), CommandError> {
-        assert!(!self.is_running(), "Lua is in use");
         let (program, writes) = read_shebang(text)?;
+        self.push_compiled(program, (SCRIPT_NAME, "script (new function)"), continues)?;
+        self.keep(digest, writes, None);
+        tidy(&mut self.lua.stack());
+        Ok(())
+    }
+
+    /// Runs the text of a library, and keeps the functions that it registers. `continues` is asked all the while.
+    ///
+    /// # Errors
+    /// Those of [`compile`](Self::compile), and if it fails or registers none.
+    ///
+    /// # Panics
+    /// If a script is suspended.
+    pub fn load_library(
+        &mut self,
+        text: &[u8],
+        continues: &mut dyn FnMut() -> bool,
+    ) -> Result<Vec<Function>, CommandError> {
+        self.push_compiled(read_library(text)?.1, (LIBRARY_NAME, "function"), continues)?;
+        let lua = Rc::clone(&self.lua);
+        let (mut stack, state, digest) = (lua.stack(), lua.state(), Digest::of(text));
+        stack.push_table();
+        stack.set_field(REGISTRY, CALLBACKS);
+        state.loading.replace(Some(Loading {
+            digest,
+            functions: Vec::new(),
+        }));
+        state.function.replace(Some("".into()));
+        state.begin(digest, false);
+        state.recording.borrow_mut().reset(0);
+        let mut loader = Loader(continues);
+        let result = loop {
+            match state.host.lend(&mut loader, || self.fiber.resume()) {
+                Some(result) => break result,
+                None => state.abort("ERR FUNCTION LOAD timeout"),
+            }
+        };
+        state.running.set(None);
+        state.ending.set(None);
+        state.recording.borrow_mut().reset(0);
+        let functions = state
+            .loading
+            .take()
+            .map_or_else(Vec::new, |loading| loading.functions);
+        stack.push_field(REGISTRY, CALLBACKS);
+        let callbacks = stack.top();
+        for (number, function) in (1..).zip(&functions).filter(|_| result.is_ok()) {
+            stack.push_element(callbacks, number);
+            self.keep(
+                function.digest,
+                Some(function.may_write()),
+                Some(function.name[..].into()),
+            );
+        }
+        stack.pop();
+        stack.push_nil();
+        stack.set_field(REGISTRY, CALLBACKS);
+        match result {
+            Err(error) => Err(CommandError::script(format!(
+                "ERR Error registering functions: {error}"
+            ))),
+            Ok(()) if functions.is_empty() => Err(CommandError::Other("No functions registered")),
+            Ok(()) => Ok(functions),
+        }
+    }
+
+    /// Whether functions have kept so much in their libraries' variables that it should be replaced.
+    #[must_use]
+    pub fn is_overgrown(&self) -> bool {
+        self.lua.state().heap.kept_bytes() > KEPT_BYTES_MAX
+    }
+
+    /// Pushes the function of a program, and makes room for it. `names` are for Lua's messages and for ours.
+    fn push_compiled(
+        &mut self,
+        program: &[u8],
+        names: (&str, &str),
+        continues: &mut dyn FnMut() -> bool,
+    ) -> Result<(), CommandError> {
+        assert!(!self.is_running(), "Lua is in use");
         let mut stack = self.lua.stack();
         stack.state.heap.begin();
-        let loaded = stack.load(program, SCRIPT_NAME.as_bytes(), continues);
+        let loaded = stack.load(program, names.0.as_bytes(), continues);
         stack.state.ending.set(None);
         if let Err(raised) = loaded {
             let why = match raised {
                 Raised::Top => stack.as_text(-1).unwrap_or_default(),
                 _ => b"it takes too much memory or time",
             };
-            let text = [b"ERR Error compiling script (new function): ", why].concat();
+            let text = [b"ERR Error compiling ", names.1.as_bytes(), b": ", why].concat();
             stack.pop();
             tidy(&mut stack);
             return Err(CommandError::script(text));
         }
-        let text_bytes = text.len().max(TEXT_BYTES_MIN);
+        let text_bytes = program.len().max(TEXT_BYTES_MIN);
         self.texts_bytes += text_bytes;
         if self.texts_bytes > TEXTS_BYTES_MAX {
             self.compiled.clear();
@@ -156,14 +246,55 @@ impl Interpreter {
             stack.replace(FUNCTIONS);
             self.texts_bytes = text_bytes;
         }
-        let next = c_int::try_from(self.compiled.len() + 1).expect("fewer than their bytes");
-        let known = self.compiled.get(&digest);
-        let number = known.map_or(next, |known| known.number);
-        stack.set_element(FUNCTIONS, number);
-        tidy(&mut stack);
-        let compiled = Compiled { number, writes };
-        self.compiled.insert(digest, compiled);
         Ok(())
+    }
+
+    /// Keeps the function on top of the stack.
+    fn keep(&mut self, digest: Digest, writes: Option<bool>, function: Option<Rc<str>>) {
+        let next = c_int::try_from(self.compiled.len() + 1).expect("fewer than their bytes");
+        let number = self
+            .compiled
+            .get(&digest)
+            .map_or(next, |known| known.number);
+        self.lua.stack().set_element(FUNCTIONS, number);
+        self.texts_bytes += function
+            .as_ref()
+            .map_or(0, |name| name.len() + size_of::<Compiled>());
+        self.compiled.insert(
+            digest,
+            Compiled {
+                number,
+                writes,
+                function,
+            },
+        );
+    }
+}
+
+/// The host of a library's text, which can call no command. It knows whether that may continue.
+struct Loader<'a>(&'a mut dyn FnMut() -> bool);
+
+impl Host for Loader<'_> {
+    fn call(&mut self, _: &[&[u8]], _: bool, reply: &mut dyn ValueSink) -> bool {
+        reply.error(&CommandError::Other(
+            "a library can call commands only in its functions",
+        ));
+        true
+    }
+
+    fn may_call(&mut self, _: &[&[u8]]) -> Option<bool> {
+        None
+    }
+
+    // Each core loads it, so its messages would be repeated.
+    fn log(&mut self, _: i64, _: &str) {}
+
+    fn reserve(&mut self, bytes: usize) -> bool {
+        bytes <= KEPT_BYTES_MAX / 2
+    }
+
+    fn is_time_up(&mut self) -> bool {
+        !(self.0)()
     }
 }
 
@@ -196,12 +327,13 @@ pub(crate) mod tests {
     struct Echo;
 
     impl Host for Echo {
-        fn call(&mut self, args: &[&[u8]], _: bool, reply: &mut dyn ValueSink) {
+        fn call(&mut self, args: &[&[u8]], _: bool, reply: &mut dyn ValueSink) -> bool {
             reply.map(1);
             reply.bulk(args[args.len() - 1]);
             reply.array(2);
             reply.array(0);
             reply.integer(i64::try_from(args.len()).unwrap());
+            true
         }
 
         fn may_call(&mut self, _: &[&[u8]]) -> Option<bool> {
@@ -237,6 +369,7 @@ pub(crate) mod tests {
         let (may_write, mut out) = (true, Vec::new());
         let script = Script {
             digest,
+            is_function: false,
             keys,
             args,
             may_write,
@@ -302,6 +435,7 @@ pub(crate) mod tests {
             let text = around.replace("BODY", "while true do end");
             let script = Script {
                 digest: Digest::of(text.as_bytes()),
+                is_function: false,
                 keys: &[],
                 args: &[],
                 may_write: true,

@@ -2,6 +2,15 @@
 
 use fulmar_protocol::CommandError;
 
+/// The flags of scripts and functions. Only the first has an effect.
+pub(crate) const FLAGS: [&str; 5] = [
+    "no-writes",
+    "allow-oom",
+    "allow-stale",
+    "no-cluster",
+    "allow-cross-slot-keys",
+];
+
 /// The program after this line, and whether it may write according to the flags; `None` without such a line.
 pub(crate) fn read_shebang(text: &[u8]) -> Result<(&[u8], Option<bool>), CommandError> {
     let Some(rest) = text.strip_prefix(b"#!") else {
@@ -31,7 +40,7 @@ pub(crate) fn read_shebang(text: &[u8]) -> Result<(&[u8], Option<bool>), Command
         for flag in flags.split(',').filter(|_| !flags.is_empty()) {
             match flag {
                 "no-writes" => writes = false,
-                "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ if FLAGS.contains(&flag) => {}
                 _ => {
                     let text = format!("ERR Unexpected flag in script shebang: {flag}");
                     return Err(CommandError::script(text));

@@ -10,6 +10,7 @@ use crate::digest::Digest;
 use crate::fiber::Suspender;
 use crate::heap::Heap;
 use crate::lent::LentHost;
+use crate::library::Loading;
 use crate::lua::Place;
 use crate::recording::Recording;
 
@@ -38,6 +39,9 @@ pub(crate) struct State {
     reserved_bytes: Cell<usize>,
     /// The script that has begun and not ended.
     pub(crate) running: Cell<Option<Digest>>,
+    /// Its name, if it is a function; empty for the text of a library.
+    pub(crate) function: RefCell<Option<Rc<str>>>,
+    pub(crate) loading: RefCell<Option<Loading>>,
     /// The number of the running script, among those that were run with Lua.
     pub(crate) run: Cell<u32>,
     pub(crate) is_resp3: Cell<bool>,
@@ -62,6 +66,8 @@ impl State {
             recorded_bytes: Cell::default(),
             reserved_bytes: Cell::new(RESERVED_STEP_BYTES),
             running: Cell::default(),
+            function: RefCell::default(),
+            loading: RefCell::default(),
             run: Cell::default(),
             is_resp3: Cell::default(),
             may_write: Cell::default(),

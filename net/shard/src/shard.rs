@@ -16,7 +16,7 @@ use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
 use crate::waiters::Waiters;
 use crate::watch::{WatchToken, Watches, WatchesFull};
-use crate::{Budget, Databases, Held, Now, Random, ShardStats};
+use crate::{Budget, Databases, Held, Now, Random, Reservations, ShardStats};
 
 /// The most bytes of scratch space that are kept between commands.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
@@ -42,6 +42,8 @@ pub struct Shard {
     pub(crate) replica: Option<Box<Replica>>,
     /// Ranges whose writes are paused until they are handed over.
     paused_writes: RangeSet,
+    /// Ranges whose writes wait for a transaction.
+    pub reservations: Reservations,
     /// When the pause began.
     writes_paused_since: Time,
     index: ShardIndex,
@@ -98,6 +100,7 @@ impl Shard {
             waiters: Waiters::default(),
             replica: None,
             paused_writes: RangeSet::EMPTY,
+            reservations: Reservations::default(),
             writes_paused_since: Time(0),
             index,
             value_bytes_max,
@@ -255,6 +258,11 @@ impl Shard {
         self.watches.is_dirty(token, &self.cache, now.time)
     }
 
+    /// The key of `token`.
+    pub fn watched_key(&self, token: &WatchToken) -> &[u8] {
+        self.watches.key(token)
+    }
+
     /// Ends the watch of a key.
     pub fn unwatch(&mut self, token: WatchToken) {
         debug_assert_eq!(token.shard(), self.index);
@@ -389,6 +397,7 @@ impl Shard {
     /// Measures the hot keys if the time has come, and drops abandoned work. To be called at every tick.
     pub fn tick(&mut self, now: Now) {
         self.drop_idle_copies(now.time);
+        self.reservations.tick(now.time);
         self.waiters.tick(&self.cache, now.time);
         self.note_observers();
         self.hot_keys.advance(now.time);

@@ -106,6 +106,10 @@ impl Watches {
             || cache.peek(&watched.key(), now).is_some() != token.existed
     }
 
+    pub(crate) fn key(&self, token: &WatchToken) -> &[u8] {
+        &self.places[token.place as usize].key
+    }
+
     /// Ends the watch of a key.
     pub(crate) fn unwatch(&mut self, token: &WatchToken) {
         let watched = &mut self.places[token.place as usize];

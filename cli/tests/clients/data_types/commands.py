@@ -75,7 +75,7 @@ class Commands:
         # Keys stay where they are, or writes could span nodes.
         plain = [at for at, arg in enumerate(args) if at > 2 and not arg.startswith("{") and not args[at - 1].startswith("{")]
         # A blocking command with a timeout of 0 would never end.
-        if plain and args[1] != "words" and args[0][0] != "B" and "BLOCK" not in args and self.random.random() < 0.03:
+        if plain and self.odd and args[1] != "words" and args[0][0] != "B" and "BLOCK" not in args and self.random.random() < 0.03:
             at = choose(plain)
             args[at:] = choose([[choose(self.odd), *args[at + 1:]], [], [*args[at:], choose(self.odd)]])
         # Redis refuses the lowest rank only since 7.2.

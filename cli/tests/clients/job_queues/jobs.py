@@ -29,9 +29,11 @@ def celery(action, url, numbers):
 def rq(action, url, numbers):
     from redis import Redis
     from rq import Queue, SimpleWorker
-    queue = Queue(connection=Redis.from_url(url, socket_timeout=120))
+    # A job is moved between two lists with the queue's name, which a cluster must have on one node.
+    queue = Queue("{jobs}", connection=Redis.from_url(url, socket_timeout=120))
     if action == "work":
         SimpleWorker([queue], connection=queue.connection).work(logging_level="WARNING")
+        return
     job = None
     for number in numbers:
         job = queue.enqueue("jobs.announce", number, depends_on=job if number % 10 == 0 else None)

@@ -80,11 +80,11 @@ def on_one_node(context):
 
 @check(timeout=180, shards=(2,), dispatch=("borrow",), only="fulmar")
 def while_nodes_change(context):
-    """By plain connections, while the nodes that they don't use leave and come back. RQ needs WATCH at any node."""
+    """By plain connections, while the node that they don't use leaves and joins again."""
     with Cluster(context, 3, eviction=POLICY) as cluster:
         leaving = cluster.holders()[slot_of("jobs")][0]
-        queues = libraries(("bullmq", "celery", "sidekiq"), [node.port for node in cluster.nodes if node is not leaving])
-        with adding(queues, 10_000 if context.long else 400):
+        queues = libraries(("bullmq", "celery", "rq", "sidekiq"), [node.port for node in cluster.nodes if node is not leaving])
+        with adding(queues, 10_000 if context.long else 300):
             for one in queues:
                 one.wait_for(1)
             for _ in range(5 if context.long else 1):

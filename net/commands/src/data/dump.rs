@@ -1,6 +1,7 @@
 //! DUMP and RESTORE.
 
 mod collections;
+mod libraries;
 mod payload;
 mod streams;
 
@@ -8,6 +9,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 use fulmar_shard::{Content, Expiry, KeyEvent, Value};
 
+pub use self::libraries::{dump_libraries, restore_libraries};
 use self::payload::{STRING, encode, open, read_string};
 use crate::arguments::{integer, is};
 use crate::table::declare::*;

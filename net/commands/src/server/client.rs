@@ -153,7 +153,6 @@ fn on_or_off(args: &[&[u8]]) -> Parsed<bool> {
     }
 }
 
-/// CLIENT KILL: one address, the old form, or pairs of options.
 fn client_unblock<'a>(args: &[&[u8]]) -> Parsed<Command<'a>> {
     let with_error = match args[1..] {
         [] => false,
@@ -170,6 +169,7 @@ fn client_unblock<'a>(args: &[&[u8]]) -> Parsed<Command<'a>> {
     Ok(Command::Client(ClientCommand::Unblock { id, with_error }))
 }
 
+/// One address, the old form, or pairs of options.
 fn client_kill<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
     let mut filter = ClientFilter {
         skips_me: true,
@@ -197,6 +197,13 @@ fn client_kill<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
             filter.local_address = Some(value);
         } else if is(option, b"USER") {
             filter.user = Some(value);
+        } else if is(option, b"MAXAGE") {
+            let seconds = number::parse_i64(value).ok_or(CommandError::Other(
+                "maxage is not an integer or out of range",
+            ))?;
+            let seconds = u64::try_from(seconds).ok().filter(|&seconds| seconds > 0);
+            filter.age_seconds_min =
+                seconds.ok_or(CommandError::Other("maxage should be greater than 0"))?;
         } else if is(option, b"SKIPME") {
             filter.skips_me = match value {
                 _ if is(value, b"YES") => true,

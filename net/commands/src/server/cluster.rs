@@ -6,10 +6,13 @@ use fulmar_protocol::command::number;
 use super::ConnectionCommand as Command;
 use super::{ClusterCommand, ClusterMap, help};
 use crate::arguments::integer;
+use crate::guards;
 use crate::table::declare::*;
 
 const CLUSTER_OPERATOR: Flags = Flags::ADMIN.and(Flags::STALE);
 const CLUSTER_CHANGE: Flags = CLUSTER_OPERATOR.and(Flags::NO_ASYNC_LOADING);
+const BETWEEN_NODES: Flags = Flags::ADMIN.and(Flags::NO_SCRIPT).and(FAST);
+const GUARDED: Keys = Keys::One(KeySpec::at(2, &["RW", "update"]));
 /// The `since` of commands that Redis does not have.
 pub(super) const FULMAR: &str = "";
 
@@ -41,6 +44,15 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "O(log(N)) where N is the number of requested keys",
             "Return local key names in the specified hash slot",
         ),
+    read(("cluster|keyversion", 3), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO"])), guards::reply_version)
+        .docs(FULMAR, "O(1)", "Between nodes: tell the version of a key that a client watches"),
+    write(("cluster|reserve", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::reserve)
+        .docs(FULMAR, "O(1)", "Between nodes: let writes to a key's range wait for a transaction"),
+    write(("cluster|release", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::release)
+        .docs(FULMAR, "O(1)", "Between nodes: end a reservation as its transaction is executed"),
+    server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
+        .tips(&["nondeterministic_output"])
+        .docs("7.2.0", "O(1)", "Tell the id that both endpoints of this node share"),
     server(("cluster|info", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::Info)))
         .tips(&["nondeterministic_output"])
         .docs("3.0.0", "O(1)", "Provides info about Redis Cluster node state"),

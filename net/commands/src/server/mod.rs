@@ -6,6 +6,7 @@ pub(crate) mod acl;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod connection;
+pub(crate) mod functions;
 pub(crate) mod node;
 mod parsed;
 pub(crate) mod pubsub;

@@ -172,6 +172,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("time", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::Time))
         .tips(&["nondeterministic_output"])
         .docs("2.6.0", "O(1)", "Return the current server time"),
+    server(("lolwut", -1), Group::Server, Flags::READONLY.and(FAST), |_| Ok(Command::Version))
+        .docs("5.0.0", "O(1)", "Tell the version"),
     server(("role", 1), Group::Server, SESSION.and(FAST), |_| Ok(Command::Role))
         .only_categories(&[Category::Admin, Category::Dangerous])
         .docs("2.8.12", "O(1)", "Return the role of the instance in the context of replication"),

@@ -8,6 +8,8 @@ use fulmar_protocol::command::Publication;
 pub enum ConnectionCommand<'a> {
     /// SCRIPT and its subcommands
     Script(ScriptCommand<'a>),
+    /// FUNCTION.
+    Function(FunctionCommand<'a>),
     /// HELP, a subcommand of many commands: the name of that command.
     Help(&'a [u8]),
     /// MONITOR
@@ -61,6 +63,8 @@ pub enum ConnectionCommand<'a> {
     Role,
     /// MODULE LIST
     Modules,
+    /// LOLWUT, by which some tools ask for the version.
+    Version,
     /// SHUTDOWN; `is_now`: without handing anything over.
     Shutdown { is_now: bool },
     /// TIME
@@ -175,6 +179,8 @@ pub enum ClusterCommand<'a> {
     KeySlot { key: &'a [u8] },
     /// CLUSTER MYID
     MyId,
+    /// The id of the node, whichever endpoint is asked.
+    MyShardId,
     /// CLUSTER REPLICAS node-id (and SLAVES)
     Replicas { id: &'a [u8] },
     /// CLUSTER NODES, SHARDS and SLOTS: the slot map.
@@ -295,6 +301,8 @@ pub struct ClientFilter<'a> {
     pub kind: Option<ClientKind>,
     /// The client that sends the command is spared.
     pub skips_me: bool,
+    /// MAXAGE: the client has been connected for at least so many seconds.
+    pub age_seconds_min: u64,
     /// The old form with a single address: it is an error if there is no such client.
     pub is_one: bool,
 }
@@ -390,4 +398,39 @@ pub enum CommandFilter<'a> {
     Category(&'a [u8]),
     /// Those whose names match a glob pattern.
     Pattern(&'a [u8]),
+}
+
+/// The subcommands of FUNCTION.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "all is named as in the syntax")]
+pub enum FunctionCommand<'a> {
+    Delete {
+        name: &'a [u8],
+    },
+    Dump,
+    Flush,
+    List {
+        pattern: Option<&'a [u8]>,
+        with_code: bool,
+    },
+    Load {
+        text: &'a [u8],
+        replaces: bool,
+    },
+    Restore {
+        payload: &'a [u8],
+        policy: RestorePolicy,
+    },
+    Stats,
+}
+
+/// What becomes of the libraries that are there when others are added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestorePolicy {
+    /// One with the same name is an error.
+    Append,
+    /// It is replaced.
+    Replace,
+    /// All are removed.
+    Flush,
 }

@@ -1,7 +1,7 @@
 //! Commands that run and manage scripts.
 
 use fulmar_protocol::CommandError;
-use fulmar_protocol::command::Eval;
+use fulmar_protocol::command::{Eval, ScriptSource};
 
 use super::ConnectionCommand as Command;
 use super::{ScriptCommand, help};
@@ -20,6 +20,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.6.0", "Depends on the script that is executed.", "Execute a Lua script server side"),
     script(("evalsha_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
         .docs("7.0.0", "Depends on the script that is executed.", "Execute a read-only Lua script server side"),
+    script(("fcall", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
+        .docs("7.0.0", "Depends on the function", "Call a function of a library"),
+    script(("fcall_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
+        .docs("7.0.0", "Depends on the function", "Call a function that writes nothing"),
     container("script", Group::Scripting)
         .only_categories(&[])
         .docs("2.6.0", "Depends on subcommand.", "A container for Lua scripts management commands"),
@@ -55,19 +59,28 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
 ];
 
-/// Reads EVAL and its forms. The script is followed by the number of keys, the keys, and the other arguments.
+/// Reads EVAL, FCALL and their forms. The script is followed by the number of keys, the keys, and the other arguments.
 ///
 /// # Errors
 /// The reply to a wrong number of keys.
 pub fn parse_eval<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> Result<Eval<'a>, CommandError> {
-    let count = usize::try_from(integer(args[2])?)
+    let source = match spec.name {
+        name if name.starts_with("evalsha") => ScriptSource::Digest,
+        name if name.starts_with("fcall") => ScriptSource::Function,
+        _ => ScriptSource::Text,
+    };
+    let count = match (integer(args[2]), source) {
+        (Err(_), ScriptSource::Function) => Err(CommandError::Other("Bad number of keys provided")),
+        (count, _) => count,
+    };
+    let count = usize::try_from(count?)
         .map_err(|_| CommandError::script("ERR Number of keys can't be negative"))?;
     let (keys, others) = args[3..].split_at_checked(count).ok_or_else(|| {
         CommandError::script("ERR Number of keys can't be greater than number of args")
     })?;
     Ok(Eval {
         script: args[1],
-        is_digest: spec.name.starts_with("evalsha"),
+        source,
         keys,
         args: others,
         may_write: spec.is_write(),

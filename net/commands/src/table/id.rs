@@ -17,6 +17,9 @@ impl CommandId {
     pub const CLIENT_CACHING: Self = Self::named("client|caching");
     pub const CLIENT_TRACKING: Self = Self::named("client|tracking");
     pub const CLUSTER_DIGEST: Self = Self::named("cluster|digest");
+    pub const CLUSTER_KEYVERSION: Self = Self::named("cluster|keyversion");
+    pub const CLUSTER_RELEASE: Self = Self::named("cluster|release");
+    pub const CLUSTER_RESERVE: Self = Self::named("cluster|reserve");
     pub const CONFIG_SET: Self = Self::named("config|set");
     pub const DEBUG: Self = Self::named("debug");
     pub const DEL: Self = Self::named("del");

@@ -55,6 +55,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     data::databases::COMMANDS,
     server::transactions::COMMANDS,
     server::scripts::COMMANDS,
+    server::functions::COMMANDS,
     server::pubsub::COMMANDS,
     server::cluster::COMMANDS,
 ];

@@ -224,7 +224,7 @@ impl ClientState {
     }
 
     /// Whether CLIENT KILL applies to it.
-    pub(super) fn matches(&self, filter: &ClientFilter<'_>) -> bool {
+    pub(super) fn matches(&self, filter: &ClientFilter<'_>, now: Now) -> bool {
         let local = match &self.address {
             ClientAddress::Tcp { local, .. } => local.to_string(),
             ClientAddress::Unix(_) => self.address.to_string(),
@@ -235,6 +235,7 @@ impl ClientState {
             && is(filter.address, self.address.to_string().as_bytes())
             && is(filter.local_address, local.as_bytes())
             && is(filter.user, self.user.name())
+            && now.time.0.saturating_sub(self.created.0) / 1_000 >= filter.age_seconds_min
     }
 
     /// Appends its line of CLIENT LIST, with those of Redis's fields that mean something here.

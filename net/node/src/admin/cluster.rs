@@ -104,6 +104,13 @@ pub(super) fn answer(
             let id = view.endpoint_id(view.own, view.own_view.listed(client.endpoint));
             reply.bulk(id.to_string().as_bytes());
         }
+        ClusterCommand::MyShardId => {
+            reply.bulk(
+                view.endpoint_id(view.own, Endpoint::Primary)
+                    .to_string()
+                    .as_bytes(),
+            );
+        }
         ClusterCommand::Info => {
             let mut text = String::new();
             view.write_info(&mut text).expect("a String takes any text");

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::script::Author;
 use crate::session::clients::Unblocking;
 use crate::stats::commands::Durations;
 use fulmar_cluster::replication::Lag;
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
 use fulmar_commands::acl::Users;
-use fulmar_commands::server::{PubSubCommand, ScriptCommand};
+use fulmar_commands::server::{FunctionCommand, PubSubCommand, ScriptCommand};
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Time;
 use fulmar_protocol::{CommandError, ReplySink};
@@ -133,6 +134,25 @@ impl Node for InfoView<'_, '_> {
 
     fn answer_script(&mut self, command: &ScriptCommand<'_>, reply: &mut dyn ReplySink) {
         self.dispatcher.scripts.answer(command, reply);
+    }
+
+    fn answer_function(
+        &mut self,
+        command: &FunctionCommand<'_>,
+        client: &ClientState,
+        reply: &mut dyn ReplySink,
+    ) -> Result<(), CommandError> {
+        let own = self
+            .dispatcher
+            .nodes()
+            .map_or(0, |nodes| nodes.shared().own.0);
+        let author = Author {
+            stamp: (self.dispatcher.now().unix_ms.cast_unsigned(), own),
+            asks_each_node: client.is_cluster_client,
+        };
+        self.dispatcher
+            .scripts
+            .answer_function(command, author, reply)
     }
 
     fn answer_pubsub(

@@ -189,6 +189,12 @@ fn answer(
         }
         ConnectionCommand::PubSub(ref command) => node.answer_pubsub(command, client, reply)?,
         ConnectionCommand::Script(ref command) => node.answer_script(command, reply),
+        ConnectionCommand::Function(ref command) => node.answer_function(command, client, reply)?,
+        ConnectionCommand::Version => {
+            reply.verbatim(&format!(
+                "Fulmar ver. {FULMAR_VERSION}\nRedis ver. {REDIS_VERSION}\n"
+            ));
+        }
         ConnectionCommand::Acl(ref command) => acl::answer(command, client, node, now, reply)?,
         ConnectionCommand::Info { sections } => {
             let snapshot = Snapshot {
@@ -301,7 +307,7 @@ fn answer_client(
             client.is_no_touch = on;
             reply.ok();
         }
-        ClientCommand::Kill(ref filter) => return kill(filter, client, node, reply),
+        ClientCommand::Kill(ref filter) => return kill((filter, now), client, node, reply),
         ClientCommand::Unblock { id, with_error } => {
             reply.integer(node.unblock_client(id.cast_unsigned(), with_error).into());
         }
@@ -335,7 +341,7 @@ fn answer_client(
 
 /// CLIENT KILL. A client that kills itself gets the reply first.
 fn kill(
-    filter: &ClientFilter<'_>,
+    (filter, now): (&ClientFilter<'_>, Now),
     client: &mut ClientState,
     node: &mut dyn Node,
     reply: &mut dyn ReplySink,
@@ -346,7 +352,7 @@ fn kill(
     let own = client.id;
     let is_meant = |one: &ClientState| {
         let is_own = one.id == own;
-        one.matches(filter) && !(is_own && filter.skips_me)
+        one.matches(filter, now) && !(is_own && filter.skips_me)
     };
     let others = node.kill_clients(&|one| one.id != own && is_meant(one));
     let count = others + usize::from(is_meant(client));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::stats::commands::Durations;
 use fulmar_commands::acl::Users;
-use fulmar_commands::server::{PubSubCommand, ScriptCommand};
+use fulmar_commands::server::{FunctionCommand, PubSubCommand, ScriptCommand};
 use fulmar_commands::table::CommandId;
 use fulmar_engine::{Eviction, Time};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -88,6 +88,20 @@ pub trait Node {
         reply.error(&CommandError::script(
             "ERR scripts are run by a server alone",
         ));
+    }
+
+    /// Answers FUNCTION and its subcommands.
+    ///
+    /// # Errors
+    /// The reply.
+    fn answer_function(
+        &mut self,
+        command: &FunctionCommand<'_>,
+        client: &ClientState,
+        reply: &mut dyn ReplySink,
+    ) -> Result<(), CommandError> {
+        let _ = (command, client, reply);
+        Err(CommandError::Other("functions are run by a server alone"))
     }
 
     /// Answers commands on channels, and updates the number of subscriptions in `client`.

@@ -178,6 +178,12 @@ impl Output {
         }
     }
 
+    /// Whether one is, even if others may overtake it.
+    #[inline]
+    pub(crate) fn has_delayed(&self) -> bool {
+        !self.delayed.is_empty()
+    }
+
     /// Whether commands are waiting to be tried again. Later commands must not overtake them.
     #[inline]
     pub(crate) fn is_delayed(&self) -> bool {

@@ -40,6 +40,7 @@ use crate::link::links::Remote;
 use crate::process::Process;
 use crate::process::cluster::{Serving, Shared};
 use crate::process::view::View;
+use crate::request::news::offer_libraries;
 use crate::shards::dispatch::Dispatcher;
 use crate::users::exchange::UsersExchange;
 use publish::INFORM_MS_MAX;
@@ -247,7 +248,8 @@ impl<'n> Control<'n> {
         self.publish_status(now);
         if let Some(topology) = &self.installed {
             let who = (&**topology, self.shared.own, &*self.silent);
-            (self.users_exchange).turn(who, &self.process.access, now, dispatcher);
+            let told = (self.users_exchange).turn(who, &self.process.access, now, dispatcher);
+            offer_libraries(&told, dispatcher);
         }
         self.stop_if_left(now);
         Wanted {

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::operand_command;
 use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope, lookup};
-use fulmar_protocol::CommandError;
-use fulmar_protocol::resp::{RespVersion, Token, next_token, next_value};
+use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
+use fulmar_protocol::{CommandError, ReplySink};
 
 use self::merge::{Whole, encode, says_not_executed};
 use super::forwards::{FORWARD_MS_MAX, Failure, Reply};
@@ -70,6 +70,8 @@ pub(crate) enum Next {
 pub(crate) struct Gather {
     is_queue: bool,
     commands: Vec<Whole>,
+    /// So many of the first are not the client's, and their replies are left out.
+    hidden_count: usize,
     /// In the order of their commands.
     unsent: Vec<Piece>,
     in_flight: BTreeMap<usize, Vec<Label>>,
@@ -92,6 +94,7 @@ impl Gather {
         Self {
             is_queue,
             commands: Vec::new(),
+            hidden_count: 0,
             unsent: Vec::new(),
             in_flight: BTreeMap::new(),
             has_run: false,
@@ -124,6 +127,11 @@ impl Gather {
         let mut whole = Whole::new(spec);
         whole.add(Vec::new(), encode(error));
         self.commands.push(whole);
+    }
+
+    /// The commands so far are not the client's.
+    pub(crate) fn hide_replies(&mut self) {
+        self.hidden_count = self.commands.len();
     }
 
     pub(crate) fn id(&self) -> CommandId {
@@ -354,6 +362,9 @@ impl Gather {
             {
                 return self.fail(part, reply);
             }
+            Reply::Bytes(null) if self.is_queue && matches!(&null[..], b"*-1\r\n" | b"_\r\n") => {
+                return self.fail(part, encode(&CommandError::WatchedKeyChanged));
+            }
             Reply::Bytes(reply) => reply,
             Reply::Returned(forward) => {
                 return self.take_back(part, forward.may_be_executed(), forward.args);
@@ -434,7 +445,12 @@ impl Gather {
     ) -> Vec<u8> {
         let hides = self.sabotage.has(Bug::HidesPartialWrites);
         let mut reply = Vec::new();
+        let count = self.commands.len() - self.hidden_count;
         match self.failure.take() {
+            Some(error) if !self.has_run && error == encode(&CommandError::WatchedKeyChanged) => {
+                Encoder::new(&mut reply, version).null_array();
+                return reply;
+            }
             Some(error) if self.is_queue && !self.has_run || hides && !self.is_queue => {
                 note_error(&error);
                 return if hides {
@@ -443,10 +459,10 @@ impl Gather {
                     error
                 };
             }
-            _ if self.is_queue => reply.extend(format!("*{}\r\n", self.commands.len()).bytes()),
+            _ if self.is_queue => reply.extend(format!("*{count}\r\n").bytes()),
             _ => {}
         }
-        for whole in &mut self.commands {
+        for whole in &mut self.commands[self.hidden_count..] {
             let start = reply.len();
             whole.merge(version, random, &mut reply);
             if reply.get(start) == Some(&b'-') {

@@ -193,7 +193,7 @@ pub(super) fn answer_on_node<'n>(
     }
     match (outcome, command) {
         (Outcome::Done, _) if process.cluster.is_some() => {
-            news_of(command, registration, users_changes, process, news);
+            news_of(command, registration, users_changes, dispatcher, news);
         }
         (
             Outcome::Failed,

@@ -14,6 +14,7 @@ use super::place::scan_part;
 use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::host::Bug;
+use crate::script::Permit;
 use crate::shards::dispatch::{Call, Dispatcher, Holding, Sender};
 use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
@@ -113,10 +114,14 @@ impl Client {
     ) -> Attempt {
         let (spec, shards_count) = (request.spec, context.tokens.shards_count());
         let is_exec = spec.id == CommandId::EXEC;
+        let roaming = matches!(route, Route::All)
+            .then(|| self.begin_roaming(request, context))
+            .flatten();
+        let (permit, declared) = roaming.unzip();
         let mut mask = match (route, command) {
             _ if is_exec => self.transaction.shards_needed(shards_count),
             (Route::Connection, Some(command)) => shards_for_connection(command, context),
-            _ => route.shards(shards_count),
+            _ => declared.unwrap_or_else(|| route.shards(shards_count)),
         };
         (request.chains.iter().flatten()).for_each(|staged| mask.insert(staged.shard));
         // A message may announce the writes before it, so it must not overtake them.
@@ -151,7 +156,7 @@ impl Client {
             context.tokens,
         );
         match command {
-            None => self.execute_data(request, &mask, context)?,
+            None => self.execute_data(request, (&mask, permit), context)?,
             Some(command) => self.answer(request, command, context)?,
         }
         if context.dispatcher.nodes().is_some()
@@ -168,6 +173,35 @@ impl Client {
             tracking.invalidate(self.state.id, None);
         }
         Ok(())
+    }
+
+    /// The permit for a script that need not start with all shards, and the shards of its keys.
+    fn begin_roaming(
+        &self,
+        request: &Request<'_, '_>,
+        context: &mut Context<'_, '_>,
+    ) -> Option<(Permit, ShardMask)> {
+        let (spec, dispatcher) = (request.spec, &*context.dispatcher);
+        // These settings, and the order of the parts of a command, apply to the shards that are taken first.
+        let is_plain =
+            !self.state.tracking.is_on && !self.state.is_no_touch && context.aside.is_none();
+        if spec.scope != Scope::Script || !is_plain || context.tokens.shards_count() == 1 {
+            return None;
+        }
+        let keys = parse_eval(spec, request.argv.args).ok()?.keys;
+        // Without keys it is about whatever this node has, so it waits for all ranges that are moving.
+        if keys.is_empty() && dispatcher.nodes().is_some() {
+            return None;
+        }
+        let permit = dispatcher.process().scripts.roaming.try_begin()?;
+        // So all that it holds are its own.
+        context.tokens.release_all();
+        Some((
+            permit,
+            keys.iter()
+                .map(|key| dispatcher.placement().shard_of(key))
+                .collect(),
+        ))
     }
 
     /// Waits until a script, or a transaction with one, may start.
@@ -197,7 +231,7 @@ impl Client {
 
     /// Checks that the held shards serve the keys of a request or its queue.
     fn check_held(
-        &self,
+        &mut self,
         request: &Request<'_, '_>,
         mask: &ShardMask,
         context: &mut Context<'_, '_>,
@@ -209,6 +243,11 @@ impl Client {
             || is_exec && self.transaction.is_aborted()
         {
             return Ok(());
+        }
+        if is_exec && self.transaction.is_guarded() {
+            let shards = &mut dispatcher.shards(context.tokens, None);
+            self.transaction
+                .release_reservations(shards, dispatcher.now());
         }
         let mut check = |spec: &CommandSpec, args: &[&[u8]], allows_stale| {
             dispatcher.check_ownership(spec, args, spec.access(allows_stale), None, context.tokens)
@@ -224,9 +263,10 @@ impl Client {
     fn execute_data(
         &mut self,
         request: &mut Request<'_, '_>,
-        mask: &ShardMask,
+        (mask, permit): (&ShardMask, Option<Permit>),
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        let roams = permit.is_some();
         let (argv, form, mode) = (&request.argv, &request.form, self.mode());
         let call = Call {
             spec: request.spec,
@@ -251,6 +291,7 @@ impl Client {
         (shards.allows_stale, shards.may_suspend) = (mode.reads_replicas, true);
         (shards.endpoint, shards.may_take_steps) = (self.endpoint(), may_take_steps);
         shards.waiter.clone_from(&self.waiter);
+        shards.permit = permit;
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
             && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())
@@ -267,7 +308,14 @@ impl Client {
             context.output.writer().truncate(replied);
         }
         if let Some(script) = suspended {
-            context.detach(script, mask, self, (call.spec.id, argv.args, *form));
+            let mask = if roams {
+                context.tokens.held().collect()
+            } else {
+                *mask
+            };
+            context.detach(script, &mask, self, (call.spec.id, argv.args, *form));
+        } else if roams && context.dispatcher.nodes().is_some() {
+            (context.tokens.held()).for_each(|shard| context.dispatcher.note_written(shard));
         }
         leave_untouched(context.tokens, false);
         match steps {

@@ -28,7 +28,10 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         let (spec, args, mode) = (request.spec, request.argv.args, self.mode());
-        let accepts_hot_copies = !mode.is_cluster_aware && !self.state.tracking.is_on;
+        // A transaction must not be decided by a value that is older than its WATCH.
+        let accepts_hot_copies = !mode.is_cluster_aware
+            && !self.state.tracking.is_on
+            && !self.transaction.has_foreign_watches();
         if spec.id == CommandId::GET && accepts_hot_copies && answer_from_hot_copy(request, context)
         {
             return Ok(());

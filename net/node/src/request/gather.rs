@@ -15,6 +15,7 @@ use super::admit::permit_queued;
 use super::pending::Pending;
 use super::place::route::ClusterRoute;
 use super::waiting::Work;
+use super::watching::{Guards, Sequel};
 use super::{Attempt, Client, Context, Event, Halt, Request};
 use crate::forward::forwards::{Destination, Forward, Reply, Target};
 use crate::forward::gather::{Gather, Next, Piece};
@@ -31,32 +32,80 @@ impl Client {
     ) -> Attempt {
         context.require_no_pending()?;
         self.require_room_for_foreign_keys()?;
-        let is_queue = request.spec.id == CommandId::EXEC;
-        let mut gather = Gather::new(
-            is_queue,
-            context.waits_since(),
-            context.dispatcher.process().sabotage,
-        );
-        if is_queue {
-            self.take_queue(&mut gather, context)?;
-        } else {
-            gather.add(request.spec, Pending::unstaged(request, context)?);
-            self.note_foreign_keys(request.spec, request.argv.args, false);
-        }
-        self.begin(Work::Gather(Box::new(gather)), request.form);
+        let (gather, sequel) = match request.spec.id {
+            CommandId::EXEC => match self.take_queue(context)? {
+                Some(first) => first,
+                None => {
+                    context.reply(CommandId::EXEC, request.form, |sink| sink.null_array());
+                    return Ok(());
+                }
+            },
+            CommandId::WATCH => {
+                let keys = &request.argv.args[1..];
+                let places = self.transaction.watch_foreign(keys)?;
+                (
+                    context.gather_versions(keys),
+                    Some(Sequel::Versions(places)),
+                )
+            }
+            _ => {
+                let mut gather = context.new_gather(false);
+                gather.add(request.spec, Pending::unstaged(request, context)?);
+                self.note_foreign_keys(request.spec, request.argv.args, false);
+                (gather, None)
+            }
+        };
+        self.begin(Work::Gather(Box::new(gather), sequel), request.form);
         Ok(())
     }
 
-    /// Moves the queue's commands into `gather`, in a form that any node can execute.
-    fn take_queue(&mut self, gather: &mut Gather, context: &mut Context<'_, '_>) -> Attempt {
-        context.take(&self.transaction.shards_of_values())?;
-        let mut transaction = std::mem::take(&mut self.transaction);
-        let unstaged = transaction.unstage(&mut context.dispatcher.shards(context.tokens, None));
-        context
-            .dispatcher
-            .cleanups
-            .end_transaction(transaction.unwatch());
+    /// Ends the transaction here, and returns what executes it; `None` if a watched key has changed.
+    fn take_queue(
+        &mut self,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt<Option<(Gather, Option<Sequel>)>> {
+        let mut needed = self.transaction.shards_of_values();
+        needed.extend(&self.transaction.shards_of_watches());
+        context.take(&needed)?;
+        let (mut transaction, now) = (
+            std::mem::take(&mut self.transaction),
+            context.dispatcher.now(),
+        );
+        let shards = &mut context.dispatcher.shards(context.tokens, None);
+        let (unstaged, watched) = (
+            transaction.unstage(shards),
+            transaction.take_watched(shards, now),
+        );
+        (context.dispatcher.cleanups).end_transaction(transaction.unwatch());
         unstaged?;
+        let Some(watched) = watched else {
+            return Ok(None);
+        };
+        let view = context.dispatcher.nodes().and_then(|nodes| nodes.view());
+        let (view, host) = (
+            view.ok_or(CommandError::ClusterDown)?,
+            context.dispatcher.host(),
+        );
+        let guards =
+            (!watched.is_empty()).then(|| Guards::new(watched, &transaction, view, host.random()));
+        let mut gather = context.new_gather(true);
+        guards
+            .iter()
+            .for_each(|guards| guards.release_in(&mut gather));
+        self.add_queue(&transaction, &mut gather, context)?;
+        Ok(Some(match guards {
+            Some(guards) => guards.around(gather, context),
+            None => (gather, None),
+        }))
+    }
+
+    /// Adds the queue's commands to `gather`, in a form that any node can execute.
+    fn add_queue(
+        &mut self,
+        transaction: &Transaction,
+        gather: &mut Gather,
+        context: &Context<'_, '_>,
+    ) -> Attempt {
         let (dispatcher, mut texts_bytes, mut is_asked) = (&*context.dispatcher, 0, false);
         for (spec, args) in transaction.commands() {
             if spec.id == CommandId::SCRIPT_LOAD {
@@ -93,13 +142,52 @@ impl Client {
         Ok(())
     }
 
-    /// Takes the next steps, up to the merged reply.
+    /// Takes the next steps, up to the client's reply.
     pub(super) fn run_parts(
+        &mut self,
+        (gather, sequel): (&mut Gather, &mut Option<Sequel>),
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let is_watch = matches!(sequel, Some(Sequel::Versions(_)));
+        let reply = loop {
+            let reply = self.complete(gather, form, context)?;
+            match sequel.take() {
+                None => break reply,
+                Some(one) => match one.follow(reply, &mut self.transaction) {
+                    Ok(next) => (*gather, *sequel) = next,
+                    Err(reply) => break reply,
+                },
+            }
+        };
+        if is_watch || !gather.has_run_here() {
+            let outcome = if reply.starts_with(b"-") {
+                Outcome::Failed
+            } else {
+                Outcome::Done
+            };
+            (context.dispatcher).count(
+                if is_watch {
+                    CommandId::WATCH
+                } else {
+                    gather.id()
+                },
+                outcome,
+            );
+        }
+        if let ReplyForm::Resp(_) = form {
+            context.output.writer().extend_from_slice(&reply);
+        }
+        Ok(())
+    }
+
+    /// Takes the next steps of one gather, up to its merged reply.
+    fn complete(
         &mut self,
         gather: &mut Gather,
         form: ReplyForm,
         context: &mut Context<'_, '_>,
-    ) -> Attempt {
+    ) -> Attempt<Vec<u8>> {
         while !gather.is_complete() {
             match self.run_next_parts(gather, form, context) {
                 Ok(()) => {}
@@ -111,21 +199,9 @@ impl Client {
             }
         }
         let random = context.dispatcher.host().random();
-        let reply = gather.reply((form.version(), random), &mut |error| {
+        Ok(gather.reply((form.version(), random), &mut |error| {
             context.dispatcher.count_error(error);
-        });
-        if !gather.has_run_here() {
-            let outcome = if reply.starts_with(b"-") {
-                Outcome::Failed
-            } else {
-                Outcome::Done
-            };
-            context.dispatcher.count(gather.id(), outcome);
-        }
-        if let ReplyForm::Resp(_) = form {
-            context.output.writer().extend_from_slice(&reply);
-        }
-        Ok(())
+        }))
     }
 
     fn run_next_parts(
@@ -210,13 +286,15 @@ impl Client {
             return self.execute(request, context);
         }
         let commands: Vec<_> = pieces.iter().map(|piece| piece.args.args()).collect();
-        self.transaction = Transaction::of(
+        let part = Transaction::of(
             commands.iter().map(Vec::as_slice),
             context.dispatcher.placement(),
         )?;
+        // It may watch keys.
+        let own = std::mem::replace(&mut self.transaction, part);
         let request = &mut Request::exec(chains, form);
         let attempt = self.execute(request, context);
-        self.transaction = Transaction::default();
+        self.transaction = own;
         attempt
     }
 }

@@ -30,6 +30,7 @@ mod slices;
 mod tracked;
 mod wait;
 mod waiting;
+mod watching;
 pub(crate) mod writes;
 
 use fulmar_cluster::ShardIndex;

@@ -1,12 +1,14 @@
-//! What a command changes for the whole cluster: users, scripts, and keyspace events.
+//! What a command changes for the whole cluster: users, scripts, libraries, and keyspace events.
 //!
 //! It is executed here and then sent to the other members as `NEWS kind text`, which no client can send. Its reply is held
 //! until those that are heard have answered, so the change holds everywhere once a client knows of it. A member that
-//! misses it gets the users and the subscriptions later, and a script with the command that needs it. Nodes of earlier
+//! misses it gets the users, the libraries and the subscriptions later, and a script with the command that needs it. Nodes of earlier
 //! releases answer with an error.
 
 use fulmar_cluster::NodeId;
-use fulmar_commands::server::{ChannelKind, ConnectionCommand, PubSubCommand, ScriptCommand};
+use fulmar_commands::server::{
+    ChannelKind, ConnectionCommand, FunctionCommand, PubSubCommand, ScriptCommand,
+};
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::KeyEventClasses;
@@ -17,7 +19,6 @@ use super::{Client, Context};
 use crate::admin::info_view::InfoView;
 use crate::forward::forwards::{Destination, Forward, Target};
 use crate::host::ConnectionId;
-use crate::process::Process;
 use crate::push::pubsub::names_key_events;
 use crate::session::clients::Registration;
 use crate::shards::dispatch::Dispatcher;
@@ -30,6 +31,10 @@ const USERS: &[u8] = b"users";
 /// The text of SCRIPT LOAD.
 const SCRIPT: &[u8] = b"script";
 const NO_SCRIPTS: &[u8] = b"no-scripts";
+/// Records of libraries. Now and then a node offers their summary, and one that has another asks for them.
+const LIBRARIES: &[u8] = b"libraries";
+const LIBRARIES_OFFERED: &[u8] = b"libraries-offered";
+const LIBRARIES_WANTED: &[u8] = b"libraries-wanted";
 /// `notify-keyspace-events`.
 const EVENTS: &[u8] = b"events";
 /// The sender has plain subscribers to keyspace events of these classes.
@@ -43,12 +48,22 @@ pub(super) fn news_of(
     command: &ConnectionCommand<'_>,
     client: &Registration,
     users_changes: u64,
-    process: &Process,
+    dispatcher: &Dispatcher<'_>,
     news: &mut Vec<Pending>,
 ) {
+    let process = dispatcher.process();
     let mut add = |kind: &[u8], text: &[u8]| news.push(Pending::of(&[NAME, kind, text]));
     if process.access.own_changes() != users_changes {
         (process.access.texts(USERS_BYTES_MAX).iter()).for_each(|text| add(USERS, text));
+    }
+    if let ConnectionCommand::Function(
+        FunctionCommand::Load { .. }
+        | FunctionCommand::Restore { .. }
+        | FunctionCommand::Delete { .. }
+        | FunctionCommand::Flush,
+    ) = command
+    {
+        add(LIBRARIES, &dispatcher.scripts.library_records());
     }
     // A client that knows the map sends such commands to each node itself.
     if !client.is_plain() {
@@ -89,6 +104,19 @@ pub(crate) fn apply(args: &[&[u8]], from: NodeId, context: &mut Context<'_, '_>)
         [USERS, text] => return process.access.merge(text),
         [SCRIPT, text] => return script(ScriptCommand::Load { text }),
         [NO_SCRIPTS, _] => return script(ScriptCommand::Flush),
+        [LIBRARIES, records] => return context.dispatcher.scripts.merge_libraries(records),
+        [LIBRARIES_OFFERED, summary] => {
+            if (context.dispatcher.scripts.library_summary())
+                .is_none_or(|own| own.as_bytes() != summary)
+            {
+                tell(&[from], LIBRARIES_WANTED, b"", context.dispatcher);
+            }
+            return;
+        }
+        [LIBRARIES_WANTED, _] => {
+            let records = context.dispatcher.scripts.library_records();
+            return tell(&[from], LIBRARIES, &records, context.dispatcher);
+        }
         [EVENTS, &[low, high]] => process.key_events.set_classes(classes(low, high)),
         [LISTENING, &[low, high]] => process
             .key_events
@@ -109,6 +137,26 @@ pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
         .to_le_bytes();
     send(
         &[Pending::of(&[NAME, LISTENING, &classes])],
+        |_| true,
+        (ConnectionId::NOBODY, 0),
+        dispatcher,
+    );
+}
+
+/// Lets these members compare their libraries with this node's.
+pub(crate) fn offer_libraries(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
+    if !to.is_empty()
+        && let Some(summary) = dispatcher.scripts.library_summary()
+    {
+        tell(to, LIBRARIES_OFFERED, summary.as_bytes(), dispatcher);
+    }
+}
+
+fn tell(to: &[NodeId], kind: &[u8], text: &[u8], dispatcher: &mut Dispatcher<'_>) {
+    let news = [Pending::of(&[NAME, kind, text])];
+    send(
+        &news,
+        |node| to.contains(&node),
         (ConnectionId::NOBODY, 0),
         dispatcher,
     );
@@ -121,6 +169,7 @@ impl Client {
             self.parts_count += 1;
             let count = send(
                 &std::mem::take(&mut self.news),
+                |_| true,
                 (context.id, self.parts_count),
                 context.dispatcher,
             );
@@ -133,6 +182,7 @@ impl Client {
 /// Returns the number of answers that will come.
 fn send(
     news: &[Pending],
+    is_meant: impl Fn(NodeId) -> bool,
     (connection, part): (ConnectionId, usize),
     dispatcher: &mut Dispatcher<'_>,
 ) -> usize {
@@ -150,7 +200,8 @@ fn send(
     };
     let members = view.topology().members().iter().map(|member| member.id);
     let mut count = 0;
-    for node in members.filter(|&node| node != view.own() && view.is_heard(node)) {
+    for node in members.filter(|&node| node != view.own() && view.is_heard(node) && is_meant(node))
+    {
         for one in news {
             if nodes.is_full() {
                 return count;

@@ -4,7 +4,7 @@ pub(crate) mod route;
 
 use fulmar_cluster::{NodeId, Range, Slot};
 use fulmar_commands::scan_cursor;
-use fulmar_commands::table::{CommandId, CommandSpec};
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::node::ForwardStatus;
 use fulmar_shard::ScanPart;
@@ -56,7 +56,12 @@ impl Client {
         }
         match spec.id {
             _ if spec.is_on_data() => {
-                self.place_command(spec, args, (self.mode(), spec.is_write()), nodes)
+                match self.place_command(spec, args, (self.mode(), spec.is_write()), nodes) {
+                    Err(Halt::Refuse(CommandError::CrossSlot)) if self.origin.can_wait() => {
+                        Err(self.cross_slot(spec).into())
+                    }
+                    placed => placed,
+                }
             }
             CommandId::EXEC => self.place_queue(nodes),
             CommandId::WATCH => self.place_watch(spec, args, nodes),
@@ -150,7 +155,10 @@ impl Client {
         }
         let (mode, is_watching) = (self.queue_mode(), self.transaction.watches_count() > 0);
         let stays = is_watching || self.transaction.writes();
-        let mut place = Place::Here;
+        let mut place = match self.transaction.has_foreign_watches() {
+            true => Place::Several,
+            false => Place::Here,
+        };
         for (spec, args) in self
             .transaction
             .commands()
@@ -158,7 +166,7 @@ impl Client {
         {
             match self.place_command(spec, &args, (mode, stays), nodes) {
                 Ok(Place::Here) => {}
-                Ok(_) if !is_watching => place = Place::Several,
+                Ok(_) if !(is_watching && mode.is_cluster_aware) => place = Place::Several,
                 // Its keys have moved since it was queued.
                 Ok(_) | Err(Halt::Refuse(CommandError::CrossSlot)) => {
                     return Err(CommandError::TryAgain.into());
@@ -181,11 +189,10 @@ impl Client {
         Err(match route_in_cluster(spec, args, view, mode) {
             ClusterRoute::Local => return Ok(()),
             ClusterRoute::Moved(slot, _) => self.moved(slot, view),
-            ClusterRoute::CrossSlot | ClusterRoute::Sequential => CommandError::CrossSlot.into(),
+            ClusterRoute::CrossSlot | ClusterRoute::Sequential => self.cross_slot(spec).into(),
             _ if mode.is_cluster_aware && (is_watching || spec.is_write()) => {
                 self.await_redirection()
             }
-            _ if is_watching => CommandError::WatchOnOtherNode.into(),
             _ => return Ok(()),
         })
     }
@@ -198,7 +205,14 @@ impl Client {
         mode
     }
 
-    /// Only this node's keys can be watched.
+    fn cross_slot(&self, spec: &CommandSpec) -> CommandError {
+        match spec.scope == Scope::Script && !self.mode().is_cluster_aware {
+            true => CommandError::ScriptAcrossNodes,
+            false => CommandError::CrossSlot,
+        }
+    }
+
+    /// A client that knows the map can watch only this node's keys.
     fn place_watch(
         &self,
         spec: &CommandSpec,
@@ -213,10 +227,16 @@ impl Client {
             self.place_command(spec, args, (mode, true), nodes),
             nodes.view(),
         ) {
-            (Ok(Place::Node(_)), Some(view)) => Err(self.moved(Slot::of(args[1]), view)),
-            (Err(Halt::Refuse(CommandError::CrossSlot)), _) if !mode.is_cluster_aware => {
-                Err(CommandError::WatchOnOtherNode.into())
+            (Ok(Place::Node(_)) | Err(Halt::Refuse(CommandError::CrossSlot)), _)
+                if !mode.is_cluster_aware =>
+            {
+                Ok(if self.transaction.is_open() {
+                    Place::Here
+                } else {
+                    Place::Several
+                })
             }
+            (Ok(Place::Node(_)), Some(view)) => Err(self.moved(Slot::of(args[1]), view)),
             (place, _) => place,
         }
     }

@@ -11,6 +11,7 @@ use super::blocking::Blocked;
 use super::long_reply::LongReply;
 use super::pending::Pending;
 use super::wait::Acknowledged;
+use super::watching::Sequel;
 use super::{Attempt, Client, Context, Event, Halt, Request};
 use crate::forward::forwards::{FORWARD_MS_MAX, Reply};
 use crate::forward::gather::Gather;
@@ -35,8 +36,8 @@ pub(super) enum Work {
     Slices(Box<SlicedCommand>, u64),
     /// Further parts of its reply.
     LongReply(Box<LongReply>),
-    /// Parts on several nodes.
-    Gather(Box<Gather>),
+    /// Parts on several nodes, and what follows them if keys are watched.
+    Gather(Box<Gather>, Option<Sequel>),
     /// A command that waits for an element.
     Blocked(Box<Blocked>),
     /// WAIT.
@@ -53,7 +54,9 @@ impl Waiting {
             Work::Request(_, pending) | Work::Sleep(pending, ..) => pending.heap_bytes(),
             Work::Slices(sliced, _) => sliced.heap_bytes(),
             Work::LongReply(reply) => reply.heap_bytes(),
-            Work::Gather(gather) => gather.heap_bytes(),
+            Work::Gather(gather, sequel) => {
+                gather.heap_bytes() + sequel.as_ref().map_or(0, Sequel::heap_bytes)
+            }
             Work::Acknowledgements(wait) => wait.heap_bytes(),
             Work::Blocked(blocked) => blocked.heap_bytes(),
             Work::News(_) => 0,
@@ -207,7 +210,7 @@ impl Client {
                     self.begin(reply.again(), form);
                 }
             }),
-            Work::Gather(gather) => self.run_parts(gather, form, context),
+            Work::Gather(gather, sequel) => self.run_parts((gather, sequel), form, context),
             Work::Blocked(blocked) => self.run_blocked(blocked, form, context),
             Work::Acknowledgements(wait) => self.run_wait(wait, form, context),
             Work::Sleep(args, since_us, us) => self.sleep(args, (*since_us, *us), form, context),
@@ -278,7 +281,7 @@ impl Client {
     /// Handles another node's answer to a part, or its absence.
     pub(crate) fn fill_part(&mut self, part: usize, reply: Reply) {
         match self.waiting.as_mut().map(|waiting| &mut waiting.work) {
-            Some(Work::Gather(gather)) => gather.fill(part, reply),
+            Some(Work::Gather(gather, _)) => gather.fill(part, reply),
             Some(Work::Acknowledgements(wait)) => wait.answered(part, &reply),
             Some(Work::Blocked(blocked)) => blocked.answered(part, reply),
             Some(Work::News(missing)) if part == self.parts_count => *missing -= 1,
@@ -288,7 +291,7 @@ impl Client {
 
     /// Whether other nodes may still execute parts of its command.
     pub(crate) fn has_parts_in_flight(&self) -> bool {
-        matches!(self.work(), Some(Work::Gather(gather)) if gather.has_parts_in_flight())
+        matches!(self.work(), Some(Work::Gather(gather, _)) if gather.has_parts_in_flight())
     }
 
     /// When its WAIT must be checked without an event; `None` if there is none.
@@ -300,7 +303,7 @@ impl Client {
     }
 
     pub(super) fn is_gathering(&self) -> bool {
-        matches!(self.work(), Some(Work::Gather(_)))
+        matches!(self.work(), Some(Work::Gather(..)))
     }
 
     /// Whether only a part of a reply has been written.

@@ -1,4 +1,4 @@
-//! The texts of scripts, shared by all cores.
+//! The texts of scripts and the libraries of functions, shared by all cores.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex};
 use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, DigestMap, declares_all_keys};
 
+use super::libraries::Libraries;
+use super::roaming::Roaming;
 use super::watchdog::Watchdog;
 use crate::config::Config;
 use crate::process::locks::lock;
@@ -25,7 +27,10 @@ pub(crate) struct Scripts {
     known: Mutex<Known>,
     /// The number of SCRIPT FLUSH commands.
     pub(super) flushes: AtomicU64,
+    pub(super) libraries: Mutex<Arc<Libraries>>,
+    pub(super) library_changes: AtomicU64,
     pub(crate) watchdog: Watchdog,
+    pub(crate) roaming: Roaming,
     pub(super) script_bytes_max: usize,
 }
 

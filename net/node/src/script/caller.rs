@@ -12,9 +12,10 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::Host;
-use fulmar_shard::{Now, ShardSet, Single, ValueSink};
+use fulmar_shard::{Now, ShardMask, ShardSet, Single, ValueSink};
 
 use super::memory::ScriptMemory;
+use super::roaming::take_shard;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::admin::snapshot::snapshot;
 use crate::admin::{refusal, render_info};
@@ -38,6 +39,19 @@ pub(super) struct Caller<'a, 't, 'n> {
     pub(super) slice: TimeSlice,
 }
 
+/// Why a script's command is not executed.
+enum Stop {
+    Refuse(CommandError),
+    /// For a shard.
+    Wait,
+}
+
+impl From<CommandError> for Stop {
+    fn from(error: CommandError) -> Self {
+        Self::Refuse(error)
+    }
+}
+
 /// How long a script runs before it is suspended.
 pub(super) struct TimeSlice {
     us: u64,
@@ -52,10 +66,17 @@ impl TimeSlice {
 }
 
 impl Host for Caller<'_, '_, '_> {
-    fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) {
-        if let Err(error) = self.try_call(args, may_write, reply) {
-            reply.error(&error);
+    fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) -> bool {
+        match self.try_call(args, may_write, reply) {
+            Ok(()) => {}
+            Err(Stop::Refuse(error)) => reply.error(&error),
+            Err(Stop::Wait) => {
+                // Its time limits count from now at the latest.
+                self.is_time_up();
+                return false;
+            }
         }
+        true
     }
 
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
@@ -73,6 +94,10 @@ impl Host for Caller<'_, '_, '_> {
 
     fn reserve(&mut self, bytes: usize) -> bool {
         self.memory.reserve(bytes, self.shards)
+    }
+
+    fn cpu_time(&mut self) -> std::time::Duration {
+        self.shards.scripts.host.cpu_time()
     }
 
     fn is_time_up(&mut self) -> bool {
@@ -95,8 +120,8 @@ impl Caller<'_, '_, '_> {
         args: &[&[u8]],
         may_write: bool,
         reply: &mut dyn ValueSink,
-    ) -> Result<(), CommandError> {
-        let refuse = |text: &str| Err(CommandError::script(text));
+    ) -> Result<(), Stop> {
+        let refuse = |text: &str| Err(CommandError::script(text).into());
         let spec = match lookup(args) {
             Ok(spec) => spec,
             Err(CommandError::WrongArity(_)) => {
@@ -132,25 +157,22 @@ impl Caller<'_, '_, '_> {
                 }
             });
         }
+        if spec.keys_in(args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
+            return Err(CommandError::KeyTooLong.into());
+        }
+        // Most commands have one key, which is hashed only once.
+        let only = spec.has_one_key.then(|| args.get(1)).flatten();
+        let only = only.map(|key| self.shards.place(key));
+        match only {
+            Some((shard, _)) => self.require(shard)?,
+            None => self.require_all(spec, args)?,
+        }
         if process.monitors.are_some() {
             let argv = Argv { args, staged: &[] };
             let from = (self.shards.database, &"lua" as _);
             process
                 .monitors
                 .show(&process.pushes, &*process.host, from, spec, &argv);
-        }
-        if spec.keys_in(args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
-            return Err(CommandError::KeyTooLong);
-        }
-        // Most commands have one key, which is hashed only once.
-        let only = spec.has_one_key.then(|| args.get(1)).flatten();
-        let only = only.map(|key| self.shards.place(key));
-        let is_held = match only {
-            Some((shard, _)) => self.shards.tokens.holds(shard),
-            None => self.holds(spec, args),
-        };
-        if !is_held {
-            return refuse("ERR Script attempted to access a key that it did not declare");
         }
         if spec.is_write() {
             self.memory.begin_write(spec, args, self.shards)?;
@@ -177,11 +199,11 @@ impl Caller<'_, '_, '_> {
                 reply.ok();
                 Ok(())
             }
-            ConnectionCommand::PubSub(command) => {
-                self.shards
-                    .publisher
-                    .answer(&command, crate::admin::Endpoint::Primary, reply)
-            }
+            ConnectionCommand::PubSub(command) => Ok((self.shards.publisher).answer(
+                &command,
+                crate::admin::Endpoint::Primary,
+                reply,
+            )?),
             ConnectionCommand::Info { sections } => {
                 let tokens = &mut *self.shards.tokens;
                 for shard in tokens.held().collect::<Vec<_>>() {
@@ -190,7 +212,7 @@ impl Caller<'_, '_, '_> {
                 reply.verbatim(&render_info(sections, &snapshot(process, self.now)));
                 Ok(())
             }
-            command => answer(&command, &*process.host, reply),
+            command => Ok(answer(&command, &*process.host, reply)?),
         }
     }
 
@@ -210,7 +232,7 @@ impl Caller<'_, '_, '_> {
             (spec, args),
             first,
             access,
-            |_| {},
+            |_, _| true,
         ) {
             return false;
         }
@@ -231,15 +253,36 @@ impl Caller<'_, '_, '_> {
         true
     }
 
-    /// Whether the shards for a command are held. These are all shards, unless it was proven that the script
-    /// needs fewer.
-    fn holds(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
-        let held = |shard| self.shards.tokens.holds(shard);
-        match spec.scope == Scope::AllShards || spec.has_other_keys(args) {
-            true => (0..self.shards.count())
-                .all(|shard| held(ShardIndex(u16::try_from(shard).unwrap_or(u16::MAX)))),
-            false => spec.keys_in(args).all(|key| held(self.shards.place(key).0)),
+    /// Makes sure that a shard is held. A script that does not roam has all, unless it was proven to need fewer.
+    #[inline]
+    fn require(&mut self, shard: ShardIndex) -> Result<(), Stop> {
+        if self.shards.tokens.holds(shard) {
+            return Ok(());
         }
+        if self.shards.permit.is_none() {
+            let text = "ERR Script attempted to access a key that it did not declare";
+            return Err(CommandError::script(text).into());
+        }
+        if take_shard(self.shards.tokens, shard) {
+            return Ok(());
+        }
+        let scripts = &self.shards.scripts;
+        scripts.shared.watchdog.mark_starving(scripts.host);
+        Err(Stop::Wait)
+    }
+
+    /// The same for all shards that a command needs.
+    fn require_all(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Stop> {
+        if spec.scope != Scope::AllShards && !spec.has_other_keys(args) {
+            return (spec.keys_in(args)).try_for_each(|key| self.require(self.shards.place(key).0));
+        }
+        for shard in ShardMask::first(self.shards.count()).iter() {
+            self.require(shard)?;
+            if spec.is_write() && !self.shards.tokens.shard(shard).can_write_all() {
+                return Err(CommandError::TryAgain.into());
+            }
+        }
+        Ok(())
     }
 }
 

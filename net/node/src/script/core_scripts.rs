@@ -1,12 +1,14 @@
 //! What one core knows of scripts, and the commands on them.
 
+use std::cell::RefCell;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use fulmar_commands::Route;
 use fulmar_commands::server::ScriptCommand;
 use fulmar_commands::table::CommandSpec;
-use fulmar_protocol::command::Eval;
+use fulmar_protocol::command::{Eval, ScriptSource};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::{Digest, declares_all_keys};
 use fulmar_shard::{Placement, ShardMask};
@@ -15,6 +17,7 @@ use super::cache::{Scripts, no_script};
 use super::history::History;
 use super::identity::{Identity, Recent};
 use super::interpreters::{Interpreters, Pooled};
+use super::libraries::Libraries;
 use crate::host::Host;
 use crate::request::pending::Pending;
 use fulmar_commands::server::parse_eval;
@@ -28,6 +31,8 @@ pub(crate) struct CoreScripts<'n> {
     pub(super) shared: &'n Scripts,
     pub(super) host: &'n dyn Host,
     recent: Recent,
+    /// Those of the node, after this number of changes.
+    pub(super) libraries: RefCell<(u64, Arc<Libraries>)>,
     /// Those that took long, and those that needed much memory.
     pub(super) long: History,
     pub(super) large: History,
@@ -40,22 +45,31 @@ impl<'n> CoreScripts<'n> {
             shared,
             host,
             recent: Recent::default(),
+            libraries: RefCell::default(),
             long: History::default(),
             large: History::default(),
             interpreters: Interpreters::default(),
         }
     }
 
-    /// The identity of a command's script; `None` if its digest is unknown.
+    /// The identity of a command's script; `None` if its digest or its function is unknown.
     #[inline]
     pub(super) fn identify(&self, eval: &Eval<'_>) -> Option<Identity> {
+        if eval.source == ScriptSource::Function {
+            let digest = self.libraries().function(eval.script)?.1.digest;
+            return Some(Identity {
+                digest,
+                declares_all_keys: false,
+            });
+        }
         self.recent.identity(eval, || {
-            let digest = match eval.is_digest {
-                true => Digest::parse(eval.script)?,
-                false => Digest::of(eval.script),
+            let is_text = eval.source == ScriptSource::Text;
+            let digest = match is_text {
+                true => Digest::of(eval.script),
+                false => Digest::parse(eval.script)?,
             };
             let known = self.shared.declares_all_keys(digest);
-            let examine = || (!eval.is_digest).then(|| declares_all_keys(eval.script));
+            let examine = || is_text.then(|| declares_all_keys(eval.script));
             Some(Identity {
                 digest,
                 declares_all_keys: known.or_else(examine)?,
@@ -87,6 +101,10 @@ impl<'n> CoreScripts<'n> {
 
     /// Whether the script of this command may write, as far as is known here.
     pub(crate) fn may_write(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        if parse_eval(spec, args).is_ok_and(|eval| eval.source == ScriptSource::Function) {
+            return spec.is_write()
+                && (self.libraries().function(args[1])).is_none_or(|(_, one)| one.may_write());
+        }
         let text = self.shared.text(args[1]);
         spec.is_write() && !fulmar_script::has_no_writes_flag(text.as_deref().unwrap_or(args[1]))
     }
@@ -97,15 +115,16 @@ impl<'n> CoreScripts<'n> {
         let Ok(eval) = parse_eval(spec, args) else {
             return Pending::of(args);
         };
-        if let Some(text) = eval
-            .is_digest
+        if let Some(text) = (eval.source == ScriptSource::Digest)
             .then(|| self.shared.text(eval.script))
             .flatten()
         {
             let name: &[u8] = if eval.may_write { b"EVAL" } else { b"EVAL_RO" };
             return Pending::of(&[&[name, &text], &args[2..]].concat());
         }
-        if let Some(Identity { digest, .. }) = self.identify(&eval).filter(|_| !eval.is_digest)
+        if let Some(Identity { digest, .. }) = self
+            .identify(&eval)
+            .filter(|_| eval.source == ScriptSource::Text)
             && self.shared.declares_all_keys(digest).is_none()
         {
             // The other node reports a text that does not compile.
@@ -166,23 +185,62 @@ impl<'n> CoreScripts<'n> {
         }
     }
 
+    pub(super) fn interpreter(&self) -> Result<Pooled, CommandError> {
+        let flushes = self.shared.flushes.load(Ordering::Relaxed);
+        (self.interpreters).take(flushes, self.shared.script_bytes_max, self.host)
+    }
+
+    /// Tells whether compiling that began at this CPU time may go on.
+    pub(super) fn has_time(&self, since: Duration) -> impl FnMut() -> bool {
+        move || self.host.cpu_time() - since < COMPILE_TIME_MAX
+    }
+
+    /// The script of a command, and an interpreter that has compiled it.
+    pub(super) fn prepare(&self, eval: &Eval<'_>) -> Result<(Digest, Pooled), CommandError> {
+        if eval.source == ScriptSource::Function {
+            return self.prepare_function(eval.script);
+        }
+        let text = || match eval.source {
+            ScriptSource::Digest => self.shared.text(eval.script),
+            _ => Some(eval.script.into()),
+        };
+        // The interpreter may still know a script whose text was dropped.
+        let digest = self.identify(eval).map(|one| one.digest);
+        let digest = (digest.or_else(|| Digest::parse(eval.script))).ok_or_else(no_script)?;
+        Ok((digest, self.compiled(digest, text)?))
+    }
+
+    fn prepare_function(&self, name: &[u8]) -> Result<(Digest, Pooled), CommandError> {
+        let libraries = self.libraries();
+        let (library, function) =
+            (libraries.function(name)).ok_or(CommandError::Other("Function not found"))?;
+        let mut interpreter = self.interpreter()?;
+        if !interpreter.knows(function.digest)
+            && let Err(error) =
+                interpreter.load_library(&library.text, &mut self.has_time(self.host.cpu_time()))
+        {
+            self.interpreters.give_back(interpreter);
+            return Err(error);
+        }
+        Ok((function.digest, interpreter))
+    }
+
     /// An interpreter that has compiled a script.
-    pub(super) fn compiled<T: AsRef<[u8]>>(
+    fn compiled<T: AsRef<[u8]>>(
         &self,
         digest: Digest,
         text: impl FnOnce() -> Option<T>,
     ) -> Result<Pooled, CommandError> {
-        let flushes = self.shared.flushes.load(Ordering::Relaxed);
-        let mut interpreter =
-            self.interpreters
-                .take(flushes, self.shared.script_bytes_max, self.host)?;
+        let mut interpreter = self.interpreter()?;
         if interpreter.knows(digest) {
             return Ok(interpreter);
         }
         let result = text().ok_or_else(no_script).and_then(|text| {
-            let since = self.host.cpu_time();
-            let mut continues = || self.host.cpu_time() - since < COMPILE_TIME_MAX;
-            interpreter.compile(text.as_ref(), digest, &mut continues)?;
+            interpreter.compile(
+                text.as_ref(),
+                digest,
+                &mut self.has_time(self.host.cpu_time()),
+            )?;
             self.shared.note(digest, text.as_ref(), false);
             Ok(())
         });

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use fulmar_protocol::command::Eval;
+use fulmar_protocol::command::{Eval, ScriptSource};
 use fulmar_script::Digest;
 use rustc_hash::FxHashMap;
 
@@ -37,7 +37,7 @@ impl Recent {
         if eval.script.len() > TEXT_BYTES_MAX {
             return find();
         }
-        let recent = &mut self.0.borrow_mut()[usize::from(eval.is_digest)];
+        let recent = &mut self.0.borrow_mut()[usize::from(eval.source == ScriptSource::Digest)];
         if let Some(&identity) = recent.get(eval.script) {
             return Some(identity);
         }

@@ -20,7 +20,7 @@ pub(super) struct Pooled {
 }
 
 impl Interpreters {
-    /// An idle interpreter, or a new one if there is none or if it knows scripts that were flushed.
+    /// An idle interpreter, or a new one if there is none or if it knows scripts that were flushed or has kept too much.
     pub(super) fn take(
         &self,
         flushes: u64,
@@ -28,7 +28,7 @@ impl Interpreters {
         host: &dyn Host,
     ) -> Result<Pooled, CommandError> {
         let idle = self.0.borrow_mut().pop();
-        if let Some(idle) = idle.filter(|idle| idle.flushes == flushes) {
+        if let Some(idle) = idle.filter(|idle| idle.flushes == flushes && !idle.is_overgrown()) {
             return Ok(idle);
         }
         // Without a random seed the script's random numbers are the same after each start.

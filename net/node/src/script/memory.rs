@@ -75,7 +75,11 @@ impl ScriptMemory {
                 .claim_rest(self.input_bytes, shards)
                 .or_else(|| {
                     let text = process.scripts.text(self.digest.to_string().as_bytes());
-                    text.is_some_and(|text| !names_storing_command(&text))
+                    let libraries = shards.scripts.libraries();
+                    let text = text
+                        .as_deref()
+                        .or_else(|| Some(&libraries.library_of(self.digest)?.text));
+                    text.is_some_and(|text| !names_storing_command(text))
                         .then(Claim::default)
                 }),
         };

@@ -1,10 +1,9 @@
 //! Starts a script.
 
-use fulmar_protocol::command::Eval;
-use fulmar_script::{Digest, Script};
+use fulmar_protocol::command::{Eval, ScriptSource};
+use fulmar_script::Script;
 use fulmar_shard::{Now, Outcome, ValueSink};
 
-use super::cache::no_script;
 use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
 use super::core_scripts::CoreScripts;
 use super::memory::ScriptMemory;
@@ -37,17 +36,7 @@ impl CoreScripts<'_> {
         now: Now,
         reply: &mut dyn ValueSink,
     ) -> Started {
-        let text = || match eval.is_digest {
-            true => self.shared.text(eval.script),
-            false => Some(eval.script.into()),
-        };
-        // The interpreter may still know a script whose text was dropped.
-        let digest = self.identify(eval).map(|one| one.digest);
-        let compiled = digest
-            .or_else(|| Digest::parse(eval.script))
-            .ok_or_else(no_script);
-        let compiled = compiled.and_then(|digest| Ok((digest, self.compiled(digest, text)?)));
-        let (digest, mut interpreter) = match compiled {
+        let (digest, mut interpreter) = match self.prepare(eval) {
             Ok(compiled) => compiled,
             Err(error) => {
                 reply.error(&error);
@@ -56,6 +45,7 @@ impl CoreScripts<'_> {
         };
         let script = Script {
             digest,
+            is_function: eval.source == ScriptSource::Function,
             keys: eval.keys,
             args: eval.args,
             may_write: eval.may_write,
@@ -93,10 +83,14 @@ impl CoreScripts<'_> {
             tracking,
             tracked_keys: keys.map(|&key| key.into()).collect(),
             since_us,
-            switch: self.shared.watchdog.register(switch),
+            switch: self.shared.watchdog.register(
+                switch,
+                script.is_function.then(|| (eval.script.into(), since_us)),
+            ),
             now,
             database: shards.database,
             allows_stale: shards.allows_stale,
+            permit: shards.permit.take(),
         }))
     }
 }

@@ -11,6 +11,7 @@ use super::caller::{Caller, SLICE_US_MAX, TimeSlice};
 use super::core_scripts::CoreScripts;
 use super::interpreters::Pooled;
 use super::memory::ScriptMemory;
+use super::roaming::Permit;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::process::Process;
 use crate::push::tracking::TrackingClient;
@@ -35,6 +36,7 @@ pub(crate) struct Suspended {
     /// The database that it has selected.
     pub(super) database: Database,
     pub(super) allows_stale: bool,
+    pub(super) permit: Option<Permit>,
     /// Its client and its declared keys, if that client uses tracking.
     pub(crate) tracking: Option<TrackingClient>,
     pub(super) tracked_keys: Vec<Box<[u8]>>,
@@ -75,6 +77,7 @@ impl Suspended {
             self.interpreter.abort(error);
         }
         (shards.database, shards.allows_stale) = (self.database, self.allows_stale);
+        shards.permit = self.permit.take();
         let keys: Vec<&[u8]> = self.tracked_keys.iter().map(|key| &**key).collect();
         let mut caller = Caller {
             memory: &mut self.memory,
@@ -85,7 +88,7 @@ impl Suspended {
             slice: TimeSlice::new(slice_us),
         };
         let outcome = self.interpreter.resume(&mut caller, reply);
-        self.database = shards.database;
+        (self.database, self.permit) = (shards.database, shards.permit.take());
         self.run_us += slice_us;
         shards.tokens.set_hold(match outcome {
             Some(_) => Hold::Brief,

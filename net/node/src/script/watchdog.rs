@@ -45,9 +45,14 @@ impl Default for Watchdog {
 
 impl Watchdog {
     /// Registers a script until the result is dropped.
-    pub(super) fn register(&self, switch: KillSwitch) -> Arc<KillSwitch> {
+    pub(super) fn register(
+        &self,
+        switch: KillSwitch,
+        function: Option<(Box<[u8]>, u64)>,
+    ) -> Arc<KillSwitch> {
         let switch = Arc::new(KillSwitch {
             is_registered: true,
+            function,
             ..switch
         });
         let mut running = lock(&self.running);
@@ -121,6 +126,8 @@ pub(super) struct KillSwitch {
     state: AtomicU8,
     /// Other cores can kill the script.
     is_registered: bool,
+    /// If it is a function, its name and when it began.
+    pub(super) function: Option<(Box<[u8]>, u64)>,
 }
 
 impl KillSwitch {

@@ -438,17 +438,26 @@ impl<'n> Dispatcher<'n> {
     ) -> Attempt {
         let is_write = access == Access::Write;
         let placement = self.placement;
-        let mut is_served = serves(tokens, &placement, (spec, args), first, access, |shard| {
-            if is_write {
-                shard.begin_command();
-                self.note_written(shard.index());
-            }
-        });
+        let mut is_served = serves(
+            tokens,
+            &placement,
+            (spec, args),
+            first,
+            access,
+            |shard, range| {
+                if is_write {
+                    shard.begin_command();
+                    self.note_written(shard.index());
+                }
+                !is_write || shard.reservations.owner(range).is_none()
+            },
+        );
         let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
         if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
             for shard in held(tokens) {
                 tokens.shard(shard).begin_command();
-                is_served &= tokens.shard(shard).can_write_all();
+                is_served &= tokens.shard(shard).can_write_all()
+                    && tokens.shard(shard).reservations.is_empty();
                 self.note_written(shard);
             }
         }
@@ -510,6 +519,7 @@ impl<'n> Dispatcher<'n> {
             may_suspend: false,
             long_since_us: None,
             suspended: None,
+            permit: None,
             may_take_steps: false,
             waiter: None,
             steps: None,

@@ -16,7 +16,7 @@ use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet
 use super::token::Tokens;
 use crate::admin::{ClientState, Endpoint};
 use crate::push::pubsub::publisher::Publisher;
-use crate::script::{CoreScripts, Started, Suspended};
+use crate::script::{CoreScripts, Permit, Started, Suspended};
 
 /// All shards whose tokens are held.
 pub(crate) struct HeldShards<'t, 'n> {
@@ -38,6 +38,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
     pub(crate) suspended: Option<Box<Suspended>>,
+    /// Set while a script roams.
+    pub(crate) permit: Option<Permit>,
     /// When the first long script of a transaction began. The time limits of all its scripts count from then.
     pub(crate) long_since_us: Option<u64>,
     /// A command on a large collection leaves its rest in `steps`. Otherwise it keeps the core until it ends.
@@ -149,7 +151,7 @@ impl ShardSet for HeldShards<'_, '_> {
     }
 }
 
-/// Whether this node may serve all keys of a command in this way now. Their shards must be held, and `visit` gets each.
+/// Whether this node may serve all keys of a command in this way now. Their shards must be held, and `admits` is asked with each and the key's range.
 /// `first` is the shard and the range of the first key, if they are known.
 #[inline]
 pub(crate) fn serves(
@@ -158,12 +160,11 @@ pub(crate) fn serves(
     (spec, args): (&CommandSpec, &[&[u8]]),
     first: Option<(ShardIndex, u16)>,
     access: Access,
-    mut visit: impl FnMut(&mut Shard),
+    mut admits: impl FnMut(&mut Shard, u16) -> bool,
 ) -> bool {
     let mut is_served = |(shard, range)| {
         let shard = tokens.shard(shard);
-        visit(shard);
-        shard.can_serve(range, access)
+        admits(shard, range) && shard.can_serve(range, access)
     };
     match first {
         Some(only) if spec.has_one_key => is_served(only),

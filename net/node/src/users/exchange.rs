@@ -21,14 +21,14 @@ pub(crate) struct UsersExchange {
 }
 
 impl UsersExchange {
-    /// Sends the records that are due. `silent` members get them when they are heard again.
+    /// Sends the records that are due. `silent` members get them when they are heard again. Returns to whom.
     pub(crate) fn turn(
         &mut self,
         (topology, own, silent): (&Topology, NodeId, &[NodeId]),
         access: &Access,
         now: Time,
         dispatcher: &mut Dispatcher<'_>,
-    ) {
+    ) -> Vec<NodeId> {
         let changes = access.own_changes();
         let is_changed = std::mem::replace(&mut self.told_changes, changes) != changes;
         let others = topology.members().iter().filter(|member| member.id != own);
@@ -50,11 +50,11 @@ impl UsersExchange {
             to.push(heard[usize::try_from(chance).expect("below a length")].id);
         }
         if to.is_empty() {
-            return;
+            return to;
         }
         self.told = heard.into_iter().cloned().collect();
         let texts = access.texts(CONTROL_BYTES_MAX);
-        for node in to {
+        for &node in &to {
             for text in texts.iter().filter(|text| !text.is_empty()) {
                 let nodes = dispatcher.nodes_mut();
                 if let Some(out) = nodes.and_then(|nodes| nodes.control_writer(Remote::Node(node)))
@@ -63,5 +63,6 @@ impl UsersExchange {
                 }
             }
         }
+        to
     }
 }

@@ -39,7 +39,7 @@ fn hello_introduces_and_switches_the_version() {
     let (mut rig, mut client) = rig();
     let fields = |proto: u8| {
         format!(
-            "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$6\r\n7.0.15\r\n$5\r\nproto\r\n:{proto}\r\n\
+            "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.4.0\r\n$5\r\nproto\r\n:{proto}\r\n\
              $2\r\nid\r\n:1\r\n$4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n\
              $7\r\nmodules\r\n*0\r\n"
         )
@@ -225,7 +225,7 @@ fn info_has_the_sections_asked_for() {
     let mut run = |line: &str| text(&rig.run(&mut client, &words(line)));
     let default = run("INFO");
     for field in [
-        "# Server\r\nredis_version:7.0.15\r\nfulmar_version:",
+        "# Server\r\nredis_version:7.4.0\r\nfulmar_version:",
         "\r\n\r\n# Clients\r\n",
         "\r\nrole:master\r\n",
         "\r\nloading:0\r\n",

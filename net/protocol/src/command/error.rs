@@ -258,12 +258,14 @@ pub enum CommandError {
     },
     #[error("CROSSSLOT Keys in request don't hash to the same slot")]
     CrossSlot,
-    /// A client that does not know the cluster's map watched a key of another node, or its transaction has
-    /// such keys beside watched ones.
+    /// A plain client's script has keys on several nodes.
     #[error(
-        "CROSSSLOT WATCH and its transaction take keys of the node that is asked; use a cluster client"
+        "CROSSSLOT Keys in request don't hash to the same slot: give a script's keys one {{hash tag}}, for example in the name of their queue"
     )]
-    WatchOnOtherNode,
+    ScriptAcrossNodes,
+    /// One node's part of a transaction was left out.
+    #[error("ERR not executed: a watched key has changed while other nodes executed their part")]
+    WatchedKeyChanged,
     /// The slot is changing hands, or a command was forwarded too often; it was not executed.
     #[error("TRYAGAIN Multiple keys request during rehashing of slot")]
     TryAgain,

@@ -60,13 +60,24 @@ pub enum Value<'a> {
     Staged(usize),
 }
 
+/// How a command names its script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptSource {
+    /// By its text.
+    Text,
+    /// By its SHA-1 in hexadecimal.
+    Digest,
+    /// By the name of a library's function.
+    Function,
+}
+
 /// Runs a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Eval<'a> {
-    /// The script's text, or its SHA-1.
+    /// What names the script.
     pub script: &'a [u8],
-    /// `script` is the SHA-1 in hexadecimal.
-    pub is_digest: bool,
+    /// What that is.
+    pub source: ScriptSource,
     /// The declared keys.
     pub keys: &'a [&'a [u8]],
     /// Its other arguments.

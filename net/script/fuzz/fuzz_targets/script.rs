@@ -25,8 +25,9 @@ thread_local! {
 struct Echo;
 
 impl Host for Echo {
-    fn call(&mut self, args: &[&[u8]], _: bool, reply: &mut dyn ValueSink) {
+    fn call(&mut self, args: &[&[u8]], _: bool, reply: &mut dyn ValueSink) -> bool {
         reply.bulk(args[args.len() - 1]);
+        true
     }
 
     fn may_call(&mut self, _: &[&[u8]]) -> Option<bool> {
@@ -42,6 +43,7 @@ impl Host for Echo {
 
 fn run(interpreter: &mut Interpreter, text: &[u8], input: &[u8]) {
     let script = Script {
+        is_function: false,
         digest: Digest::of(text),
         keys: &[b"key"],
         args: &[input],

@@ -8,7 +8,7 @@ pub(crate) mod math;
 mod msgpack;
 mod packing;
 mod pattern;
-mod redis;
+pub(crate) mod redis;
 mod strings;
 mod tables;
 #[cfg(test)]
@@ -22,12 +22,13 @@ use crate::lua::{Body, End, Item, Raised, Returned, Stack};
 type AddTo = fn(&mut Stack<'_>, c_int);
 
 /// The libraries, by their global names.
-pub(crate) const ALL: [(&str, AddTo); 9] = [
+pub(crate) const ALL: [(&str, AddTo); 10] = [
     ("bit", bits::add_to),
     ("cjson", json::add_to),
     ("cmsgpack", msgpack::add_to),
     ("coroutine", add_coroutines),
     ("math", math::add_to),
+    ("os", add_clock),
     ("redis", redis::add_to),
     ("string", strings::add_to),
     ("struct", packing::add_to),
@@ -45,6 +46,16 @@ fn add(stack: &mut Stack<'_>, library: c_int, functions: &[(&str, Body)]) {
         stack.push_function(body, 1);
         stack.set_field(library, name);
     }
+}
+
+/// All that there is of `os`.
+fn add_clock(stack: &mut Stack<'_>, library: c_int) {
+    let clock: Body = |stack| {
+        let time = stack.state.host.with(|host| host.cpu_time());
+        stack.push_number(time.unwrap_or_default().as_secs_f64());
+        ONE
+    };
+    add(stack, library, &[("clock", clock)]);
 }
 
 /// A coroutine inherits the number of instructions until its first check.

@@ -8,6 +8,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use super::{NONE, ONE, add, add_texts};
 use crate::answer::BYTES_MAX;
 use crate::digest::Digest;
+use crate::library::register_function;
 use crate::lua::{Item, Raised, Returned, Stack, before_zero};
 use crate::number::format_argument;
 use crate::reply::{push_reply, push_tagged};
@@ -59,6 +60,7 @@ pub(super) fn add_to(stack: &mut Stack<'_>, library: c_int) {
             ("error_reply", error_reply),
             ("log", log),
             ("pcall", |stack| execute(stack).and(ONE)),
+            ("register_function", register_function),
             // Scripts are always replicated by their effects.
             ("replicate_commands", |stack| boolean(stack, true)),
             ("set_repl", set_replication),
@@ -88,11 +90,15 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     with_args(stack, |args| match args {
         Ok(args) => {
             let may_write = state.may_write.get();
-            (state.host).with(|host| host.call(args, may_write, &mut *reply));
+            while (state.host).with(|host| host.call(args, may_write, &mut *reply)) == Some(false)
+                && !state.must_end()
+            {
+                state.suspender.suspend();
+            }
         }
         Err(text) => reply.error(&CommandError::script(text)),
     });
-    if reply.is_cut() {
+    if reply.is_cut() || state.must_end() {
         return Err(Raised::Limit);
     }
     let bytes_count = reply.bytes_count();
@@ -248,6 +254,6 @@ fn tagged(stack: &mut Stack<'_>, name: &str, text: impl AsRef<[u8]>) -> Returned
 }
 
 /// Raises an error in the form of a command's.
-fn fail(stack: &mut Stack<'_>, text: &str) -> Returned {
+pub(crate) fn fail(stack: &mut Stack<'_>, text: &str) -> Returned {
     tagged(stack, "err", text).and(Err(Raised::Top))
 }

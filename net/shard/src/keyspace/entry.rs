@@ -14,8 +14,8 @@ use super::failure;
 use super::reserve;
 use crate::value_sink::{LONG_REPLY_BYTES, SHORT_VALUE_BYTES};
 use crate::{
-    Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now, Shard,
-    ValueSink,
+    Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now,
+    Reservations, Shard, ValueSink,
 };
 
 /// A key, which may not exist.
@@ -112,6 +112,28 @@ impl<'s, 'k> Entry<'s, 'k> {
     pub fn ms_left(&self) -> Option<Option<i64>> {
         let item = self.shard.cache.peek(&self.key, self.now.time)?;
         Some(item.deadline().map(|deadline| self.now.ms_left(deadline)))
+    }
+
+    /// In a cluster, a text that changes with each write of its value or deadline. All missing keys have the same.
+    pub fn version(&mut self) -> Result<String, CommandError> {
+        let (cache, now) = (&mut self.shard.cache, self.now.time);
+        let Some(item) = cache.peek(&self.key, now) else {
+            return Ok("missing".to_owned());
+        };
+        let deadline = item.deadline().map_or(0, |at| at.0);
+        if item.stamp().is_some() || item.string().is_none() {
+            return Ok(format!("{:x}", item.stamp().map_or(0, u128::from)));
+        }
+        let version = cache.version(&self.key, now).map_err(failure::store)?;
+        Ok(format!(
+            "{:x}-{deadline:x}",
+            version.map_or(0, |version| version.0)
+        ))
+    }
+
+    /// Its range, and the reservations of its shard.
+    pub fn reservations(&mut self) -> (u16, &mut Reservations) {
+        (self.key.range(), &mut self.shard.reservations)
     }
 
     /// The bytes that it takes; 0 if it is missing.

@@ -13,7 +13,7 @@ use crate::world::REFERENCE;
 
 /// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
 const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause client|unblock cluster|adopt cluster|drain cluster|failover \
-    cluster|rebalance config|set debug discard exec flushall flushdb monitor multi psubscribe punsubscribe \
+    cluster|keyversion cluster|release cluster|reserve cluster|rebalance config|set debug discard exec flushall flushdb monitor multi psubscribe punsubscribe \
     quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
     subscribe swapdb unsubscribe wait watch";
 
@@ -68,13 +68,20 @@ pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
         &[Port::Resp, Port::Resp, Port::ClusterClient, Port::Replica],
     );
     let mut connection = client.connect(port)?;
-    let keys = [client.fresh_name("other")];
+    let (keys, hash) = ([client.fresh_name("other")], client.fresh_name("fields"));
     while client.pause().await {
         let mut any = || {
             let spec = pick(&mut client.rng, &specs);
             generate(client, spec, &keys)
         };
         let mut commands = vec![any(), any()];
+        if client.one_in(3) {
+            // Random words hardly ever name fields. The copies of this hash must agree in the end.
+            let [one, two] = [(); 2].map(|()| pick(&mut client.rng, &SMALL_NUMBERS));
+            let ms = pick(&mut client.rng, &["1", "300", "900000000"]);
+            commands.push(command!["HSETEX", hash, "PX", ms, "FIELDS", "1", one, ms]);
+            commands.push(command!["HPEXPIRE", hash, ms, "FIELDS", "2", one, two]);
+        }
         if client.one_in(5) {
             commands = [vec![command!["MULTI"]], commands, vec![command!["EXEC"]]].concat();
         }

@@ -1,4 +1,6 @@
-//! Cluster clients that increment one key under WATCH.
+//! Clients that increment one key under WATCH.
+
+use fulmar_node::Port;
 
 use super::slot_map::{SlotMap, is_redirection};
 use super::{Client, command};
@@ -6,6 +8,9 @@ use super::{Client, command};
 const KEY: &str = "guarded";
 
 pub(super) async fn increment(client: &mut Client) -> Option<()> {
+    if client.one_in(2) {
+        return increment_through_any_node(client).await;
+    }
     let mut map = SlotMap::fetch(client).await?;
     while client.pause().await {
         let (connection, since) = (map.connection(client, KEY)?, client.now());
@@ -32,16 +37,47 @@ pub(super) async fn increment(client: &mut Client) -> Option<()> {
                 command!["EXEC"],
             ])
             .await?;
-        if replies[2].items().first().is_some_and(super::Reply::is_ok) {
-            client.scene.judge("transactions", |checkers, _| {
-                checkers
-                    .transactions
-                    .claim(value, since, &checkers.timeline)
-            });
-        }
+        judge(client, &replies[2], (value, since));
         if replies.iter().any(is_redirection) {
             return None;
         }
     }
     Some(())
+}
+
+/// A plain client, whose transaction also has a key that may be on another node.
+async fn increment_through_any_node(client: &mut Client) -> Option<()> {
+    let mut connection = client.connect(Port::Resp)?;
+    let other = client.fresh_name("beside");
+    while client.pause().await {
+        let since = client.now();
+        let replies = connection
+            .pipeline(&[command!["WATCH", KEY], command!["GET", KEY]])
+            .await?;
+        if !replies[0].is_ok() || replies[1].failure().is_some() {
+            return None;
+        }
+        let value = replies[1].number().unwrap_or(0);
+        client.pause().await;
+        let queue = [
+            command!["MULTI"],
+            command!["SET", KEY, (value + 1).to_string()],
+            command!["SET", other, "1"],
+            command!["EXEC"],
+        ];
+        judge(
+            client,
+            &connection.pipeline(&queue).await?[3],
+            (value, since),
+        );
+    }
+    Some(())
+}
+
+fn judge(client: &Client, executed: &super::Reply, (value, since): (u64, u64)) {
+    if executed.items().first().is_some_and(super::Reply::is_ok) {
+        client.scene.judge("transactions", |checkers, _| {
+            (checkers.transactions).claim(value, since, &checkers.timeline)
+        });
+    }
 }

@@ -87,6 +87,14 @@ pub(super) fn seal<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 
 /// Checks a payload, and returns its type and what follows that.
 pub(super) fn open(payload: &[u8]) -> Parsed<(u8, &[u8])> {
+    let (&form, content) = unseal(payload)?
+        .split_first()
+        .ok_or(CommandError::DumpFormat)?;
+    Ok((form, content))
+}
+
+/// Checks a payload, and returns it without its version and checksum.
+pub(super) fn unseal(payload: &[u8]) -> Parsed<&[u8]> {
     let (checked, checksum) = { payload.split_last_chunk() }.ok_or(CommandError::DumpDamaged)?;
     let object = { checked.split_last_chunk::<VERSION_BYTES>() }
         .ok_or(CommandError::DumpDamaged)?
@@ -94,8 +102,7 @@ pub(super) fn open(payload: &[u8]) -> Parsed<(u8, &[u8])> {
     if CHECKSUM.checksum(checked) != u64::from_le_bytes(*checksum) {
         return Err(CommandError::DumpDamaged);
     }
-    let (&form, content) = object.split_first().ok_or(CommandError::DumpFormat)?;
-    Ok((form, content))
+    Ok(object)
 }
 
 /// Is asked about a string's length, and whether it is compressed, before it is read.

@@ -414,6 +414,10 @@ impl InboundNodeSession {
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        // An earlier script of the same client may yet come to this command's keys.
+        if context.output.has_delayed() && context.dispatcher.process().scripts.roaming.is_on() {
+            return Err(Event::Cluster.into());
+        }
         let (user, args) = match *args {
             [AS_USER, name, ref args @ ..] if !args.is_empty() => {
                 // A node that has missed a new user learns it within seconds.

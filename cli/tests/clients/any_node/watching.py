@@ -1,0 +1,68 @@
+"""WATCH by plain clients, on keys of any nodes."""
+
+import concurrent.futures
+import random
+import time
+
+from checks import check
+from cluster import Cluster
+from harness import require
+from redis_py import equal
+
+KEYS = [f"account:{number}" for number in range(6)]
+
+
+def execute(link, *commands):
+    link.ok("MULTI")
+    for args in commands:
+        link.ok(*args)
+    return link.call("EXEC")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def each_change_aborts(context):
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link, cluster.nodes[1].connect() as other:
+        writes = [("INCR", f"count:{number}") for number in range(8)]
+        for key in KEYS:
+            for name, *rest in (("SET", 1), ("SET", 1), ("APPEND", 1), ("EXPIRE", 100), ("SET", "x" * 50_000), ("SETBIT", 0, 1), ("DEL",),
+                                ("HSET", "a", 1), ("HEXPIRE", 100, "FIELDS", 1, "a"), ("PEXPIRE", 100_000), ("HDEL", "a")):
+                for commands in (writes, [("SET", key, 0)], []):
+                    link.ok("WATCH", key, *KEYS[:len(commands) // 2])
+                    if commands is writes:
+                        other.ok(name, key, *rest)
+                        equal(execute(link, *commands), None, f"after {name} {key}")
+                    elif commands:
+                        link.ok("UNWATCH")
+                    else:
+                        equal(execute(link, ("EXISTS", "none"), ("PING",)), [0, b"PONG"], "unchanged")
+        link.ok("WATCH", *KEYS)
+        equal(execute(link, *writes), [1] * 8, "no aborted transaction has written")
+
+
+def take_turns(node, seed, until):
+    """Takes 1 from one account if it and the next have more than 0 in all; now and then adds 1 without a transaction."""
+    chance, net = random.Random(seed), 0
+    with node.connect(30) as link:
+        while time.monotonic() < until:
+            first = chance.randrange(0, len(KEYS), 2)
+            pair = chance.sample(KEYS[first:first + 2], 2)
+            if chance.random() < 0.2:
+                link.ok("INCR", pair[0])
+                net += 1
+            link.ok("WATCH", *pair)
+            values = [int(link.ok("GET", key) or 0) for key in pair]
+            commands = [("SET", pair[0], values[0] - 1), ("INCR", "taken")] * (sum(values) > 0)
+            if (reply := execute(link, *commands)) is not None:
+                require(isinstance(reply, list) and sum(values) >= 0, f"{reply}: two clients have taken the last of {pair}")
+                net -= bool(commands)
+    return net
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def no_lost_update_and_no_write_skew(context):
+    with Cluster(context, 3) as cluster, concurrent.futures.ThreadPoolExecutor(6) as pool:
+        until = time.monotonic() + (60 if context.long else 3)
+        net = sum(pool.map(lambda seed: take_turns(cluster.nodes[seed % 3], seed, until), range(6)))
+        with cluster.nodes[0].connect() as link:
+            equal(sum(int(value or 0) for value in link.ok("MGET", *KEYS)), net, "the sum of all accounts")
+            context.note(f"{int(link.ok('GET', 'taken'))} transactions")

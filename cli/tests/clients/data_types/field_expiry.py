@@ -1,0 +1,108 @@
+"""Fields that expire: beside redis-server 8, as time passes, and through a failover."""
+
+import contextlib
+import time
+
+from checks import check
+from cluster import Cluster, slot_of
+from data_types.agreement import agree
+from data_types.commands import Commands
+from harness import require, wait_until
+from redis_py import equal
+from resp import Connection
+
+
+class FieldCommands(Commands):
+    """No deadline passes during a run. Also the other options of Redis 7.2 and 7.4."""
+
+    types = "hhhz"
+    templates = {  # noqa: RUF012
+        "h": """HSET key pairs; HSET key name text; HDEL key name; HGETALL key; HLEN key; HINCRBY key name count;
+            HEXPIREAT key seconds [NX|XX|GT|LT] fields; HPEXPIREAT key moment [NX|XX|GT|LT] fields; HEXPIRE key 0 [GT|LT] fields;
+            HPERSIST key fields; HEXPIRETIME|HPEXPIRETIME key fields; HPEXPIRETIME key fields; HGETDEL key fields;
+            HGETEX key [PERSIST] fields; HGETEX key PXAT moment fields; HSETEX key [FNX|FXX] [KEEPTTL] values;
+            HSETEX key [FNX|FXX] EXAT seconds values""",
+        "z": "ZADD key count name; ZRANK|ZREVRANK key name WITHSCORE",
+    }
+    of_any_type = "DEL near; TYPE key; EXPIRE key 9999; RENAME near near; COPY near near [REPLACE]"
+    # Redis 8 words its errors about misplaced arguments in many ways.
+    odd = ()
+
+    def seconds(self):
+        return [str(self.random.choice([1, *range(9_000_000_000, 9_000_000_020)]))]
+
+    def moment(self):
+        return [self.seconds()[0] + self.random.choice(["000", "001"])]
+
+    def fields(self):
+        names = list(dict.fromkeys(self.names()))
+        return ["FIELDS", str(len(names)), *names]
+
+    def values(self):
+        head, count, *names = self.fields()
+        return [head, count, *(word for name in names for word in (name, *self.text()))]
+
+
+def deadlines(link, key):
+    names = sorted(link.ok("HKEYS", key)) if link.call("TYPE", key) == b"hash" else []
+    return names and list(zip(names, link.ok("HPEXPIRETIME", key, "FIELDS", len(names), *names), strict=True))
+
+
+@check(timeout=100, shards=(2,), dispatch=("borrow",), only="fulmar")
+def same_as_redis(context):
+    """Through three nodes, whose copies are equal afterwards; each restores the other's dumps."""
+    with (context.serve_newer_referee(max_memory="256MiB") as server, Connection(server.port, 30) as referee,
+          Cluster(context, 3) as cluster, contextlib.ExitStack() as stack):
+        links = [stack.enter_context(node.connect(30)) for node in cluster.nodes]
+        keys = agree(context, referee, links, 200_000 if context.long else 3_000, FieldCommands)
+        cluster.verify()
+        cluster.nodes[0].terminate()
+        for source, target in ((referee, links[1]), (links[1], referee)):
+            for key in keys:
+                equal(deadlines(target, key), deadlines(source, key), key)
+                if dump := source.call("DUMP", key):
+                    target.ok("RESTORE", "restored", 0, dump, "REPLACE")
+                    equal(deadlines(target, "restored"), deadlines(source, key), f"{key} restored")
+
+
+def fill(link, key, count, ms):
+    """Every second field expires."""
+    link.ok("HSET", key, *(word for number in range(count) for word in (number, "v" * (number % 7 * 50))))
+    link.ok("HPEXPIRE", key, ms, "FIELDS", count // 2, *range(0, count, 2))
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def reads_are_exact(context):
+    """Right at the deadline, when few of the fields have been reclaimed."""
+    with context.serve() as server, Connection(server.port, 30) as link:
+        for count in (6, 6_000):
+            live = {b"%d" % number for number in range(1, count, 2)}
+            fill(link, count, count, 100_000)
+            evens = ("FIELDS", count // 2, *range(0, count, 2))
+            reads = [("HLEN",), ("HKEYS",), ("HRANDFIELD", -50), ("HRANDFIELD", count), ("HSCAN", 0, "COUNT", count, "NOVALUES"),
+                     ("HMGET", 0, 2), ("HEXISTS", 0), ("HTTL", "FIELDS", 1, 0), ("HSETNX", 0, 1), ("HINCRBY", 2, 5), ("HDEL", 4)]
+            link.ok("HPEXPIRE", count, 300, *evens)
+            link.ok("MULTI")
+            for name, *rest in reads:
+                link.ok(name, count, *rest)
+            time.sleep(0.301)
+            length, names, some, every, (_, scanned), *rest = link.ok("EXEC")
+            equal([length, set(names), set(every), set(scanned)], [len(live), live, live, live], "whole reads")
+            require(set(some) <= live, "an expired field was picked")
+            equal(rest, [[None, None], 0, [-2], 1, 5, 0], "single fields")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def reclaimed_after_a_failover(context):
+    """Nobody reads the fields; the replica that is promoted removes them, and then the empty keys."""
+    with Cluster(context, 3) as cluster:
+        victim = cluster.holders()[slot_of("h")][0]
+        with next(node for node in cluster.nodes if node is not victim).connect(30) as link:
+            for key, count in (("{h}small", 6), ("{h}large", 6_000)):
+                fill(link, key, count, 2_000)
+                link.ok("HPEXPIRE", key, 2_500, "FIELDS", count // 2, *range(1, count, 2))
+                link.ok("RENAME", key, f"{key}:renamed")
+                link.ok("EXPIRE", f"{key}:renamed", 1_000)
+            equal(link.ok("WAIT", 1, 10_000), 1, "WAIT")
+            victim.kill()
+            wait_until(lambda: link.call("EXISTS", "{h}small:renamed", "{h}large:renamed") == 0, 20, "the keys are gone")

@@ -1,0 +1,48 @@
+//! The payload of FUNCTION DUMP and FUNCTION RESTORE: a mark and a string for each library.
+
+use fulmar_protocol::CommandError;
+
+use super::payload::{read_string, seal, unseal, write_length};
+
+const LIBRARY: u8 = 245;
+
+/// The payload with these texts.
+pub fn dump_libraries<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for text in texts {
+        out.push(LIBRARY);
+        write_length(text.len(), &mut out);
+        out.extend_from_slice(text);
+    }
+    out.extend(seal([&out[..]].into_iter()));
+    out
+}
+
+/// The texts in a payload.
+///
+/// # Errors
+/// It is no such payload; or `too_long`, if they have more than `bytes_max` in all.
+pub fn restore_libraries(
+    payload: &[u8],
+    (mut bytes_max, too_long): (usize, CommandError),
+) -> Result<Vec<Vec<u8>>, CommandError> {
+    let (mut input, mut texts) = (unseal(payload)?, Vec::new());
+    let mut allow = |bytes: usize, _| {
+        bytes_max = bytes_max
+            .checked_sub(bytes.max(1))
+            .ok_or_else(|| too_long.clone())?;
+        Ok(())
+    };
+    while let Some(&mark) = input.split_off_first() {
+        if mark != LIBRARY {
+            return Err(CommandError::Other("given type is not a function"));
+        }
+        let text = read_string(&mut input, &mut allow)?;
+        // A short text may be encoded as a number, which `allow` is not asked about.
+        if !text.starts_with(b"#!") {
+            return Err(CommandError::Other("Missing library metadata"));
+        }
+        texts.push(text.into_owned());
+    }
+    Ok(texts)
+}

@@ -1,0 +1,80 @@
+//! The commands by which nodes guard a transaction whose keys are on several of them; see `request::watching` there.
+//!
+//! ```text
+//! CLUSTER KEYVERSION key
+//! CLUSTER RESERVE key owner version     a guard; the version is empty unless the key is watched
+//! CLUSTER RELEASE key owner version     the same
+//! ```
+//! A queue that begins with guards is executed only if their keys have these versions, or have been reserved since
+//! that was checked.
+
+use fulmar_protocol::CommandError;
+use fulmar_shard::{Entry, Keyspace};
+
+use crate::arguments::Parsed;
+use crate::arguments::integer;
+use crate::call::{Call, Replied};
+use crate::table::CommandId;
+
+/// A key of another node that a client watches, and its version then.
+pub type WatchedKey = (Box<[u8]>, Box<[u8]>);
+
+pub(crate) fn reply_version(call: &mut Call<'_>) -> Replied {
+    let version = entry_in_cluster(call)?.version()?;
+    call.reply.bulk(version.as_bytes());
+    Ok(())
+}
+
+pub(crate) fn reserve(call: &mut Call<'_>) -> Replied {
+    let (owner, now) = (owner_of(call.args)?, call.keys.now().time);
+    let mut entry = entry_in_cluster(call)?;
+    let (range, reservations) = entry.reservations();
+    reservations.add(range, owner, now);
+    call.reply_ok()
+}
+
+/// A write would wait for the reservation, so [`release_all`] has ended it.
+pub(crate) fn release(call: &mut Call<'_>) -> Replied {
+    entry_in_cluster(call)?;
+    call.reply_ok()
+}
+
+fn entry_in_cluster<'e, 'c>(call: &'e mut Call<'c>) -> Parsed<Entry<'e, 'c>> {
+    let entry = call.keys.entry(call.args[2]);
+    (entry.databases().is_clustered)
+        .then_some(entry)
+        .ok_or(CommandError::ClusterDisabled)
+}
+
+fn owner_of(guard: &[&[u8]]) -> Parsed<u64> {
+    integer(guard[3]).map(i64::cast_unsigned)
+}
+
+/// Whether a command is a guard.
+#[inline]
+pub fn is_guard(id: CommandId) -> bool {
+    matches!(id, CommandId::CLUSTER_RESERVE | CommandId::CLUSTER_RELEASE)
+}
+
+/// Ends the reservations of these guards; true if each has had one.
+pub(crate) fn release_all(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
+    let is_reserved = guards.iter().all(|guard| {
+        let mut entry = keys.entry(guard[2]);
+        let (range, reservations) = entry.reservations();
+        owner_of(guard).is_ok_and(|owner| reservations.owner(range) == Some(owner))
+    });
+    for guard in guards {
+        let mut entry = keys.entry(guard[2]);
+        let (range, reservations) = entry.reservations();
+        (owner_of(guard).into_iter()).for_each(|owner| reservations.remove(range, owner));
+    }
+    is_reserved
+}
+
+/// Whether the keys of these guards have their versions.
+pub(crate) fn hold(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
+    guards.iter().all(|guard| {
+        guard[4].is_empty()
+            || (keys.entry(guard[2]).version()).is_ok_and(|now| now.as_bytes() == guard[4])
+    })
+}

@@ -1,0 +1,213 @@
+//! WATCH for a plain client, whose keys may be on any nodes.
+//!
+//! ```text
+//! WATCH   reads the versions of other nodes' keys
+//! EXEC    1. node by node, in the order of their ids: check the versions, and reserve the watched and written ranges
+//!         2. at all of them: release these, and execute the node's part; if a check has failed, only release
+//! ```
+//! That is two-phase locking, and the order prevents deadlocks. If one node has all keys, it does both steps at once.
+//! A node whose reservation has ended early checks the versions again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range as Places;
+
+use fulmar_cluster::{NodeId, Range, RangeSet};
+use fulmar_commands::table::{CommandId, Keys};
+use fulmar_commands::{Transaction, WatchedKey};
+use fulmar_protocol::resp::{Token, next_token, next_value};
+
+use super::Context;
+use super::pending::Pending;
+use crate::forward::gather::Gather;
+use crate::process::view::{Owner, View};
+
+/// What follows when a gather has its reply.
+pub(super) enum Sequel {
+    /// That has the versions of the watched keys with these places.
+    Versions(Places<usize>),
+    /// That is of a reservation. The last of `next` is the transaction.
+    Reserving {
+        next: VecDeque<Gather>,
+        release: Box<Gather>,
+    },
+    /// This is the client's reply.
+    Reply(Vec<u8>),
+}
+
+impl Sequel {
+    pub(super) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Reserving { next, release } => next
+                .iter()
+                .chain([&**release])
+                .map(Gather::heap_bytes)
+                .sum(),
+            Self::Versions(_) | Self::Reply(_) => 0,
+        }
+    }
+
+    /// Takes the reply of a gather. Returns the next with its sequel, or else the client's reply.
+    pub(super) fn follow(
+        self,
+        reply: Vec<u8>,
+        transaction: &mut Transaction,
+    ) -> Result<(Gather, Option<Self>), Vec<u8>> {
+        match self {
+            Self::Reply(reply) => Err(reply),
+            Self::Versions(places) => Err(take_versions(&reply, places, transaction).to_vec()),
+            Self::Reserving { mut next, release } => match (failure_in(&reply), next.pop_front()) {
+                (None, Some(last)) if next.is_empty() => Ok((last, None)),
+                (None, Some(gather)) => Ok((gather, Some(Self::Reserving { next, release }))),
+                (failure, _) => Ok((
+                    *release,
+                    Some(Self::Reply(failure.unwrap_or(&reply).to_vec())),
+                )),
+            },
+        }
+    }
+}
+
+/// The replies to a queue's commands; `None` if it was not executed.
+fn replies_in(mut reply: &[u8]) -> Option<impl Iterator<Item = &[u8]>> {
+    matches!(next_token(&mut reply)?, Token::Array(_))
+        .then(|| std::iter::from_fn(move || next_value(&mut reply)))
+}
+
+/// Why a queue or one of its commands was not executed.
+fn failure_in(reply: &[u8]) -> Option<&[u8]> {
+    replies_in(reply).map_or(Some(reply), |mut all| all.find(|one| one.starts_with(b"-")))
+}
+
+/// Returns the reply to WATCH.
+fn take_versions<'r>(
+    reply: &'r [u8],
+    places: Places<usize>,
+    transaction: &mut Transaction,
+) -> &'r [u8] {
+    for (place, mut one) in places.zip(replies_in(reply).into_iter().flatten()) {
+        if let Some(Token::Bulk(version)) = next_token(&mut one) {
+            transaction.set_version(place, version);
+        }
+    }
+    failure_in(reply).unwrap_or(b"+OK\r\n")
+}
+
+impl Context<'_, '_> {
+    pub(super) fn new_gather(&self, is_queue: bool) -> Gather {
+        Gather::new(
+            is_queue,
+            self.waits_since(),
+            self.dispatcher.process().sabotage,
+        )
+    }
+
+    /// Reads the versions of keys.
+    pub(super) fn gather_versions(&self, keys: &[&[u8]]) -> Gather {
+        let mut gather = self.new_gather(true);
+        for key in keys {
+            gather.add(
+                CommandId::CLUSTER_KEYVERSION.spec(),
+                Pending::of(&[b"CLUSTER", b"KEYVERSION", key]),
+            );
+        }
+        gather
+    }
+}
+
+/// The keys of a transaction that must be checked or reserved, by their nodes.
+pub(super) struct Guards {
+    owner: String,
+    by_node: BTreeMap<NodeId, Vec<WatchedKey>>,
+    is_on_one_node: bool,
+}
+
+impl Guards {
+    pub(super) fn new(
+        mut guarded: Vec<WatchedKey>,
+        transaction: &Transaction,
+        view: &View,
+        random: u64,
+    ) -> Self {
+        let node_of = |key: &[u8]| match view.owner(Range::of(key)) {
+            Owner::Node(node) => node,
+            Owner::Own => view.own(),
+        };
+        let (mut ranges, first) = (
+            RangeSet::EMPTY,
+            guarded.first().map(|(key, _)| node_of(key)),
+        );
+        let mut is_on_one_node = true;
+        for (spec, args) in transaction.commands().filter(|(spec, _)| spec.is_on_data()) {
+            is_on_one_node &= !matches!(spec.keys, Keys::All(_));
+            for key in spec.keys_in(&args) {
+                is_on_one_node &= Some(node_of(key)) == first;
+                if spec.is_write() && !ranges.contains(Range::of(key)) {
+                    ranges.insert(Range::of(key));
+                    guarded.push((key.into(), Box::default()));
+                }
+            }
+        }
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for guard in guarded {
+            by_node.entry(node_of(&guard.0)).or_default().push(guard);
+        }
+        Self {
+            owner: (random >> 1).to_string(),
+            is_on_one_node: is_on_one_node && by_node.len() == 1,
+            by_node,
+        }
+    }
+
+    /// Begins a queue with the guards that release.
+    pub(super) fn release_in(&self, gather: &mut Gather) {
+        (self.by_node.values().flatten())
+            .for_each(|guard| self.add(CommandId::CLUSTER_RELEASE, guard, gather));
+        gather.hide_replies();
+    }
+
+    /// The first gather and its sequel, for a queue that begins so.
+    pub(super) fn around(
+        &self,
+        queue: Gather,
+        context: &Context<'_, '_>,
+    ) -> (Gather, Option<Sequel>) {
+        let reserve = |guards: &Vec<WatchedKey>| {
+            let mut gather = context.new_gather(true);
+            guards
+                .iter()
+                .for_each(|guard| self.add(CommandId::CLUSTER_RESERVE, guard, &mut gather));
+            gather
+        };
+        let mut next: VecDeque<_> = self
+            .by_node
+            .values()
+            .filter(|_| !self.is_on_one_node)
+            .map(reserve)
+            .collect();
+        let Some(first) = next.pop_front() else {
+            return (queue, None);
+        };
+        next.push_back(queue);
+        let mut release = Box::new(context.new_gather(true));
+        for (key, _) in self.by_node.values().flatten() {
+            self.add(
+                CommandId::CLUSTER_RELEASE,
+                &(key.clone(), Box::default()),
+                &mut release,
+            );
+        }
+        (first, Some(Sequel::Reserving { next, release }))
+    }
+
+    fn add(&self, id: CommandId, (key, version): &WatchedKey, gather: &mut Gather) {
+        let name: &[u8] = if id == CommandId::CLUSTER_RESERVE {
+            b"RESERVE"
+        } else {
+            b"RELEASE"
+        };
+        gather.add(
+            id.spec(),
+            Pending::of(&[b"CLUSTER", name, key, self.owner.as_bytes(), version]),
+        );
+    }
+}
