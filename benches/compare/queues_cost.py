@@ -76,7 +76,7 @@ def jobs(server: Server, options: argparse.Namespace) -> Figures:
         with tempfile.NamedTemporaryFile() as report:
             subprocess.run([Path(options.fulmar).with_name("loadgen"), "--target", f"127.0.0.1:{server.port}", "--rate", "2k",
                             "--duration", "3", "--json", report.name], check=True, capture_output=True, timeout=60)
-            return float(json.load(report)["latency_us"]["p99"])
+            return float(next(row for row in json.load(report)["operations"] if row["name"] == "all")["latency_ns"]["p99"]) / 1000
 
     with bullmq(server, "work"):
         before = cpu_ns(server.pid)

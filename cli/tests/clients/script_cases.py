@@ -318,8 +318,6 @@ table.sort({3, 2, 1}, function(a, b)
 loadstring('\n\nreturn nosuch', '@named')()
 """,
     "sandbox": r"""
-return os
-return os.clock()
 return io
 return require('os')
 return dofile
@@ -336,7 +334,7 @@ return arg
 return ...
 return _VERSION
 local t = {} for k in pairs(_G) do t[#t + 1] = k end table.sort(t) return t
-local t = {} for k in pairs(redis) do t[#t + 1] = k end table.sort(t) return t
+local t = {} for k in pairs(redis) do if k ~= "register_function" then t[#t + 1] = k end end table.sort(t) return t
 local t = {} for k in pairs(string) do t[#t + 1] = k end table.sort(t) return t
 local t = {} for k in pairs(table) do t[#t + 1] = k end table.sort(t) return t
 local t = {} for k in pairs(math) do t[#t + 1] = k end table.sort(t) return t

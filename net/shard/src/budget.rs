@@ -410,6 +410,16 @@ impl Budget {
     }
 }
 
+impl Claim {
+    /// Lets it cover a shard that was not held when it was made.
+    pub fn include(&mut self, place: usize) {
+        if let Some((budget, _, places)) = &mut self.0 {
+            budget.claims[place].fetch_add(1, Relaxed);
+            places.push(place);
+        }
+    }
+}
+
 impl Charge {
     /// How much it is.
     pub fn bytes(&self) -> usize {

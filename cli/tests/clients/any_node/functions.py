@@ -17,13 +17,14 @@ WRONG = ["return 1", "#!lua\n", "#!lua name=a", "#!js name=a\n", "#!lua name=a-b
         "return 1", "foo bar", "while true do end", "redis.register_function('f')", "redis.register_function('f', 1)",
         "redis.register_function('add', function() end)", "redis.register_function{function_name='f'}",
         "redis.register_function{function_name='f', callback=function() end, flags={'x'}}"))]
+CALLS = """FCALL add 1 k 5; FCALL ADD 1 k x; FCALL_RO add 1 k 1; FCALL_RO read 1 k; FCALL read 1 k DEL; FCALL none 0;
+    FCALL add x; FCALL add 2 k; MULTI; FCALL add 1 k 1; EXEC; SCRIPT FLUSH; FCALL add 1 k 1; FUNCTION STATS; FUNCTION KILL;
+    FUNCTION LIST LIBRARYNAME r* WITHCODE; FUNCTION LIST x; FUNCTION DELETE none; FUNCTION DELETE reader; FCALL read 1 k;
+    FUNCTION RESTORE x; FUNCTION RESTORE x y; FUNCTION FLUSH x"""
 COMMANDS = [
     ("FUNCTION", "LOAD", COUNTER), ("FUNCTION", "LOAD", COUNTER), ("FUNCTION", "LOAD", "REPLACE", COUNTER), ("FUNCTION", "LOAD", READER),
     *(("FUNCTION", "LOAD", text) for text in WRONG),
-    *(line.split() for line in """FCALL add 1 k 5; FCALL ADD 1 k x; FCALL_RO add 1 k 1; FCALL_RO read 1 k; FCALL read 1 k DEL; FCALL none 0;
-        FCALL add x; FCALL add 2 k; MULTI; FCALL add 1 k 1; EXEC; SCRIPT FLUSH; FCALL add 1 k 1; FUNCTION STATS; FUNCTION KILL;
-        FUNCTION LIST LIBRARYNAME r* WITHCODE; FUNCTION LIST x; FUNCTION DELETE none; FUNCTION DELETE reader; FCALL read 1 k;
-        FUNCTION RESTORE x; FUNCTION RESTORE x y; FUNCTION FLUSH x""".split(";")),
+    *(line.split() for line in CALLS.split(";")),
     ("EVAL", "return {#KEYS, #ARGV}", 0),
 ]
 

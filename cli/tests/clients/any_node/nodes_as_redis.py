@@ -16,8 +16,9 @@ from resp import Connection, Frames, encode
 REFUSED = re.compile(rb"CROSSSLOT |-MOVED |is not allowed in cluster mode|Copying to another database is not allowed")
 # Steps that show that it is a cluster, a cursor, and a script that scans its own node.
 EXEMPT = re.compile(r"\b(CLUSTER|READONLY|READWRITE|ASKING|HELLO|WAIT|databases|SCAN 0|delete by pattern)\b", re.IGNORECASE)
-# Steps that only see one node: after READONLY, after a script's SCAN, and a script's count of subscribers.
-LOCAL = re.compile(r"READONLY .*KEYS|WordPress.*KEYS|EVAL .*'PUBLISH'")
+# Steps that only see one node: after READONLY, after a script's SCAN, a script's count of subscribers, and the watch of a key
+# that is missing before and after a write.
+LOCAL = re.compile(r"READONLY .*KEYS|WordPress.*KEYS|EVAL .*'PUBLISH'|then SET k w PXAT 1: EXEC")
 ON_ONE_NODE = {b"MSETNX", b"LCS", b"BITOP", b"COPY"}
 LEFT_OUT = {b"SELECT", b"MOVE", b"SWAPDB", b"WATCH"}
 WITH_ONE_KEY = {b"SET", b"GET", b"GETSET", b"GETDEL", b"APPEND", b"SETRANGE", b"STRLEN", b"PERSIST", b"SETNX"}

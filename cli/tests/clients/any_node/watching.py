@@ -6,10 +6,12 @@ import time
 
 from checks import check
 from cluster import Cluster
-from harness import require
+from harness import require, wait_until
 from redis_py import equal
+from resp import encode
 
 KEYS = [f"account:{number}" for number in range(6)]
+MANY_KEYS = [f"count:{number}" for number in range(20)]
 
 
 def execute(link, *commands):
@@ -66,3 +68,35 @@ def no_lost_update_and_no_write_skew(context):
         with cluster.nodes[0].connect() as link:
             equal(sum(int(value or 0) for value in link.ok("MGET", *KEYS)), net, "the sum of all accounts")
             context.note(f"{int(link.ok('GET', 'taken'))} transactions")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def whole_after_a_disconnect(context):
+    """A transaction on all nodes is executed by all or none, although its client leaves without reading."""
+    queue = b"".join(encode(*args) for args in [("MULTI",), *(("INCR", key) for key in MANY_KEYS), ("EXEC",)])
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as observer:
+        for turn in range(30):
+            with cluster.nodes[0].connect() as link:
+                if turn % 2:
+                    link.ok("WATCH", *KEYS)
+                link.send(queue)
+            wait_until(lambda: observer.ok("CLIENT", "LIST").count(b"\n") == 1, 10, "the client is gone")
+        equal(len(set(observer.ok("MGET", *MANY_KEYS))), 1, "different counts")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def with_scripts_and_inside_multi(context):
+    """No transaction waits for another's reservations until these end, and is then executed in part."""
+    def transfer(number):
+        with cluster.nodes[number].connect(30) as link:
+            for turn in range(60):
+                giver, taker = random.Random(turn * 3 + number).sample(KEYS, 2)
+                link.ok("WATCH", giver, taker)
+                reply = execute(link, ("DECR", giver), ("EVAL", "return redis.call('incr', KEYS[1])", 1, taker))
+                require(reply is None or all(isinstance(one, int) for one in reply), reply)
+
+    with Cluster(context, 3) as cluster, concurrent.futures.ThreadPoolExecutor(3) as pool, cluster.nodes[0].connect() as link:
+        list(pool.map(transfer, range(3)))
+        link.ok("MULTI")
+        equal({link.call("WATCH", key) for key in KEYS}, {"ERR WATCH inside MULTI is not allowed"}, "WATCH")
+        equal(link.call("EXEC"), [], "EXEC")

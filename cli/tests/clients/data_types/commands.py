@@ -78,6 +78,9 @@ class Commands:
         if plain and self.odd and args[1] != "words" and args[0][0] != "B" and "BLOCK" not in args and self.random.random() < 0.03:
             at = choose(plain)
             args[at:] = choose([[choose(self.odd), *args[at + 1:]], [], [*args[at:], choose(self.odd)]])
+        # They take an option only since 7.2.
+        if args[0] in ("ZRANK", "ZREVRANK") and self.odd:
+            args = args[:3]
         # Redis refuses the lowest rank only since 7.2.
         if args[0] == "LPOS":
             args = [arg.replace("-9223372036854775808", "-9223372036854775807") for arg in args]

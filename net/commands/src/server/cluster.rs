@@ -45,12 +45,16 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Return local key names in the specified hash slot",
         ),
     read(("cluster|keyversion", 3), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO"])), guards::reply_version)
+        .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: tell the version of a key that a client watches"),
     write(("cluster|reserve", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::reserve)
+        .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: let writes to a key's range wait for a transaction"),
     write(("cluster|release", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::release)
+        .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: end a reservation as its transaction is executed"),
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
+        .ruled_like("cluster|myid")
         .tips(&["nondeterministic_output"])
         .docs("7.2.0", "O(1)", "Tell the id that both endpoints of this node share"),
     server(("cluster|info", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::Info)))

@@ -225,7 +225,14 @@ impl Connection {
     pub(crate) fn serve(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> Progress {
         if self.phase != Phase::Open {
             self.drop_input(pool);
-            return Progress::Idle;
+            let goes_on = self.session.is_gathering()
+                && (self.session).continue_gathering(self.id, &mut self.output, dispatcher)
+                    == Stop::Again;
+            return if goes_on {
+                Progress::Again
+            } else {
+                Progress::Idle
+            };
         }
         if self.is_postponed() {
             return self.receive_encrypted(&[], dispatcher, pool);
@@ -553,7 +560,10 @@ impl Connection {
 
     /// Continues because another core's reply has come.
     pub(crate) fn resume_after_reply(&self) -> Progress {
-        self.resume(|| !self.is_full())
+        match self.phase != Phase::Open && self.session.is_gathering() {
+            true => Progress::Again,
+            false => self.resume(|| !self.is_full()),
+        }
     }
 
     #[inline]
@@ -637,11 +647,7 @@ impl Connection {
     /// then, so that it can tell when its last commands can't be executed any more.
     pub(crate) fn has_work_in_flight(&self) -> bool {
         let has_commands = self.service.is_for_clients() && self.output.pending_count() > 0;
-        let has_parts = self
-            .session
-            .client()
-            .is_some_and(crate::request::Client::has_parts_in_flight);
-        self.receiving || self.is_sending() || has_commands || has_parts
+        self.receiving || self.is_sending() || has_commands || self.session.is_gathering()
     }
 
     /// Makes its operations in flight complete.

@@ -241,6 +241,7 @@ impl Client {
         if mask.is_empty()
             || dispatcher.nodes().is_none()
             || is_exec && self.transaction.is_aborted()
+            || spec.id == CommandId::WATCH && self.transaction.is_open()
         {
             return Ok(());
         }
@@ -249,7 +250,20 @@ impl Client {
             self.transaction
                 .release_reservations(shards, dispatcher.now());
         }
-        let mut check = |spec: &CommandSpec, args: &[&[u8]], allows_stale| {
+        // Two that have reservations must not wait for each other.
+        let is_guarded = is_exec && self.transaction.is_guarded();
+        let mut check = |spec: &'static CommandSpec, args: &[&[u8]], allows_stale| {
+            if spec.is_write()
+                && matches!(spec.scope, Scope::AllShards | Scope::Script)
+                && !is_guarded
+                && mask
+                    .iter()
+                    .any(|shard| !context.tokens.shard(shard).reservations.is_empty())
+                && !(spec.scope == Scope::Script
+                    && dispatcher.scripts.uses_only_declared_keys(spec, args))
+            {
+                return Err(Event::Cluster.into());
+            }
             dispatcher.check_ownership(spec, args, spec.access(allows_stale), None, context.tokens)
         };
         if !is_exec {

@@ -64,7 +64,7 @@ impl Client {
                 }
             }
             CommandId::EXEC => self.place_queue(nodes),
-            CommandId::WATCH => self.place_watch(spec, args, nodes),
+            CommandId::WATCH if !self.transaction.is_open() => self.place_watch(spec, args, nodes),
             _ if spec.has_shard_channels() => self.place_shard_channels(spec, args, nodes),
             _ => Ok(Place::Here),
         }
@@ -230,11 +230,7 @@ impl Client {
             (Ok(Place::Node(_)) | Err(Halt::Refuse(CommandError::CrossSlot)), _)
                 if !mode.is_cluster_aware =>
             {
-                Ok(if self.transaction.is_open() {
-                    Place::Here
-                } else {
-                    Place::Several
-                })
+                Ok(Place::Several)
             }
             (Ok(Place::Node(_)), Some(view)) => Err(self.moved(Slot::of(args[1]), view)),
             (place, _) => place,

@@ -302,7 +302,7 @@ impl Client {
         }
     }
 
-    pub(super) fn is_gathering(&self) -> bool {
+    pub(crate) fn is_gathering(&self) -> bool {
         matches!(self.work(), Some(Work::Gather(..)))
     }
 

@@ -264,6 +264,7 @@ impl Caller<'_, '_, '_> {
             return Err(CommandError::script(text).into());
         }
         if take_shard(self.shards.tokens, shard) {
+            self.memory.include(shard);
             return Ok(());
         }
         let scripts = &self.shards.scripts;

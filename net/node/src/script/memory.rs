@@ -3,7 +3,7 @@
 use fulmar_commands::table::{CommandSpec, Flags, find};
 use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, Script};
-use fulmar_shard::{Budget, Charge, Claim};
+use fulmar_shard::{Budget, Charge, Claim, ShardIndex};
 
 use crate::shards::held_shards::HeldShards;
 
@@ -36,6 +36,11 @@ impl ScriptMemory {
 
     pub(super) fn is_large(&self) -> bool {
         self.is_large
+    }
+
+    /// It has taken another shard.
+    pub(super) fn include(&mut self, shard: ShardIndex) {
+        (self.claim.iter_mut()).for_each(|claim| claim.include(shard.index()));
     }
 
     /// Raises its memory to `bytes`; false if there is no room.

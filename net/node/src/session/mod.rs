@@ -101,6 +101,32 @@ impl Session {
         }
     }
 
+    /// Whether its client's command is being executed by several nodes.
+    pub(crate) fn is_gathering(&self) -> bool {
+        self.client().is_some_and(Client::is_gathering)
+    }
+
+    /// Continues such a command although its connection has ended, since it must not stay half done.
+    #[cold]
+    pub(crate) fn continue_gathering(
+        &mut self,
+        id: ConnectionId,
+        output: &mut Output,
+        dispatcher: &mut Dispatcher<'_>,
+    ) -> Stop {
+        let context = &mut Context {
+            id,
+            tokens: &mut Tokens::new(&dispatcher.process().shards),
+            output,
+            dispatcher,
+            aside: None,
+        };
+        match self.client_mut().map(|client| client.resume(context)) {
+            Some(Err(event)) => stop::stop_for(event, context),
+            _ => Stop::Close,
+        }
+    }
+
     /// The missing bytes of a long value that can be received directly into the engine's memory.
     #[inline]
     pub(crate) fn value_bytes_left(&self) -> usize {

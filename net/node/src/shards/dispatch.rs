@@ -456,8 +456,7 @@ impl<'n> Dispatcher<'n> {
         if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
             for shard in held(tokens) {
                 tokens.shard(shard).begin_command();
-                is_served &= tokens.shard(shard).can_write_all()
-                    && tokens.shard(shard).reservations.is_empty();
+                is_served &= tokens.shard(shard).can_write_all();
                 self.note_written(shard);
             }
         }

@@ -47,7 +47,7 @@ fn long_values_are_queued_for_other_nodes() {
 }
 
 #[test]
-fn a_queue_is_of_any_keys_and_what_is_watched_is_of_the_node_that_is_asked() {
+fn a_queue_and_what_it_watches_are_of_any_keys() {
     let cluster = three();
     let [primary, _, stranger] = cluster.roles("{a}1");
     let other = (0..)
@@ -79,11 +79,7 @@ fn a_queue_is_of_any_keys_and_what_is_watched_is_of_the_node_that_is_asked() {
     client.run("MULTI");
     assert_eq!(client.run(&format!("SET {other} v")), "+QUEUED");
     assert_eq!(client.run("EXEC"), "[+OK]");
-    let refused = "-CROSSSLOT WATCH and its transaction take keys of the node that is asked; use a \
-                   cluster client";
-    let slot = client.number("CLUSTER KEYSLOT {a}1");
-    let moved = format!("-MOVED {slot} {}", cluster.nodes[primary].resp());
-    assert_eq!(client.run("WATCH {a}1"), moved);
+    assert_eq!(client.run("WATCH {a}1"), "+OK");
     let mut there = cluster.nodes[primary].client();
     // DISCARD also clears a transaction that spans several nodes and watches no keys.
     there.run("MULTI");
@@ -104,9 +100,14 @@ fn a_queue_is_of_any_keys_and_what_is_watched_is_of_the_node_that_is_asked() {
     there.run("SET {a}1 mine");
     assert_eq!(there.run("EXEC"), "[+OK]");
     assert_eq!(client.run("GET {a}1"), "mine");
-    // Keys watched on this node cannot guard a transaction for another node.
-    assert_eq!(there.run("WATCH {a}1"), "+OK");
-    there.run("MULTI");
-    assert_eq!(there.run(&format!("SET {other} w")), refused);
-    assert!(there.run("EXEC").starts_with("-EXECABORT"));
+    client.run("MULTI");
+    assert_eq!(client.run("EXEC"), "nil", "it has watched all along");
+    // A key of this node guards a transaction for another node.
+    for (change, reply) in [("GET {a}1", "[+OK]"), ("SET {a}1 mine", "nil")] {
+        assert_eq!(there.run("WATCH {a}1"), "+OK");
+        client.run(change);
+        there.run("MULTI");
+        assert_eq!(there.run(&format!("SET {other} w")), "+QUEUED");
+        assert_eq!(there.run("EXEC"), reply);
+    }
 }
