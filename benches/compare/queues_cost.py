@@ -105,6 +105,8 @@ def fields(server: Server, _: argparse.Namespace) -> Figures:
         for some in batches(list(range(ELEMENTS_COUNT))):
             yield ["HSETEX", key, *options, "FIELDS", len(some), *(word for number in some for word in (f"{number:010}", "v" * 20))]
 
+    # The first growth includes what a server takes once.
+    growth(server, fill("first"))
     plain = growth(server, fill("plain"))
     return {"a field's TTL in one hash, B": growth(server, fill("timed", "EX", 9_999)) - plain}
 
@@ -116,14 +118,15 @@ def main() -> None:
     options = parser.parse_args()
     options.fulmar = str(Path(options.fulmar).resolve())
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    os.sched_setaffinity(0, {1})
     binaries = [*(peers.binary(kind) or sys.exit(f"{kind} is missing") for kind in peers.NEWEST), options.fulmar]
     print(f"| | {' | '.join(peers.NEWEST)} | Fulmar | of the better one |")
     measures: tuple[Callable[[Server, argparse.Namespace], Figures], ...] = (blocking, jobs, stream, fields)
     for measure in measures:
         results = []
         for binary in binaries:
+            os.sched_setaffinity(0, {0, 1})
             with serving(binary, options) as server:
+                os.sched_setaffinity(0, {1})
                 results.append(measure(server, options))
         for title in results[0]:
             figures = [one[title] for one in results]

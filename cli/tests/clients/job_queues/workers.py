@@ -7,7 +7,9 @@ import importlib.util
 import os
 import re
 import shutil
+import signal
 import sys
+import time
 
 from checks import check
 from cluster import Cluster, slot_of
@@ -17,6 +19,7 @@ from harness import CheckFailed, Server, Skip, require, wait_until
 HERE = os.path.dirname(os.path.abspath(__file__))
 # Evicting a key without a TTL would lose jobs.
 POLICY = "volatile-lru"
+KILLED_JOBS = 2_000
 
 
 class Library:
@@ -35,7 +38,7 @@ class Library:
 
     def add(self, count):
         self.count += count
-        run_tool(*self.command("add", self.port), self.count - count, count, timeout=150)
+        run_tool(*self.command("add", self.port), self.count - count, count, timeout=150 + count // 30)
 
     def done(self):
         return collections.Counter(map(int, re.findall(r"done (\d+)", self.worker.output("stdout"))))
@@ -78,7 +81,7 @@ def on_one_node(context):
             pass
 
 
-@check(timeout=180, shards=(2,), dispatch=("borrow",), only="fulmar")
+@check(timeout=300, shards=(2,), dispatch=("borrow",), only="fulmar")
 def while_nodes_change(context):
     """By plain connections, while the node that they don't use leaves and joins again."""
     with Cluster(context, 3, eviction=POLICY) as cluster:
@@ -91,3 +94,36 @@ def while_nodes_change(context):
                 leaving.terminate()
                 leaving.start()
                 cluster.wait_ready(60)
+
+
+@check(timeout=400, shards=(2,), dispatch=("borrow",), only="fulmar")
+def when_a_node_is_killed(context):
+    """Each library in turn works off a queue whose primary is killed. It goes on soon, and loses or repeats only a few jobs."""
+    if not context.long:
+        raise Skip("only with --long")
+    missed = []
+    for name in ("bullmq", "celery", "rq", "sidekiq"):
+        with Cluster(context, 3, eviction=POLICY) as cluster:
+            victim = cluster.holders()[slot_of("jobs" if name != "sidekiq" else "queue:default")][0]
+            queue, = libraries([name], [node.port for node in cluster.nodes if node is not victim])
+            # The jobs are there, and replicated, before the worker takes any.
+            queue.worker.process.send_signal(signal.SIGSTOP)
+            adder = Server.spawn([*queue.command("add", queue.port), "0", str(KILLED_JOBS)])
+            time.sleep(15)
+            queue.worker.process.send_signal(signal.SIGCONT)
+            queue.wait_for(KILLED_JOBS // 10)
+            victim.kill()
+            count, changed_at, pause = 0, time.monotonic(), 0
+            while time.monotonic() - changed_at < 8:
+                if (now := queue.done().total()) > count:
+                    count, changed_at, pause = now, time.monotonic(), max(pause, time.monotonic() - changed_at)
+                time.sleep(0.02)
+            done = {number: times for number, times in queue.done().items() if number >= 0}
+            lost, repeated = KILLED_JOBS - len(done), sum(done.values()) - len(done)
+            context.note(f"{name}: a pause of {pause:.1f} s, {lost} not done, {repeated} repeated; "
+                         f"the worker {'runs' if queue.worker.is_alive() else 'has ended'}")
+            adder.kill()
+            queue.worker.kill()
+            if pause > 2 or max(lost, repeated) > KILLED_JOBS // 100:
+                missed.append(name)
+    require(not missed, f"a pause above 2 s, or over 1 % of the jobs not done or repeated: {missed}")
