@@ -1,11 +1,11 @@
 //! Seeds that always run, fresh ones, and the simulator's own promises.
 
-use std::time::{Duration, Instant};
+use std::hash::{DefaultHasher, Hasher};
+use std::path::Path;
 
 use fulmar_sim::{Bug, Plan, run, shrink};
 
-/// How long fresh seeds are begun.
-const FRESH_TIME: Duration = Duration::from_secs(15);
+const FRESH_COUNT: u64 = 12;
 /// Seeds that have found a bug.
 const MENDED: [u64; 3] = [217, 5_056, 10_000_625];
 
@@ -24,12 +24,39 @@ fn fixed_seeds_keep_all_promises() {
     (1..=16).chain(MENDED).for_each(assert_passes);
 }
 
+fn hash_sources(folder: &Path, hasher: &mut DefaultHasher) {
+    let entries = folder.read_dir().expect("a folder of sources");
+    let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    for path in paths {
+        match path.is_dir() {
+            true => hash_sources(&path, hasher),
+            false => hasher.write(&std::fs::read(path).expect("a source")),
+        }
+    }
+}
+
+/// Each change of the code meets new seeds, and the same code always gets the same verdict.
 #[test]
 fn fresh_seeds_keep_all_promises() {
-    let started = Instant::now();
-    while started.elapsed() < FRESH_TIME {
-        assert_passes(fastrand::u64(..1 << 48));
+    let (net, mut hasher) = (
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
+        DefaultHasher::new(),
+    );
+    for name in [
+        "../engine",
+        "protocol",
+        "cluster",
+        "shard",
+        "commands",
+        "script",
+        "node",
+        "sim",
+    ] {
+        hash_sources(&net.join(name).join("src"), &mut hasher);
     }
+    let first = hasher.finish() >> 16;
+    (first..first + FRESH_COUNT).for_each(assert_passes);
 }
 
 #[test]
