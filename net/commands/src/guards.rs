@@ -33,7 +33,7 @@ pub(crate) fn reserve(call: &mut Call<'_>) -> Replied {
     call.reply_ok()
 }
 
-/// A write would wait for the reservation, so [`release_all`] has ended it.
+/// In a queue [`pass`] has ended the reservation. Alone it has waited for that, like any write.
 pub(crate) fn release(call: &mut Call<'_>) -> Replied {
     entry_in_cluster(call)?;
     call.reply_ok()
@@ -46,7 +46,7 @@ fn entry_in_cluster<'e, 'c>(call: &'e mut Call<'c>) -> Parsed<Entry<'e, 'c>> {
         .ok_or(CommandError::ClusterDisabled)
 }
 
-fn owner_of(guard: &[&[u8]]) -> Parsed<u64> {
+pub(crate) fn owner_of(guard: &[&[u8]]) -> Parsed<u64> {
     integer(guard[3]).map(i64::cast_unsigned)
 }
 
@@ -56,8 +56,13 @@ pub fn is_guard(id: CommandId) -> bool {
     matches!(id, CommandId::CLUSTER_RESERVE | CommandId::CLUSTER_RELEASE)
 }
 
-/// Ends the reservations of these guards; true if each has had one.
-pub(crate) fn release_all(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
+/// Ends the reservations of these guards; true if their queue may be executed.
+pub(crate) fn pass(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
+    release_all(guards, keys) || hold(guards, keys)
+}
+
+/// True if each has had a reservation.
+fn release_all(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
     let is_reserved = guards.iter().all(|guard| {
         let mut entry = keys.entry(guard[2]);
         let (range, reservations) = entry.reservations();
@@ -72,7 +77,7 @@ pub(crate) fn release_all(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> boo
 }
 
 /// Whether the keys of these guards have their versions.
-pub(crate) fn hold(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
+fn hold(guards: &[Vec<&[u8]>], keys: &mut Keyspace<'_>) -> bool {
     guards.iter().all(|guard| {
         guard[4].is_empty()
             || (keys.entry(guard[2]).version()).is_ok_and(|now| now.as_bytes() == guard[4])

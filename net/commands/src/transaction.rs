@@ -78,8 +78,6 @@ pub struct Transaction {
     tokens: Vec<WatchToken>,
     /// Keys that are watched by their versions, since other nodes have them.
     foreign: Vec<WatchedKey>,
-    /// Its guards have been reserved since they were checked.
-    is_reserved: bool,
     /// While it is executed, the memory for its writes.
     claim: Option<Claim>,
 }
@@ -191,15 +189,11 @@ impl Transaction {
         Some(watched)
     }
 
-    /// Whether its queue begins with guards.
+    /// The owner of its reservations, if its queue begins with guards.
     #[inline]
-    pub fn is_guarded(&self) -> bool {
-        (self.queue.commands.first()).is_some_and(|queued| is_guard(queued.spec.id))
-    }
-
-    /// Ends the reservations of its guards, whose shards must be held, so that it does not wait for itself.
-    pub fn release_reservations(&mut self, shards: &mut dyn ShardSet, now: Now) {
-        self.is_reserved = guards::release_all(&self.guards(), &mut Keyspace::new(shards, now));
+    pub fn guard_owner(&self) -> Option<u64> {
+        (self.queue.commands.first()).filter(|queued| is_guard(queued.spec.id))?;
+        guards::owner_of(&self.commands().next()?.1).ok()
     }
 
     fn guards(&self) -> Vec<Vec<&[u8]>> {
@@ -535,9 +529,8 @@ impl Transaction {
         let has_changed =
             |token: &WatchToken| shards.at(token.shard().index()).is_dirty(token, now);
         self.tokens.iter().any(has_changed)
-            || self.is_guarded()
-                && !self.is_reserved
-                && !guards::hold(&self.guards(), &mut Keyspace::new(shards, now))
+            || self.guard_owner().is_some()
+                && !guards::pass(&self.guards(), &mut Keyspace::new(shards, now))
     }
 
     fn replay(
@@ -610,7 +603,6 @@ impl Transaction {
     fn close(&mut self) {
         self.is_open = false;
         self.is_aborted = false;
-        self.is_reserved = false;
         self.needs_all = false;
         self.needed = None;
         self.executed_count = 0;

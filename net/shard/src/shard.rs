@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::replication::Role;
-use fulmar_cluster::{Range, RangeSet, ShardIndex};
+use fulmar_cluster::{NodeId, Range, RangeSet, ShardIndex};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{
     Cache, Chain, Config, ConfigError, Database, End, Expiry, IncrError, Key, StoreError, Time,
@@ -42,6 +42,8 @@ pub struct Shard {
     pub(crate) replica: Option<Box<Replica>>,
     /// Ranges whose writes are paused until they are handed over.
     paused_writes: RangeSet,
+    /// Those of them that their successors may have taken over, so that reads wait too.
+    paused_reads: RangeSet,
     /// Ranges whose writes wait for a transaction.
     pub reservations: Reservations,
     /// When the pause began.
@@ -100,6 +102,7 @@ impl Shard {
             waiters: Waiters::default(),
             replica: None,
             paused_writes: RangeSet::EMPTY,
+            paused_reads: RangeSet::EMPTY,
             reservations: Reservations::default(),
             writes_paused_since: Time(0),
             index,
@@ -122,7 +125,7 @@ impl Shard {
     }
 
     /// Whether this node may execute a command on `range` now. In a cluster only the primary may, or a
-    /// replica if stale values are allowed, and no writes may be executed while they are paused.
+    /// replica if stale values are allowed, and only if that access is not paused.
     #[inline]
     pub fn can_serve(&self, range: u16, access: Access) -> bool {
         let Some(replica) = &self.replica else {
@@ -132,7 +135,7 @@ impl Shard {
             return false;
         };
         match replica.replication.role(range) {
-            Role::Primary => access != Access::Write || !self.paused_writes.contains(range),
+            Role::Primary => !self.pauses(range, access),
             Role::Replica => access == Access::ReadStale,
             Role::Learner | Role::None => false,
         }
@@ -145,7 +148,16 @@ impl Shard {
             .replica
             .as_ref()
             .map(|replica| replica.replication.role(range));
-        access == Access::Write && role == Some(Role::Primary) && self.paused_writes.contains(range)
+        role == Some(Role::Primary) && self.pauses(range, access)
+    }
+
+    #[inline]
+    fn pauses(&self, range: Range, access: Access) -> bool {
+        match access {
+            Access::Write => self.paused_writes.contains(range),
+            Access::Read => self.paused_reads.contains(range),
+            Access::ReadStale => false,
+        }
     }
 
     /// Whether commands that write to all keys may be executed now: not while some writes are paused.
@@ -167,9 +179,20 @@ impl Shard {
         ranges.for_each(|range| self.paused_writes.insert(range));
     }
 
-    /// Ends the pause of all writes.
+    /// Whether a paused range can be handed over: its successor has all writes, and no transaction has reserved it.
+    /// Then its reads are paused too, since the successor may execute writes before this node hears of the decision.
+    pub fn try_hand_over(&mut self, range: Range, successor: NodeId) -> bool {
+        let is_ready = self.reservations.owner(range.index()).is_none()
+            && (self.replication()).is_some_and(|one| one.is_caught_up(range, successor));
+        if is_ready && self.paused_writes.contains(range) {
+            self.paused_reads.insert(range);
+        }
+        is_ready
+    }
+
+    /// Ends the pause of all ranges.
     pub fn resume_writes(&mut self) {
-        self.paused_writes = RangeSet::EMPTY;
+        (self.paused_writes, self.paused_reads) = (RangeSet::EMPTY, RangeSet::EMPTY);
     }
 
     /// The shard's statistics.

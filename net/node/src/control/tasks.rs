@@ -221,10 +221,7 @@ impl Control<'_> {
                 let mut tokens = Tokens::new(&self.process.shards);
                 let home = placement.home(hand_over.range);
                 let is_ready = tokens.try_take(home)
-                    && tokens
-                        .shard(home)
-                        .replication()
-                        .is_some_and(|one| one.is_caught_up(hand_over.range, hand_over.to));
+                    && (tokens.shard(home)).try_hand_over(hand_over.range, hand_over.to);
                 if is_ready {
                     ready.push(hand_over.range);
                 }

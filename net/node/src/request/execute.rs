@@ -245,17 +245,12 @@ impl Client {
         {
             return Ok(());
         }
-        if is_exec && self.transaction.is_guarded() {
-            let shards = &mut dispatcher.shards(context.tokens, None);
-            self.transaction
-                .release_reservations(shards, dispatcher.now());
-        }
-        // Two that have reservations must not wait for each other.
-        let is_guarded = is_exec && self.transaction.is_guarded();
+        let guard = is_exec.then(|| self.transaction.guard_owner()).flatten();
         let mut check = |spec: &'static CommandSpec, args: &[&[u8]], allows_stale| {
+            // It may write to any range. But two that have reservations must not wait for each other.
             if spec.is_write()
                 && matches!(spec.scope, Scope::AllShards | Scope::Script)
-                && !is_guarded
+                && guard.is_none()
                 && mask
                     .iter()
                     .any(|shard| !context.tokens.shard(shard).reservations.is_empty())
@@ -264,7 +259,8 @@ impl Client {
             {
                 return Err(Event::Cluster.into());
             }
-            dispatcher.check_ownership(spec, args, spec.access(allows_stale), None, context.tokens)
+            let access = (spec.access(allows_stale), guard);
+            dispatcher.check_ownership(spec, args, access, None, context.tokens)
         };
         if !is_exec {
             return check(spec, args, spec.is_on_data() && self.mode().reads_replicas);

@@ -28,7 +28,7 @@ impl Client {
                 && (dispatcher.check_ownership(
                     spec,
                     &sliced.next_args(),
-                    Access::Write,
+                    (Access::Write, None),
                     None,
                     context.tokens,
                 ))

@@ -231,8 +231,8 @@ impl Caller<'_, '_, '_> {
             &placement,
             (spec, args),
             first,
-            access,
-            |_, _| true,
+            (access, None),
+            |_| {},
         ) {
             return false;
         }

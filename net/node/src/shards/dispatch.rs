@@ -320,7 +320,7 @@ impl<'n> Dispatcher<'n> {
             self.check_ownership(
                 call.spec,
                 call.argv.args,
-                call.access(),
+                (call.access(), None),
                 Some((shard, key.range())),
                 tokens,
             )?;
@@ -432,7 +432,7 @@ impl<'n> Dispatcher<'n> {
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
-        access: Access,
+        (access, guard): (Access, Option<u64>),
         first: Option<(ShardIndex, u16)>,
         tokens: &mut Tokens<'n>,
     ) -> Attempt {
@@ -443,13 +443,12 @@ impl<'n> Dispatcher<'n> {
             &placement,
             (spec, args),
             first,
-            access,
-            |shard, range| {
+            (access, guard),
+            |shard| {
                 if is_write {
                     shard.begin_command();
                     self.note_written(shard.index());
                 }
-                !is_write || shard.reservations.owner(range).is_none()
             },
         );
         let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
@@ -466,7 +465,6 @@ impl<'n> Dispatcher<'n> {
         // A pause that has lasted this long will not end for this command either.
         let mut shards = held(tokens).into_iter();
         match shards.any(|shard| tokens.shard(shard).writes_paused_ms(self.now()) >= FORWARD_MS_MAX)
-            && is_write
         {
             true => Err(CommandError::TryAgain.into()),
             false => Err(Event::Cluster.into()),

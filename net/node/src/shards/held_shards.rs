@@ -151,20 +151,28 @@ impl ShardSet for HeldShards<'_, '_> {
     }
 }
 
-/// Whether this node may serve all keys of a command in this way now. Their shards must be held, and `admits` is asked with each and the key's range.
-/// `first` is the shard and the range of the first key, if they are known.
+/// Whether this node may serve all keys of a command in this way now. Their shards must be held, and `visit` is
+/// called with each. `first` is the shard and the range of the first key, if they are known. `guard` is the owner of
+/// the command's reservations.
 #[inline]
 pub(crate) fn serves(
     tokens: &mut Tokens<'_>,
     placement: &Placement<'_>,
     (spec, args): (&CommandSpec, &[&[u8]]),
     first: Option<(ShardIndex, u16)>,
-    access: Access,
-    mut admits: impl FnMut(&mut Shard, u16) -> bool,
+    (access, guard): (Access, Option<u64>),
+    mut visit: impl FnMut(&mut Shard),
 ) -> bool {
     let mut is_served = |(shard, range)| {
         let shard = tokens.shard(shard);
-        admits(shard, range) && shard.can_serve(range, access)
+        visit(shard);
+        match shard.reservations.owner(range) {
+            // The hand-over waits for the reservation, so its owner does not wait for the hand-over.
+            Some(owner) if access == Access::Write => {
+                guard == Some(owner) && shard.can_serve(range, Access::Read)
+            }
+            _ => shard.can_serve(range, access),
+        }
     };
     match first {
         Some(only) if spec.has_one_key => is_served(only),

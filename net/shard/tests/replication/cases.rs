@@ -905,6 +905,28 @@ fn what_is_paused_is_read_and_not_written() {
 }
 
 #[test]
+fn a_range_is_not_read_once_its_successor_may_write() {
+    let mut world = pair(ROOMY);
+    world.run(0, &[b"SET", b"{a}k", b"1"]);
+    world.settle();
+    let (now, range) = (world.now, range_a());
+    let shard = &mut world.nodes[0].shards[0];
+    let may = |shard: &Shard| {
+        [Access::ReadStale, Access::Read].map(|access| shard.can_serve(range.index(), access))
+    };
+    shard.reservations.add(range.index(), 7, now.time);
+    shard.pause_writes([range].into_iter(), now);
+    assert!(!shard.try_hand_over(range, NodeId(2)), "it is reserved");
+    assert_eq!(may(shard), [true, true]);
+    shard.reservations.remove(range.index(), 7);
+    assert!(shard.try_hand_over(range, NodeId(2)));
+    assert_eq!(may(shard), [true, false]);
+    assert!(shard.is_paused(range, Access::Read));
+    shard.resume_writes();
+    assert_eq!(may(shard), [true, true]);
+}
+
+#[test]
 fn a_copy_of_an_empty_restart_is_not_followed() {
     let mut world = pair(ROOMY);
     world.run(0, &[b"SET", b"{a}k", b"1"]);

@@ -15,7 +15,7 @@ pub(crate) mod scan;
 pub(crate) mod settling;
 mod timeline;
 pub(crate) mod tracking;
-mod transactions;
+pub(crate) mod transactions;
 
 use std::fmt;
 

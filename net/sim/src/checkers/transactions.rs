@@ -10,6 +10,14 @@ use super::{Verdict, require};
 pub(crate) struct Transactions(BTreeMap<u64, u64>);
 
 impl Transactions {
+    /// Joins and drains never make a node leave out its part.
+    pub(crate) fn note_partial(span: std::ops::Range<u64>, timeline: &Timeline) -> Verdict {
+        let may_be_late = timeline.has_long_scripts || timeline.is_memory_full;
+        require(may_be_late || !timeline.was_harmless(span), || {
+            "a transaction was executed in part".to_owned()
+        })
+    }
+
     pub(crate) fn claim(&mut self, value: u64, since: u64, timeline: &Timeline) -> Verdict {
         let other = self.0.insert(value, since);
         require(

@@ -3,7 +3,8 @@
 use fulmar_node::Port;
 
 use super::slot_map::{SlotMap, is_redirection};
-use super::{Client, command};
+use super::{Client, Reply, command};
+use crate::checkers::transactions::Transactions;
 
 const KEY: &str = "guarded";
 
@@ -74,8 +75,15 @@ async fn increment_through_any_node(client: &mut Client) -> Option<()> {
     Some(())
 }
 
-fn judge(client: &Client, executed: &super::Reply, (value, since): (u64, u64)) {
-    if executed.items().first().is_some_and(super::Reply::is_ok) {
+fn judge(client: &Client, executed: &Reply, (value, since): (u64, u64)) {
+    if { executed.items().iter() }
+        .any(|one| matches!(one, Reply::Error(text) if text.starts_with("ERR not executed")))
+    {
+        client.scene.judge("transactions", |checkers, now| {
+            Transactions::note_partial(since..now, &checkers.timeline)
+        });
+    }
+    if executed.items().first().is_some_and(Reply::is_ok) {
         client.scene.judge("transactions", |checkers, _| {
             (checkers.transactions).claim(value, since, &checkers.timeline)
         });
