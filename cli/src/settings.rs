@@ -285,6 +285,9 @@ pub(crate) struct Settings {
     /// What to do when this node cannot reach a quorum [default: serve]
     #[arg(long, value_name = "MODE", env = "FULMAR_MINORITY")]
     minority: Option<MinorityMode>,
+    /// What to do with a forwarded write whose node was lost before it answered [default: error]
+    #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
+    unanswered_writes: Option<UnansweredWrites>,
     /// Delay before lost copies are rebuilt on other nodes [default: 60]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_REBUILD_DELAY")]
     rebuild_delay: Option<u64>,
@@ -309,6 +312,16 @@ enum MinorityMode {
     Serve,
     /// Serve reads of local data, and refuse writes
     Refuse,
+}
+
+/// See [`fulmar_server::ClusterConfig::repeats_writes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum UnansweredWrites {
+    /// Tell the client that the outcome is unknown, so that nothing is executed twice
+    Error,
+    /// Send it to the new owner, as a client library does after it has reconnected
+    Repeat,
 }
 
 /// A boolean setting, spelled `yes` or `no` as in Redis.
@@ -682,6 +695,7 @@ impl Settings {
             weight: self.weight.or(file.weight),
             node_dir: self.node_dir.or(file.node_dir),
             minority: self.minority.or(file.minority),
+            unanswered_writes: self.unanswered_writes.or(file.unanswered_writes),
             rebuild_delay: self.rebuild_delay.or(file.rebuild_delay),
             drain_timeout: self.drain_timeout.or(file.drain_timeout),
             format_level: self.format_level.or(file.format_level),

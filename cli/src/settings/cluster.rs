@@ -10,7 +10,7 @@ use fulmar_server::{
     ClusterConfig, Endpoint, FormatLevel, Minority, ZONE_BYTES_MAX, Zone, access_advice,
 };
 
-use super::{MinorityMode, Settings};
+use super::{MinorityMode, Settings, UnansweredWrites};
 
 /// The default offset of the cluster port from the RESP port, as in Redis.
 const CLUSTER_PORT_OFFSET: u16 = 10_000;
@@ -106,6 +106,7 @@ impl Settings {
                 None | Some(MinorityMode::Serve) => Minority::Serve,
                 Some(MinorityMode::Refuse) => Minority::Refuse,
             },
+            repeats_writes: self.unanswered_writes == Some(UnansweredWrites::Repeat),
             rebuild_delay: Duration::from_secs(self.rebuild_delay.unwrap_or(REBUILD_DELAY_SECONDS)),
             drain_timeout: Duration::from_secs(
                 self.drain_timeout.unwrap_or(DRAIN_TIMEOUT_SECONDS).into(),
@@ -133,6 +134,7 @@ impl Settings {
             ("--weight", self.weight.is_some()),
             ("--node-dir", self.node_dir.is_some()),
             ("--minority", self.minority.is_some()),
+            ("--unanswered-writes", self.unanswered_writes.is_some()),
             ("--rebuild-delay", self.rebuild_delay.is_some()),
             ("--drain-timeout", self.drain_timeout.is_some()),
             ("--format-level", self.format_level.is_some()),

@@ -103,7 +103,7 @@ def when_a_node_is_killed(context):
         raise Skip("only with --long")
     missed = []
     for name in ("bullmq", "celery", "rq", "sidekiq"):
-        with Cluster(context, 3, eviction=POLICY) as cluster:
+        with Cluster(context, 3, eviction=POLICY, unanswered_writes="repeat") as cluster:
             victim = cluster.holders()[slot_of("jobs" if name != "sidekiq" else "queue:default")][0]
             queue, = libraries([name], [node.port for node in cluster.nodes if node is not victim])
             # The jobs are there, and replicated, before the worker takes any.
@@ -121,7 +121,7 @@ def when_a_node_is_killed(context):
             done = {number: times for number, times in queue.done().items() if number >= 0}
             lost, repeated = KILLED_JOBS - len(done), sum(done.values()) - len(done)
             context.note(f"{name}: a pause of {pause:.1f} s, {lost} not done, {repeated} repeated; "
-                         f"the worker {'runs' if queue.worker.is_alive() else 'has ended'}")
+                         f"the worker {'runs' if queue.worker.is_alive() else 'has ended: ' + queue.worker.log_tail()}")
             adder.kill()
             queue.worker.kill()
             if pause > 2 or max(lost, repeated) > KILLED_JOBS // 100:

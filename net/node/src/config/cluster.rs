@@ -45,6 +45,8 @@ pub struct ClusterConfig {
     pub directory: PathBuf,
     /// What to do without a quorum.
     pub minority: Minority,
+    /// Whether every forwarded write is sent again if its node was lost, although it may then be executed twice.
+    pub repeats_writes: bool,
     /// How long to wait for a node to come back before its copies are replaced.
     pub rebuild_delay: Duration,
     /// How long a drain waits for other nodes to take this one's ranges.

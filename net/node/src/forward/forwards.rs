@@ -13,8 +13,8 @@
 //! The waiting commands of one connection are tried again in their order, and its next commands wait behind
 //! them. Otherwise a later command on the same key could be executed first.
 //!
-//! A command that may have been executed is repeated only if that makes no difference. If it does, the client
-//! is told that the outcome is unknown.
+//! A command that may have been executed is repeated only if that makes no difference, or with
+//! `--unanswered-writes repeat`. Otherwise the client is told that the outcome is unknown.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -325,6 +325,7 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn forward(&mut self, forward: Forward) {
         let client = forward.destination.connection;
         let mut forward = self.forwards.boxed(forward);
+        forward.is_idempotent |= self.shared().config.repeats_writes;
         self.keep_within_budget(&mut forward);
         self.forwards.enter(&forward);
         let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
@@ -736,6 +737,7 @@ mod tests {
             directory: "".into(),
             minority: Minority::Serve,
             rebuild_delay: Duration::ZERO,
+            repeats_writes: false,
             drain_timeout: Duration::from_secs(20),
             format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: Vec::new(),

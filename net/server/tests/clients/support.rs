@@ -44,6 +44,7 @@ impl Running {
             directory: directory.path().to_owned(),
             minority,
             rebuild_delay: Duration::ZERO,
+            repeats_writes: false,
             drain_timeout: Duration::from_secs(20),
             format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: b"secret".to_vec(),

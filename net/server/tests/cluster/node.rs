@@ -105,6 +105,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
             directory: directory.to_owned(),
             minority: Minority::Serve,
             rebuild_delay: Duration::from_secs(60),
+            repeats_writes: false,
             drain_timeout: Duration::from_secs(20),
             format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: secret.to_vec(),

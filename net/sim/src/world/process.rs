@@ -248,6 +248,7 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
         directory: "node".into(),
         minority: setup.minority,
         rebuild_delay: Duration::from_secs(2),
+        repeats_writes: false,
         drain_timeout: Duration::from_secs(10),
         format_level: FormatLevel::NEWEST,
         secret: b"secret".to_vec(),
