@@ -185,10 +185,11 @@ def clients(context):
                   ["renamed"])
             equal(r.client_no_evict("ON"), "OK")
             other = client(server, protocol=protocol, single_connection_client=True)
+            other_id = other.client_id()
             for command in (("WATCH", "a", "b"), ("MULTI",), ("GET", "a")):
                 other.execute_command(*command)
-            equal([(c["watch"], c["multi"]) for c in r.client_list()
-                   if c["cmd"] == "get"], [("2", "1")])
+            equal([(c["cmd"], c["watch"], c["multi"]) for c in r.client_list()
+                   if int(c["id"]) == other_id], [("get", "2", "1")])
             other.close()
             r.set("k", "gr\u00fc\u00dfe")
             equal(r.get("k"), "gr\u00fc\u00dfe")
