@@ -72,6 +72,8 @@ pub(crate) struct Gather {
     commands: Vec<Whole>,
     /// So many of the first are not the client's, and their replies are left out.
     hidden_count: usize,
+    /// It checks watched keys without reservations, which is right only while one node has all its keys.
+    pub(crate) is_for_one_node: bool,
     /// In the order of their commands.
     unsent: Vec<Piece>,
     in_flight: BTreeMap<usize, Vec<Label>>,
@@ -95,6 +97,7 @@ impl Gather {
             is_queue,
             commands: Vec::new(),
             hidden_count: 0,
+            is_for_one_node: false,
             unsent: Vec::new(),
             in_flight: BTreeMap::new(),
             has_run: false,
@@ -201,6 +204,9 @@ impl Gather {
         }
         self.place(view);
         self.placed = (view.topology().epoch(), now);
+        if self.is_for_one_node && self.owners_of_keys().len() > 1 {
+            self.give_up(&CommandError::WatchedKeyChanged);
+        }
         let is_foreign = |piece: &Piece| piece.label.owner != Owner::Own;
         let is_due = self
             .sent
@@ -269,27 +275,31 @@ impl Gather {
         self.place_keyless_scripts();
     }
 
+    /// The nodes of the pieces that have keys: a single one if it has them all.
+    fn owners_of_keys(&self) -> Vec<Owner> {
+        let keyed = self.unsent.iter().filter(|piece| self.has_keys(piece));
+        let mut owners: Vec<_> = keyed.map(|piece| piece.label.owner).collect();
+        owners.dedup();
+        owners
+    }
+
+    fn has_keys(&self, piece: &Piece) -> bool {
+        let (spec, args) = (self.commands[piece.label.command].spec, piece.args.args());
+        spec.key_positions(&args).next().is_some()
+    }
+
     /// A script without keys may use those of the other commands, if one node has them all.
     fn place_keyless_scripts(&mut self) {
-        let spec = |piece: &Piece| self.commands[piece.label.command].spec;
-        let has_keys = |piece: &Piece| {
-            spec(piece)
-                .key_positions(&piece.args.args())
-                .next()
-                .is_some()
+        let is_keyless = |piece: &Piece| {
+            self.commands[piece.label.command].spec.scope == Scope::Script && !self.has_keys(piece)
         };
-        let is_keyless = |piece: &Piece| spec(piece).scope == Scope::Script && !has_keys(piece);
-        if !self.unsent.iter().any(is_keyless) {
-            return;
-        }
-        let mut owners: Vec<_> = (self.unsent.iter().filter(|piece| has_keys(piece)))
-            .map(|piece| piece.label.owner)
+        let keyless: Vec<_> = (0..self.unsent.len())
+            .filter(|&index| is_keyless(&self.unsent[index]))
             .collect();
-        owners.dedup();
-        for piece in &mut self.unsent {
-            if let (&[owner], true) = (&owners[..], is_keyless(piece)) {
-                piece.label.owner = owner;
-            }
+        if !keyless.is_empty()
+            && let [owner] = self.owners_of_keys()[..]
+        {
+            (keyless.into_iter()).for_each(|index| self.unsent[index].label.owner = owner);
         }
     }
 

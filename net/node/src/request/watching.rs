@@ -163,6 +163,7 @@ impl Guards {
         (self.by_node.values().flatten())
             .for_each(|guard| self.add(CommandId::CLUSTER_RELEASE, guard, gather));
         gather.hide_replies();
+        gather.is_for_one_node = self.is_on_one_node;
     }
 
     /// The first gather and its sequel, for a queue that begins so.
