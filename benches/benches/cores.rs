@@ -53,6 +53,9 @@ fn config(shards: u16, cpus: Vec<usize>) -> Config {
         cluster: None,
         file: None,
         log: None,
+        sentinel_port: None,
+        sentinel_names: Vec::new(),
+        snapshots: None,
         parameters: Vec::new(),
     }
 }

@@ -52,7 +52,7 @@ pub fn run(
     assert_eq!(feeds.len(), usize::from(config.shards));
     let cpus = config.cpus.clone();
     let indices = (0..config.shards).map(ShardIndex);
-    let boot = Boot::new(config, Ports::default(), Arc::new(System::default()))?;
+    let boot = Boot::new(config, Ports::default(), None, Arc::new(System::default()))?;
     let shards = indices
         .map(|index| boot.shard(index))
         .collect::<Result<_, _>>()?;

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use fulmar_server::machine::Granted;
-use fulmar_server::{Server, Shutdown, Summary, Unsaved};
+use fulmar_server::{Losses, Server, Shutdown, Summary};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -33,6 +33,8 @@ use crate::settings::{Reloader, Settings, defaults};
 
 /// The exit code of a node that stopped without handing over all its keys.
 const GAVE_UP: u8 = 4;
+/// That of a node that could not write its last snapshot.
+const NOT_SAVED: u8 = 5;
 
 /// A distributed in-memory cache. With no command, runs a server with default settings.
 #[derive(Parser)]
@@ -44,7 +46,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Serve RESP and HTTP until SIGTERM or SIGINT; a second signal exits without waiting for the cluster. SIGHUP
+    /// Serve RESP and HTTP until SIGTERM or SIGINT; a second signal exits without waiting for the cluster or a snapshot. SIGHUP
     /// reloads the configuration file.
     Serve(Box<Settings>),
     /// Inspect or manage a running cluster.
@@ -120,8 +122,9 @@ fn main() -> ExitCode {
         .map_err(Box::from)
         .and_then(|started| serve(settings, started, &log));
     match (ended, log.format) {
-        (Ok(None), _) => return ExitCode::SUCCESS,
-        (Ok(Some(_)), _) => return ExitCode::from(GAVE_UP),
+        (Ok(losses), _) if losses.has_failed_to_save => return ExitCode::from(NOT_SAVED),
+        (Ok(losses), _) if losses.drain.is_some() => return ExitCode::from(GAVE_UP),
+        (Ok(_), _) => return ExitCode::SUCCESS,
         (Err(error), Format::Text) => eprintln!("fulmar: {error}"),
         (Err(error), Format::Json) => tracing::error!("{error}"),
     }
@@ -136,12 +139,8 @@ fn environment() -> Settings {
     }
 }
 
-/// Runs a server, and returns what its drain lost. `started` is `settings` merged with the configuration file.
-fn serve(
-    settings: Settings,
-    started: Settings,
-    log: &Arc<Log>,
-) -> Result<Option<Unsaved>, Box<dyn Error>> {
+/// Runs a server, and returns what it lost by stopping. `started` is `settings` merged with the configuration file.
+fn serve(settings: Settings, started: Settings, log: &Arc<Log>) -> Result<Losses, Box<dyn Error>> {
     let config = started.resolve();
     let mut config = config.map_err(|error| settings.locate(error))?;
     started.warn_of_padded_password();
@@ -181,9 +180,12 @@ fn serve(
     server.wait_for_drain();
     notify::stopping();
     // After a second signal the loss is what the operator asked for. It is only logged.
-    Ok(server
-        .join()?
-        .filter(|_| !is_hurried.load(Ordering::SeqCst)))
+    let losses = server.join()?;
+    Ok(if is_hurried.load(Ordering::SeqCst) {
+        Losses::default()
+    } else {
+        losses
+    })
 }
 
 /// Returns after the second signal to stop.

@@ -9,6 +9,7 @@ mod parameters;
 mod password;
 mod permissions;
 mod reload;
+mod snapshots;
 mod tls;
 
 use std::io;
@@ -35,6 +36,7 @@ use reload::Tunable;
 
 const PORT: u16 = 6_379;
 const HTTP_PORT: u16 = 8_379;
+const SENTINEL_NAME: &str = "mymaster";
 const HOT_KEY_RPS: u32 = 1_000;
 const HOT_COPY_MS: u16 = 250;
 /// In seconds.
@@ -67,6 +69,17 @@ pub(crate) struct Settings {
     /// [default: 6379]
     #[arg(long, env = "FULMAR_PORT")]
     port: Option<u16>,
+    /// Also serve RESP at this port, where applications expect a Sentinel, such as 26379
+    #[arg(long, value_name = "PORT", env = "FULMAR_SENTINEL_PORT")]
+    sentinel_port: Option<u16>,
+    /// Names by which clients of Sentinel ask for their master [default: mymaster]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        env = "FULMAR_SENTINEL_NAMES"
+    )]
+    sentinel_names: Option<Vec<String>>,
     /// Also serve RESP on a Unix socket at this path
     #[arg(long, value_name = "PATH", env = "FULMAR_UNIX_SOCKET")]
     #[serde(serialize_with = "file::path_text")]
@@ -176,6 +189,17 @@ pub(crate) struct Settings {
     /// Which keys to evict when memory is full [default: lru]
     #[arg(long, value_name = "POLICY", env = "FULMAR_EVICTION")]
     eviction: Option<EvictionPolicy>,
+    /// Directory for a snapshot of all data, which is written at each stop and loaded at each start
+    #[arg(long, value_name = "DIR", env = "FULMAR_SNAPSHOT_DIR")]
+    #[serde(serialize_with = "file::path_text")]
+    snapshot_dir: Option<PathBuf>,
+    /// Also write a snapshot this long after the last one; 0 means never [default: 0]
+    #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_EVERY")]
+    snapshot_every: Option<u32>,
+    /// After a crash, load the snapshot only if it is younger than this, since it brings back keys that were deleted
+    /// later; 0 means never [default: 300 plus --snapshot-every]
+    #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
+    snapshot_max_age: Option<u32>,
     /// Reads and writes per second at which a key counts as hot; 0 disables detection [default: 1000]
     #[arg(long, value_name = "N", env = "FULMAR_HOT_KEY_RPS")]
     hot_key_rps: Option<u32>,
@@ -407,6 +431,8 @@ pub(crate) enum SettingsError {
     CpuForbidden { cpu: usize, allowed: Vec<usize> },
     #[error("--unix-socket-perm needs --unix-socket")]
     NoUnixSocket,
+    #[error("--snapshot-every and --snapshot-max-age need --snapshot-dir")]
+    NoSnapshotDirectory,
     #[error("--shards {0}: must be from 1 to 1024")]
     ShardsCount(u16),
     #[error(
@@ -491,6 +517,9 @@ impl Settings {
         Ok(Config {
             bind: settings.bind(),
             port: settings.resp_port(),
+            sentinel_port: settings.sentinel_port.filter(|&port| port != 0),
+            sentinel_names: (settings.sentinel_names.clone())
+                .unwrap_or_else(|| vec![SENTINEL_NAME.to_owned()]),
             unix_socket: settings.unix_socket()?,
             http_port: (http_port != 0).then_some(http_port),
             http_hosts,
@@ -509,6 +538,7 @@ impl Settings {
             client_buffer_bytes_max: usize::try_from(client_buffer.0).unwrap_or(usize::MAX),
             clients_max,
             cluster: settings.cluster_config()?,
+            snapshots: settings.snapshot_config()?,
             dispatch: match settings.dispatch {
                 None | Some(DispatchMode::Borrow) => Dispatch::Borrow,
                 Some(DispatchMode::Message) => Dispatch::Message,
@@ -631,6 +661,8 @@ impl Settings {
             config: self.config,
             bind: self.bind.or(file.bind),
             port: self.port.or(file.port),
+            sentinel_port: self.sentinel_port.or(file.sentinel_port),
+            sentinel_names: self.sentinel_names.or(file.sentinel_names),
             unix_socket: self.unix_socket.or(file.unix_socket),
             unix_socket_perm: self.unix_socket_perm.or(file.unix_socket_perm),
             requirepass: self.requirepass.or(file.requirepass),
@@ -662,6 +694,9 @@ impl Settings {
             dispatch: self.dispatch.or(file.dispatch),
             io: self.io.or(file.io),
             eviction: self.eviction.or(file.eviction),
+            snapshot_dir: self.snapshot_dir.or(file.snapshot_dir),
+            snapshot_every: self.snapshot_every.or(file.snapshot_every),
+            snapshot_max_age: self.snapshot_max_age.or(file.snapshot_max_age),
             hot_key_rps: self.hot_key_rps.or(file.hot_key_rps),
             hot_copy_ms: self.hot_copy_ms.or(file.hot_copy_ms),
             timeout: self.timeout.or(file.timeout),

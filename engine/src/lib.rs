@@ -57,7 +57,8 @@ mod version;
 mod wheel;
 
 pub use cache::{
-    Cache, Chain, Draft, Editor, End, Lease, Need, Progress, Put, Rooms, SnapshotId, Supply, Swap,
+    Cache, Chain, Draft, Editor, End, Lease, Need, Progress, Put, Rooms, SWEEP_MEMORY_DIVISOR,
+    SnapshotId, Supply, Swap,
 };
 pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};

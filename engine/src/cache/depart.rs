@@ -42,6 +42,9 @@ impl Cache {
 
     /// Unlinks an item that was removed from this range's index from all other structures, but keeps its chunks.
     pub(super) fn detach(&mut self, range: u16, handle: Handle) {
+        if self.sweep.is_some() {
+            self.withdraw_item(range, handle);
+        }
         let meta = self.slab.meta(handle);
         let list = self.list_of(handle, meta);
         self.lists.remove(&mut self.slab, list, handle);

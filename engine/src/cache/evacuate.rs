@@ -279,6 +279,9 @@ impl Cache {
         let meta = self.slab.meta(from);
         let list = self.list_of(from, meta);
         self.lists.replace(&mut self.slab, list, from, to);
+        if let Some(sweep) = &mut self.sweep {
+            sweep.relocate(from, to);
+        }
         if meta.has(Meta::TTL) {
             self.wheel.replace(&mut self.slab, from, to);
         }

@@ -14,6 +14,7 @@
 //! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
 //! | `field_timers` | hashes whose fields expire |
 //! | `snapshots` | a large collection, read in steps |
+//! | `sweep` | all items in their order of use, read in steps |
 //! | `lease` | items pinned while they are sent |
 //! | `depart` | how an item leaves, whatever the reason |
 //! | `evict` | making room: the mechanism |
@@ -45,6 +46,7 @@ mod policy;
 mod read;
 mod s3_fifo;
 mod snapshots;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -56,6 +58,7 @@ pub use collections::Draft;
 pub use editor::{Editor, Put};
 pub use lease::Lease;
 pub use snapshots::{Progress, SnapshotId};
+pub use sweep::SWEEP_MEMORY_DIVISOR;
 pub use version::Swap;
 
 use budget::Unneeded;
@@ -104,6 +107,7 @@ pub struct Cache {
     uncommitted_count: usize,
     trees: Trees,
     snapshots: snapshots::Snapshots,
+    sweep: Option<Box<sweep::Sweep>>,
     /// The items of trees that no key has yet.
     anchors: Vec<Handle>,
     /// Tells drafts that their memory is gone.
@@ -173,6 +177,7 @@ impl Cache {
             uncommitted_count: 0,
             trees: Trees::default(),
             snapshots: snapshots::Snapshots::default(),
+            sweep: None,
             anchors: Vec::new(),
             flushes_count: 0,
             buffer: PackedBuffer::default(),
@@ -220,6 +225,15 @@ impl Cache {
     /// take milliseconds. Caches below 64 MiB, which have no huge pages, do not call it.
     pub fn populate_by(&mut self, populator: impl FnMut(Populate) + Send + 'static) {
         self.slab.populate_by(Box::new(populator));
+    }
+
+    /// A key of the first database.
+    pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
+        Key::new(
+            bytes,
+            (self.config.range_of)(bytes),
+            self.config.hasher.hash(bytes),
+        )
     }
 
     /// Number of items, including expired ones that aren't reclaimed yet. O(1).

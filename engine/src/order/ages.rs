@@ -114,6 +114,12 @@ impl Ages {
         found
     }
 
+    /// When the newest mark at an item was made. The items in front of it were used later.
+    pub(super) fn last_mark_at(&self, list: ListId, handle: Handle) -> Option<u64> {
+        let marks = &self.marks[list.index()][..self.count];
+        Some(self.made[marks.iter().rposition(|&mark| mark == handle)?])
+    }
+
     /// Forgets all marks; the clock goes on.
     pub(super) fn clear(&mut self) {
         self.count = 0;

@@ -2,6 +2,7 @@
 //! were added or moved to the front.
 
 mod ages;
+mod cursors;
 mod id;
 mod list;
 mod next;
@@ -10,6 +11,7 @@ pub(crate) use ages::Idle;
 pub(crate) use id::{ListId, ListKind};
 
 use ages::Ages;
+use cursors::Cursor;
 use id::LISTS_COUNT;
 use list::List;
 
@@ -42,6 +44,8 @@ pub(crate) struct Lists {
     lists: [List; LISTS_COUNT],
     ages: Ages,
     queues: Queues,
+    /// One for each list during a walk.
+    cursors: Vec<Cursor>,
 }
 
 impl Lists {
@@ -55,6 +59,7 @@ impl Lists {
             lists: [List::EMPTY; LISTS_COUNT],
             ages: Ages::new(queues.kinds_count() * CLASSES_COUNT),
             queues,
+            cursors: Vec::new(),
         }
     }
 
@@ -135,7 +140,7 @@ impl Lists {
     /// Replaces `from` by its copy `to`.
     pub(crate) fn replace(&mut self, slab: &mut Slab, list: ListId, from: Handle, to: Handle) {
         if slab.meta(from).has(Meta::MARKED) {
-            self.ages.replace(list, from, to);
+            self.move_marks(list, from, to);
         }
         self.lists[list.index()].replace(slab, from, to);
     }
@@ -144,6 +149,7 @@ impl Lists {
     pub(crate) fn clear(&mut self) {
         self.lists = [List::EMPTY; LISTS_COUNT];
         self.ages.clear();
+        self.cursors.fill(Cursor::at(self.ages.clock()));
     }
 
     /// How long ago the last item was added or moved to the front; `None` for an empty list.
@@ -227,7 +233,7 @@ impl Lists {
         let meta = slab.meta(handle).without(Meta::MARKED);
         slab.set_meta(handle, meta);
         let next = slab.next(handle);
-        if self.ages.replace(list, handle, next) && !next.is_none() {
+        if self.move_marks(list, handle, next) && !next.is_none() {
             let meta = slab.meta(next).with(Meta::MARKED);
             slab.set_meta(next, meta);
         }

@@ -48,7 +48,7 @@ impl Handle {
 
     /// The chunk's offset.
     #[inline]
-    pub(super) const fn offset(self) -> usize {
+    pub(crate) const fn offset(self) -> usize {
         self.0 as usize * HANDLE_UNIT
     }
 

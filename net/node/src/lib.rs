@@ -39,6 +39,7 @@ mod request;
 mod script;
 mod session;
 mod shards;
+mod snapshots;
 mod stats;
 mod users;
 
@@ -47,6 +48,7 @@ pub use self::boot::member::MemberParts;
 pub use self::boot::{Boot, BootError, Ports};
 pub use self::config::bind::{Bind, BindAddress, BindError};
 pub use self::config::cluster::{ClusterConfig, Minority};
+pub use self::config::snapshots::SnapshotConfig;
 pub use self::config::{Config, Dispatch, HOT_COPY_MS_MAX, Io, Log, SHARD_BYTES_MIN, UnixSocket};
 pub use self::connection::replies::{Replies, RespSink};
 pub use self::connection::service::Port;

@@ -63,6 +63,22 @@ impl Node {
         self.process.stop();
     }
 
+    /// The same without a last snapshot.
+    pub fn abort(&self) {
+        self.process.snapshots.skip_last();
+        self.process.stop();
+    }
+
+    /// Whether it is loading a snapshot.
+    pub fn is_loading(&self) -> bool {
+        self.process.snapshots.is_loading()
+    }
+
+    /// Whether its last snapshot could not be written. The cores must have ended.
+    pub fn has_failed_to_save(&self) -> bool {
+        self.process.snapshots.has_last_failed()
+    }
+
     /// Whether its cores are ending.
     pub fn is_stopping(&self) -> bool {
         self.process.is_stopping()

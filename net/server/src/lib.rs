@@ -26,9 +26,9 @@ pub use fulmar_node::admin::{ConfigChange, LogLevel, eviction_named};
 pub use fulmar_node::{
     AuthClients, Bind, BindAddress, BindError, BootError, ClusterConfig, Config, Dispatch,
     Endpoint, HOT_COPY_MS_MAX, Io, Log, Minority, NoEndpoint, SHARD_BYTES_MIN, ServerCheck,
-    TlsClient, TlsConfig, TlsError, TlsNodes, Tuner, UnixSocket, UserField,
+    SnapshotConfig, TlsClient, TlsConfig, TlsError, TlsNodes, Tuner, UnixSocket, UserField,
 };
 pub use io::unix_socket::UnixSocketError;
 pub use start::prepare::ClusterStartError;
-pub use start::{Server, Shutdown, StartError, Summary, base_bytes_max};
+pub use start::{Losses, Server, Shutdown, StartError, Summary, base_bytes_max};
 pub use system::System;

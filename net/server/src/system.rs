@@ -11,11 +11,20 @@ use crate::machine;
 /// The operating system. Its clocks are in `machine`, its files in `disk`, and its addresses in `io`.
 #[derive(Debug, Default)]
 pub struct System {
+    /// Whether io_uring may be used.
+    pub(crate) has_rings: bool,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
 }
 
 impl System {
+    pub(crate) fn new(has_rings: bool) -> Self {
+        Self {
+            has_rings,
+            ..Self::default()
+        }
+    }
+
     /// Sleeps until the node is asked to stop or to leave its cluster.
     pub(crate) fn wait_for_stopping(&self) {
         let is_stopping = (self.is_stopping.lock()).unwrap_or_else(PoisonError::into_inner);

@@ -50,6 +50,9 @@ impl Running {
             cluster: None,
             file: None,
             log: None,
+            sentinel_port: None,
+            sentinel_names: Vec::new(),
+            snapshots: None,
             parameters: Vec::new(),
         };
         change(&mut config);

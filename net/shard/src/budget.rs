@@ -167,7 +167,8 @@ impl Budget {
             .min(self.buffers_bytes())
     }
 
-    pub(crate) fn shards_count(&self) -> usize {
+    /// The number of shards.
+    pub fn shards_count(&self) -> usize {
         self.claims.len()
     }
 

@@ -173,9 +173,10 @@ impl Shard {
         });
         let is_new = self.is_observed && self.is_new(key, now);
         let (mut changes, is_copied) = (self.take_scratch(), self.copies.follow(key));
+        let is_followed = before.is_some() || is_copied || self.saves_effects(key);
         let edited = self.cache.edit_collection(key, kind, now.time, |editor| {
             let mut edit = CollectionEdit {
-                changes: (before.is_some() || is_copied).then_some(ChangesEncoder(&mut changes)),
+                changes: is_followed.then_some(ChangesEncoder(&mut changes)),
                 changes_bytes_max: bytes_max.unwrap_or(EFFECTS_BYTES_MAX),
                 ..CollectionEdit::unlogged(editor)
             };
@@ -190,10 +191,10 @@ impl Shard {
             if is_copied && is_effect {
                 self.copies.note(key, &changes);
             }
-            let logged = match before.filter(|_| is_effect) {
+            let logged = match is_effect {
                 _ if is_emptied => Logged::Deleted,
-                Some(before) => Logged::Effect(before, &changes),
-                None => Logged::Whole,
+                true => Logged::Effect(before, &changes),
+                false => Logged::Whole,
             };
             if has_changed {
                 self.note_write(key, (event, is_new), logged, now);

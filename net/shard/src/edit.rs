@@ -3,6 +3,7 @@
 use fulmar_engine::{Cache, Expiry, ItemValue, Key, Time};
 use fulmar_protocol::CommandError;
 
+use crate::copies::EFFECTS_BYTES_MAX;
 use crate::key_events::KeyEvent;
 use crate::keyspace::failure;
 use crate::replica::{ChangesEncoder, Logged, WRITE_HEADER_BYTES};
@@ -95,17 +96,22 @@ impl Shard {
         if before.is_none() {
             self.pin_if_sending(key, now);
         }
+        let is_effect =
+            before.is_some() || effect_bytes <= EFFECTS_BYTES_MAX && self.saves_effects(key);
         let mut changes = self.take_scratch();
         let mut edit = Edit {
             cache: &mut self.cache,
             key,
             time: now.time,
-            changes: before.map(|_| ChangesEncoder(&mut changes)),
+            changes: is_effect.then_some(ChangesEncoder(&mut changes)),
             has_changed: false,
         };
         let result = act(&mut edit);
         if edit.has_changed {
-            let logged = before.map_or(Logged::Whole, |before| Logged::Effect(before, &changes));
+            let logged = match is_effect {
+                true => Logged::Effect(before, &changes),
+                false => Logged::Whole,
+            };
             self.note_write(key, (Some(event), is_new), logged, now);
         }
         self.put_scratch(changes);

@@ -37,6 +37,7 @@ mod reservations;
 mod shard;
 mod shard_mask;
 mod shard_set;
+pub mod snapshot;
 mod stats;
 mod value_sink;
 mod waiters;

@@ -17,6 +17,7 @@ use crate::{Now, Shard};
 
 pub(crate) use changes::{
     ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges, WRITE_HEADER_BYTES,
+    apply_effect, changes_deadline, overwrite_chain,
 };
 pub(crate) use pieces::{cursor_after, encode_elements};
 use pins::Pins;
@@ -43,8 +44,8 @@ pub(crate) enum Logged<'a> {
     Short,
     /// The key's whole value is sent, and may be long.
     Whole,
-    /// These changes to the value with this stamp are sent.
-    Effect(Stamp, &'a [u8]),
+    /// These changes to the value with this stamp are sent; without a stamp, the whole value.
+    Effect(Option<Stamp>, &'a [u8]),
 }
 
 impl Replica {
@@ -62,8 +63,10 @@ impl Replica {
         let stamp = match logged {
             Logged::Deleted => return self.replication.log_deletion(range, bytes, time),
             Logged::Short => self.replication.log_change(range, bytes, time).and(None),
-            Logged::Whole => self.replication.log_change(range, bytes, time),
-            Logged::Effect(before, changes) => {
+            Logged::Whole | Logged::Effect(None, _) => {
+                self.replication.log_change(range, bytes, time)
+            }
+            Logged::Effect(Some(before), changes) => {
                 let deadline = cache.peek(key, now.time).and_then(|item| item.deadline());
                 let deadline = deadline.map(|deadline| Time(deadline.0));
                 (self.replication).log_effect(range, bytes, (before, changes), deadline, time)
@@ -117,6 +120,7 @@ impl Shard {
             changes,
             replica,
             budget,
+            saver,
             ..
         } = self;
         let Replica {
@@ -131,6 +135,7 @@ impl Shard {
             watches,
             waiters,
             changes: changes.as_ref(),
+            saver: saver.as_deref_mut(),
             stages,
             budget: budget.as_ref(),
             pins,

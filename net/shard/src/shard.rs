@@ -14,6 +14,7 @@ use crate::copies::Copies;
 use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
+use crate::snapshot::{Saver, Staged};
 use crate::waiters::Waiters;
 use crate::watch::{WatchToken, Watches, WatchesFull};
 use crate::{Budget, Databases, Held, Now, Random, Reservations, ShardStats};
@@ -34,12 +35,18 @@ pub struct Shard {
     listener: Option<KeyListener>,
     /// The listener for changed keys.
     pub(crate) changes: Option<ChangeListener>,
-    /// There is a listener, a watched key or a waiter. This is the only flag that a write has to check.
+    /// There is a listener, a watched key, a waiter or a saver. This is the only flag that a write has to check.
     pub(crate) is_observed: bool,
     hot_keys: HotKeys,
     pub(crate) copies: Copies,
     pub(crate) waiters: Waiters,
     pub(crate) replica: Option<Box<Replica>>,
+    pub(crate) saver: Option<Box<Saver>>,
+    /// While a snapshot is loaded: the values of which parts have come, and the protected items that found no room.
+    pub(crate) staged: Vec<Staged>,
+    pub(crate) dropped_count: u64,
+    /// All writes are paused, since the cluster is about to stop.
+    is_frozen: bool,
     /// Ranges whose writes are paused until they are handed over.
     paused_writes: RangeSet,
     /// Those of them that their successors may have taken over, so that reads wait too.
@@ -101,6 +108,10 @@ impl Shard {
             copies: Copies::default(),
             waiters: Waiters::default(),
             replica: None,
+            saver: None,
+            staged: Vec::new(),
+            dropped_count: 0,
+            is_frozen: false,
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,
             reservations: Reservations::default(),
@@ -192,7 +203,19 @@ impl Shard {
 
     /// Ends the pause of all ranges.
     pub fn resume_writes(&mut self) {
-        (self.paused_writes, self.paused_reads) = (RangeSet::EMPTY, RangeSet::EMPTY);
+        self.paused_reads = RangeSet::EMPTY;
+        if !self.is_frozen {
+            self.paused_writes = RangeSet::EMPTY;
+        }
+    }
+
+    /// Pauses all writes, whatever hand-overs do meanwhile, or ends that.
+    pub fn set_frozen(&mut self, is_frozen: bool, now: Now) {
+        match (std::mem::replace(&mut self.is_frozen, is_frozen), is_frozen) {
+            (false, true) => self.pause_writes(Range::all(), now),
+            (true, false) => self.resume_writes(),
+            _ => {}
+        }
     }
 
     /// The shard's statistics.
@@ -255,7 +278,7 @@ impl Shard {
     }
 
     pub(crate) fn note_observers(&mut self) {
-        let is_heard = self.listener.is_some() || self.changes.is_some();
+        let is_heard = self.listener.is_some() || self.changes.is_some() || self.saver.is_some();
         self.is_observed = is_heard || self.watches.keys_count() > 0 || !self.waiters.is_empty();
     }
 
@@ -372,6 +395,7 @@ impl Shard {
         if one != two {
             self.watches
                 .bump_databases(databases, &self.cache, now.time);
+            self.swap_labels(databases);
             self.cache.swap_databases(one, two);
             self.waiters.tell_all(&self.cache, now.time);
         }
@@ -382,6 +406,7 @@ impl Shard {
         if self.replica.is_some() {
             return self.flush(now);
         }
+        self.renew_label(database);
         self.cache.flush_database(database);
         self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
@@ -392,6 +417,7 @@ impl Shard {
         if let Some(replica) = &mut self.replica {
             replica.log_flush_all(now);
         }
+        (0..self.cache.databases_count()).for_each(|number| self.renew_label(Database(number)));
         self.cache.flush();
         self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
@@ -445,7 +471,11 @@ impl Shard {
         now: Now,
     ) {
         if self.is_observed {
-            self.tell_observers(key, (event, is_new), now);
+            let effect = match logged {
+                Logged::Effect(_, changes) => Some(changes),
+                _ => None,
+            };
+            self.tell_observers(key, (event, is_new), effect, now);
         }
         self.hot_keys.note(Use::Write, key);
         self.log_write(key, logged, now);
@@ -456,8 +486,12 @@ impl Shard {
         &mut self,
         key: &Key<'_>,
         (event, is_new): (Option<KeyEvent>, bool),
+        effect: Option<&[u8]>,
         now: Now,
     ) {
+        if let Some(saver) = &mut self.saver {
+            saver.note_write(key, effect, &mut self.cache);
+        }
         self.watches.bump(key);
         // A group's readers must not wake each other by what they note.
         if event.is_some_and(|event| event != KeyEvent::XGroupCreateConsumer) {

@@ -102,16 +102,18 @@ impl Coordinator {
     /// members that have their data.
     fn may_found(&self, topology: &Topology) -> bool {
         let has_data = |member: &Member| self.is_heard(member.id) && !self.has_restarted(member);
-        self.is_current()
-            || self.has_waited_for_restarts() && !topology.members().iter().any(has_data)
+        match self.is_current() {
+            true => !self.is_frozen,
+            false => self.has_waited_for_restarts() && !topology.members().iter().any(has_data),
+        }
     }
 
-    fn has_restarted(&self, member: &Member) -> bool {
+    pub(super) fn has_restarted(&self, member: &Member) -> bool {
         self.newest_incarnation(member.id) != Some(member.incarnation)
     }
 
     /// What a member that has restarted is now, if it can be in a branch. Those of release 0.1 can't.
-    fn restarted(&self, id: NodeId) -> Option<&Member> {
+    pub(super) fn restarted(&self, id: NodeId) -> Option<&Member> {
         if id == self.me {
             return Some(&self.config.member);
         }

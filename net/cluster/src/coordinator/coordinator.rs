@@ -45,6 +45,9 @@ pub struct Coordinator {
     pub(super) counters: Counters,
     pub(super) now: Time,
     pub(super) started: Time,
+    /// It has loaded the snapshot of a cluster that was stopped as a whole.
+    pub(super) was_cluster_stopped: bool,
+    pub(super) is_frozen: bool,
     pub(super) installed: Time,
     /// When this node found that it had slept, until a quorum answered.
     pub(super) resumed: Option<Time>,
@@ -87,6 +90,8 @@ impl Coordinator {
             counters: Counters::default(),
             now,
             started: now,
+            was_cluster_stopped: false,
+            is_frozen: false,
             installed: now,
             resumed: None,
             ahead: None,

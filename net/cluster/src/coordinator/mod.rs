@@ -44,6 +44,7 @@ mod proposal;
 mod receive;
 mod relayed;
 mod requests;
+mod restart;
 #[cfg(test)]
 mod tests;
 pub mod timing;

@@ -13,7 +13,6 @@ use super::Coordinator;
 use super::timing::{
     ATTEMPT_MS, BACKOFF_MAX_MS, EPOCH_GAP_MS, JOIN_GAP_MAX_MS, JOIN_GAP_MS, OVERLOAD_RETRY_DIVISOR,
     OVERLOAD_STAGGER_DIVISOR, OVERLOAD_URGENT_DIVISOR, PROPOSAL_STAGGER_MS, RESEND_MS,
-    RESTART_WAIT_MS,
 };
 use crate::decision::{Ballot, Change, HOLDERS_WAIT_MS, Proposer, successor};
 use crate::message::{Accused, Message};
@@ -195,12 +194,13 @@ impl Coordinator {
             self.schedule.wake = Some(due);
             return;
         }
-        if !self.hears_quorum(&topology) || !self.may_propose(&topology) {
+        if self.is_frozen || !self.hears_quorum(&topology) || !self.may_propose(&topology) {
             return;
         }
         if reasons.are_urgent() {
             let change = Change {
                 removed: reasons.removed,
+                restored: self.restored_by(&reasons.restarted),
                 restarted: reasons.restarted,
                 table: self.reuse_stale_copies(&topology, &reasons.joiners, None),
                 joiners: reasons.joiners,
@@ -248,20 +248,6 @@ impl Coordinator {
     pub(super) fn resend_at(&self) -> Time {
         self.now
             .plus_ms(RESEND_MS + self.overload_ms() / OVERLOAD_RETRY_DIVISOR)
-    }
-
-    /// After a restart of the whole cluster a node waits for the others: a proposal without them would empty
-    /// their ranges.
-    fn may_propose(&self, topology: &Topology) -> bool {
-        let are_all_heard = || {
-            let mut members = topology.members().iter();
-            members.all(|member| self.is_heard(member.id))
-        };
-        self.is_current() || self.has_waited_for_restarts() || are_all_heard()
-    }
-
-    pub(super) fn has_waited_for_restarts(&self) -> bool {
-        self.now.ms_since(self.started) >= RESTART_WAIT_MS
     }
 
     fn next_silence(&self, topology: &Topology) -> Option<Time> {

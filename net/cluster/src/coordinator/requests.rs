@@ -76,6 +76,12 @@ impl Requests {
         joiner.is_some_and(|joiner| joiner.stale_copies.contains(range))
     }
 
+    /// All such copies of a joiner, or of this node, which is `me`.
+    pub(super) fn stale_copies_of(&self, id: NodeId, me: NodeId) -> Option<&RangeSet> {
+        let of_joiner = self.joiners.get(&id).map(|joiner| &joiner.stale_copies);
+        (id == me).then_some(&self.stale_copies).or(of_joiner)
+    }
+
     pub(super) fn joiner(&self, id: NodeId, now: Time) -> Option<&Member> {
         self.joiners(now).find(|member| member.id == id)
     }

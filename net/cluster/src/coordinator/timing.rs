@@ -71,6 +71,8 @@ pub const JOIN_GAP_MS: u64 = 600;
 pub const JOIN_GAP_MAX_MS: u64 = 3_000;
 /// After a restart of all nodes, members wait at most this long for missing ones.
 pub const RESTART_WAIT_MS: u64 = 10_000;
+/// The same if the cluster was stopped with snapshots, which take time to load.
+pub const STOPPED_WAIT_MS: u64 = 600_000;
 /// How long the founder of a branch waits for the positions of its side.
 pub const GATHER_MS: u64 = 200;
 /// Time between a promotion and rebuilding lost copies elsewhere, by default.

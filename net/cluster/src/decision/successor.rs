@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::message::Position;
 use crate::topology::{COPIES_MAX, CopyList, MEMBERS_MAX};
-use crate::{Copies, Epoch, FormatLevel, Member, NodeId, RANGES_COUNT, Topology};
+use crate::{Copies, Epoch, FormatLevel, Member, NodeId, RANGES_COUNT, Range, RangeSet, Topology};
 
 /// What the next topology should change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +13,8 @@ pub struct Change {
     pub removed: Vec<NodeId>,
     /// Members that were started again. They become the last in seniority, and their copies are filled again.
     pub restarted: Vec<Member>,
+    /// The ranges that restarted members have loaded from snapshots.
+    pub restored: BTreeMap<NodeId, RangeSet>,
     /// New members, last in seniority. If there would be too many members, the last ones are left out.
     pub joiners: Vec<Member>,
     /// The table to start from instead of the last one, for moves.
@@ -35,8 +37,9 @@ pub struct Outcome {
 /// The new primary of an orphaned range is the sealed holder with the greatest (complete, term, primary
 /// in a branch, seq); among equals, the one with the fewest ranges. A copy that is being filled counts only if it is
 /// filled from the last term. Without any, a holder that did not answer in time takes over with whatever it has;
-/// without that, one that started empty in a branch (term 0). Else the range starts empty: on its restarted primary,
-/// or on the member with the fewest ranges.
+/// without that, one that started empty in a branch (term 0). If all members have restarted, it is the first holder
+/// that has restored the range. Else the range starts empty: on its restarted primary, or on the member with the fewest
+/// ranges.
 pub fn successor<'a>(
     base: &Topology,
     change: &Change,
@@ -51,11 +54,11 @@ pub fn successor<'a>(
     }
     candidates.count_primaries(&parts.table);
     let mut lost_ranges = 0;
-    for (index, copies) in parts.table.iter_mut().enumerate() {
+    for (range, copies) in Range::all().zip(&mut parts.table) {
         if candidates.is_unchanged(copies) {
             continue;
         }
-        let (next, is_lost) = candidates.next_copies(index, copies, epoch);
+        let (next, is_lost) = candidates.next_copies(range, copies, epoch);
         *copies = next;
         lost_ranges += u32::from(is_lost);
     }
@@ -91,6 +94,8 @@ struct Candidates {
     members: BTreeMap<NodeId, Candidate>,
     /// The sealed holders' positions, by range.
     positions: Vec<Vec<(NodeId, Position)>>,
+    /// What counts of [`Change::restored`].
+    restored: BTreeMap<NodeId, RangeSet>,
 }
 
 struct Candidate {
@@ -115,7 +120,11 @@ impl Candidates {
         let mut candidates = Self {
             members: members.iter().map(|m| (m.id, candidate(m))).collect(),
             positions: vec![Vec::new(); usize::from(RANGES_COUNT)],
+            restored: BTreeMap::new(),
         };
+        if members.iter().all(|member| is_new(member.id)) {
+            candidates.restored.clone_from(&change.restored);
+        }
         for (node, position) in positions {
             if candidates.has_copies(node) {
                 candidates.positions[usize::from(position.range.index())].push((node, *position));
@@ -144,17 +153,17 @@ impl Candidates {
     }
 
     /// The next copies of a range that has lost some, and whether items are lost.
-    fn next_copies(&mut self, index: usize, copies: &Copies, epoch: Epoch) -> (Copies, bool) {
+    fn next_copies(&mut self, range: Range, copies: &Copies, epoch: Epoch) -> (Copies, bool) {
         let (primary, is_lost) = if self.has_copies(copies.primary) {
             (copies.primary, false)
         } else {
-            let (primary, is_lost) = self.next_primary(index, copies);
+            let (primary, is_lost) = self.next_primary(range, copies);
             if let Some(candidate) = self.members.get_mut(&primary) {
                 candidate.primaries_count += 1;
             }
             (primary, is_lost)
         };
-        let is_kept = copies.primary == primary && !is_lost;
+        let is_kept = self.has_copies(copies.primary);
         let replicas = copies.replicas.iter().copied();
         let others = copies
             .nodes()
@@ -173,8 +182,8 @@ impl Candidates {
     }
 
     /// The next primary of an orphaned range, and whether items are lost.
-    fn next_primary(&self, index: usize, copies: &Copies) -> (NodeId, bool) {
-        let sealed = self.positions[index].iter();
+    fn next_primary(&self, range: Range, copies: &Copies) -> (NodeId, bool) {
+        let sealed = self.positions[usize::from(range.index())].iter();
         let fewest = |node| std::cmp::Reverse((self.primaries_count(node), node));
         let best = sealed
             .filter(|(_, p)| p.is_complete || p.is_branch_primary || p.term == copies.term)
@@ -192,6 +201,19 @@ impl Candidates {
         }
         if let Some((node, _)) = best {
             return (*node, true);
+        }
+        let has_restored = |node: &NodeId| {
+            self.restored
+                .get(node)
+                .is_some_and(|all| all.contains(range))
+        };
+        if let Some(node) = [copies.primary]
+            .iter()
+            .chain(&copies.replicas)
+            .copied()
+            .find(has_restored)
+        {
+            return (node, false);
         }
         if self.members.contains_key(&copies.primary) {
             return (copies.primary, true);

@@ -441,12 +441,12 @@ pub fn decode_control(
     Ok(())
 }
 
-fn encode_history(history: &[Fork], out: &mut Vec<u8>) {
+pub(super) fn encode_history(history: &[Fork], out: &mut Vec<u8>) {
     out.put_u8(u8::try_from(history.len()).expect("at most FORKS_MAX"));
     history.iter().for_each(|fork| fork.write(out));
 }
 
-fn decode_history(input: &mut &[u8]) -> Decoded<ArrayVec<Fork, FORKS_MAX>> {
+pub(super) fn decode_history(input: &mut &[u8]) -> Decoded<ArrayVec<Fork, FORKS_MAX>> {
     let count = usize::from(input.try_get_u8()?);
     if count > FORKS_MAX {
         return Err(ReplicationError::OutOfRange);

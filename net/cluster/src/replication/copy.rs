@@ -36,6 +36,8 @@ pub(super) struct RangeCopy {
     pub(super) state: State,
     pub(super) completeness: Completeness,
     freshness: Freshness,
+    /// It is from a snapshot, and has not caught up with a primary since.
+    pub(super) is_restored: bool,
     pub(super) history: History,
     /// The copy has all writes up to this one, by the numbers of its history.
     pub(super) seq: Seq,
@@ -116,6 +118,7 @@ impl RangeCopy {
             state: State::Empty { has_answer: false },
             completeness: Completeness::Incomplete,
             freshness: Freshness::Current,
+            is_restored: false,
             history: History::default(),
             seq: Seq(0),
             head: Seq(0),
@@ -191,6 +194,18 @@ impl RangeCopy {
         matches!(self.state, State::Emptying { .. })
     }
 
+    /// Whether its history and position describe all that it holds.
+    pub(super) fn is_restorable(&self) -> bool {
+        self.is_complete() && self.rewound_to.is_none()
+    }
+
+    /// Makes an empty copy one from a snapshot. The log has none of its writes.
+    pub(super) fn restore(&mut self, history: History, seq: Seq, head: Seq) {
+        (self.state, self.completeness) = (State::Idle, Completeness::Complete);
+        (self.history, self.is_restored) = (history, true);
+        (self.seq, self.head, self.floor) = (seq, head, head);
+    }
+
     /// Gives up what it holds. Its items are dropped in steps.
     pub(super) fn begin_emptying(&mut self) {
         self.forget(State::Emptying { cursor: 0 });
@@ -204,7 +219,7 @@ impl RangeCopy {
     fn forget(&mut self, state: State) {
         self.state = state;
         self.completeness = Completeness::Incomplete;
-        self.freshness = Freshness::Current;
+        (self.freshness, self.is_restored) = (Freshness::Current, false);
         self.history = History::default();
         (self.seq, self.head, self.floor) = (Seq(0), Seq(0), Seq(0));
         (self.announced, self.rewound_to) = (Seq(0), None);

@@ -30,6 +30,7 @@ pub mod limits;
 mod log;
 mod message;
 mod primaries;
+mod restore;
 mod sender;
 mod source;
 mod stamp;

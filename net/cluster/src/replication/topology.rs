@@ -87,6 +87,9 @@ impl Replication {
                         || last.is_none_or(|last| last != primary_term(last.number))
                     {
                         self.counts.writes_behind += copy.announced.0.saturating_sub(copy.seq.0);
+                        if copy.is_restored {
+                            copy.begin_emptying();
+                        }
                         // The rest of a copy that was given up must not come back.
                         while copy.continue_emptying(store) {}
                         self.primary_terms_count += 1;

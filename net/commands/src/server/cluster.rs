@@ -121,6 +121,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|drain", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Drain)))
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "Hands over all that this node has, and stops it"),
+    server(("cluster|freeze", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Freeze)))
+        .with_all_shards()
+        .ruled_like("cluster|failover")
+        .docs(FULMAR, "O(1)", "Pauses this node's writes for 3 seconds, so that all nodes can stop at one point"),
     server(("cluster|plain", 2), Group::Cluster, ALWAYS_FAST, |_| Ok(Command::Cluster(ClusterCommand::Plain)))
         .ruled_like("cluster|keyslot")
         .docs(FULMAR, "O(1)", "Lets this connection use any key at this node"),

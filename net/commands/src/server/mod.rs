@@ -11,6 +11,7 @@ pub(crate) mod node;
 mod parsed;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
+pub(crate) mod sentinel;
 pub(crate) mod transactions;
 
 pub use parsed::*;

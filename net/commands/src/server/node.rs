@@ -179,6 +179,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.12", "O(1)", "Return the role of the instance in the context of replication"),
     server(("shutdown", -1), Group::Server, OPERATOR.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY), shutdown)
         .docs("1.0.0", "O(N) where N is the number of keys that are handed over", "Stop the server"),
+    server(("save", 1), Group::Server, SAVES.and(Flags::NO_MULTI), |_| Ok(Command::Save))
+        .docs("1.0.0", "O(N) where N is the number of keys", "Write a snapshot, and wait until it is on disk"),
+    server(("bgsave", -1), Group::Server, SAVES, background_save)
+        .docs("1.0.0", "O(1)", "Begin to write a snapshot"),
+    server(("lastsave", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::LastSave))
+        .only_categories(&[Category::Admin, Category::Dangerous])
+        .tips(&["nondeterministic_output"])
+        .docs("1.0.0", "O(1)", "Get the Unix time of the last snapshot"),
     container("module", Group::Server)
         .docs("4.0.0", "Depends on subcommand.", "A container for module commands"),
     server(("module|list", 2), Group::Server, Flags::ADMIN.and(Flags::NO_SCRIPT), |_| Ok(Command::Modules))
@@ -245,7 +253,18 @@ fn config_set<'a>(pairs: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
     }
 }
 
-/// Nothing can be saved, so SAVE fails unless it is forced.
+const SAVES: Flags = Flags::ADMIN
+    .and(Flags::NO_SCRIPT)
+    .and(Flags::NO_ASYNC_LOADING);
+
+fn background_save<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
+    match args[1..] {
+        [] => Ok(Command::BackgroundSave { may_wait: false }),
+        [word] if is(word, b"SCHEDULE") => Ok(Command::BackgroundSave { may_wait: true }),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
 fn shutdown<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
     const WORDS: [&[u8]; 5] = [b"SAVE", b"NOSAVE", b"NOW", b"FORCE", b"ABORT"];
     let is_known = |arg: &&[u8]| WORDS.iter().any(|word| arg.eq_ignore_ascii_case(word));
@@ -258,11 +277,12 @@ fn shutdown<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
         Err(CommandError::Syntax)
     } else if aborts {
         Err(CommandError::script("ERR No shutdown in progress."))
-    } else if saves && !is_forced {
-        Err(CommandError::script(
-            "ERR Errors trying to SHUTDOWN: Fulmar does not save its keys. Use NOSAVE.",
-        ))
     } else {
-        Ok(Command::Shutdown { is_now })
+        let saves = (saves || skips).then_some(saves);
+        Ok(Command::Shutdown {
+            is_now,
+            saves,
+            is_forced,
+        })
     }
 }

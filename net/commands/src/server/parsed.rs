@@ -65,8 +65,18 @@ pub enum ConnectionCommand<'a> {
     Modules,
     /// LOLWUT, by which some tools ask for the version.
     Version,
-    /// SHUTDOWN; `is_now`: without handing anything over.
-    Shutdown { is_now: bool },
+    /// SHUTDOWN; `is_now`: without handing anything over; `saves`: SAVE or NOSAVE.
+    Shutdown {
+        is_now: bool,
+        saves: Option<bool>,
+        is_forced: bool,
+    },
+    /// SAVE
+    Save,
+    /// BGSAVE \[SCHEDULE\]
+    BackgroundSave { may_wait: bool },
+    /// LASTSAVE
+    LastSave,
     /// TIME
     Time,
     /// DEBUG SLEEP seconds
@@ -83,6 +93,8 @@ pub enum ConnectionCommand<'a> {
     Unwatch,
     /// CLUSTER subcommands.
     Cluster(ClusterCommand<'a>),
+    /// SENTINEL subcommands, with the name of a master; without one, for all names.
+    Sentinel(SentinelCommand, Option<&'a [u8]>),
     /// READONLY: reads may be answered by a replica.
     ReadOnly,
     /// READWRITE: takes READONLY back.
@@ -91,6 +103,19 @@ pub enum ConnectionCommand<'a> {
     Asking,
     /// WAIT numreplicas timeout; a timeout of 0 never ends.
     Wait { replicas: i64, timeout_ms: u64 },
+}
+
+/// SENTINEL subcommands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SentinelCommand {
+    /// SENTINEL GET-MASTER-ADDR-BY-NAME
+    Address,
+    /// SENTINEL MASTER and MASTERS
+    Master,
+    /// SENTINEL REPLICAS
+    Replicas,
+    /// SENTINEL SENTINELS
+    Sentinels,
 }
 
 /// LATENCY subcommands.
@@ -191,6 +216,8 @@ pub enum ClusterCommand<'a> {
     Digest { ranges: &'a [&'a [u8]] },
     /// CLUSTER DRAIN
     Drain,
+    /// CLUSTER FREEZE
+    Freeze,
     /// CLUSTER PLAIN
     Plain,
     /// CLUSTER ADOPT

@@ -58,6 +58,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     server::functions::COMMANDS,
     server::pubsub::COMMANDS,
     server::cluster::COMMANDS,
+    server::sentinel::COMMANDS,
 ];
 
 const COUNT: usize = {

@@ -152,6 +152,7 @@ pub(super) fn answer(
             let text = view.status_text(&node.progress(now));
             reply.verbatim(&text);
         }
+        ClusterCommand::Freeze => reply.integer(node.freeze()?.cast_signed()),
         ClusterCommand::Adopt if !view.is_founder_of_branch() => {
             return Err(CommandError::NoBranch);
         }

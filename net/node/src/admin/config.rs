@@ -254,6 +254,9 @@ impl Parameter {
             Self::ProtoMaxBulkLen => config.value_bytes_max.to_string(),
             // The server keeps only a hash of it.
             Self::Requirepass if config.has_password => "(hidden)".into(),
+            Self::Save if config.snapshot_every_seconds > 0 => {
+                format!("{} 0", config.snapshot_every_seconds)
+            }
             Self::Requirepass | Self::Save => String::new(),
             Self::SlowlogLogSlowerThan => config.slowlog_slower_than_us.to_string(),
             Self::SlowlogMaxLen => config.slowlog_len_max.to_string(),

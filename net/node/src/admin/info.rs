@@ -36,7 +36,9 @@ const SECTIONS: [Section; 13] = [
     ("Server", true, write_server),
     ("Clients", true, write_clients),
     ("Memory", true, write_memory),
-    ("Persistence", true, write_persistence),
+    ("Persistence", true, |all, out| {
+        all.stats.persistence.write(out)
+    }),
     ("Stats", true, write_stats),
     ("Replication", true, write_replication),
     ("CPU", true, write_cpu),
@@ -79,7 +81,7 @@ pub(super) const fn mode(is_cluster: bool) -> &'static str {
     if is_cluster { "cluster" } else { "standalone" }
 }
 
-fn field(out: &mut String, name: &str, value: impl fmt::Display) -> fmt::Result {
+pub(super) fn field(out: &mut String, name: &str, value: impl fmt::Display) -> fmt::Result {
     write!(out, "{name}:{value}\r\n")
 }
 
@@ -172,13 +174,6 @@ fn write_memory(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
 /// others.
 fn used_bytes(engine: &Stats) -> u64 {
     engine.pages_in_use * PAGE_BYTES as u64 + engine.index_bytes + engine.reserved_bytes
-}
-
-/// There is no persistence, but clients wait for `loading:0`.
-fn write_persistence(_: &Snapshot, out: &mut String) -> fmt::Result {
-    field(out, "loading", 0)?;
-    field(out, "rdb_bgsave_in_progress", 0)?;
-    field(out, "aof_enabled", 0)
 }
 
 fn write_stats(snapshot: &Snapshot, out: &mut String) -> fmt::Result {

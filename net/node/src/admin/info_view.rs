@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::admin::Persistence;
 use crate::script::Author;
 use crate::session::clients::Unblocking;
 use crate::stats::commands::Durations;
 use fulmar_cluster::replication::Lag;
+use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
 use fulmar_commands::acl::Users;
 use fulmar_commands::server::{FunctionCommand, PubSubCommand, ScriptCommand};
@@ -26,6 +28,9 @@ use crate::shards::dispatch::Dispatcher;
 use crate::shards::token::Tokens;
 use crate::stats::slow_log::SlowLog;
 use crate::users::acl_log::AclLog;
+
+/// How long CLUSTER FREEZE lasts. Writes wait about as long.
+const FREEZE_MS: u64 = 3_000;
 
 /// The node for these commands.
 pub(crate) struct InfoView<'v, 'n> {
@@ -49,7 +54,7 @@ impl<'v, 'n> InfoView<'v, 'n> {
     }
 
     /// Calls `change` with each shard. One that is in use all the time must follow at its core's next tick.
-    pub(crate) fn change_shards(&mut self, change: impl Fn(&mut Shard)) {
+    pub(crate) fn change_shards(&mut self, mut change: impl FnMut(&mut Shard)) {
         let process = self.dispatcher.process();
         for shard in (0..process.config.shards).map(ShardIndex) {
             let mut other = Tokens::new(&process.shards);
@@ -77,11 +82,46 @@ impl Node for InfoView<'_, '_> {
         ]
     }
 
-    fn shut_down(&mut self, is_now: bool) {
-        match is_now {
-            true => self.dispatcher.process().stop(),
-            false => self.dispatcher.process().leave(),
+    fn shut_down(&mut self, is_now: bool, saves: bool) {
+        let process = self.dispatcher.process();
+        if !saves {
+            process.snapshots.skip_last();
         }
+        if let Some(shared) = &process.cluster
+            && process.is_frozen(self.dispatcher.now())
+        {
+            shared.admin.freeze(fulmar_cluster::Time(u64::MAX));
+            process.snapshots.note_cluster_stop();
+            return process.stop();
+        }
+        match is_now {
+            true => process.stop(),
+            false => process.leave(),
+        }
+    }
+
+    fn persistence(&self) -> Persistence {
+        self.dispatcher.process().snapshots.stats()
+    }
+
+    fn request_snapshot(&mut self) -> Result<(), CommandError> {
+        self.dispatcher.process().snapshots.request().map(drop)
+    }
+
+    fn freeze(&mut self) -> Result<u64, CommandError> {
+        let (process, now) = (self.dispatcher.process(), self.dispatcher.now());
+        let shared = process
+            .cluster
+            .as_ref()
+            .ok_or(CommandError::ClusterDisabled)?;
+        process.snapshots.require()?;
+        shared.admin.freeze(now.cluster_time().plus_ms(FREEZE_MS));
+        let mut unsaved = Unsaved::default();
+        self.change_shards(|shard| {
+            shard.set_frozen(true, now);
+            (shard.replication().iter()).for_each(|one| one.count_unsaved(None, &mut unsaved));
+        });
+        Ok(unsaved.writes)
     }
 
     fn facts(&self) -> NodeFacts {

@@ -15,6 +15,8 @@ mod info;
 pub(crate) mod info_view;
 mod log_level;
 mod node;
+mod persistence;
+pub(crate) mod sentinel;
 mod slow_log;
 pub(crate) mod snapshot;
 mod tracking;
@@ -45,6 +47,7 @@ pub use log_level::LogLevel;
 pub use node::{
     ChannelCounts, ClusterCounts, Node, NodeConfig, NodeFacts, NodeStats, TrackingCounts,
 };
+pub use persistence::Persistence;
 pub use tracking::Tracking;
 
 pub use crate::stats::commands::{CommandCounts, Counters, DURATIONS_COUNT, Durations};
@@ -209,16 +212,35 @@ fn answer(
         ConnectionCommand::Role => reply_role(client, reply),
         ConnectionCommand::Modules => reply.array(0),
         // As in Redis, the end of the connection is the reply.
-        ConnectionCommand::Shutdown { is_now } => {
+        ConnectionCommand::Shutdown {
+            saves: Some(true),
+            is_forced: false,
+            ..
+        } if node.config().snapshot_directory.is_empty() => {
+            let text = "ERR Errors trying to SHUTDOWN: Fulmar does not save its keys without --snapshot-dir. Use NOSAVE.";
+            return Err(CommandError::script(text));
+        }
+        ConnectionCommand::Shutdown { is_now, saves, .. } => {
             tracing::info!(client = %client.address, "stopping: a client has sent SHUTDOWN");
-            node.shut_down(is_now);
+            node.shut_down(is_now, saves != Some(false));
             client.is_closing = true;
+        }
+        // The connection has waited for the snapshot.
+        ConnectionCommand::Save => reply.ok(),
+        ConnectionCommand::BackgroundSave { may_wait } => {
+            persistence::save_in_background(may_wait, node, reply)?;
+        }
+        ConnectionCommand::LastSave => {
+            reply.integer((node.persistence().saved_unix_ms / 1_000).cast_signed());
         }
         ConnectionCommand::Time => reply_time(now, reply),
         // The connection has already slept if it could. Inside MULTI a pause would delay other clients.
         ConnectionCommand::Sleep { .. } => reply.ok(),
         ConnectionCommand::Cluster(ref command) => {
             cluster::answer(command, client, node, now, reply)?;
+        }
+        ConnectionCommand::Sentinel(command, name) => {
+            sentinel::answer((command, name), client, node, reply)?;
         }
         ConnectionCommand::ReadOnly => {
             cluster::require(node)?;

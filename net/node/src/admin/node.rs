@@ -12,7 +12,7 @@ use fulmar_shard::{Databases, KeyEventClasses, Now, ShardStats};
 
 use super::{
     BufferLimit, ClientState, ClusterView, ConfigChange, Failover, LogLevel, NotChangeable,
-    Operation, Progress, Subscriptions, TlsView,
+    Operation, Persistence, Progress, Subscriptions, TlsView,
 };
 use crate::stats::slow_log::SlowLog;
 use crate::users::acl_log::AclLog;
@@ -23,7 +23,28 @@ use crate::users::acl_log::AclLog;
 /// request. Their results may be slightly outdated.
 pub trait Node {
     /// Stops the process as SIGTERM does, or without handing over its ranges.
-    fn shut_down(&mut self, _is_now: bool) {}
+    fn shut_down(&mut self, _is_now: bool, _saves: bool) {}
+
+    /// The state of its snapshots.
+    fn persistence(&self) -> Persistence {
+        Persistence::default()
+    }
+
+    /// Begins a snapshot.
+    ///
+    /// # Errors
+    /// It has none.
+    fn request_snapshot(&mut self) -> Result<(), CommandError> {
+        Err(CommandError::Other("snapshots are a server's alone"))
+    }
+
+    /// Pauses its writes for a while, and returns how many have not reached a replica.
+    ///
+    /// # Errors
+    /// It has no cluster or no snapshots.
+    fn freeze(&mut self) -> Result<u64, CommandError> {
+        Err(CommandError::ClusterDisabled)
+    }
 
     /// Properties of the process.
     fn facts(&self) -> NodeFacts;
@@ -265,6 +286,12 @@ pub struct NodeConfig {
     pub tls: TlsView,
     /// Path of the file with the users; empty: none.
     pub acl_file: String,
+    /// The names of the master for clients of Sentinel.
+    pub sentinel_names: Vec<String>,
+    /// The directory of snapshots; empty: none.
+    pub snapshot_directory: String,
+    /// The seconds between snapshots; 0: there are no regular ones.
+    pub snapshot_every_seconds: u64,
     /// Path of the Unix socket; empty: none.
     pub unix_socket: String,
     /// The configured permissions of the Unix socket; 0: none.
@@ -340,6 +367,8 @@ pub struct NodeStats {
     pub channels: ChannelCounts,
     /// The state of client-side caching.
     pub tracking: TrackingCounts,
+    /// The state of its snapshots.
+    pub persistence: Persistence,
     /// What has happened in its cluster, if it has one.
     pub cluster: ClusterCounts,
 }

@@ -46,7 +46,13 @@ pub(crate) fn node_facts(process: &Process, now: Now) -> NodeFacts {
 
 pub(crate) fn node_config(process: &Process) -> NodeConfig {
     let unix = process.config.unix_socket.as_ref();
+    let snapshots = process.config.snapshots.as_ref();
     NodeConfig {
+        sentinel_names: process.config.sentinel_names.clone(),
+        snapshot_directory: path_text(snapshots.map(|one| &*one.directory)),
+        snapshot_every_seconds: snapshots
+            .and_then(|one| one.every)
+            .map_or(0, |every| every.as_secs()),
         bind: process.config.bind.to_string(),
         port: process.port,
         unix_socket: path_text(unix.map(|unix| unix.path.as_path())),
@@ -130,6 +136,7 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
         sent_bytes: process.total(|counters| &counters.sent_bytes),
         channels: process.pubsub.counts(),
         tracking: process.tracking.counts(),
+        persistence: process.snapshots.stats(),
         cluster: cluster_counts(process),
     }
 }

@@ -5,7 +5,7 @@ pub(crate) mod member;
 use std::sync::Arc;
 
 use fulmar_cluster::replication::Replication;
-use fulmar_cluster::{HomeTable, ShardIndex};
+use fulmar_cluster::{HomeTable, NodeId, ShardIndex};
 use fulmar_engine::{ConfigError, KeyHasher};
 use fulmar_shard::Shard;
 
@@ -18,6 +18,7 @@ use crate::host::clock::Clock;
 use crate::node::Node;
 use crate::process::cluster::Shared;
 use crate::process::{Parts, Process};
+use crate::snapshots::Found;
 use crate::users::access::Access;
 
 /// A node before its start. The caller makes its [`shard`](Self::shard)s, then calls [`finish`](Self::finish).
@@ -27,6 +28,7 @@ pub struct Boot {
     ports: Ports,
     hasher: KeyHasher,
     tls: Option<TlsSettings>,
+    snapshot: Found,
 }
 
 /// The ports on which a node listens for clients.
@@ -61,18 +63,25 @@ pub enum BootError {
 }
 
 impl Boot {
-    /// Reads the certificates, if there are any.
+    /// Reads the certificates and the summary of the snapshot, if there are any. `own` is the node's id in its cluster.
     ///
     /// # Errors
-    /// They can't be used.
-    pub fn new(mut config: Config, ports: Ports, host: Arc<dyn Host>) -> Result<Self, BootError> {
+    /// The certificates can't be used.
+    pub fn new(
+        mut config: Config,
+        ports: Ports,
+        own: Option<NodeId>,
+        host: Arc<dyn Host>,
+    ) -> Result<Self, BootError> {
         if let Some(tls) = &mut config.tls {
             tls.is_resp_encrypted = ports.tls == Some(ports.resp);
         }
         let tls = config.tls.clone().map(|tls| TlsSettings::new(tls, &*host));
+        let (tls, snapshot) = (tls.transpose()?, Found::examine(&config, own, &*host));
         Ok(Self {
-            tls: tls.transpose()?,
-            hasher: KeyHasher::new(std::array::from_fn(|_| host.random())),
+            tls,
+            hasher: KeyHasher::new(snapshot.seeds),
+            snapshot,
             config,
             host,
             ports,
@@ -128,12 +137,14 @@ impl Boot {
         if let Some(shared) = &cluster {
             replicate(&mut shards, &config, self.hasher, shared);
         }
+        self.snapshot.prepare(&mut shards);
         let run_id = [host.random(), host.random(), host.random() >> 32];
         let process = Process::new(Parts {
             access: access.map_err(BootError::Users)?,
             tls: self.tls,
             hasher: self.hasher,
             shards,
+            snapshot: self.snapshot,
             port: self.ports.resp,
             http_port: self.ports.http,
             tls_port: self.ports.tls,

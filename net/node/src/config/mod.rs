@@ -3,6 +3,7 @@
 pub(crate) mod bind;
 pub(crate) mod cluster;
 pub(crate) mod memory_limit;
+pub(crate) mod snapshots;
 pub(crate) mod tuning;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use fulmar_shard::{Databases, RangeOf};
 
 use self::bind::Bind;
 use self::cluster::ClusterConfig;
+use self::snapshots::SnapshotConfig;
 use crate::admin::{ConfigChange, LogLevel};
 use crate::connection::tls::TlsConfig;
 
@@ -86,6 +88,10 @@ pub struct Config {
     pub bind: Bind,
     /// RESP port; 0 lets the kernel choose.
     pub port: u16,
+    /// A further port for RESP, at which clients expect a Sentinel.
+    pub sentinel_port: Option<u16>,
+    /// The names by which they ask for the master.
+    pub sentinel_names: Vec<String>,
     /// The Unix socket for RESP.
     pub unix_socket: Option<UnixSocket>,
     /// HTTP port; `None` turns HTTP off, 0 lets the kernel choose.
@@ -135,6 +141,8 @@ pub struct Config {
     pub io: Option<Io>,
     /// The cluster, if this is a node of one.
     pub cluster: Option<ClusterConfig>,
+    /// Snapshots, if it has any.
+    pub snapshots: Option<SnapshotConfig>,
     /// Further parameters of CONFIG, from [`ConfigChange::parse`].
     pub parameters: Vec<ConfigChange>,
     /// The configuration file, for INFO.

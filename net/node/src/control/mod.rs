@@ -28,12 +28,14 @@ use fulmar_cluster::message::{Envelope, HandOver};
 use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{ClusterId, Member, NodeId, Time, Topology};
 use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
+use fulmar_shard::snapshot::Occasion;
 
 use self::discovery::Discovery;
 use self::founding::Founding;
 use self::operator_requests::{AdminRequest, AdminStatus};
 use self::readiness::WaitLog;
 use self::state::State;
+use crate::admin::sentinel::Instance;
 use crate::forward::forwards::LINGER_MS;
 use crate::host::{DatagramSocket, Descriptor, Disk};
 use crate::link::links::Remote;
@@ -77,6 +79,8 @@ pub(crate) struct Control<'n> {
     disk: Box<dyn Disk>,
     tasks: VecDeque<Task>,
     installed: Option<Arc<Topology>>,
+    /// That, or the last one that waits to be installed.
+    newest: Option<Arc<Topology>>,
     /// Set until there is a cluster.
     founding: Option<Founding>,
     /// The last published view, and when it was published.
@@ -90,12 +94,16 @@ pub(crate) struct Control<'n> {
     check_at: Time,
     timer_at: Option<Time>,
     silent: Vec<NodeId>,
+    /// The node that clients of Sentinel use, without and with TLS.
+    masters: [Option<Instance>; 2],
     users_exchange: UsersExchange,
     /// The last published status for operators.
     admin_status: AdminStatus,
     wait_log: WaitLog,
     /// Since when this node has served nothing.
     idle_since: Option<Time>,
+    /// It has loaded the snapshot of a cluster that was stopped as a whole.
+    was_cluster_stopped: bool,
     /// The members know that this node has left.
     has_left: bool,
     wake_all: bool,
@@ -132,6 +140,7 @@ impl<'n> Control<'n> {
             disk: parts.disk,
             tasks: VecDeque::new(),
             installed: None,
+            newest: None,
             founding: None,
             published: None,
             is_view_old: false,
@@ -139,10 +148,12 @@ impl<'n> Control<'n> {
             check_at: Time(0),
             timer_at: None,
             silent: Vec::new(),
+            masters: [None, None],
             users_exchange: UsersExchange::default(),
             admin_status: AdminStatus::default(),
             wait_log: WaitLog::default(),
             idle_since: None,
+            was_cluster_stopped: false,
             has_left: false,
             wake_all: false,
             paused: None,
@@ -218,6 +229,14 @@ impl<'n> Control<'n> {
             return Wanted::default();
         }
         self.has_input = false;
+        if self.installed.is_none()
+            && let Some((ranges, occasion)) = self.process.snapshots.take_restored()
+        {
+            self.was_cluster_stopped = occasion == Occasion::ClusterStop;
+            (self.coordinator).handle_restored(now, ranges, self.was_cluster_stopped);
+        }
+        self.coordinator
+            .set_frozen(self.shared.admin.is_frozen(now));
         if self.shared.take_asleep() {
             self.woken_at = Some(now);
             self.coordinator.confirm(now);
@@ -374,6 +393,20 @@ impl<'n> Control<'n> {
         self.udp.send_to(&datagram, to);
     }
 
+    /// Whether the next topology admits this node again, and no process is left that has newer data than a snapshot.
+    fn is_restart_of_all(&self, next: &Topology) -> bool {
+        let (own, incarnation) = (self.shared.own, self.shared.incarnation);
+        self.newest.as_ref().is_some_and(|before| {
+            let is_new = |member: &Member| !before.is_life_of(member.id, member.incarnation);
+            let are_all_new = match next.branch() {
+                // Others may be running beyond a partition, unless all were stopped.
+                Some(_) => self.was_cluster_stopped,
+                None => next.epoch() == before.epoch().next() && next.members().iter().all(is_new),
+            };
+            are_all_new && before.member(own).is_some() && next.is_life_of(own, incarnation)
+        })
+    }
+
     fn follow_coordinator(&mut self, dispatcher: &mut Dispatcher<'n>) {
         while let Some(event) = self.coordinator.poll_event() {
             match event {
@@ -401,6 +434,10 @@ impl<'n> Control<'n> {
                     if let Some((_, view)) = &self.published {
                         view.mark_superseded();
                     }
+                    if self.is_restart_of_all(&topology) {
+                        self.begin(Work::TrustRestored);
+                    }
+                    self.newest = Some(Arc::clone(&topology));
                     self.begin(Work::Install {
                         topology,
                         given_up: Unsaved::default(),

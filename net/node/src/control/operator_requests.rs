@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use fulmar_cluster::Time;
 use fulmar_cluster::coordinator::Counters;
 use fulmar_cluster::message::Moves;
 use fulmar_cluster::replication::Unsaved;
@@ -49,6 +50,7 @@ pub(crate) struct Admin {
     status: Mutex<AdminStatus>,
     is_leaving: AtomicBool,
     is_synced: AtomicBool,
+    frozen_until_ms: AtomicU64,
 }
 
 impl Admin {
@@ -72,6 +74,15 @@ impl Admin {
     /// Whether this node was asked to leave the cluster.
     pub(crate) fn is_leaving(&self) -> bool {
         self.is_leaving.load(Ordering::Relaxed)
+    }
+
+    /// Pauses all writes and changes of the topology until this time.
+    pub(crate) fn freeze(&self, until: Time) {
+        self.frozen_until_ms.fetch_max(until.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_frozen(&self, now: Time) -> bool {
+        now.0 < self.frozen_until_ms.load(Ordering::Relaxed)
     }
 
     pub(crate) fn publish_status(&self, status: AdminStatus) {

@@ -1,7 +1,6 @@
 //! What a node that is not ready is waiting for, in words for the log, `status` and `/-/readyz`.
 
 use fulmar_cluster::coordinator::Coordinator;
-use fulmar_cluster::coordinator::timing::RESTART_WAIT_MS;
 use fulmar_cluster::{NodeId, Time, Topology};
 
 use super::discovery::Discovery;
@@ -52,7 +51,7 @@ pub(super) fn for_members(
     } else if topology.member(own).is_some() && !missing.is_empty() {
         format!(
             "the other members, until {} s after the start",
-            RESTART_WAIT_MS / 1_000
+            coordinator.restart_wait_ms() / 1_000
         )
     } else {
         "the members to admit this node".to_owned()

@@ -21,7 +21,8 @@ const MAGIC: &[u8; 8] = b"FULMAR\0\x01";
 /// The state that a node persists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    pub(crate) node: NodeId,
+    /// The node's id.
+    pub node: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) saved: Saved,
 }

@@ -40,6 +40,8 @@ pub(super) enum Work {
     PauseWrites(Ballot, Vec<HandOver>),
     /// Execute the paused writes.
     ResumeWrites,
+    /// Let the copies from a snapshot become primaries.
+    TrustRestored,
 }
 
 pub(super) struct Task {
@@ -129,6 +131,7 @@ impl Control<'_> {
                 self.paused = None;
                 self.wake_all = true;
             }
+            Work::TrustRestored => {}
         }
         true
     }
@@ -307,6 +310,9 @@ impl Work {
                 shard.pause_writes(ranges.iter().map(|hand_over| hand_over.range), now);
             }
             Self::ResumeWrites => shard.resume_writes(),
+            Self::TrustRestored => {
+                _ = shard.replicate(now, |replication, _| replication.trust_restored());
+            }
         }
     }
 }

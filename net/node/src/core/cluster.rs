@@ -27,7 +27,8 @@ impl<B: Backend> Core<'_, B> {
     pub(super) fn handle_datagram(&mut self, completion: Completion) {
         let bytes_count = usize::try_from(completion.result).unwrap_or(0);
         let now = self.dispatcher.now().cluster_time();
-        if let (Some(buffer), Some(control)) = (completion.buffer, &mut self.control) {
+        let buffer = completion.buffer.filter(|_| self.takes_part());
+        if let (Some(buffer), Some(control)) = (buffer, &mut self.control) {
             control.handle_datagram(self.network.received(buffer, bytes_count), now);
         }
         if let Some(buffer) = completion.buffer {
@@ -57,6 +58,11 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
+    /// For the others, a node is down while it loads a snapshot or writes its last one.
+    pub(super) fn takes_part(&self) -> bool {
+        !self.process.snapshots.is_loading() && !self.has_drained()
+    }
+
     /// Runs control's turn on the first core; on other cores, wakes the first one if necessary.
     fn drive_control(&mut self) {
         let now = self.dispatcher.now().cluster_time();
@@ -66,11 +72,7 @@ impl<B: Backend> Core<'_, B> {
                 self.network.timer(Operation::Control, at.0);
             }
             if wanted.wake_all {
-                for (index, core) in (0..).zip(&self.process.cores) {
-                    if core.notify() {
-                        self.doorbells.push(index);
-                    }
-                }
+                self.wake_all();
             }
         } else if std::mem::take(&mut self.dispatcher.wakeups.has_sent_to_control)
             && self.process.cores[0].notify()
@@ -84,7 +86,9 @@ impl<B: Backend> Core<'_, B> {
         if self.dispatcher.nodes().is_none() {
             return;
         }
-        self.drive_control();
+        if self.takes_part() {
+            self.drive_control();
+        }
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };

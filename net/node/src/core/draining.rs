@@ -51,8 +51,13 @@ impl<B: Backend> Core<'_, B> {
     }
 
     /// Whether the node has stopped, and this core has nothing more to answer.
-    pub fn is_over(&self) -> bool {
+    pub(super) fn has_drained(&self) -> bool {
         self.draining_ticks
             .is_some_and(|ticks| self.process.is_drained() || ticks > DRAIN_TICKS)
+    }
+
+    /// Whether its last snapshot is written as well.
+    pub fn is_over(&self) -> bool {
+        self.has_drained() && self.process.snapshots.save_last()
     }
 }

@@ -16,6 +16,7 @@ mod messages;
 mod moves;
 mod pushes;
 mod remote_replies;
+mod snapshots;
 mod spread;
 mod ticks;
 mod waiting;
@@ -44,6 +45,7 @@ use crate::request::{Ended, resume_script};
 use crate::session::{Prefetched, prefetch_single_commands};
 use crate::shards::dispatch::Dispatcher;
 use crate::shards::message::Batch;
+use crate::snapshots::{Pace, SnapshotWork};
 
 /// The longest sleep, and so the longest delay of a shutdown.
 const TICK_MS: u64 = 100;
@@ -134,6 +136,8 @@ pub struct Core<'n, B> {
     /// Only on the first core: moves memory between the shards.
     balancer: Option<Balancer>,
     is_memory_timer_set: bool,
+    snapshots: SnapshotWork,
+    is_snapshot_timer_set: bool,
     connecting: Connecting,
     waits: Waits,
     /// `None`: all cores serve clients.
@@ -192,6 +196,8 @@ impl<'n, B: Backend> Core<'n, B> {
                 Balancer::new(Arc::clone(&process.budget), process.config.value_bytes_max)
             }),
             is_memory_timer_set: false,
+            snapshots: SnapshotWork::default(),
+            is_snapshot_timer_set: false,
             connecting: Connecting::default(),
             waits: Waits::default(),
             spread: process
@@ -260,8 +266,9 @@ impl<'n, B: Backend> Core<'n, B> {
             || self
                 .control
                 .as_ref()
-                .is_some_and(|control| control.has_work())
+                .is_some_and(|control| control.has_work() && self.takes_part())
             || self.pool.is_shrinking()
+            || self.snapshots.pace == Pace::Now
             || self.dispatcher.has_work();
         self.handle.set_in_kernel(true);
         let goes_on = busy || !self.handle.fall_asleep();
@@ -288,6 +295,7 @@ impl<'n, B: Backend> Core<'n, B> {
         self.rearm_starved();
         self.reclaim_expired();
         self.pool.shrink();
+        self.drive_snapshots();
         self.drive_cluster();
         self.dispatcher.flush(&mut self.doorbells);
         self.report_drained();
@@ -348,6 +356,7 @@ impl<'n, B: Backend> Core<'n, B> {
             Operation::Accept => self.handle_accepted(id.index(), completion),
             Operation::Tick => self.handle_tick(),
             Operation::Expire => self.expiry_pacer.timer_fired(),
+            Operation::Snapshot => self.is_snapshot_timer_set = false,
             Operation::Memory => self.handle_memory_timer(),
             Operation::DoorbellRung if completion.result < 0 => self.ring_again(id.index()),
             Operation::Cancel => self.handle_cancelled(id),

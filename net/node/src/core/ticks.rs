@@ -21,6 +21,7 @@ impl<B: Backend> Core<'_, B> {
         self.waits.tick();
         self.wake_due();
         if self.index == 0 {
+            (self.process.snapshots).tick(&self.process.budget, self.dispatcher.now());
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);

@@ -13,7 +13,7 @@ use super::socket::{Descriptor, Socket};
 use crate::connection::replies::Replies;
 
 /// The operations that are timers.
-pub const TIMERS: [Operation; 7] = [
+pub const TIMERS: [Operation; 8] = [
     Operation::Tick,
     Operation::Expire,
     Operation::Control,
@@ -21,6 +21,7 @@ pub const TIMERS: [Operation; 7] = [
     Operation::Retry,
     Operation::Memory,
     Operation::BlockTimeout,
+    Operation::Snapshot,
 ];
 
 /// The index in [`TIMERS`] of an operation.

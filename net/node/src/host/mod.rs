@@ -4,7 +4,7 @@
 //! Backend    one core's network and timers; a type parameter of the core, since each request uses it
 //! Socket     the calls on one socket that need no completion
 //! Disk       the node's state, written in the background
-//! Host       all that the cores share: Clocks, Files, Addresses, Machine, random numbers
+//! Host       all that the cores share: Clocks, Files, SnapshotFiles, Addresses, Machine, random numbers
 //! ```
 
 mod backend;
@@ -12,6 +12,7 @@ pub(crate) mod clock;
 mod disk;
 mod operation;
 mod sabotage;
+mod snapshot_files;
 mod socket;
 
 use std::io;
@@ -19,14 +20,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+pub use fulmar_shard::snapshot::ReadAt;
+
 pub use self::backend::{Backend, BufferId, Completion, TIMERS, failure, timer_index};
 pub use self::disk::{Disk, Written};
 pub use self::operation::{ConnectionId, Operation, UserData};
 pub use self::sabotage::{Bug, Sabotage};
+pub use self::snapshot_files::{NewSnapshot, SnapshotFiles};
 pub use self::socket::{DatagramSocket, Descriptor, ListeningSocket, Socket};
 
 /// What all cores of a node share of their surroundings.
-pub trait Host: Clocks + Files + Addresses + Machine + Send + Sync {
+pub trait Host: Clocks + Files + SnapshotFiles + Addresses + Machine + Send + Sync {
     /// A number that nobody can predict.
     fn random(&self) -> u64;
 

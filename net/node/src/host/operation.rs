@@ -81,6 +81,8 @@ pub enum Operation {
     Memory,
     /// The timer of blocking commands.
     BlockTimeout,
+    /// The timer of a snapshot that waits for the disk or for other cores.
+    Snapshot,
 }
 
 impl Operation {
@@ -103,7 +105,8 @@ impl Operation {
             14 => Self::WaitTimeout,
             15 => Self::Retry,
             16 => Self::Memory,
-            _ => Self::BlockTimeout,
+            17 => Self::BlockTimeout,
+            _ => Self::Snapshot,
         }
     }
 }

@@ -32,6 +32,7 @@ use crate::session::clients::Clients;
 use crate::shards::cells::Cells;
 use crate::shards::dispatch::Transit;
 use crate::shards::message::{BATCHES_IN_FLIGHT_MAX, Message};
+use crate::snapshots::{Found, Snapshots};
 use crate::stats::latency_monitor::{LatencyMonitor, SAMPLED, is_sampled};
 use crate::users::access::Access;
 
@@ -54,6 +55,7 @@ pub(crate) struct Process {
     pub(crate) tracking: Arc<Tracking>,
     pub(crate) access: Access,
     pub(crate) scripts: Scripts,
+    pub(crate) snapshots: Snapshots,
     pub(crate) tls: Option<TlsSettings>,
     /// The actual port for RESP.
     pub(crate) port: u16,
@@ -171,6 +173,7 @@ pub(crate) struct Parts {
     pub(crate) tls: Option<TlsSettings>,
     pub(crate) hasher: KeyHasher,
     pub(crate) shards: Vec<Shard>,
+    pub(crate) snapshot: Found,
     pub(crate) port: u16,
     pub(crate) http_port: Option<u16>,
     pub(crate) tls_port: Option<u16>,
@@ -194,6 +197,12 @@ impl Process {
                 .map(|shard| CoreHandle::new(cores_count, shard.stats(parts.started)))
                 .collect(),
             shards: Cells::new(parts.shards, &budget),
+            snapshots: Snapshots::new(
+                parts.config.snapshots.clone(),
+                parts.snapshot,
+                &budget,
+                parts.started,
+            ),
             budget,
             transit: Transit::new(cores_count),
             clients: Clients::new(&parts.config),
@@ -293,13 +302,22 @@ impl Process {
 
     /// Asks all cores to stop once other nodes have taken over this node's ranges, if there is a cluster.
     pub(crate) fn leave(&self) {
-        match &self.cluster {
+        match self
+            .cluster
+            .as_ref()
+            .filter(|_| !self.snapshots.is_loading())
+        {
             Some(shared) => {
                 shared.admin.submit(AdminRequest::Leave);
                 self.host.note_stopping();
             }
             None => self.stop(),
         }
+    }
+
+    /// Whether its writes are paused by CLUSTER FREEZE.
+    pub(crate) fn is_frozen(&self, now: fulmar_shard::Now) -> bool {
+        (self.cluster.as_ref()).is_some_and(|shared| shared.admin.is_frozen(now.cluster_time()))
     }
 
     /// Whether this node is stopping, or is about to.

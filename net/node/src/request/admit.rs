@@ -1,4 +1,4 @@
-//! Checks whether a client may send a command now: by its user's rights, CLIENT PAUSE, and its subscriptions.
+//! Checks whether a client may send a command now: by its user's rights, its subscriptions, loading and CLIENT PAUSE.
 
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope};
 use fulmar_protocol::CommandError;
@@ -19,6 +19,11 @@ impl Client {
     ) -> Attempt {
         if self.origin.is_resp() {
             self.permit(spec, args, context.dispatcher)?;
+        }
+        if context.dispatcher.process().snapshots.is_loading()
+            && !spec.flags.contains(Flags::LOADING)
+        {
+            return Err(CommandError::Loading.into());
         }
         match self.is_paused && self.is_held_up(spec, args, context.dispatcher) {
             true => Err(Event::Tick.into()),

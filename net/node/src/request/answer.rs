@@ -68,6 +68,7 @@ impl Client {
                 self.begin(Work::Sleep(Pending::of(args), since_us, us), form);
                 return Ok(());
             }
+            _ if self.begin_save(command, form, context)? => return Ok(()),
             _ => self.answer_other(command, form, context),
         };
         context.dispatcher.count(spec.id, outcome);

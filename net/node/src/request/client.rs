@@ -249,8 +249,9 @@ impl Client {
     /// Updates the flags that tell whether its requests need further checks.
     pub(super) fn restrict(&mut self, dispatcher: &Dispatcher<'_>) {
         let (process, state) = (dispatcher.process(), &self.state);
-        self.is_paused =
-            self.origin.can_wait() && process.clients.paused(dispatcher.now()).is_some();
+        self.is_paused = self.origin.can_wait()
+            && (process.clients.paused(dispatcher.now()).is_some()
+                || process.snapshots.is_loading());
         if self.origin.is_resp() {
             self.is_monitored = process.monitors.are_some();
             self.is_limited = !state.is_authenticated || !state.user.may_do_everything();

@@ -25,6 +25,7 @@ pub(crate) mod news;
 pub(crate) mod pending;
 pub(crate) mod place;
 mod queue;
+mod save;
 mod script;
 mod slices;
 mod tracked;

@@ -44,6 +44,8 @@ pub(super) enum Work {
     Acknowledgements(Box<Acknowledged>),
     /// DEBUG SLEEP: its arguments, and its start and length in microseconds.
     Sleep(Pending, u64, u64),
+    /// SAVE: the ticket of its snapshot, and whether it is a SHUTDOWN.
+    Save(u64, bool),
     /// Its reply is held until this many nodes have confirmed its [news](super::news).
     News(usize),
 }
@@ -59,7 +61,7 @@ impl Waiting {
             }
             Work::Acknowledgements(wait) => wait.heap_bytes(),
             Work::Blocked(blocked) => blocked.heap_bytes(),
-            Work::News(_) => 0,
+            Work::Save(..) | Work::News(_) => 0,
         }
     }
 
@@ -214,6 +216,7 @@ impl Client {
             Work::Blocked(blocked) => self.run_blocked(blocked, form, context),
             Work::Acknowledgements(wait) => self.run_wait(wait, form, context),
             Work::Sleep(args, since_us, us) => self.sleep(args, (*since_us, *us), form, context),
+            Work::Save(ticket, stops) => self.await_snapshot((*ticket, *stops), form, context),
             Work::News(0) => {
                 context.output.is_held = false;
                 Ok(())

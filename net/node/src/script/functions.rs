@@ -200,12 +200,22 @@ impl CoreScripts<'_> {
     }
 
     /// Takes the newer ones of another node's records. A library for which there is no time now comes again.
-    pub(crate) fn merge_libraries(&self, mut records: &[u8]) {
-        let (since, mut newer) = (self.host.cpu_time(), Vec::new());
+    pub(crate) fn merge_libraries(&self, records: &[u8]) {
+        let since = self.host.cpu_time();
+        self.merge_records(records, || since);
+    }
+
+    /// Takes the records of a snapshot. Each library has the time that it had when it was loaded.
+    pub(crate) fn restore_libraries(&self, records: &[u8]) {
+        self.merge_records(records, || self.host.cpu_time());
+    }
+
+    fn merge_records(&self, mut records: &[u8], since: impl Fn() -> std::time::Duration) {
+        let mut newer = Vec::new();
         while let Some((stamp, name, text)) = decode(&mut records) {
             if self.libraries().is_new(name, stamp)
                 && let Ok(library) = (!text.is_empty())
-                    .then(|| self.examine_since(text, since))
+                    .then(|| self.examine_since(text, since()))
                     .transpose()
             {
                 newer.push((name, library, stamp));

@@ -381,6 +381,10 @@ impl Entry {
         self.is_plain.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_encrypted(&self) -> bool {
+        lock(&self.state).is_encrypted
+    }
+
     pub(crate) fn is_at(&self, endpoint: Endpoint) -> bool {
         self.endpoint.load(Ordering::Relaxed) == endpoint.number()
     }

@@ -208,6 +208,9 @@ fn unready(process: &Process) -> Option<String> {
     if process.is_draining() {
         return Some(r#"{"status":"draining"}"#.to_owned());
     }
+    if process.snapshots.is_loading() {
+        return Some(r#"{"status":"loading"}"#.to_owned());
+    }
     let shared = process.cluster.as_ref()?;
     let status = match shared.serving() {
         Serving::Everything if shared.admin.is_synced() => return None,

@@ -530,6 +530,9 @@ impl<'n> Dispatcher<'n> {
             self.counters().borrows_failed.add(1);
         }
         if shards.iter().nth(1).is_some() {
+            if !taken {
+                self.process.snapshots.note_contention(self.now());
+            }
             let watchdog = &self.process.scripts.watchdog;
             if taken {
                 watchdog.end_starving();

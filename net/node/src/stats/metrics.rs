@@ -5,6 +5,7 @@
 
 mod cluster;
 mod durations;
+mod snapshots;
 
 use std::sync::atomic::AtomicU64;
 
@@ -219,6 +220,12 @@ pub(crate) fn render(process: &Process) -> String {
     durations::register(process, &mut registry);
     register_hot_keys(process, &mut registry);
     cluster::register(process, registry.sub_registry_with_prefix("cluster"));
+    if process.config.snapshots.is_some() {
+        snapshots::register(
+            &process.snapshots.stats(),
+            registry.sub_registry_with_prefix("snapshot"),
+        );
+    }
     let clients = Gauge::<u64, AtomicU64>::default();
     clients.set(process.clients.count() as u64);
     registry.register("clients", "Connections open", clients);

@@ -274,6 +274,9 @@ pub enum CommandError {
         "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
     )]
     Busy,
+    /// A snapshot is being loaded.
+    #[error("LOADING Redis is loading the dataset in memory")]
+    Loading,
     /// Too few nodes can be heard.
     #[error("CLUSTERDOWN The cluster is down")]
     ClusterDown,

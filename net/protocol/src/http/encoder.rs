@@ -260,6 +260,7 @@ fn status_of(error: &CommandError) -> Status {
         CommandError::ValueTooLong | CommandError::StringTooLong => Status::ContentTooLarge,
         CommandError::Busy
         | CommandError::TooManyClients
+        | CommandError::Loading
         | CommandError::TryAgain
         | CommandError::ClusterDown
         | CommandError::ClusterDownReadsOnly => Status::ServiceUnavailable,

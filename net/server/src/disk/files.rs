@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use fulmar_node::host::Files;
@@ -17,8 +17,7 @@ impl Files for System {
 
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let mode = fs::metadata(path).map_or(0o600, |known| known.permissions().mode() & 0o777);
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(".new");
+        let beside = beside(path);
         // One that a crash left may have other permissions.
         let _ = fs::remove_file(&beside);
         let mut options = fs::OpenOptions::new();
@@ -26,7 +25,8 @@ impl Files for System {
         let mut file = options.open(&beside)?;
         file.write_all(content)?;
         file.sync_all()?;
-        fs::rename(&beside, path)
+        fs::rename(&beside, path)?;
+        sync_directory_of(path)
     }
 
     fn modified(&self, path: &Path) -> Option<Duration> {
@@ -37,6 +37,19 @@ impl Files for System {
     fn access_advice(&self, path: &Path, error: &io::Error) -> String {
         access_advice(path, error)
     }
+}
+
+/// Where a file is written before it replaces the one at `path`.
+pub(super) fn beside(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".new");
+    name.into()
+}
+
+/// Makes the name of a file durable.
+pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
+    let directory = path.parent().filter(|one| !one.as_os_str().is_empty());
+    fs::File::open(directory.unwrap_or_else(|| Path::new(".")))?.sync_all()
 }
 
 /// The command that lets this process use `path`, to be appended to the text of `error`. Empty if permissions are not

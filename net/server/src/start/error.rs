@@ -13,6 +13,9 @@ use crate::io::unix_socket::UnixSocketError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
+    /// The directory of snapshots is locked.
+    #[error("--snapshot-dir {}: another server uses it; give each its own", .0.display())]
+    SnapshotsInUse(std::path::PathBuf),
     #[error(
         "cannot listen on {address}: {error}; choose another port or stop the process that uses it"
     )]

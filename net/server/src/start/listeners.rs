@@ -73,6 +73,9 @@ impl Listeners {
             (None, Some(port)) => (None, Some(self.listen(port, Port::Http, true)?)),
             (None, None) => (None, None),
         };
+        if let Some(port) = config.sentinel_port {
+            self.listen(port, Port::Resp, is_twice(config.port, tls_port))?;
+        }
         Ok(Ports {
             resp,
             http,

@@ -4,8 +4,9 @@ mod cluster;
 pub(crate) mod error;
 mod listeners;
 pub(crate) mod prepare;
-mod threads;
+pub(crate) mod threads;
 
+use std::fs::File;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::panic::resume_unwind;
@@ -16,12 +17,13 @@ use std::thread;
 use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{NodeId, ShardIndex};
 use fulmar_engine::Eviction;
-use fulmar_node::{Boot, Config, Dispatch, Io, Node, Tuner, reserve_clients};
+use fulmar_node::{Boot, Config, Dispatch, Io, Node, SnapshotConfig, Tuner, reserve_clients};
 use fulmar_shard::Shard;
 
 pub use self::error::StartError;
 use self::listeners::Listeners;
 use self::threads::{RunningCore, Threads, Work};
+use crate::disk::snapshots::claim_directory;
 use crate::io::unix_socket::SocketFile;
 use crate::machine;
 use crate::machine::{numa, populate};
@@ -75,6 +77,17 @@ pub struct Server {
     summary: Summary,
     /// The file is removed with the server.
     _unix_socket: Option<SocketFile>,
+    /// It is locked while the server runs.
+    _snapshot_directory: Option<File>,
+}
+
+/// What a server has lost by stopping.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Losses {
+    /// What a drain could not hand over, if anything.
+    pub drain: Option<Unsaved>,
+    /// Whether its last snapshot could not be written.
+    pub has_failed_to_save: bool,
 }
 
 /// Stops a server, from any thread.
@@ -91,9 +104,9 @@ impl Shutdown {
         self.node.leave();
     }
 
-    /// Does not wait for the cluster any longer.
+    /// Waits neither for the cluster nor for a snapshot.
     pub fn hurry(&self) {
-        self.node.stop();
+        self.node.abort();
     }
 }
 
@@ -106,16 +119,22 @@ impl Server {
     pub fn start(mut config: Config) -> Result<Self, StartError> {
         machine::allocator::avoid_allocator_pauses();
         let fresh = NodeId(getrandom::u64().map_err(StartError::Random)?);
-        let system = Arc::new(System::default());
-        config.clients_max = reserve_clients(&config, &*system, config.clients_max);
+        config.clients_max = reserve_clients(&config, &System::default(), config.clients_max);
         let threads = Threads::start(config.io, &cpus_of_threads(&config))?;
+        let system = Arc::new(System::new(threads.io == Io::Uring));
         let mut listeners = Listeners::new(&config)?;
         let ports = listeners.add_for_clients(&config)?;
-        let boot = Boot::new(config.clone(), ports, Arc::clone(&system) as _)?;
         let unix_socket = listeners.add_unix_socket(&config)?;
         let prepare =
             |cluster| cluster::prepare((&config, cluster), ports.resp, &mut listeners, fresh);
         let member = config.cluster.as_ref().map(prepare).transpose()?;
+        let claim = |snapshots: &SnapshotConfig| {
+            claim_directory(&snapshots.directory)
+                .map_err(|_| StartError::SnapshotsInUse(snapshots.directory.clone()))
+        };
+        let snapshot_directory = config.snapshots.as_ref().map(claim).transpose()?;
+        let own = member.as_ref().map(|member| member.state.node);
+        let boot = Boot::new(config.clone(), ports, own, Arc::clone(&system) as _)?;
         let mut shards = new_shards(&config, &boot)?;
         populate::start(&mut shards, &config.cpus).map_err(StartError::Thread)?;
         let first = listeners.places[0].ip;
@@ -152,6 +171,7 @@ impl Server {
             cores,
             summary,
             _unix_socket: unix_socket,
+            _snapshot_directory: snapshot_directory.flatten(),
         })
     }
 
@@ -177,17 +197,20 @@ impl Server {
         self.system.wait_for_stopping();
     }
 
-    /// Waits until all cores have ended. Returns what a drain could not hand over, if anything.
+    /// Waits until all cores have ended.
     ///
     /// # Errors
     /// The first core's failure.
-    pub fn join(self) -> io::Result<Option<Unsaved>> {
+    pub fn join(self) -> io::Result<Losses> {
         let mut outcome = Ok(());
         for core in self.cores {
             let ended = core.join();
             outcome = outcome.and(ended);
         }
-        outcome.map(|()| self.node.report_drain())
+        outcome.map(|()| Losses {
+            drain: self.node.report_drain(),
+            has_failed_to_save: self.node.has_failed_to_save(),
+        })
     }
 }
 

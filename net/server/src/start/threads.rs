@@ -11,7 +11,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use fulmar_node::host::Backend;
 use fulmar_node::{Io, Listener, Node};
-use glommio::{LocalExecutorBuilder, Placement};
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
 use super::error::StartError;
 use crate::io::epoll;
@@ -115,13 +115,7 @@ fn on_rings(count: u16, cpus: &[Vec<usize>]) -> Result<Vec<Thread>, StartError> 
     let mut indices = 0..cpus.len();
     let spawn = |cpus: Vec<usize>, is_ready, work| {
         thread_of(indices.next()).spawn(move || {
-            let executor = LocalExecutorBuilder::new(Placement::Unbound)
-                .name("fulmar")
-                .io_memory(EXECUTOR_IO_BYTES)
-                .ring_depth(EXECUTOR_RING_DEPTH)
-                .preempt_timer(EXECUTOR_PREEMPT)
-                .make()?;
-            executor.run(async move {
+            executor()?.run(async move {
                 machine::pin_to(&cpus);
                 run(Ring::new(), is_ready, &work)
             })
@@ -131,6 +125,16 @@ fn on_rings(count: u16, cpus: &[Vec<usize>]) -> Result<Vec<Thread>, StartError> 
         io::ErrorKind::OutOfMemory => machine::memlock_too_low(count),
         _ => StartError::core(index, &error),
     })
+}
+
+/// An executor for the calling thread, which runs one task.
+pub(crate) fn executor() -> io::Result<LocalExecutor> {
+    let builder = LocalExecutorBuilder::new(Placement::Unbound)
+        .name("fulmar")
+        .io_memory(EXECUTOR_IO_BYTES)
+        .ring_depth(EXECUTOR_RING_DEPTH)
+        .preempt_timer(EXECUTOR_PREEMPT);
+    Ok(builder.make()?)
 }
 
 fn on_epoll(cpus: &[Vec<usize>]) -> Result<Vec<Thread>, StartError> {
@@ -210,6 +214,6 @@ struct StopAtEnd<'n>(&'n Node);
 
 impl Drop for StopAtEnd<'_> {
     fn drop(&mut self) {
-        self.0.stop();
+        self.0.abort();
     }
 }

@@ -77,6 +77,9 @@ impl Running {
             cluster: Some(cluster),
             file: None,
             log: None,
+            sentinel_port: None,
+            sentinel_names: Vec::new(),
+            snapshots: None,
             parameters: Vec::new(),
         };
         Self {

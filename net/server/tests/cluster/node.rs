@@ -112,6 +112,9 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
         }),
         file: None,
         log: None,
+        sentinel_port: None,
+        sentinel_names: Vec::new(),
+        snapshots: None,
         parameters: Vec::new(),
     }
 }

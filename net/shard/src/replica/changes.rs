@@ -16,7 +16,7 @@
 //! ```
 
 use bytes::{Buf, BufMut};
-use fulmar_engine::{CollectionType, Editor, FieldDeadline, Text};
+use fulmar_engine::{Cache, Chain, CollectionType, Editor, Expiry, FieldDeadline, Key, Text, Time};
 
 const WRITE: u8 = 1;
 const DEADLINE: u8 = 2;
@@ -35,7 +35,7 @@ pub(crate) const ELEMENT_HEADER_BYTES: usize = 15;
 
 /// One change of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ValueChange<'a> {
+enum ValueChange<'a> {
     Write { offset: usize, bytes: &'a [u8] },
     Deadline,
 }
@@ -112,11 +112,42 @@ impl ChangesEncoder<'_> {
     }
 }
 
-/// Passes each change of a string to `apply`. False if that fails, or the bytes are not such changes.
-pub(super) fn apply_all(
-    mut changes: &[u8],
-    mut apply: impl FnMut(ValueChange<'_>) -> bool,
+/// Applies an effect to a key's value. If it changes the deadline, `expiry` is the new one. False if that fails.
+pub(crate) fn apply_effect(
+    cache: &mut Cache,
+    key: &Key<'_>,
+    (changes, expiry): (&[u8], Expiry),
+    now: Time,
 ) -> bool {
+    match ElementChanges::new(changes) {
+        Some(all) => {
+            cache.edit_collection(key, all.kind, now, |editor| all.apply(editor)) == Ok(true)
+        }
+        None => apply_all(changes, |change| match change {
+            ValueChange::Write { offset, bytes } => {
+                cache.set_range(key, offset, bytes, now).is_ok()
+            }
+            ValueChange::Deadline => cache.set_expiry(key, expiry, now) == Ok(true),
+        }),
+    }
+}
+
+/// The same for the beginning of a string.
+pub(crate) fn overwrite_chain(cache: &mut Cache, chain: &mut Chain, changes: &[u8]) -> bool {
+    apply_all(changes, |change| {
+        if let ValueChange::Write { offset, bytes } = change {
+            cache.chain_overwrite(chain, offset, bytes);
+        }
+        true
+    })
+}
+
+pub(crate) fn changes_deadline(mut changes: &[u8]) -> bool {
+    std::iter::from_fn(|| decode(&mut changes)).any(|change| change == ValueChange::Deadline)
+}
+
+/// Passes each change of a string to `apply`. False if that fails, or the bytes are not such changes.
+fn apply_all(mut changes: &[u8], mut apply: impl FnMut(ValueChange<'_>) -> bool) -> bool {
     while !changes.is_empty() {
         if !decode(&mut changes).is_some_and(&mut apply) {
             return false;

@@ -6,12 +6,13 @@ use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Elements, ItemHead, ItemView, Pinned, StageId, Stamp, Store};
 use fulmar_engine::{Cache, Chain, Expiry, Item, Key, KeyHasher, Time};
 
-use super::changes::{ElementChanges, ValueChange, apply_all};
+use super::changes::{apply_effect, overwrite_chain};
 use super::pieces::{Arriving, Source, cursor_after};
 use super::pins::Pins;
 use super::set_stamp;
 use crate::Budget;
 use crate::changes::{Change, ChangeListener};
+use crate::snapshot::Saver;
 use crate::waiters::Waiters;
 use crate::watch::Watches;
 
@@ -27,6 +28,7 @@ pub struct ShardStore<'s> {
     pub(super) watches: &'s mut Watches,
     pub(super) waiters: &'s mut Waiters,
     pub(super) changes: Option<&'s ChangeListener>,
+    pub(super) saver: Option<&'s mut Saver>,
     pub(super) stages: &'s mut Vec<Option<Stage>>,
     pub(super) budget: Option<&'s Arc<Budget>>,
     pub(super) pins: &'s mut Pins,
@@ -74,7 +76,12 @@ impl ShardStore<'_> {
 
     /// Stamps a key's new value, or deletes the key if that could not be stored.
     #[inline]
-    fn end_write(&mut self, key: &Key<'_>, is_stored: bool, stamp: Option<Stamp>) {
+    fn end_write(
+        &mut self,
+        key: &Key<'_>,
+        is_stored: bool,
+        (stamp, effect): (Option<Stamp>, Option<&[u8]>),
+    ) {
         self.watches.bump(key);
         if !self.waiters.is_empty() {
             self.waiters.tell(key, self.cache, self.time);
@@ -83,6 +90,9 @@ impl ShardStore<'_> {
             set_stamp(self.cache, key, stamp);
         } else {
             self.cache.delete(key, self.time);
+        }
+        if let Some(saver) = &mut self.saver {
+            saver.note_write(key, effect, self.cache);
         }
         self.note_change(key);
     }
@@ -98,7 +108,7 @@ impl ShardStore<'_> {
             }
         });
         let is_stored = stored == Some(Ok(()));
-        self.end_write(&key, is_stored, head.stamp);
+        self.end_write(&key, is_stored, (head.stamp, None));
         is_stored
     }
 
@@ -166,7 +176,7 @@ impl Store for ShardStore<'_> {
     ) -> bool {
         let key = self.key(range, key);
         let is_stored = self.set_parts(&key, value, self.expiry(ttl_ms));
-        self.end_write(&key, is_stored, stamp);
+        self.end_write(&key, is_stored, (stamp, None));
         is_stored
     }
 
@@ -194,19 +204,8 @@ impl Store for ShardStore<'_> {
         stamp: Stamp,
     ) -> bool {
         let (key, expiry, now) = (self.key(range, key), self.expiry(ttl_ms), self.time);
-        let is_stored = match ElementChanges::new(changes) {
-            Some(all) => {
-                (self.cache).edit_collection(&key, all.kind, now, |editor| all.apply(editor))
-                    == Ok(true)
-            }
-            None => apply_all(changes, |change| match change {
-                ValueChange::Write { offset, bytes } => {
-                    self.cache.set_range(&key, offset, bytes, now).is_ok()
-                }
-                ValueChange::Deadline => self.cache.set_expiry(&key, expiry, now) == Ok(true),
-            }),
-        };
-        self.end_write(&key, is_stored, Some(stamp));
+        let is_stored = apply_effect(self.cache, &key, (changes, expiry), now);
+        self.end_write(&key, is_stored, (Some(stamp), Some(changes)));
         is_stored
     }
 
@@ -269,12 +268,7 @@ impl Store for ShardStore<'_> {
 
     fn stage_edit(&mut self, stage: StageId, changes: &[u8]) -> bool {
         match &mut self.stages[stage.0 as usize] {
-            Some(Stage::String(chain)) => apply_all(changes, |change| {
-                if let ValueChange::Write { offset, bytes } = change {
-                    self.cache.chain_overwrite(chain, offset, bytes);
-                }
-                true
-            }),
+            Some(Stage::String(chain)) => overwrite_chain(self.cache, chain, changes),
             Some(Stage::Collection(arriving)) => arriving.edit(self.cache, changes),
             None => false,
         }

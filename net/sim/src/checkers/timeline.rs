@@ -67,6 +67,11 @@ impl Period {
         !self.faults.iter().all(|fault| fault.is_harmless())
     }
 
+    /// Whether all nodes were stopped with snapshots, which may lose nothing.
+    fn is_planned_stop(&self) -> bool {
+        matches!(self.faults[..], [FaultKind::StopAll { .. }, ..])
+    }
+
     /// Whether a complete replica of each range has survived it, with a quorum.
     fn keeps_replicas(&self) -> bool {
         let strikes_one = |fault: FaultKind| match fault {
@@ -148,7 +153,7 @@ impl Timeline {
     /// A node has stopped without handing over all that it had. Without a harmful fault that excuses nothing.
     pub(crate) fn note_failed_drain(&mut self, now: u64) {
         let period = self.current_period(now);
-        if period.is_harmful() {
+        if period.is_harmful() && !period.is_planned_stop() {
             (period.failed_over, period.failed_over_at) = (RangeSet::ALL, u64::MAX);
         }
     }
@@ -196,10 +201,9 @@ impl Timeline {
                 .member(node)
                 .is_none_or(|one| !topology.is_life_of(node, one.incarnation))
         };
-        let period = self
-            .periods
-            .last_mut()
-            .filter(|period| period.span.end > now && period.is_harmful());
+        let period = self.periods.last_mut().filter(|period| {
+            period.span.end > now && period.is_harmful() && !period.is_planned_stop()
+        });
         if let Some(period) = period {
             for (machine, name) in self.names.iter().enumerate() {
                 period.outsiders |= u16::from(name.is_some_and(is_gone)) << machine;

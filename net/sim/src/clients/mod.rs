@@ -6,6 +6,7 @@ mod connection;
 mod http;
 mod keys;
 mod load;
+mod operator;
 mod queues;
 mod reply;
 mod rights;
@@ -76,6 +77,8 @@ pub(crate) enum Workload {
     LongScripts,
     /// Keeps the memory full.
     Filler,
+    /// Stops all nodes at once.
+    StopAll,
     /// At the end, reads all keys that were written.
     LastReads,
     /// Then deletes everything.
@@ -107,6 +110,7 @@ impl Workload {
             match self {
                 Self::LastReads => return keys::read_all(client).await,
                 Self::Flush => return load::flush(client).await,
+                Self::StopAll => return operator::stop_all(client).await.unwrap_or(()),
                 _ => {}
             }
             while client.pause().await {
@@ -134,7 +138,7 @@ impl Workload {
             Self::Consumer => queues::consume(client).await,
             Self::LongScripts => load::long_scripts(client).await,
             Self::Filler => load::fill(client).await,
-            Self::LastReads | Self::Flush => None,
+            Self::StopAll | Self::LastReads | Self::Flush => None,
         }
     }
 }

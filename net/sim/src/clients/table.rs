@@ -12,7 +12,7 @@ use crate::plan::pick;
 use crate::world::REFERENCE;
 
 /// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
-const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause client|unblock cluster|adopt cluster|drain cluster|failover \
+const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause client|unblock cluster|adopt cluster|drain cluster|failover cluster|freeze save \
     cluster|keyversion cluster|release cluster|reserve cluster|rebalance config|set debug discard exec flushall flushdb monitor multi psubscribe punsubscribe \
     quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
     subscribe swapdb unsubscribe wait watch";
@@ -49,6 +49,7 @@ pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
         let expected = twin.pipeline(&commands).await?;
         // From then on the two sides may differ, so the next connection takes new keys.
         if replies.iter().any(super::Reply::is_disturbed)
+            || commands.iter().any(has_pattern)
             || !client.checkers().timeline.keeps_all_since(since)
         {
             return None;
@@ -94,6 +95,11 @@ pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
 fn is_compared(spec: &CommandSpec) -> bool {
     let is_random = spec.name == "spop" || spec.name.contains("rand") || spec.name.starts_with('x');
     spec.scope == Scope::Keys && spec.id != CommandId::MOVE && !is_random
+}
+
+/// A cluster refuses SORT with a pattern that may name keys of other nodes.
+fn has_pattern(command: &Command) -> bool {
+    command.iter().any(|word| word.starts_with(b"sort")) && command.iter().any(|word| word == b"*")
 }
 
 fn specs(is_wanted: impl Fn(&CommandSpec) -> bool) -> Vec<&'static CommandSpec> {

@@ -3,13 +3,15 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use fulmar_node::host::{
-    Addresses, Bug, Clocks, Descriptor, Disk, Files, Host, Machine, ProcessFacts, Sabotage, Socket,
-    Written,
+    Addresses, Bug, Clocks, Descriptor, Disk, Files, Host, Machine, NewSnapshot, ProcessFacts,
+    ReadAt, Sabotage, SnapshotFiles, Socket, Written,
 };
 
+use super::snapshots::SimSnapshot;
 use super::sockets::SimSocket;
 use super::{CoreId, Due, Kernel, MS, number};
 
@@ -119,6 +121,35 @@ impl Files for SimHost {
 
     fn access_advice(&self, _path: &Path, _error: &io::Error) -> String {
         String::new()
+    }
+}
+
+impl SnapshotFiles for SimHost {
+    fn create_snapshot(
+        &self,
+        path: &Path,
+        keep_as: Option<&Path>,
+    ) -> io::Result<Box<dyn NewSnapshot>> {
+        let mut state = self.kernel.lock();
+        let is_full = state.machines[self.machine].may_fill_disk && state.rng.u8(..8) == 0;
+        Ok(Box::new(SimSnapshot {
+            kernel: self.kernel.clone(),
+            machine: self.machine,
+            first_core: self.first_core,
+            path: path.to_owned(),
+            keep_as: keep_as.map(Path::to_owned),
+            bytes_per_us: 10 << state.rng.u8(..8),
+            bytes_max: if is_full {
+                state.rng.usize(..100_000)
+            } else {
+                usize::MAX
+            },
+            written: Arc::default(),
+        }))
+    }
+
+    fn open_snapshot(&self, path: &Path) -> io::Result<Box<dyn ReadAt>> {
+        Ok(Box::new(self.read(path)?))
     }
 }
 

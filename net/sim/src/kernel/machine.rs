@@ -30,6 +30,8 @@ pub(crate) struct Machine {
     /// What faults add to the time of its packets, and of its writes to the disk.
     pub(crate) delay_us: u64,
     pub(crate) disk_delay_us: u64,
+    /// Some of its snapshots find the disk full.
+    pub(crate) may_fill_disk: bool,
     /// The node's directory.
     pub(crate) state: Option<Vec<u8>>,
     pub(crate) members: String,
@@ -50,6 +52,7 @@ impl Machine {
             unix_ms: UNIX_START_MS + rng.i64(0..50),
             delay_us: 0,
             disk_delay_us: 0,
+            may_fill_disk: false,
             state: None,
             members: String::new(),
             files: BTreeMap::new(),

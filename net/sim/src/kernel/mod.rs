@@ -5,6 +5,7 @@
 mod backend;
 mod host;
 mod machine;
+mod snapshots;
 mod sockets;
 mod tcp;
 

@@ -32,6 +32,13 @@ pub(crate) enum FaultKind {
         loses_power: bool,
         changes_address: bool,
     },
+    /// An operator stops all nodes at once. This one is started again afterwards, with so many cores.
+    StopAll {
+        node: usize,
+        cores: u16,
+        /// Its snapshot is damaged meanwhile.
+        is_damaged: bool,
+    },
     /// Its cores don't run, but its kernel does.
     Stall {
         node: usize,
@@ -97,6 +104,7 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
         faults: Vec::new(),
     };
     match (setup.is_cluster, chooser.rng.u8(..20)) {
+        _ if setup.snapshot_ms.is_some() && chooser.rng.u8(..4) == 0 => chooser.add_stop(setup),
         (_, 0) | (false, 1..10) => {}
         (false, _) => chooser.add_for_one_node(500),
         (true, 1..6) => chooser.add_changes(),
@@ -182,6 +190,36 @@ impl Chooser<'_> {
             for_ms,
             kind,
         });
+    }
+
+    /// Some nodes come back after the others' short wait. One snapshot may be damaged if its ranges have replicas.
+    fn add_stop(&mut self, setup: &Setup) {
+        let (at_ms, damaged) = (
+            self.rng.u64(500..3_000),
+            self.rng.usize(..2 * self.nodes_count),
+        );
+        let is_roomy = setup.full_memory.is_none();
+        for (node, &cores) in setup.cores.iter().enumerate() {
+            let kind = FaultKind::StopAll {
+                node,
+                cores: if is_roomy && self.rng.bool() {
+                    self.rng.u16(1..=3)
+                } else {
+                    cores
+                },
+                is_damaged: node == damaged
+                    && is_roomy
+                    && setup.replicas > 0
+                    && self.nodes_count > 1,
+            };
+            let most_ms = pick(self.rng, &[500, 500, 3_000, 16_000]);
+            let for_ms = self.rng.u64(..most_ms);
+            self.faults.push(Fault {
+                at_ms,
+                for_ms,
+                kind,
+            });
+        }
     }
 
     fn add_power_cut(&mut self) {

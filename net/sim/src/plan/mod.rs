@@ -62,6 +62,10 @@ pub(crate) struct Setup {
     pub(crate) hot_copy_ms: u16,
     /// `busy-reply-threshold`.
     pub(crate) busy_ms: u64,
+    /// The time between snapshots, 0 for those at a stop alone; `None`: there are none.
+    pub(crate) snapshot_ms: Option<u64>,
+    /// Snapshots are loaded after a crash as well.
+    pub(crate) loads_after_crash: bool,
 }
 
 /// One client, with a seed of its own so that it stays the same when others are left out.
@@ -77,8 +81,12 @@ impl Plan {
     /// The plan of a seed.
     pub fn new(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
-        let setup = Setup::new(rng);
+        let mut setup = Setup::new(rng);
         let faults = faults::choose(&setup, rng);
+        // If no node lived on, old values would come back as documented.
+        let is_kill = |fault: &&Fault| matches!(fault.kind, FaultKind::Kill { .. });
+        setup.loads_after_crash =
+            setup.cores.len() > faults.len() && faults.iter().filter(is_kill).count() == 1;
         let last_ms = faults.iter().map(Fault::end_ms).max();
         Self {
             seed: rng.u64(..),
@@ -106,6 +114,7 @@ impl Plan {
                 is_cluster: true,
                 replicas: 1,
                 full_memory: None,
+                snapshot_ms: None,
                 ..Setup::new(rng)
             },
             faults: Vec::new(),
@@ -136,6 +145,8 @@ impl Setup {
             full_memory: (rng.u8(..10) == 0).then(|| pick(rng, &policies)),
             hot_copy_ms: pick(rng, &[0, 0, 50, 250]),
             busy_ms: pick(rng, &[50, 5_000, 5_000]),
+            snapshot_ms: rng.bool().then(|| pick(rng, &[0, 1, 500])),
+            loads_after_crash: false,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Begins and ends the faults of a plan.
 
 use super::World;
+use super::process::snapshot_config;
+use crate::clients::Workload;
 use crate::kernel::{CLIENTS, Due, MS};
 use crate::plan::{Fault, FaultKind};
 
@@ -11,6 +13,9 @@ impl World<'_> {
             state.after(fault.at_ms * MS, Due::Fault(index, true));
             state.after(fault.end_ms() * MS, Due::Fault(index, false));
         }
+        let stops = |fault: &Fault| matches!(fault.kind, FaultKind::StopAll { .. });
+        let may_fill_disk = !self.plan.faults.iter().any(stops);
+        (state.machines.iter_mut()).for_each(|machine| machine.may_fill_disk = may_fill_disk);
         self.faults_left = self.plan.faults.len();
     }
 
@@ -24,6 +29,11 @@ impl World<'_> {
         {
             return kernel.lock().after(100 * MS, Due::Fault(index, false));
         }
+        if let (FaultKind::StopAll { node, .. }, false) = (kind, begins)
+            && self.processes[node].is_some()
+        {
+            return kernel.lock().after(100 * MS, Due::Fault(index, false));
+        }
         tracing::warn!("{} {kind:?}", if begins { "begins" } else { "ends" });
         self.scene
             .checkers()
@@ -32,6 +42,23 @@ impl World<'_> {
         self.faults_left -= usize::from(!begins);
         match (kind, begins) {
             (FaultKind::Join { node, cores }, true) => {
+                self.cores[node] = cores;
+                self.start(node);
+            }
+            (FaultKind::StopAll { node: 0, .. }, true) => self.spawn(Workload::StopAll, 0, 0),
+            (
+                FaultKind::StopAll {
+                    node,
+                    cores,
+                    is_damaged,
+                },
+                false,
+            ) => {
+                if is_damaged {
+                    kernel
+                        .lock()
+                        .damage(node, &snapshot_config(&self.plan.setup, 0).file());
+                }
                 self.cores[node] = cores;
                 self.start(node);
             }
@@ -53,6 +80,11 @@ impl World<'_> {
                 true,
             ) => {
                 self.kill(node, !loses_power);
+                if loses_power && kernel.lock().rng.bool() {
+                    kernel
+                        .lock()
+                        .damage(node, &snapshot_config(&self.plan.setup, 0).file());
+                }
                 if changes_address {
                     kernel.lock().machines[node].change_address();
                 }

@@ -81,6 +81,7 @@ impl<'n> World<'n> {
             is_cluster: false,
             full_memory: None,
             busy_ms: 0,
+            snapshot_ms: None,
             dispatch: Dispatch::Borrow,
             ..self.plan.setup.clone()
         };

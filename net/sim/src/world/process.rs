@@ -11,7 +11,7 @@ use fulmar_node::admin::ConfigChange;
 use fulmar_node::host::Bug;
 use fulmar_node::{
     Boot, ClusterConfig, Config, Core, Endpoint, Io, Listener, MemberParts, Node, Pause, Port,
-    Ports, State, TakenShard,
+    Ports, SnapshotConfig, State, TakenShard,
 };
 
 use crate::clients::port_number;
@@ -84,12 +84,11 @@ impl<'n> Process<'n> {
             ..Ports::default()
         };
         let host = Arc::new(SimHost::new(kernel, machine, ids[0], bug));
-        let boot = Boot::new(config, ports, host).expect("there are no certificates");
+        let member = setup.is_cluster.then(|| member(kernel, machine));
+        let own = member.as_ref().map(|member| member.state.node);
+        let boot = Boot::new(config, ports, own, host).expect("there are no certificates");
         let shards = (0..cores).map(|index| boot.shard(ShardIndex(index)).expect("address space"));
-        let (shards, member) = (
-            shards.collect(),
-            setup.is_cluster.then(|| member(kernel, machine)),
-        );
+        let shards = shards.collect();
         let node = place.get_or_init(|| {
             boot.finish(shards, Io::Uring, member)
                 .expect("its files are its own")
@@ -220,6 +219,23 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         parameters: vec![busy.expect("a number")],
         file: None,
         log: None,
+        sentinel_port: None,
+        sentinel_names: Vec::new(),
+        snapshots: setup
+            .snapshot_ms
+            .map(|every_ms| snapshot_config(setup, every_ms)),
+    }
+}
+
+pub(super) fn snapshot_config(setup: &Setup, every_ms: u64) -> SnapshotConfig {
+    SnapshotConfig {
+        directory: "snapshots".into(),
+        every: (every_ms > 0).then(|| Duration::from_millis(every_ms)),
+        age_max: if setup.loads_after_crash {
+            Duration::MAX
+        } else {
+            Duration::ZERO
+        },
     }
 }
 

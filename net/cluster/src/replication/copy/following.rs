@@ -172,7 +172,7 @@ impl RangeCopy {
         if let Freshness::Stale { goal: Some(goal) } = self.freshness
             && self.seq >= goal
         {
-            self.freshness = Freshness::Current;
+            (self.freshness, self.is_restored) = (Freshness::Current, false);
         }
     }
 

@@ -56,6 +56,10 @@ impl<'n> Dispatcher<'n> {
             self.process.tracking.tick(tokens.shard(self.own));
             let eviction = self.process.tuning.eviction();
             tokens.shard(self.own).cache.set_eviction(eviction);
+            if self.nodes.is_some() {
+                let is_frozen = self.process.is_frozen(self.now());
+                tokens.shard(self.own).set_frozen(is_frozen, self.now());
+            }
             tokens.shard(self.own).tick(self.now());
             if tokens.shard(self.own).cache.may_have_large_tree() {
                 self.process.note_large_collections();
@@ -78,7 +82,8 @@ impl<'n> Dispatcher<'n> {
             return Some(self.now().time);
         }
         let (shard, now) = (tokens.shard(self.own), self.now());
-        let may_write = (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
+        let may_write = !self.process.snapshots.is_loading()
+            && (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
         let for_fields = shard.expire_fields(now, items_max, may_write);
         if shard.cache.advance(now.time, items_max) {
             return Some(now.time);

@@ -1,0 +1,32 @@
+//! The settings of snapshots.
+
+use std::time::Duration;
+
+use fulmar_server::SnapshotConfig;
+
+use super::{Settings, SettingsError};
+
+/// By default a snapshot is loaded after a crash if the next one was due at most this long ago.
+const GRACE_SECONDS: u32 = 300;
+
+impl Settings {
+    /// An empty directory name turns them off.
+    pub(super) fn snapshot_config(&self) -> Result<Option<SnapshotConfig>, SettingsError> {
+        let Some(directory) = &self.snapshot_dir else {
+            return match self.snapshot_every.or(self.snapshot_max_age) {
+                Some(_) => Err(SettingsError::NoSnapshotDirectory),
+                None => Ok(None),
+            };
+        };
+        let (every, seconds) = (self.snapshot_every.unwrap_or(0), |count: u32| {
+            Duration::from_secs(count.into())
+        });
+        Ok((!directory.as_os_str().is_empty()).then(|| SnapshotConfig {
+            directory: directory.clone(),
+            every: (every > 0).then(|| seconds(every)),
+            age_max: seconds(
+                (self.snapshot_max_age).unwrap_or_else(|| every.saturating_add(GRACE_SECONDS)),
+            ),
+        }))
+    }
+}

@@ -1,0 +1,32 @@
+//! The snapshots' part of the configuration.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Where and when snapshots are written, and which are loaded.
+#[derive(Clone, Debug)]
+pub struct SnapshotConfig {
+    /// Their directory.
+    pub directory: PathBuf,
+    /// The time from the end of one to the start of the next; `None`: only on request and at a stop.
+    pub every: Option<Duration>,
+    /// A snapshot that writes may have followed is loaded only if it is younger than this.
+    pub age_max: Duration,
+}
+
+impl SnapshotConfig {
+    /// The snapshot.
+    pub fn file(&self) -> PathBuf {
+        self.directory.join("cache.snapshot")
+    }
+
+    /// Where a snapshot that could not be loaded is kept, once there is a new one.
+    pub(crate) fn refused_file(&self) -> PathBuf {
+        self.directory.join("cache.snapshot.refused")
+    }
+
+    /// Has the id of the snapshot that was there when the node last began to serve.
+    pub(crate) fn used_file(&self) -> PathBuf {
+        self.directory.join("cache.snapshot.used")
+    }
+}

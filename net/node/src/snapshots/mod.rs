@@ -1,0 +1,238 @@
+//! A node's snapshots: when one is written or loaded, and how its cores share that work.
+//!
+//! ```text
+//! start --> loading --> idle <--> saving --> closing --> idle
+//! ```
+//! Each core works on its own shard in its turns. The first core also begins and ends an attempt to save.
+
+mod found;
+mod loading;
+mod saving;
+mod work;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use fulmar_cluster::RangeSet;
+use fulmar_engine::{SWEEP_MEMORY_DIVISOR, Time};
+use fulmar_protocol::CommandError;
+use fulmar_shard::snapshot::Occasion;
+use fulmar_shard::{Budget, Charge, Now};
+
+pub(crate) use self::found::Found;
+use self::loading::Load;
+use self::saving::Attempt;
+pub(crate) use self::work::{Pace, SnapshotWork};
+use crate::admin::Persistence;
+use crate::config::snapshots::SnapshotConfig;
+use crate::process::locks::lock;
+
+const NO_DIRECTORY: CommandError =
+    CommandError::Other("snapshots are off: start the server with --snapshot-dir");
+
+/// What the cores share.
+pub(crate) struct Snapshots {
+    config: Option<SnapshotConfig>,
+    seeds: [u64; 4],
+    /// Some core may have work.
+    is_active: AtomicBool,
+    is_loading: AtomicBool,
+    /// When a command last failed to take several shards at once.
+    contended_ms: AtomicU64,
+    state: Mutex<State>,
+}
+
+struct State {
+    load: Option<Arc<Load>>,
+    /// The ranges that were loaded and the occasion of their snapshot, until the cluster's control takes them.
+    restored: Option<(RangeSet, Occasion)>,
+    /// The file that is there was not loaded whole, so the next one must not replace it.
+    keeps_old: bool,
+    attempt: Option<Arc<Attempt>>,
+    is_wanted: bool,
+    last: Last,
+    /// The number of attempts that have ended, and why the latest has failed.
+    ended_count: u64,
+    failure: Option<String>,
+    ended_at: Time,
+    /// The memory of the sweeps. It is kept at all times, since a full node might find no room when it needs it.
+    sweeps: Charge,
+    stats: Persistence,
+}
+
+/// The snapshot at the node's stop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Last {
+    /// It is to be written when the clients are gone.
+    Planned(Occasion),
+    /// They are gone.
+    Due(Occasion),
+    Over {
+        has_failed: bool,
+    },
+}
+
+impl Snapshots {
+    pub(crate) fn new(
+        config: Option<SnapshotConfig>,
+        found: Found,
+        budget: &Arc<Budget>,
+        now: Now,
+    ) -> Self {
+        let load = found
+            .contents
+            .map(|contents| Arc::new(Load::new(contents, budget.shards_count(), now)));
+        let snapshots = Self {
+            seeds: found.seeds,
+            is_active: AtomicBool::new(load.is_some()),
+            is_loading: AtomicBool::new(load.is_some()),
+            contended_ms: AtomicU64::new(0),
+            state: Mutex::new(State {
+                load,
+                restored: None,
+                keeps_old: found.is_refused,
+                attempt: None,
+                is_wanted: false,
+                last: match config {
+                    Some(_) => Last::Planned(Occasion::Stop),
+                    None => Last::Over { has_failed: false },
+                },
+                ended_count: 0,
+                failure: None,
+                ended_at: now.time,
+                sweeps: budget.charge(0),
+                stats: Persistence {
+                    saved_unix_ms: now.unix_ms.max(0).cast_unsigned(),
+                    ..Persistence::default()
+                },
+            }),
+            config,
+        };
+        snapshots.tick(budget, now);
+        snapshots
+    }
+
+    #[inline]
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn is_loading(&self) -> bool {
+        self.is_loading.load(Relaxed)
+    }
+
+    /// # Errors
+    /// There are no snapshots.
+    pub(crate) fn require(&self) -> Result<&SnapshotConfig, CommandError> {
+        self.config.as_ref().ok_or(NO_DIRECTORY)
+    }
+
+    /// To be called at each tick of the first core.
+    pub(crate) fn tick(&self, budget: &Budget, now: Now) {
+        let Some(config) = &self.config else {
+            return;
+        };
+        let mut state = lock(&self.state);
+        state.sweeps.set(budget.limit() / SWEEP_MEMORY_DIVISOR);
+        let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
+        let is_idle = state.attempt.is_none() && state.load.is_none();
+        if is_idle
+            && config
+                .every
+                .is_some_and(|every| idle_ms >= every.as_millis())
+        {
+            self.want(&mut state);
+        }
+    }
+
+    fn want(&self, state: &mut State) {
+        state.is_wanted = true;
+        self.is_active.store(true, Relaxed);
+    }
+
+    /// Asks for a snapshot with all writes so far. Returns the ticket for [`outcome`](Self::outcome). An attempt that
+    /// is under way will do unless it is being closed, since it has the state at its end.
+    ///
+    /// # Errors
+    /// There are no snapshots.
+    pub(crate) fn request(&self) -> Result<u64, CommandError> {
+        self.require()?;
+        let mut state = lock(&self.state);
+        let is_closing = state.attempt.as_ref().map(|attempt| attempt.is_closed());
+        if is_closing != Some(false) {
+            self.want(&mut state);
+        }
+        Ok(state.ended_count + u64::from(is_closing == Some(true)))
+    }
+
+    /// Whether the snapshot of a ticket, or a later one, was saved; `None` until that is known.
+    pub(crate) fn outcome(&self, ticket: u64) -> Option<Result<(), String>> {
+        let state = lock(&self.state);
+        (state.ended_count > ticket).then(|| state.failure.clone().map_or(Ok(()), Err))
+    }
+
+    /// Lets the cores pause their steps, so that a command gets all its shards.
+    #[inline]
+    pub(crate) fn note_contention(&self, now: Now) {
+        if self.is_active() {
+            self.contended_ms.store(now.time.0, Relaxed);
+        }
+    }
+
+    fn is_contended(&self, now: Now) -> bool {
+        now.time.0 <= self.contended_ms.load(Relaxed) + 1
+    }
+
+    /// The other members stop at the same point of their logs.
+    pub(crate) fn note_cluster_stop(&self) {
+        if let Last::Planned(occasion) = &mut lock(&self.state).last {
+            *occasion = Occasion::ClusterStop;
+        }
+    }
+
+    /// The node is to stop without a snapshot, or without waiting for it.
+    pub(crate) fn skip_last(&self) {
+        let last = &mut lock(&self.state).last;
+        if !matches!(last, Last::Over { .. }) {
+            *last = Last::Over { has_failed: false };
+        }
+    }
+
+    /// To be called when no client is left: begins the last snapshot. True when the cores may end.
+    pub(crate) fn save_last(&self) -> bool {
+        let mut state = lock(&self.state);
+        match state.last {
+            // The file is still as good as it was.
+            Last::Planned(_) if state.load.is_some() => {
+                state.last = Last::Over { has_failed: false }
+            }
+            Last::Planned(occasion) => {
+                state.last = Last::Due(occasion);
+                self.want(&mut state);
+            }
+            Last::Due(_) | Last::Over { .. } => {}
+        }
+        matches!(state.last, Last::Over { .. })
+    }
+
+    /// Whether the last snapshot was wanted, and could not be written.
+    pub(crate) fn has_last_failed(&self) -> bool {
+        lock(&self.state).last == Last::Over { has_failed: true }
+    }
+
+    pub(crate) fn take_restored(&self) -> Option<(RangeSet, Occasion)> {
+        lock(&self.state).restored.take()
+    }
+
+    /// What INFO and the metrics show.
+    pub(crate) fn stats(&self) -> Persistence {
+        let state = lock(&self.state);
+        Persistence {
+            loading: state.load.as_ref().map(|load| load.progress()),
+            is_saving: state.attempt.is_some() || state.is_wanted,
+            failure: state.failure.clone(),
+            ..state.stats.clone()
+        }
+    }
+}

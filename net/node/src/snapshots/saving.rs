@@ -1,0 +1,271 @@
+//! Writes a snapshot. Each core lets its shard's stream catch up. When all have, the first core takes all shards at once
+//! and ends the file there, so that it has a state that existed.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use fulmar_cluster::ShardIndex;
+use fulmar_engine::Time;
+use fulmar_shard::snapshot::{Occasion, Summary, TooManyWrites, encode_header};
+use fulmar_shard::{Charge, Shard};
+
+use super::work::{Pace, take_all};
+use super::{Last, State};
+use crate::host::NewSnapshot;
+use crate::process::locks::lock;
+use crate::shards::dispatch::Dispatcher;
+use crate::shards::token::Tokens;
+
+/// No items are visited while so much waits for the disk.
+const BACKLOG_BYTES: usize = 2 << 20;
+/// Deletions and effects can't wait. An attempt is given up once they have added this share of the memory limit
+/// meanwhile, within these bounds.
+const OVERRUN_DIVISOR: usize = 32;
+const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
+/// While commands wait for several shards, all cores pause in every other period of this length.
+const PERIOD_US: u64 = 128;
+
+const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
+
+/// The occasion, the time and the number of items of a whole file; or why it was given up.
+type Ending = Result<(Occasion, u64, u64), &'static str>;
+
+/// A snapshot that is being written.
+pub(super) struct Attempt {
+    id: u64,
+    file: Box<dyn NewSnapshot>,
+    began: Time,
+    bytes_count: AtomicU64,
+    /// The cores that have not caught up yet for the first time. Until then the others wait: they would only write
+    /// the same keys again and again.
+    behind_count: AtomicUsize,
+    are_caught_up: Box<[AtomicBool]>,
+    is_closed: AtomicBool,
+    ending: Mutex<Option<Ending>>,
+    memory: Mutex<Charge>,
+}
+
+/// A core's part.
+pub(super) struct Writer {
+    attempt: Arc<Attempt>,
+    has_caught_up: bool,
+    /// What it has appended since the backlog was last short.
+    overrun_bytes: usize,
+}
+
+impl Attempt {
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Relaxed)
+    }
+
+    fn append(&self, bytes: Vec<u8>) {
+        self.bytes_count.fetch_add(bytes.len() as u64, Relaxed);
+        self.file.append(bytes);
+    }
+
+    fn close(&self, ending: Ending) {
+        if !self.is_closed.swap(true, Relaxed) {
+            *lock(&self.ending) = Some(ending);
+            self.file.close(ending.is_ok());
+        }
+    }
+
+    /// Ends the file if all streams can catch up in one step.
+    fn finish(&self, dispatcher: &Dispatcher<'_>) {
+        let (process, now) = (dispatcher.process(), dispatcher.now());
+        let Some(mut tokens) = take_all(dispatcher) else {
+            return;
+        };
+        let indices = || (0..process.config.shards).map(ShardIndex);
+        let step = |shard: &mut Shard| shard.save_some(true, now, |block| self.append(block));
+        if !indices().all(|index| matches!(step(tokens.shard(index)), Ok(true))) {
+            return;
+        }
+        let finish = |index| {
+            let (block, stream) = tokens.shard(index).finish_saving(now);
+            self.append(block);
+            stream
+        };
+        let streams = indices().map(finish).collect();
+        // A SAVE that comes later must see that this attempt is closed.
+        let state = lock(&process.snapshots.state);
+        let summary = Summary {
+            unix_ms: now.unix_ms.max(0).cast_unsigned(),
+            occasion: match state.last {
+                Last::Due(occasion) => occasion,
+                _ => Occasion::Running,
+            },
+            seeds: process.snapshots.seeds,
+            node: process.cluster.as_ref().map(|shared| shared.own),
+            libraries: dispatcher.scripts.library_records(),
+            streams,
+        };
+        self.append(summary.seal(self.id));
+        self.close(Ok((
+            summary.occasion,
+            summary.unix_ms,
+            summary.items_count(),
+        )));
+    }
+}
+
+/// The first core's part: begins an attempt, ends it, and takes its result. True if the other cores should look.
+pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
+    let snapshots = &dispatcher.process().snapshots;
+    let mut state = lock(&snapshots.state);
+    let Some(attempt) = state.attempt.clone() else {
+        let is_wanted = std::mem::take(&mut state.is_wanted);
+        snapshots.is_active.store(is_wanted, Relaxed);
+        if is_wanted && let Err(failure) = begin(&mut state, dispatcher) {
+            end(&mut state, Err(failure), dispatcher);
+        }
+        return is_wanted;
+    };
+    if let Some(outcome) = attempt.file.take_outcome() {
+        attempt.is_closed.store(true, Relaxed);
+        let ending = lock(&attempt.ending).unwrap_or(Err("it was not finished"));
+        let result = (outcome.map_err(|error| describe(&error, dispatcher)))
+            .and_then(|()| ending.map_err(str::to_owned))
+            .map(|(occasion, unix_ms, items)| {
+                let bytes = attempt.bytes_count.load(Relaxed);
+                let ms = dispatcher.now().time.0 - attempt.began.0;
+                tracing::info!(items, bytes, ms, "saved a snapshot");
+                let stats = &mut state.stats;
+                (stats.saved_unix_ms, stats.saved_bytes, stats.saving_ms) = (unix_ms, bytes, ms);
+                occasion
+            });
+        end(&mut state, result, dispatcher);
+        return true;
+    }
+    drop(state);
+    lock(&attempt.memory).set(attempt.file.backlog_bytes());
+    if !attempt.is_closed() && attempt.are_caught_up.iter().all(|one| one.load(Relaxed)) {
+        attempt.finish(dispatcher);
+    }
+    false
+}
+
+fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
+    let (process, text) = (dispatcher.process(), error.to_string());
+    (process.snapshots.config.iter()).fold(text, |text, config| {
+        let advice = process.host.access_advice(&config.directory, error);
+        format!("{}: {text}{advice}", config.directory.display())
+    })
+}
+
+fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
+    let process = dispatcher.process();
+    let config = process
+        .snapshots
+        .require()
+        .map_err(|error| error.to_string())?;
+    let keep_as = state.keeps_old.then(|| config.refused_file());
+    let file = (process
+        .host
+        .create_snapshot(&config.file(), keep_as.as_deref()))
+    .map_err(|error| describe(&error, dispatcher))?;
+    let attempt = Attempt {
+        id: process.host.random(),
+        file,
+        began: dispatcher.now().time,
+        bytes_count: AtomicU64::new(0),
+        behind_count: AtomicUsize::new(process.cores.len()),
+        are_caught_up: process
+            .cores
+            .iter()
+            .map(|_| AtomicBool::new(false))
+            .collect(),
+        is_closed: AtomicBool::new(false),
+        ending: Mutex::new(None),
+        memory: Mutex::new(process.budget.charge(0)),
+    };
+    attempt.append(encode_header(attempt.id));
+    state.attempt = Some(Arc::new(attempt));
+    Ok(())
+}
+
+fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatcher<'_>) {
+    (state.attempt, state.ended_at) = (None, dispatcher.now().time);
+    state.ended_count += 1;
+    match &result {
+        Ok(_) => (state.keeps_old, state.stats.saves_count) = (false, state.stats.saves_count + 1),
+        Err(failure) => {
+            tracing::error!("cannot save a snapshot: {failure}");
+            state.stats.failures_count += 1;
+        }
+    }
+    // An attempt that began before the clients were gone may have ended too early, or failed because of them.
+    let is_final = result
+        .as_ref()
+        .map_or(!state.is_wanted, |&one| one != Occasion::Running);
+    if is_final && matches!(state.last, Last::Due(_)) {
+        let has_failed = result.is_err();
+        (state.last, state.is_wanted) = (Last::Over { has_failed }, false);
+    }
+    state.failure = result.err();
+}
+
+impl Writer {
+    /// Joins the attempt that is under way, if the core's shard is free.
+    pub(super) fn join(dispatcher: &Dispatcher<'_>) -> Option<Self> {
+        let (process, own) = (dispatcher.process(), dispatcher.own_shard());
+        let attempt = lock(&process.snapshots.state).attempt.clone();
+        let mut tokens = Tokens::new(&process.shards);
+        let attempt = attempt.filter(|one| !one.is_closed() && tokens.try_take(own))?;
+        tokens.shard(own).begin_saving(attempt.id);
+        Some(Self {
+            attempt,
+            has_caught_up: false,
+            overrun_bytes: 0,
+        })
+    }
+
+    /// `None` when it is done.
+    pub(super) fn turn(&mut self, dispatcher: &Dispatcher<'_>) -> Option<Pace> {
+        let (process, own, now) = (
+            dispatcher.process(),
+            dispatcher.own_shard(),
+            dispatcher.now(),
+        );
+        let (attempt, mut tokens) = (&*self.attempt, Tokens::new(&process.shards));
+        let is_pausing = || (process.host.clock_us() / PERIOD_US).is_multiple_of(2);
+        if process.snapshots.is_contended(now) && is_pausing() || !tokens.try_take(own) {
+            return Some(Pace::Now);
+        }
+        if attempt.is_closed() {
+            tokens.shard(own).end_saving();
+            return None;
+        }
+        let has_room = attempt.file.backlog_bytes() < BACKLOG_BYTES;
+        let takes_step =
+            has_room && (!self.has_caught_up || attempt.behind_count.load(Relaxed) == 0);
+        let saved = tokens.shard(own).save_some(takes_step, now, |block| {
+            self.overrun_bytes = if has_room {
+                0
+            } else {
+                self.overrun_bytes + block.len()
+            };
+            attempt.append(block);
+        });
+        let (least, most) = OVERRUN_BYTES;
+        let overrun_max = (process.budget.limit() / OVERRUN_DIVISOR).clamp(least, most);
+        let is_caught_up = match saved {
+            Ok(is_caught_up) if self.overrun_bytes <= overrun_max / process.cores.len() => {
+                is_caught_up
+            }
+            Ok(_) | Err(TooManyWrites) => {
+                attempt.close(Err(TOO_SLOW));
+                return Some(Pace::Now);
+            }
+        };
+        attempt.are_caught_up[own.index()].store(is_caught_up, Relaxed);
+        if is_caught_up && !std::mem::replace(&mut self.has_caught_up, true) {
+            attempt.behind_count.fetch_sub(1, Relaxed);
+        }
+        Some(if takes_step && !is_caught_up {
+            Pace::Now
+        } else {
+            Pace::Soon
+        })
+    }
+}

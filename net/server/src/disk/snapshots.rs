@@ -1,0 +1,245 @@
+//! The files of snapshots. A thread writes each beside its place, and renames it once it is durable.
+//!
+//! With io_uring it uses glommio's direct I/O, which neither fills the page cache nor has the kernel write a backlog at
+//! once. Without, or on a file system that has none, it writes an ordinary file and syncs it now and then.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::panic::catch_unwind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::thread;
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use fulmar_node::host::{NewSnapshot, ReadAt, SnapshotFiles};
+use glommio::LocalExecutor;
+use glommio::io::DmaFile;
+use rustix::fs::{Advice, FlockOperation, fadvise, flock};
+
+use super::files::{beside, sync_directory_of};
+use crate::start::threads::executor;
+use crate::system::System;
+
+const DIRECT_WRITE_BYTES: usize = 1 << 20;
+const SYNC_BYTES: usize = 16 << 20;
+
+/// Creates the directory, and locks it against other servers. `None` if it can't be used, which each snapshot reports.
+///
+/// # Errors
+/// Another server has it.
+pub(crate) fn claim_directory(path: &Path) -> io::Result<Option<File>> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    let directory = match created.and_then(|()| File::open(path)) {
+        Ok(directory) => directory,
+        Err(error) => {
+            let advice = super::files::access_advice(path, &error);
+            tracing::error!("--snapshot-dir {}: {error}{advice}", path.display());
+            return Ok(None);
+        }
+    };
+    // Some network file systems have no locks on directories.
+    match flock(&directory, FlockOperation::NonBlockingLockExclusive) {
+        Err(rustix::io::Errno::WOULDBLOCK) => Err(io::ErrorKind::WouldBlock.into()),
+        _ => Ok(Some(directory)),
+    }
+}
+
+impl SnapshotFiles for System {
+    fn create_snapshot(
+        &self,
+        path: &Path,
+        keep_as: Option<&Path>,
+    ) -> io::Result<Box<dyn NewSnapshot>> {
+        // The node bounds the backlog.
+        let ((requests, received), (done, outcome)) = (unbounded(), bounded(1));
+        let backlog_bytes = Arc::new(AtomicUsize::new(0));
+        let job = Job {
+            path: path.to_owned(),
+            keep_as: keep_as.map(Path::to_owned),
+            is_direct: self.has_rings,
+            requests: received,
+            backlog_bytes: Arc::clone(&backlog_bytes),
+            is_whole: false,
+        };
+        let thread = thread::Builder::new().name("snapshot".into());
+        thread.spawn(move || drop(done.send(job.run())))?;
+        Ok(Box::new(Handle {
+            requests,
+            backlog_bytes,
+            outcome,
+        }))
+    }
+
+    fn open_snapshot(&self, path: &Path) -> io::Result<Box<dyn ReadAt>> {
+        let file = File::open(path)?;
+        let _ = fadvise(&file, 0, None, Advice::Sequential);
+        Ok(Box::new(Opened(file.metadata()?.len(), file)))
+    }
+}
+
+struct Opened(u64, File);
+
+impl ReadAt for Opened {
+    fn bytes_count(&self) -> u64 {
+        self.0
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.1.read_exact_at(buffer, offset)
+    }
+}
+
+enum Request {
+    Append(Vec<u8>),
+    Close { is_whole: bool },
+}
+
+/// The node's side of the thread.
+struct Handle {
+    requests: Sender<Request>,
+    backlog_bytes: Arc<AtomicUsize>,
+    outcome: Receiver<io::Result<()>>,
+}
+
+// A request can't be sent only if the thread has failed, which the outcome tells.
+impl NewSnapshot for Handle {
+    fn append(&self, bytes: Vec<u8>) {
+        self.backlog_bytes.fetch_add(bytes.len(), Relaxed);
+        let _ = self.requests.send(Request::Append(bytes));
+    }
+
+    fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes.load(Relaxed)
+    }
+
+    fn close(&self, is_whole: bool) {
+        let _ = self.requests.send(Request::Close { is_whole });
+    }
+
+    fn take_outcome(&self) -> Option<io::Result<()>> {
+        match self.outcome.try_recv() {
+            Err(error) if error.is_empty() => None,
+            received => {
+                Some(received.unwrap_or_else(|_| Err(io::Error::other("its thread has failed"))))
+            }
+        }
+    }
+}
+
+struct Job {
+    path: PathBuf,
+    keep_as: Option<PathBuf>,
+    is_direct: bool,
+    requests: Receiver<Request>,
+    backlog_bytes: Arc<AtomicUsize>,
+    is_whole: bool,
+}
+
+impl Job {
+    fn run(mut self) -> io::Result<()> {
+        let aside = beside(&self.path);
+        let written = self.write(&aside).and_then(|()| match self.is_whole {
+            true => self.put_in_place(&aside),
+            false => Ok(()),
+        });
+        let _ = fs::remove_file(&aside);
+        written
+    }
+
+    /// The next bytes; `None` at the end.
+    fn next(&mut self) -> Option<Vec<u8>> {
+        match self.requests.recv().ok()? {
+            Request::Append(bytes) => {
+                self.backlog_bytes.fetch_sub(bytes.len(), Relaxed);
+                Some(bytes)
+            }
+            Request::Close { is_whole } => {
+                self.is_whole = is_whole;
+                None
+            }
+        }
+    }
+
+    fn write(&mut self, aside: &Path) -> io::Result<()> {
+        let _ = fs::remove_file(aside);
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(aside)?;
+        match self.is_direct.then(|| open_direct(aside)).flatten() {
+            Some((executor, direct)) => file.set_len(executor.run(self.write_direct(direct))?)?,
+            None => self.write_ordinary(&mut file)?,
+        }
+        file.sync_all()
+    }
+
+    /// Returns the length. The file is longer, since only whole sectors can be written.
+    async fn write_direct(&mut self, file: DmaFile) -> io::Result<u64> {
+        let (mut buffer, mut filled, mut offset) =
+            (file.alloc_dma_buffer(DIRECT_WRITE_BYTES), 0, 0);
+        let write = async |buffer: glommio::io::DmaBuffer, offset| {
+            let len = buffer.len();
+            match file.write_at(buffer, offset).await? == len {
+                true => Ok(()),
+                false => Err(io::Error::from(rustix::io::Errno::NOSPC)),
+            }
+        };
+        while let Some(bytes) = self.next() {
+            let mut rest = &bytes[..];
+            while !rest.is_empty() {
+                filled += io::Read::read(&mut rest, &mut buffer.as_bytes_mut()[filled..])?;
+                if filled == DIRECT_WRITE_BYTES {
+                    let full = std::mem::replace(&mut buffer, file.alloc_dma_buffer(filled));
+                    write(full, offset).await?;
+                    (offset, filled) = (offset + filled as u64, 0);
+                }
+            }
+        }
+        if filled > 0 {
+            buffer.as_bytes_mut()[filled..].fill(0);
+            buffer.trim_to_size(file.align_up(filled as u64).try_into().unwrap_or(filled));
+            write(buffer, offset).await?;
+        }
+        file.close().await?;
+        Ok(offset + filled as u64)
+    }
+
+    fn write_ordinary(&mut self, file: &mut File) -> io::Result<()> {
+        let mut unsynced_bytes = 0;
+        while let Some(bytes) = self.next() {
+            file.write_all(&bytes)?;
+            unsynced_bytes += bytes.len();
+            if unsynced_bytes >= SYNC_BYTES {
+                file.sync_data()?;
+                let _ = fadvise(&*file, 0, None, Advice::DontNeed);
+                unsynced_bytes = 0;
+            }
+        }
+        Ok(())
+    }
+
+    fn put_in_place(&self, aside: &Path) -> io::Result<()> {
+        match self
+            .keep_as
+            .as_ref()
+            .map(|kept| fs::rename(&self.path, kept))
+        {
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => fs::rename(aside, &self.path)?,
+        }
+        sync_directory_of(&self.path)
+    }
+}
+
+/// glommio panics if it runs out of descriptors, or can't make sense of a device.
+fn open_direct(path: &Path) -> Option<(LocalExecutor, DmaFile)> {
+    let open = || {
+        let executor = executor().ok()?;
+        let file = executor.run(glommio::io::OpenOptions::new().write(true).dma_open(path));
+        Some((executor, file.ok()?))
+    };
+    catch_unwind(open).ok().flatten()
+}

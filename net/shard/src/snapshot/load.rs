@@ -1,0 +1,203 @@
+//! Applies the records of streams to shards, which need not be those that wrote them.
+//!
+//! Items come in their order of use, so an engine with less memory evicts the oldest by itself.
+
+use fulmar_cluster::replication::Replication;
+use fulmar_cluster::{Range, RangeSet, ShardIndex};
+use fulmar_engine::{Cache, Chain, Database, Draft, Expiry, Key, Time};
+
+use super::record::{Kind, Record};
+use super::summary::{Stream, Summary};
+use crate::replica::{ElementChanges, apply_effect, overwrite_chain};
+use crate::{Now, PREFETCH_KEYS_MAX, Placement, Shard};
+
+/// A record with its shard, and its key there.
+pub struct Placed<'a> {
+    /// The shard.
+    pub shard: ShardIndex,
+    key: Key<'a>,
+    record: Record<'a>,
+}
+
+/// A value whose parts are being loaded.
+pub(crate) struct Staged {
+    key: (Database, Box<[u8]>),
+    /// `None` if it did not fit.
+    value: Option<Value>,
+}
+
+enum Value {
+    String(Chain),
+    Collection(Draft),
+}
+
+/// What a shard has after its last record.
+#[derive(Debug, Default)]
+pub struct Loaded {
+    /// Its items.
+    pub items_count: u64,
+    /// Records that found no room, although the policy may not evict their items.
+    pub dropped_count: u64,
+    /// The ranges of which it has a copy, in a cluster.
+    pub ranges: RangeSet,
+}
+
+impl Stream {
+    /// The records of a block that still count; `None` if they can't be read.
+    pub fn place<'a>(
+        &self,
+        mut block: &'a [u8],
+        placement: &Placement<'_>,
+    ) -> Option<Vec<Placed<'a>>> {
+        let mut all = Vec::new();
+        while !block.is_empty() {
+            let mut record = Record::decode(&mut block)?;
+            let mut databases = self.databases.iter().zip((0..).map(Database));
+            // A database without items may be beyond those that there are now.
+            let found = databases.find(|&(&(label, count), _)| label == record.label && count > 0);
+            let Some((_, database)) = found else {
+                continue;
+            };
+            let later = self.deadlines.get(&record.label);
+            if let Some(&unix_ms) = later.and_then(|keys| keys.get(record.key)) {
+                record.deadline = (unix_ms > 0).then_some(unix_ms);
+            }
+            let (shard, key) = placement.place_inline(record.key);
+            let key = key.in_database(database);
+            all.push(Placed { shard, key, record });
+        }
+        Some(all)
+    }
+}
+
+impl Value {
+    fn begin(record: &Record<'_>, cache: &mut Cache) -> Option<Self> {
+        Some(match record.kind {
+            Kind::String | Kind::StringPart => Self::String(cache.chain_begin(0)),
+            _ => Self::Collection(cache.draft_begin(ElementChanges::new(record.body)?.kind)),
+        })
+    }
+
+    /// Takes a part or an effect, or is freed.
+    fn apply(mut self, record: &Record<'_>, cache: &mut Cache) -> Option<Self> {
+        let is_applied = match (&mut self, record.kind) {
+            (Self::String(chain), Kind::Edit) => overwrite_chain(cache, chain, record.body),
+            (Self::String(chain), _) => cache.chain_push(chain, record.body).is_ok(),
+            (Self::Collection(draft), kind) => {
+                match (ElementChanges::new(record.body), cache.draft_editor(draft)) {
+                    (Some(all), Some(mut editor)) if kind == Kind::Edit => {
+                        all.apply_to_part(&mut editor)
+                    }
+                    (Some(all), Some(mut editor)) => all.apply(&mut editor),
+                    // The summary has its new deadline, or no element was left for the last part.
+                    _ => kind == Kind::Edit || record.body.is_empty(),
+                }
+            }
+        };
+        if !is_applied {
+            self.free(cache);
+            return None;
+        }
+        Some(self)
+    }
+
+    fn free(self, cache: &mut Cache) {
+        match self {
+            Self::String(chain) => cache.chain_free(chain),
+            Self::Collection(draft) => cache.draft_free(draft),
+        }
+    }
+}
+
+impl Shard {
+    /// Prepares an empty shard for the records of a snapshot. In a cluster it then takes only those of whole copies.
+    pub fn begin_loading(&mut self, summary: &Summary) {
+        if let Some(replica) = &mut self.replica {
+            for stream in &summary.streams {
+                replica.replication.restore_copies(&stream.copies);
+            }
+        }
+    }
+
+    /// Applies those records of a block that are for this shard.
+    pub fn load(&mut self, records: &[Placed<'_>], now: Now) {
+        let is_wanted = |placed: &&Placed<'_>| {
+            let is_restored = |one: &Replication| {
+                Range::from_index(placed.key.range()).is_some_and(|range| one.is_restored(range))
+            };
+            placed.shard == self.index() && self.replication().is_none_or(is_restored)
+        };
+        let own: Vec<_> = records.iter().filter(is_wanted).collect();
+        for some in own.chunks(PREFETCH_KEYS_MAX) {
+            self.cache.prefetch(some.iter().map(|placed| &placed.key));
+            for Placed { key, record, .. } in some {
+                if !self.load_one(key, record, now) {
+                    self.cache.delete(key, now.time);
+                    let is_protected = !self.cache.eviction().may_lose(record.deadline.is_some());
+                    self.dropped_count += u64::from(is_protected);
+                }
+            }
+        }
+    }
+
+    /// False if the key's value did not fit.
+    fn load_one(&mut self, key: &Key<'_>, record: &Record<'_>, now: Now) -> bool {
+        let (cache, time) = (&mut self.cache, now.time);
+        let is_of = |one: &Staged| one.key.0 == key.database() && *one.key.1 == *key.bytes();
+        let place = self.staged.iter().position(is_of);
+        let staged = place.map(|place| self.staged.swap_remove(place).value);
+        let expiry = record.deadline.map_or(Expiry::Never, |unix_ms| {
+            let left_ms = unix_ms.saturating_add_signed(now.unix_ms.saturating_neg());
+            Expiry::At(Time(time.0.saturating_add(left_ms)))
+        });
+        let value = match (record.kind, staged) {
+            (Kind::String, None) => return cache.set(key, record.body, expiry, time).is_ok(),
+            (Kind::Edit, None) => {
+                let is_gone = cache.peek(key, time).is_none();
+                return is_gone || apply_effect(cache, key, (record.body, Expiry::Keep), time);
+            }
+            (Kind::Delete, staged) => {
+                (staged.flatten().into_iter()).for_each(|value| value.free(cache));
+                cache.delete(key, time);
+                return true;
+            }
+            (_, staged) => staged.unwrap_or_else(|| Value::begin(record, cache)),
+        };
+        match (
+            record.kind,
+            value.and_then(|value| value.apply(record, cache)),
+        ) {
+            (Kind::StringPart | Kind::CollectionPart | Kind::Edit, value) => {
+                let key = (key.database(), key.bytes().into());
+                self.staged.push(Staged { key, value });
+                true
+            }
+            (_, Some(Value::String(chain))) => cache.set_chain(key, chain, expiry, time).is_ok(),
+            (_, Some(Value::Collection(draft))) => {
+                cache.set_draft(key, draft, expiry, time).is_ok()
+            }
+            (_, None) => false,
+        }
+    }
+
+    /// Ends the loading. Unless `is_whole`, nothing of it stays.
+    pub fn end_loading(&mut self, is_whole: bool) -> Loaded {
+        for value in self.staged.drain(..).filter_map(|staged| staged.value) {
+            value.free(&mut self.cache);
+        }
+        let dropped_count = std::mem::take(&mut self.dropped_count);
+        // A copy may lack only what can be evicted.
+        if !is_whole || dropped_count > 0 && self.replica.is_some() {
+            self.cache.flush();
+            (self.replica.iter_mut()).for_each(|replica| replica.replication.forget_restored());
+        }
+        self.cache.reset_stats();
+        let is_restored =
+            |&range: &Range| self.replication().is_some_and(|one| one.is_restored(range));
+        Loaded {
+            items_count: self.cache.len() as u64,
+            dropped_count,
+            ranges: Range::all().filter(is_restored).collect(),
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Snapshots: a shard's items as a stream of records, and the file that holds the streams of all shards. Pure.
+//!
+//! ```text
+//! save    engine's sweep --> records --> blocks --+
+//!                                                 +--> file: header | blocks of all shards | summary
+//! load    engine <-- records <-- blocks <---------+
+//! ```
+//! docs/snapshots.md has the format.
+
+mod file;
+mod load;
+mod record;
+mod save;
+mod summary;
+
+pub use self::file::{Blocks, Contents, Damage, ReadAt, encode_header, read_id};
+pub(crate) use self::load::Staged;
+pub use self::load::{Loaded, Placed};
+pub(crate) use self::save::Saver;
+pub use self::save::TooManyWrites;
+pub use self::summary::{Occasion, Stream, Summary};

@@ -1,0 +1,120 @@
+//! The records of a stream. Numbers are LEB128, and a text is its length and its bytes.
+//!
+//! ```text
+//! kind and flags u8 | label | key text | [deadline] | [client flags] | [version] | body text
+//! ```
+
+use fulmar_engine::KEY_BYTES_MAX;
+
+const HAS_DEADLINE: u8 = 0x10;
+/// These two are for memcached's items. Nothing writes them yet.
+const HAS_CLIENT_FLAGS: u8 = 0x20;
+const HAS_VERSION: u8 = 0x40;
+
+/// Stands for a database. A flush gives a database a new label and a swap exchanges two, so neither needs a record.
+pub(super) type Label = u64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A string, or its last bytes.
+    String = 1,
+    /// The changes that add a collection's elements, or its last ones.
+    Collection,
+    /// The same, with more to come.
+    StringPart,
+    CollectionPart,
+    /// An effect on a value, or on its parts so far.
+    Edit,
+    /// What was written of the key no longer holds.
+    Delete,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Record<'a> {
+    pub(super) kind: Kind,
+    pub(super) label: Label,
+    pub(super) key: &'a [u8],
+    /// In Unix milliseconds.
+    pub(super) deadline: Option<u64>,
+    pub(super) body: &'a [u8],
+}
+
+impl<'a> Record<'a> {
+    pub(super) const fn new(kind: Kind, label: Label, key: &'a [u8], body: &'a [u8]) -> Self {
+        Self {
+            kind,
+            label,
+            key,
+            deadline: None,
+            body,
+        }
+    }
+
+    #[inline]
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.kind as u8 | self.deadline.map_or(0, |_| HAS_DEADLINE));
+        put_number(self.label, out);
+        put_text(self.key, out);
+        self.deadline.iter().for_each(|&ms| put_number(ms, out));
+        put_text(self.body, out);
+    }
+
+    /// Takes one from the front of `input`.
+    #[inline]
+    pub(super) fn decode(input: &mut &'a [u8]) -> Option<Self> {
+        let first = *input.split_off_first()?;
+        let kind = match first & !(HAS_DEADLINE | HAS_CLIENT_FLAGS | HAS_VERSION) {
+            1 => Kind::String,
+            2 => Kind::Collection,
+            3 => Kind::StringPart,
+            4 => Kind::CollectionPart,
+            5 => Kind::Edit,
+            6 => Kind::Delete,
+            _ => return None,
+        };
+        let (label, key) = (number(input)?, text(input)?);
+        let mut optional = |flag| match first & flag {
+            0 => Some(None),
+            _ => number(input).map(Some),
+        };
+        let deadline = optional(HAS_DEADLINE)?;
+        optional(HAS_CLIENT_FLAGS)?;
+        optional(HAS_VERSION)?;
+        let record = Self::new(kind, label, key, text(input)?);
+        (key.len() <= KEY_BYTES_MAX).then_some(Self { deadline, ..record })
+    }
+}
+
+#[inline]
+pub(super) fn put_number(mut number: u64, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.push(number.to_le_bytes()[0]);
+}
+
+#[inline]
+pub(super) fn put_text(text: &[u8], out: &mut Vec<u8>) {
+    put_number(text.len() as u64, out);
+    out.extend_from_slice(text);
+}
+
+#[inline]
+pub(super) fn number(input: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *input.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+#[inline]
+pub(super) fn text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(number(input)?).ok()?;
+    input.split_off(..len)
+}

@@ -1,0 +1,293 @@
+//! Writes a shard's stream in steps, while its items are being written.
+//!
+//! The stream follows the engine's sweep, so its records add up to the shard's state whenever it has caught up. A large
+//! value goes in parts, and is not written again for a small change: its effects are appended.
+
+use std::collections::BTreeSet;
+
+use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Cache, Database, Item, Key, Time};
+
+use super::file::{BLOCK_HEADER_BYTES, BlockId};
+use super::record::{Kind, Label, Record};
+use super::summary::Stream;
+use crate::replica::{changes_deadline, cursor_after, encode_elements};
+use crate::{Now, Shard};
+
+/// A block is handed out when it has this much.
+const BLOCK_BYTES: usize = 256 << 10;
+/// A step passes this many items and writes about this much, and as much again for each so many uses of the shard since
+/// the last step. So it outruns the clients, and takes long only when their turn did.
+const STEP_ITEMS: usize = 256;
+const STEP_BYTES: usize = 32 << 10;
+const USES_PER_STEP: usize = STEP_ITEMS / 2;
+/// The most that a step writes, apart from its last record.
+const STEP_BYTES_MAX: usize = 1 << 20;
+/// The most keys whose new deadlines go into the summary, and their greatest length. Others are written again.
+const REDATED_MAX: usize = 512;
+const REDATED_KEY_BYTES_MAX: usize = 128;
+/// A stream is given up when it is this many times as long as its shard's memory, plus these bytes.
+const LENGTH_FACTOR_MAX: u64 = 4;
+const LENGTH_SLACK_BYTES: u64 = 256 << 20;
+
+/// A stream has grown so long that it may never catch up.
+#[derive(Debug)]
+pub struct TooManyWrites;
+
+/// A stream that is being written.
+pub(crate) struct Saver {
+    next_block: BlockId,
+    /// Room for its header, then records.
+    block: Vec<u8>,
+    sealed_bytes: u64,
+    /// By database.
+    labels: Vec<Label>,
+    next_label: Label,
+    /// The value that is being written in parts, and its cursor.
+    partial: Option<(Label, Vec<u8>, u64)>,
+    /// Large items whose deadlines have changed since they were visited.
+    redated: BTreeSet<(Label, Vec<u8>)>,
+    uses_count: u64,
+    body: Vec<u8>,
+}
+
+impl Saver {
+    fn label(&self, database: Database) -> Label {
+        self.labels[usize::from(database.0)]
+    }
+
+    /// A key of the database that has this label now.
+    fn key<'k>(&self, label: Label, key: &'k [u8], cache: &Cache) -> Option<Key<'k>> {
+        let mut databases = (0..).map(Database).zip(&self.labels);
+        let (database, _) = databases.find(|&(_, &one)| one == label)?;
+        Some(cache.key(key).in_database(database))
+    }
+
+    /// Appends the deletions of withdrawn items. These must come before any other record.
+    fn write_withdrawn(&mut self, cache: &mut Cache) {
+        cache.take_withdrawn(|database, key| {
+            let label = self.label(database);
+            Record::new(Kind::Delete, label, key, &[]).encode(&mut self.block);
+            (self.partial).take_if(|(one, partial, _)| *one == label && partial == key);
+        });
+    }
+
+    /// Writes an item's value from a cursor on. Returns the next cursor if a part is left.
+    fn write_value(&mut self, label: Label, item: &Item<'_>, cursor: u64, now: Now) -> Option<u64> {
+        self.body.clear();
+        let (kinds, body, next) = if let Some(collection) = item.collection() {
+            let bytes_max = if collection.is_packed() {
+                usize::MAX
+            } else {
+                STEP_BYTES
+            };
+            let piece = encode_elements(&collection, (cursor, bytes_max), &mut self.body);
+            let is_last = |count| cursor == 0 && count == collection.len();
+            let next = piece.filter(|&(count, _)| !is_last(count));
+            let kinds = [Kind::Collection, Kind::CollectionPart];
+            (kinds, &self.body[..], next.map(|(_, next)| next))
+        } else {
+            let (value, start) = (item.value(), usize::try_from(cursor).unwrap_or(usize::MAX));
+            let end = value.len().min(start + 4 * STEP_BYTES);
+            let body = value.as_slice().unwrap_or_else(|| {
+                (value.parts_in(start..end)).for_each(|part| self.body.extend_from_slice(part));
+                &self.body
+            });
+            let next = (start + body.len() < value.len()).then_some(end as u64);
+            ([Kind::String, Kind::StringPart], body, next)
+        };
+        let record = Record::new(kinds[usize::from(next.is_some())], label, item.key(), body);
+        let deadline = item.deadline().map(|at| unix_ms_of(at, now));
+        Record { deadline, ..record }.encode(&mut self.block);
+        next
+    }
+
+    fn step(&mut self, cache: &mut Cache, now: Now) {
+        let count = 1 + self.take_uses(cache) / USES_PER_STEP;
+        let end = self.block.len() + count.saturating_mul(STEP_BYTES).min(STEP_BYTES_MAX);
+        let mut items_count = STEP_ITEMS * count;
+        while self.block.len() < end {
+            if let Some((label, bytes, cursor)) = self.partial.take() {
+                let key = self.key(label, &bytes, cache);
+                let item = key.and_then(|key| cache.swept_large(&key));
+                let next = item.and_then(|item| self.write_value(label, &item, cursor, now));
+                self.partial = next.map(|next| (label, bytes, next));
+                continue;
+            }
+            cache.sweep(items_count, now.time, &mut |database, item| {
+                let label = self.label(database);
+                let next = self.write_value(label, &item, 0, now);
+                self.partial = next.map(|next| (label, item.key().to_vec(), next));
+                next.is_none() && self.block.len() < end
+            });
+            if self.partial.is_none() {
+                return;
+            }
+            items_count /= 2;
+        }
+    }
+
+    /// The reads and writes since the last call.
+    fn take_uses(&mut self, cache: &Cache) -> usize {
+        let stats = cache.stats();
+        let before = std::mem::replace(&mut self.uses_count, stats.hits + stats.sets);
+        usize::try_from(self.uses_count.saturating_sub(before)).unwrap_or(usize::MAX)
+    }
+
+    fn take_block(&mut self) -> Vec<u8> {
+        let mut block = std::mem::replace(&mut self.block, new_block());
+        self.next_block.seal(&mut block);
+        self.next_block.number += 1;
+        self.sealed_bytes += block.len() as u64;
+        block
+    }
+
+    /// Notes that an item has changed, by this effect if one is known.
+    pub(crate) fn note_write(&mut self, key: &Key<'_>, effect: Option<&[u8]>, cache: &mut Cache) {
+        let label = self.label(key.database());
+        let Some(changes) = effect.filter(|_| cache.swept_large(key).is_some()) else {
+            return cache.withdraw(key);
+        };
+        // A record of the new deadline would come too late for an item that is loaded after its old one.
+        if changes_deadline(changes) {
+            let entry = (label, key.bytes().to_vec());
+            let has_room = self.redated.len() < REDATED_MAX || self.redated.contains(&entry);
+            if !has_room || key.bytes().len() > REDATED_KEY_BYTES_MAX {
+                return cache.withdraw(key);
+            }
+            self.redated.insert(entry);
+        }
+        self.write_withdrawn(cache);
+        Record::new(Kind::Edit, label, key.bytes(), changes).encode(&mut self.block);
+        if let Some((one, partial, cursor)) = &mut self.partial
+            && (*one, &partial[..]) == (label, key.bytes())
+        {
+            *cursor = cursor_after(changes, *cursor);
+        }
+    }
+}
+
+fn new_block() -> Vec<u8> {
+    let mut block = Vec::with_capacity(BLOCK_BYTES + 2 * STEP_BYTES);
+    block.resize(BLOCK_HEADER_BYTES, 0);
+    block
+}
+
+/// At least 1.
+fn unix_ms_of(deadline: Time, now: Now) -> u64 {
+    let unix_ms = i128::from(now.unix_ms) + i128::from(deadline.0) - i128::from(now.time.0);
+    u64::try_from(unix_ms.max(1)).unwrap_or(u64::MAX)
+}
+
+impl Shard {
+    /// Begins its stream in the file with this id.
+    pub fn begin_saving(&mut self, file: u64) {
+        let count = Label::from(self.cache.databases_count());
+        let mut saver = Box::new(Saver {
+            next_block: BlockId {
+                file,
+                stream: self.index().0,
+                number: 0,
+            },
+            block: new_block(),
+            sealed_bytes: 0,
+            labels: (0..count).collect(),
+            next_label: count,
+            partial: None,
+            redated: BTreeSet::new(),
+            uses_count: 0,
+            body: Vec::new(),
+        });
+        saver.take_uses(&self.cache);
+        self.cache.sweep_begin();
+        self.saver = Some(saver);
+        self.note_observers();
+    }
+
+    /// Ends its stream, whole or not.
+    pub fn end_saving(&mut self) {
+        self.saver = None;
+        self.cache.sweep_end();
+        self.note_observers();
+    }
+
+    /// Writes the records that can't wait and, with `takes_step`, some items. Passes a block that is full to `append`.
+    /// Returns whether the stream has caught up.
+    ///
+    /// # Errors
+    /// It may never.
+    pub fn save_some(
+        &mut self,
+        takes_step: bool,
+        now: Now,
+        append: impl FnOnce(Vec<u8>),
+    ) -> Result<bool, TooManyWrites> {
+        let (Some(saver), cache) = (&mut self.saver, &mut self.cache) else {
+            return Ok(false);
+        };
+        saver.write_withdrawn(cache);
+        match takes_step {
+            true => saver.step(cache, now),
+            false => _ = saver.take_uses(cache),
+        }
+        if saver.block.len() >= BLOCK_BYTES {
+            append(saver.take_block());
+        }
+        let memory_bytes = cache.stats().pages_resident * PAGE_BYTES as u64;
+        match saver.sealed_bytes > LENGTH_FACTOR_MAX * memory_bytes + LENGTH_SLACK_BYTES {
+            true => Err(TooManyWrites),
+            false => Ok(saver.partial.is_none() && cache.is_swept()),
+        }
+    }
+
+    /// The last block of a stream that has just caught up, and its part of the summary.
+    ///
+    /// # Panics
+    /// If there is no stream.
+    pub fn finish_saving(&mut self, now: Now) -> (Vec<u8>, Stream) {
+        let saver = self.saver.as_mut().expect("it has caught up");
+        let (block, cache) = (saver.take_block(), &self.cache);
+        let labelled = saver.labels.iter().zip((0..).map(Database));
+        let mut stream = Stream {
+            blocks_count: saver.next_block.number,
+            databases: { labelled }
+                .map(|(&label, database)| (label, cache.database_len(database) as u64))
+                .collect(),
+            ..Stream::default()
+        };
+        for (label, bytes) in &saver.redated {
+            let item = (saver.key(*label, bytes, cache)).and_then(|key| cache.peek(&key, now.time));
+            let unix_ms = item.map_or(1, |item| {
+                item.deadline().map_or(0, |at| unix_ms_of(at, now))
+            });
+            (stream.deadlines.entry(*label).or_default()).insert(bytes.clone(), unix_ms);
+        }
+        if let Some(replication) = self.replication() {
+            replication.encode_copies(&mut stream.copies);
+        }
+        (block, stream)
+    }
+
+    /// Whether the effects on this key go into the stream.
+    #[inline]
+    pub(crate) fn saves_effects(&self, key: &Key<'_>) -> bool {
+        self.saver.is_some() && self.cache.swept_large(key).is_some()
+    }
+
+    /// To be called before two databases are swapped.
+    pub(crate) fn swap_labels(&mut self, [one, two]: [Database; 2]) {
+        if let Some(saver) = &mut self.saver {
+            saver.write_withdrawn(&mut self.cache);
+            saver.labels.swap(one.0.into(), two.0.into());
+        }
+    }
+
+    /// To be called before a database is flushed.
+    pub(crate) fn renew_label(&mut self, database: Database) {
+        if let Some(saver) = &mut self.saver {
+            saver.write_withdrawn(&mut self.cache);
+            saver.labels[usize::from(database.0)] = saver.next_label;
+            saver.next_label += 1;
+        }
+    }
+}

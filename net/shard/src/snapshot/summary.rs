@@ -1,0 +1,128 @@
+//! What is known only at the end of a snapshot, and needed before its first record is loaded.
+
+use std::collections::BTreeMap;
+
+use fulmar_cluster::NodeId;
+
+use super::record::{Label, number, put_number, put_text, text};
+use crate::SHARDS_COUNT_MAX;
+
+/// When a snapshot was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occasion {
+    /// While the node served, so writes may have followed.
+    Running,
+    /// After the node's last write.
+    Stop,
+    /// After the last write of its whole cluster.
+    ClusterStop,
+}
+
+/// The last block of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summary {
+    /// The moment whose state it has.
+    pub unix_ms: u64,
+    /// When that was.
+    pub occasion: Occasion,
+    /// The seeds of the node's hash function. With the same ones, a large collection is loaded in its own order.
+    pub seeds: [u64; 4],
+    /// The node, if it is one of a cluster.
+    pub node: Option<NodeId>,
+    /// The records of the function libraries.
+    pub libraries: Vec<u8>,
+    /// One for each shard.
+    pub streams: Vec<Stream>,
+}
+
+/// What a summary has of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stream {
+    pub(super) blocks_count: u64,
+    /// The label and the number of items of each database. Records with other labels were flushed.
+    pub(super) databases: Vec<(Label, u64)>,
+    /// Deadlines that changed after their keys' records, by label and key; 0 for none.
+    pub(super) deadlines: BTreeMap<Label, BTreeMap<Vec<u8>, u64>>,
+    /// How far its copies of ranges were.
+    pub(super) copies: Vec<u8>,
+}
+
+impl Summary {
+    /// The number of items, including some that had expired.
+    pub fn items_count(&self) -> u64 {
+        let databases = self.streams.iter().flat_map(|stream| &stream.databases);
+        databases.fold(0, |sum, &(_, count)| sum.saturating_add(count))
+    }
+
+    /// The number of databases up to the last one with items.
+    pub fn databases_count(&self) -> usize {
+        let last = |stream: &Stream| stream.databases.iter().rposition(|&(_, count)| count > 0);
+        let highest = self.streams.iter().filter_map(last).max();
+        highest.map_or(0, |number| number + 1)
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let node = [self.node.is_some().into(), self.node.map_or(0, |id| id.0)];
+        for number in [[self.unix_ms, self.occasion as u64], node].concat() {
+            put_number(number, out);
+        }
+        self.seeds.iter().for_each(|&seed| put_number(seed, out));
+        put_text(&self.libraries, out);
+        self.streams.iter().for_each(|stream| stream.encode(out));
+    }
+
+    pub(super) fn decode(mut input: &[u8]) -> Option<Self> {
+        let input = &mut input;
+        let [unix_ms, occasion, has_node, node, a, b, c, d] = [(); 8].map(|()| number(input));
+        let occasions = [Occasion::Running, Occasion::Stop, Occasion::ClusterStop];
+        let mut summary = Self {
+            unix_ms: unix_ms?,
+            occasion: *occasions.get(usize::try_from(occasion?).ok()?)?,
+            seeds: [a?, b?, c?, d?],
+            node: (has_node? == 1).then_some(NodeId(node?)),
+            libraries: text(input)?.to_vec(),
+            streams: Vec::new(),
+        };
+        while !input.is_empty() && summary.streams.len() < SHARDS_COUNT_MAX {
+            summary.streams.push(Stream::decode(input)?);
+        }
+        (input.is_empty() && !summary.streams.is_empty()).then_some(summary)
+    }
+}
+
+impl Stream {
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_number(self.blocks_count, out);
+        put_number(self.databases.len() as u64, out);
+        for &(label, items_count) in &self.databases {
+            put_number(label, out);
+            put_number(items_count, out);
+        }
+        let deadlines_count: usize = self.deadlines.values().map(BTreeMap::len).sum();
+        put_number(deadlines_count as u64, out);
+        for (&label, keys) in &self.deadlines {
+            for (key, &unix_ms) in keys {
+                put_number(label, out);
+                put_text(key, out);
+                put_number(unix_ms, out);
+            }
+        }
+        put_text(&self.copies, out);
+    }
+
+    fn decode(input: &mut &[u8]) -> Option<Self> {
+        let mut stream = Self {
+            blocks_count: number(input)?,
+            ..Self::default()
+        };
+        for _ in 0..u8::try_from(number(input)?).ok()? {
+            stream.databases.push((number(input)?, number(input)?));
+        }
+        for _ in 0..u16::try_from(number(input)?).ok()? {
+            let keys = stream.deadlines.entry(number(input)?).or_default();
+            keys.insert(text(input)?.to_vec(), number(input)?);
+        }
+        stream.copies = text(input)?.to_vec();
+        Some(stream)
+    }
+}
