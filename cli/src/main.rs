@@ -2,14 +2,18 @@
 
 mod cluster;
 mod hidden;
+mod line;
 mod log;
 mod login;
 mod manual;
+mod migrate;
+mod node;
 mod notify;
 mod ping;
 mod plan;
 mod settings;
 mod size;
+mod tool;
 
 use std::env;
 use std::error::Error;
@@ -51,6 +55,10 @@ enum Command {
     Serve(Box<Settings>),
     /// Inspect or manage a running cluster.
     Cluster(cluster::Arguments),
+    /// Copy an RDB file or a running Redis or Valkey into Fulmar; exit with 1 if keys were left out.
+    Import(migrate::Import),
+    /// Write all keys to an RDB file that Redis and Valkey load; exit with 1 if keys were left out.
+    Export(migrate::Export),
     /// Estimate how many nodes a workload needs.
     Plan(plan::Arguments),
     /// Check whether a server responds; exit with 0 if it does, 3 if not.
@@ -105,7 +113,9 @@ fn main() -> ExitCode {
     }
     let settings = match arguments.command {
         Some(Command::Serve(settings)) => *settings,
-        Some(Command::Cluster(arguments)) => return cluster::run(&arguments),
+        Some(Command::Cluster(arguments)) => return tool::exit_code(cluster::run(&arguments)),
+        Some(Command::Import(arguments)) => return tool::exit_code(arguments.run()),
+        Some(Command::Export(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Plan(arguments)) => return plan::run(&arguments),
         Some(Command::Ping(arguments)) => return ping::run(&arguments, environment),
         Some(Command::Completions { shell }) => {

@@ -5,9 +5,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::cluster::{FAILED, Node};
 use crate::login::Login;
+use crate::node::Node;
 use crate::settings::Settings;
+use crate::tool::FAILED;
 
 #[derive(Args)]
 pub(crate) struct Arguments {

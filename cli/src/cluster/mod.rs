@@ -3,25 +3,16 @@
 //! A thin client: it sends `CLUSTER` subcommands to a node and shows the replies. The nodes make all decisions, and
 //! continue without it.
 
-mod node;
 mod progress;
+mod requests;
 mod status;
+mod stop;
 mod verify;
-
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::login::Login;
-
-pub(crate) use node::{Node, NodeError};
-
-/// The cluster is unhealthy: copies differ, or the requested operation did not complete.
-const UNWELL: u8 = 1;
-/// A node is unreachable or refuses the request. Exit code 2 is for usage errors.
-pub(crate) const FAILED: u8 = 3;
-/// Ctrl-C: the operation continues in the cluster.
-const INTERRUPTED: u8 = 130;
+use crate::node::NodeError;
+use crate::tool::{Ending, Target};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -55,6 +46,11 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Stop all nodes at one point, each with a snapshot; start them again in any order
+    Stop {
+        #[command(flatten)]
+        target: Target,
+    },
     /// Promote a node to primary of every range that it replicates
     Failover {
         #[command(flatten)]
@@ -84,58 +80,8 @@ enum Command {
     },
 }
 
-/// The node to connect to.
-#[derive(Args)]
-struct Target {
-    /// RESP address of a node, or its redis:// or rediss:// URL; several are tried in order
-    #[arg(
-        long,
-        value_name = "HOST:PORT",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:6379",
-        env = "FULMAR_NODE"
-    )]
-    node: Vec<String>,
-    #[command(flatten)]
-    login: Login,
-}
-
-impl Target {
-    /// Connects to the first node that answers.
-    fn connect(&self) -> Result<Node, NodeError> {
-        let mut failure = None;
-        for address in &self.node {
-            match Node::connect(address, &self.login) {
-                Ok(node) => return Ok(node),
-                Err(error) => failure = Some(error),
-            }
-        }
-        Err(failure.expect("clap gives at least one"))
-    }
-}
-
-/// The outcome of a command that ran without an error.
-enum Ending {
-    Well,
-    Unwell,
-    Interrupted,
-}
-
-/// Runs the command, and reports an error in one line.
-pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    match execute(&arguments.command) {
-        Ok(Ending::Well) => ExitCode::SUCCESS,
-        Ok(Ending::Unwell) => ExitCode::from(UNWELL),
-        Ok(Ending::Interrupted) => ExitCode::from(INTERRUPTED),
-        Err(error) => {
-            eprintln!("fulmar: {error}");
-            ExitCode::from(FAILED)
-        }
-    }
-}
-
-fn execute(command: &Command) -> Result<Ending, NodeError> {
-    match command {
+pub(crate) fn run(arguments: &Arguments) -> Result<Ending, NodeError> {
+    match &arguments.command {
         Command::Status { target, json } => {
             let mut node = target.connect()?;
             let text = node.status_text()?;
@@ -164,6 +110,7 @@ fn execute(command: &Command) -> Result<Ending, NodeError> {
             };
             progress::rebalance(target.connect()?, &wanted, !no_wait)
         }
+        Command::Stop { target } => stop::run(target.connect()?),
         Command::Adopt { target } => progress::adopt(target.connect()?),
     }
 }

@@ -1,18 +1,12 @@
 //! Commands that start an operation and show its progress until it is done.
 
-use std::io::{IsTerminal, Write, stderr};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 
-use signal_hook::consts::SIGINT;
-
-use super::Ending;
-use super::node::{Node, NodeError};
 use super::status::{self, Status};
+use crate::line::Line;
+use crate::node::{Node, NodeError};
+use crate::tool::Ending;
 
-const LOOK: Duration = Duration::from_millis(200);
 /// The wait ends when no range was handed over for this long: more than the default limit of a drain, and the few
 /// seconds that connections get after it.
 const DRAIN_STALL_MAX: Duration = Duration::from_secs(45);
@@ -26,51 +20,7 @@ pub(super) enum Moves {
     Cancel,
 }
 
-/// A progress line that is overwritten in place, and the Ctrl-C flag.
-struct Line {
-    is_terminal: bool,
-    last: String,
-    interrupted: Arc<AtomicBool>,
-}
-
 impl Line {
-    fn new() -> Result<Self, NodeError> {
-        let interrupted = Arc::new(AtomicBool::new(false));
-        signal_hook::flag::register(SIGINT, Arc::clone(&interrupted))
-            .map_err(NodeError::Signals)?;
-        Ok(Self {
-            is_terminal: stderr().is_terminal(),
-            last: String::new(),
-            interrupted,
-        })
-    }
-
-    fn show(&mut self, text: String) {
-        if text == self.last {
-            return;
-        }
-        if self.is_terminal {
-            eprint!("\r\x1b[K{text}");
-            // If the flush fails, the next one shows the text.
-            let _ = stderr().flush();
-        } else {
-            eprintln!("{text}");
-        }
-        self.last = text;
-    }
-
-    /// Sleeps until the next poll; true if the operator has pressed Ctrl-C.
-    fn wait(&self) -> bool {
-        thread::sleep(LOOK);
-        self.interrupted.load(Ordering::Relaxed)
-    }
-
-    fn end(&self) {
-        if self.is_terminal && !self.last.is_empty() {
-            eprintln!();
-        }
-    }
-
     fn leave(&self, what: &str) -> Ending {
         self.end();
         println!("{what} goes on; `fulmar cluster status` shows its progress");

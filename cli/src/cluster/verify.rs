@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use super::Ending;
-use super::node::{Node, NodeError};
+use crate::node::{Node, NodeError};
+use crate::tool::Ending;
 
 const RANGES: u16 = 2_048;
 /// Ranges per request, so that no reply takes long.

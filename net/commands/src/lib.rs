@@ -24,7 +24,7 @@ mod transaction;
 
 pub use call::{Call, execute};
 pub use data::{
-    combine, dump_libraries, is_wrong_type, operand_command, restore_libraries, scan_cursor,
+    combine, dump_libraries, is_wrong_type, operand_command, rdb, restore_libraries, scan_cursor,
 };
 pub use guards::{WatchedKey, is_guard};
 pub use route::{Route, route};

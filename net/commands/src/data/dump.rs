@@ -1,16 +1,19 @@
 //! DUMP and RESTORE.
 
 mod collections;
+mod forms;
 mod libraries;
 mod payload;
+pub mod rdb;
 mod streams;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 use fulmar_shard::{Content, Expiry, KeyEvent, Value};
 
+use self::forms::STRING;
 pub use self::libraries::{dump_libraries, restore_libraries};
-use self::payload::{STRING, encode, open, read_string};
+use self::payload::{encode, open, read_string};
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
@@ -59,6 +62,9 @@ fn dump(call: &mut Call<'_>) -> Replied {
 
 /// Its options for idle time and frequency are checked and ignored.
 fn restore(call: &mut Call<'_>) -> Replied {
+    if matches!(call.args[4..], [option] if is(option, b"APPEND")) {
+        return append(call);
+    }
     let (mut replaces, mut is_absolute) = (false, false);
     let (mut has_idle_time, mut has_frequency) = (false, false);
     let mut options = call.args[4..].iter();
@@ -96,13 +102,9 @@ fn restore(call: &mut Call<'_>) -> Replied {
     let payload = call.value(3)?;
     let bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
     let (form, mut content) = open(&payload)?;
-    let check_length = |bytes_count| match bytes_count > bytes_max {
-        true => Err(CommandError::ValueTooLong),
-        false => Ok(()),
-    };
     if form == STRING {
         let value = read_string(&mut content, &mut |bytes_count, is_compressed| {
-            check_length(bytes_count)?;
+            check_length(bytes_count, bytes_max)?;
             (call.keys).reserve(if is_compressed { bytes_count } else { 0 })
         })?;
         if !is_past {
@@ -115,9 +117,12 @@ fn restore(call: &mut Call<'_>) -> Replied {
             None,
             |edit| match is_past {
                 true => Ok(()),
-                false => {
-                    collections::decode(form, content, &mut |bytes, _| check_length(bytes), edit)
-                }
+                false => collections::decode(
+                    form,
+                    content,
+                    &mut |bytes, _| check_length(bytes, bytes_max),
+                    edit,
+                ),
             },
         )?;
     }
@@ -126,4 +131,31 @@ fn restore(call: &mut Call<'_>) -> Replied {
         false => call.keys.entry(call.args[1]).report(KeyEvent::Restore),
     }
     call.reply_ok()
+}
+
+/// `RESTORE key 0 payload APPEND` adds the elements of a payload to a collection, which lets a large one arrive in parts.
+fn append(call: &mut Call<'_>) -> Replied {
+    let payload = call.value(3)?;
+    let (form, content) = open(&payload)?;
+    let kind = collections::kind_of(form).ok_or(CommandError::DumpOfOtherType)?;
+    let mut entry = call.keys.entry(call.args[1]);
+    entry
+        .peek_collection(kind)?
+        .ok_or(CommandError::NoSuchKey)?;
+    let bytes_max = entry.value_bytes_max();
+    entry.edit_collection(kind, KeyEvent::Restore, |edit| {
+        collections::decode(
+            form,
+            content,
+            &mut |bytes, _| check_length(bytes, bytes_max),
+            edit,
+        )
+    })?;
+    call.reply_ok()
+}
+
+fn check_length(bytes_count: usize, bytes_max: usize) -> Replied {
+    (bytes_count <= bytes_max)
+        .then_some(())
+        .ok_or(CommandError::ValueTooLong)
 }

@@ -9,30 +9,16 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::{parse_float, parse_i64};
 use fulmar_shard::{Collection, CollectionEdit, CollectionType, FieldDeadline, Put, Text};
 
+use super::forms::{
+    HASH, HASH_LISTPACK, HASH_ZIPLIST, LIST, LIST_OF_LISTPACKS, LIST_OF_ZIPLISTS, LIST_ZIPLIST,
+    SET, SET_LISTPACK, SET_OF_INTEGERS, SORTED_SET, SORTED_SET_LISTPACK, SORTED_SET_OF_TEXTS,
+    SORTED_SET_ZIPLIST, STREAMS, TIMED_HASH, TIMED_HASH_LISTPACK, VALKEY_TIMED_HASH,
+};
 use super::payload::{
     Allow, read_length, read_number, read_string, seal, write_length, write_number,
 };
 use super::streams;
 use crate::arguments::Parsed;
-
-const LIST: u8 = 1;
-const SET: u8 = 2;
-const SORTED_SET_OF_TEXTS: u8 = 3;
-const HASH: u8 = 4;
-const SORTED_SET: u8 = 5;
-const LIST_ZIPLIST: u8 = 10;
-const SET_OF_INTEGERS: u8 = 11;
-const SORTED_SET_ZIPLIST: u8 = 12;
-const HASH_ZIPLIST: u8 = 13;
-const LIST_OF_ZIPLISTS: u8 = 14;
-const HASH_LISTPACK: u8 = 16;
-const SORTED_SET_LISTPACK: u8 = 17;
-const LIST_OF_LISTPACKS: u8 = 18;
-const SET_LISTPACK: u8 = 20;
-/// Hashes whose fields have deadlines: Valkey's form, and the two of Redis.
-const VALKEY_TIMED_HASH: u8 = 22;
-const TIMED_HASH: u8 = 24;
-const TIMED_HASH_LISTPACK: u8 = 25;
 
 /// A part of a list of listpacks that is one element by itself.
 const PLAIN_PART: usize = 1;
@@ -52,7 +38,7 @@ pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
         CollectionType::Set => SET,
         CollectionType::SortedSet => SORTED_SET,
         CollectionType::List => LIST,
-        CollectionType::Stream => streams::FORMS[1],
+        CollectionType::Stream => STREAMS[1],
     }];
     let write = |text: Text<'_>, out: &mut Vec<u8>| {
         write_length(text.len(), out);
@@ -89,13 +75,11 @@ pub(super) fn kind_of(form: u8) -> Option<CollectionType> {
             Some(CollectionType::SortedSet)
         }
         LIST | LIST_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_LISTPACKS => Some(CollectionType::List),
-        _ => streams::FORMS
-            .contains(&form)
-            .then_some(CollectionType::Stream),
+        _ => STREAMS.contains(&form).then_some(CollectionType::Stream),
     }
 }
 
-/// Adds the elements of a payload to an empty collection.
+/// Adds the elements of a payload to a collection.
 pub(super) fn decode(
     form: u8,
     mut input: &[u8],
@@ -103,7 +87,7 @@ pub(super) fn decode(
     edit: &mut CollectionEdit<'_, '_>,
 ) -> Parsed<()> {
     let input = &mut input;
-    if streams::FORMS.contains(&form) {
+    if STREAMS.contains(&form) {
         return streams::decode(form, input, allow, edit);
     }
     if form >= VALKEY_TIMED_HASH {
@@ -141,8 +125,7 @@ fn decode_timed_hash(
     allow: Allow<'_>,
     edit: &mut CollectionEdit<'_, '_>,
 ) -> Parsed<()> {
-    let read_time = |input: &mut &[u8]| array(input).map(i64::from_le_bytes).ok_or(WRONG);
-    let mut add = |name: &[u8], value: &[u8], unix_ms: i64| {
+    for_each_timed_field(form, input, allow, |name, value, unix_ms| {
         let deadline = if unix_ms > 0 {
             FieldDeadline::at(unix_ms)
         } else {
@@ -151,7 +134,18 @@ fn decode_timed_hash(
         (edit.put_until(name, value, deadline)? == Put::Added)
             .then_some(())
             .ok_or(WRONG)
-    };
+    })?;
+    (!edit.view().is_empty()).then_some(()).ok_or(WRONG)
+}
+
+/// Calls `add` with each field's name, value and deadline. That is not positive if it has none.
+pub(super) fn for_each_timed_field(
+    form: u8,
+    input: &mut &[u8],
+    allow: Allow<'_>,
+    mut add: impl FnMut(&[u8], &[u8], i64) -> Parsed<()>,
+) -> Parsed<()> {
+    let read_time = |input: &mut &[u8]| array(input).map(i64::from_le_bytes).ok_or(WRONG);
     let earliest_ms = if form == VALKEY_TIMED_HASH {
         0
     } else {
@@ -178,7 +172,7 @@ fn decode_timed_hash(
             add(&name, &value, unix_ms)?;
         }
     }
-    (!edit.view().is_empty()).then_some(()).ok_or(WRONG)
+    Ok(())
 }
 
 /// Makes elements of texts, of which a hash and a sorted set have two for each.
@@ -264,7 +258,7 @@ fn read_integers(mut input: &[u8], filler: &mut Filler<'_, '_, '_>) -> Parsed<()
 }
 
 /// `header | entries | END`
-fn entries_of(packed: &[u8], header_bytes: usize) -> Parsed<&[u8]> {
+pub(super) fn entries_of(packed: &[u8], header_bytes: usize) -> Parsed<&[u8]> {
     match packed.get(header_bytes..) {
         Some([entries @ .., END]) => Ok(entries),
         _ => Err(WRONG),

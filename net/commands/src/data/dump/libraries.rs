@@ -2,17 +2,15 @@
 
 use fulmar_protocol::CommandError;
 
-use super::payload::{read_string, seal, unseal, write_length};
-
-const LIBRARY: u8 = 245;
+use super::forms::LIBRARY;
+use super::payload::{read_string, seal, unseal, write_text};
 
 /// The payload with these texts.
 pub fn dump_libraries<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     for text in texts {
         out.push(LIBRARY);
-        write_length(text.len(), &mut out);
-        out.extend_from_slice(text);
+        write_text(text, &mut out);
     }
     out.extend(seal([&out[..]].into_iter()));
     out

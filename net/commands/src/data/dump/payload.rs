@@ -16,25 +16,23 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::StringValue;
 
+use super::forms::STRING;
 use crate::arguments::Parsed;
 
-const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+pub(super) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The version that Redis 7.0 writes. The format of strings never changed, so any version is accepted.
 const VERSION: u16 = 10;
 const VERSION_BYTES: usize = 2;
 
-/// The type of strings.
-pub(super) const STRING: u8 = 0;
-
 /// Longer texts are not stored as integers.
 const NUMBER_BYTES_MAX: usize = 11;
 
 /// These mark something else than plain bytes.
-const INTEGER_8: u8 = 0xc0;
-const INTEGER_16: u8 = 0xc1;
-const INTEGER_32: u8 = 0xc2;
-const COMPRESSED: u8 = 0xc3;
+pub(super) const INTEGER_8: u8 = 0xc0;
+pub(super) const INTEGER_16: u8 = 0xc1;
+pub(super) const INTEGER_32: u8 = 0xc2;
+pub(super) const COMPRESSED: u8 = 0xc3;
 
 /// The dump of a value: its head, how many bytes of the value follow, and its tail.
 pub(super) fn encode(value: &StringValue<'_>) -> (Vec<u8>, usize, Vec<u8>) {
@@ -62,6 +60,11 @@ pub(super) fn encode(value: &StringValue<'_>) -> (Vec<u8>, usize, Vec<u8>) {
 
 pub(super) fn write_length(length: usize, out: &mut Vec<u8>) {
     write_number(length as u64, out);
+}
+
+pub(super) fn write_text(text: &[u8], out: &mut Vec<u8>) {
+    write_length(text.len(), out);
+    out.extend_from_slice(text);
 }
 
 pub(super) fn write_number(number: u64, out: &mut Vec<u8>) {

@@ -5,7 +5,9 @@
 //! node       base id | listpack: count, deleted count, names, 0, then its entries
 //! entry      flags | id less the base | values, or a count and names with values | number of these items
 //! group      name | last id | entries read (from form 19 on) | pending: id, time, count | consumers: name, times, ids
+//!            | ids without a consumer (from form 27 on)
 //! ```
+//! What follows the groups from form 26 on serves XADD's option IDMP, and is ignored.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,15 +17,13 @@ use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::{Collection, CollectionEdit, Direction};
 
 use super::collections::{END, array, next_in_listpack};
-use super::payload::{Allow, read_number, read_string, write_number};
+use super::forms::STREAMS;
+use super::payload::{Allow, read_number, read_string, write_number, write_text};
 use crate::arguments::Parsed;
 use crate::data::streams::books::{self, Group, Pending};
 use crate::data::streams::entry::Entry;
 use crate::data::streams::id::Id;
 use crate::data::streams::stream::{self, Header, Stream};
-
-/// The forms of Redis 5, 7.0 and 7.2.
-pub(super) const FORMS: [u8; 3] = [15, 19, 21];
 
 const DELETED: i64 = 1;
 const SAME_NAMES: i64 = 2;
@@ -31,11 +31,6 @@ const ENTRIES_PER_NODE: usize = 100;
 const LISTPACK_HEADER_BYTES: usize = 6;
 
 const WRONG: CommandError = CommandError::DumpFormat;
-
-fn write_text(text: &[u8], out: &mut Vec<u8>) {
-    write_number(text.len() as u64, out);
-    out.extend_from_slice(text);
-}
 
 fn write_id(id: Id, out: &mut Vec<u8>) {
     write_number(id.ms(), out);
@@ -179,13 +174,14 @@ fn read_ms(input: &mut &[u8]) -> Parsed<u64> {
     array(input).map(u64::from_le_bytes).ok_or(WRONG)
 }
 
-/// Makes an empty collection the stream of a payload.
+/// Adds a payload's entries to a stream, and gives it the payload's groups.
 pub(super) fn decode(
     form: u8,
     input: &mut &[u8],
     allow: Allow<'_>,
     edit: &mut CollectionEdit<'_, '_>,
 ) -> Parsed<()> {
+    let is_continued = !edit.view().is_empty();
     stream::begin(edit)?;
     for _ in 0..read_number(input)? {
         let base = read_raw_id(&mut &*read_string(input, allow)?)?;
@@ -195,8 +191,12 @@ pub(super) fn decode(
         };
         decode_node(base, Items(items), edit)?;
     }
+    // Only the last part of a stream that is restored in parts has the rest.
+    if is_continued && input.is_empty() {
+        return Ok(());
+    }
     let (len, last_id, mut header) = (read_number(input)?, read_id(input)?, Header::default());
-    if form > FORMS[0] {
+    if form > STREAMS[0] {
         read_id(input)?;
         header.max_deleted_id = read_id(input)?;
         header.removed_count = read_number(input)?.saturating_sub(len);
@@ -265,7 +265,7 @@ fn decode_group(
     edit: &mut CollectionEdit<'_, '_>,
 ) -> Parsed<()> {
     let (name, last_id) = (read_string(input, allow)?, read_id(input)?);
-    let read_count = match form > FORMS[0] {
+    let read_count = match form > STREAMS[0] {
         true => Some(read_number(input)?).filter(|&count| count != u64::MAX),
         false => books::count_up_to(&Stream::new(edit.view()), last_id),
     };
@@ -275,23 +275,32 @@ fn decode_group(
     let mut unowned = (0..count)
         .map(read_pending)
         .collect::<Parsed<BTreeMap<_, _>>>()?;
-    for _ in 0..read_number(input)? {
-        let consumer = read_string(input, allow)?;
-        let (consumer, _) = books::put_consumer(edit, (group, &consumer), read_ms(input)?)?;
-        if form > FORMS[1] {
-            read_ms(input)?;
-        }
-        for _ in 0..read_number(input)? {
+    let mut give = |(name, seen_ms): (&[u8], u64), count: u64, input: &mut &[u8]| {
+        let (consumer, _) = books::put_consumer(edit, (group, name), seen_ms)?;
+        (0..count).try_for_each(|_| {
             let (id, (delivered_ms, deliveries_count)) =
                 unowned.remove_entry(&read_raw_id(input)?).ok_or(WRONG)?;
-            Pending {
+            let pending = Pending {
                 id,
                 delivered_ms,
                 deliveries_count,
                 consumer,
-            }
-            .store(edit, group)?;
+            };
+            pending.store(edit, group).map(drop)
+        })
+    };
+    for _ in 0..read_number(input)? {
+        let (name, seen_ms) = (read_string(input, allow)?, read_ms(input)?);
+        if form > STREAMS[1] {
+            read_ms(input)?;
         }
+        give((&name, seen_ms), read_number(input)?, input)?;
+    }
+    // Here each pending entry has a consumer, so those that XNACK has released get one without a name.
+    if form > STREAMS[3]
+        && let count @ 1.. = read_number(input)?
+    {
+        give((b"", 0), count, input)?;
     }
     unowned.is_empty().then_some(()).ok_or(WRONG)
 }

@@ -1,4 +1,4 @@
-//! A RESP client for one node.
+//! A RESP client for one node, or for a server that data moves in from.
 
 use std::io::{self, BufRead, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fulmar_server::{ServerCheck, System, TlsClient};
-use redis::{FromRedisValue, Parser, RedisError};
+use redis::{FromRedisValue, Parser, RedisError, Value};
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConnection, StreamOwned};
 
-use super::status::Status;
 use crate::login::Login;
 
+const BUFFER_BYTES: usize = 64 << 10;
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The reply timeout. Digests of many items are slow to compute.
-const REPLY_MAX: Duration = Duration::from_secs(60);
+pub(crate) const REPLY_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for the answer to a PING.
-const PONG_MAX: Duration = Duration::from_secs(3);
+pub(crate) const PONG_MAX: Duration = Duration::from_secs(3);
 
 /// Why a request to a node failed.
 #[derive(Debug, thiserror::Error)]
@@ -115,12 +115,16 @@ impl Node {
             address: address.clone(),
             login: login.clone(),
             socket,
-            stream: io::BufReader::new(match tls {
-                Some(tls) => Box::new(StreamOwned::new(tls, clone)),
-                None => Box::new(clone),
-            }),
+            stream: io::BufReader::with_capacity(
+                BUFFER_BYTES,
+                match tls {
+                    Some(tls) => Box::new(StreamOwned::new(tls, clone)),
+                    None => Box::new(clone),
+                },
+            ),
             parser: Parser::new(),
         };
+        node.socket.set_nodelay(true).map_err(failed)?;
         if let Some((user, password)) = login.credentials() {
             // Nodes of 0.1.0 know HELLO, but not AUTH.
             node.query::<()>(&["HELLO", "2", "AUTH", user, password], PONG_MAX)?;
@@ -129,80 +133,77 @@ impl Node {
     }
 
     /// Connects to another node of the same cluster.
-    pub(super) fn another(&self, address: &str) -> Result<Self, NodeError> {
+    pub(crate) fn another(&self, address: &str) -> Result<Self, NodeError> {
         Self::connect(address, &self.login)
     }
 
-    pub(super) fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// Whether the node answers promptly.
-    pub(crate) fn ping(&mut self) -> Result<(), NodeError> {
-        self.query(&["PING"], PONG_MAX)
+    pub(crate) fn query<T: FromRedisValue>(
+        &mut self,
+        words: &[&str],
+        wait: Duration,
+    ) -> Result<T, NodeError> {
+        self.set_wait(wait)?;
+        self.send(&redis::Cmd::new().arg(words).get_packed_command())?;
+        // The parser would hide the cause of an error.
+        let filled = self.stream.fill_buf().map(drop);
+        filled.map_err(|error| self.failure(error))?;
+        let reply = self.receive()?.extract_error();
+        let reply = reply.map_err(|error| self.refusal(error))?;
+        T::from_redis_value(reply).map_err(|_| self.unknown())
     }
 
-    /// Why the node is not ready for clients; `None` if it is.
-    pub(crate) fn why_not_ready(&mut self) -> Result<Option<String>, NodeError> {
-        let text: String = match self.query(&["CLUSTER", "STATUS"], PONG_MAX) {
-            Err(NodeError::Refused { text, .. }) if text.contains("cluster support disabled") => {
-                return Ok(None);
-            }
-            text => text?,
-        };
-        let status = self.read_status(&text)?;
-        let otherwise = if status.draining {
-            "draining"
-        } else {
-            "filling copies"
-        };
-        Ok((!status.ready).then(|| status.waiting_for.unwrap_or_else(|| otherwise.into())))
+    /// Sets how long a read or a write may take.
+    pub(crate) fn set_wait(&self, wait: Duration) -> Result<(), NodeError> {
+        (self.socket.set_read_timeout(Some(wait)))
+            .and_then(|()| self.socket.set_write_timeout(Some(wait)))
+            .map_err(|error| self.failure(error))
     }
 
-    /// Sends CLUSTER with these arguments.
-    pub(super) fn ask<T: FromRedisValue>(&mut self, words: &[&str]) -> Result<T, NodeError> {
-        self.query(&[&["CLUSTER"], words].concat(), REPLY_MAX)
+    pub(crate) fn send(&mut self, commands: &[u8]) -> Result<(), NodeError> {
+        let stream = self.stream.get_mut();
+        let sent = stream.write_all(commands).and_then(|()| stream.flush());
+        sent.map_err(|error| self.failure(error))
     }
 
-    fn query<T: FromRedisValue>(&mut self, words: &[&str], wait: Duration) -> Result<T, NodeError> {
-        let command = redis::Cmd::new().arg(words).get_packed_command();
-        let mut exchange = || {
-            self.socket.set_read_timeout(Some(wait))?;
-            self.socket.set_write_timeout(Some(wait))?;
-            self.stream.get_mut().write_all(&command)?;
-            self.stream.get_mut().flush()?;
-            // The parser would hide the cause of an error.
-            self.stream.fill_buf().map(drop)
-        };
-        exchange().map_err(|error| NodeError::of(&self.address, error))?;
-        let address = self.address.clone();
+    /// The next reply, which may be an error.
+    pub(crate) fn receive(&mut self) -> Result<Value, NodeError> {
         let reply = self.parser.parse_value(&mut self.stream);
-        match reply.and_then(redis::Value::extract_error) {
-            Ok(value) => T::from_redis_value(value).map_err(|_| NodeError::Unknown(address)),
-            Err(error) => Err(match (error.code(), error.detail()) {
-                (Some(code), detail) => NodeError::Refused {
-                    address,
-                    text: format!("{code} {}", detail.unwrap_or_default()),
-                },
-                _ if error.is_io_error() || error.is_connection_dropped() => {
-                    NodeError::Connection { address, error }
-                }
-                _ => NodeError::Unknown(address),
-            }),
+        reply.map_err(|error| self.refusal(error))
+    }
+
+    /// What arrives, if that is no reply. All replies before it must have been received.
+    pub(crate) fn input(&mut self) -> &mut dyn BufRead {
+        &mut self.stream
+    }
+
+    pub(crate) fn has_buffered_input(&self) -> bool {
+        !self.stream.buffer().is_empty()
+    }
+
+    pub(crate) fn failure(&self, error: io::Error) -> NodeError {
+        NodeError::of(&self.address, error)
+    }
+
+    pub(crate) fn unknown(&self) -> NodeError {
+        NodeError::Unknown(self.address.clone())
+    }
+
+    fn refusal(&self, error: RedisError) -> NodeError {
+        let address = self.address.clone();
+        match (error.code(), error.detail()) {
+            (Some(code), detail) => NodeError::Refused {
+                address,
+                text: format!("{code} {}", detail.unwrap_or_default()),
+            },
+            _ if error.is_io_error() || error.is_connection_dropped() => {
+                NodeError::Connection { address, error }
+            }
+            _ => NodeError::Unknown(address),
         }
-    }
-
-    pub(super) fn status_text(&mut self) -> Result<String, NodeError> {
-        self.ask(&["STATUS"])
-    }
-
-    pub(super) fn read_status(&self, text: &str) -> Result<Status, NodeError> {
-        serde_json::from_str(text).map_err(|_| NodeError::Unknown(self.address.clone()))
-    }
-
-    pub(super) fn status(&mut self) -> Result<Status, NodeError> {
-        let text = self.status_text()?;
-        self.read_status(&text)
     }
 }
 

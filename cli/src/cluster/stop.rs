@@ -1,0 +1,50 @@
+//! `fulmar cluster stop`: stops all nodes at one point of their logs, each with a snapshot.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::status::Member;
+use crate::node::{Node, NodeError};
+use crate::tool::Ending;
+
+const ROUND_GAP: Duration = Duration::from_millis(20);
+/// Replicas get this long for the last writes. The primaries' snapshots have them in any case.
+const REPLICAS_WAIT: Duration = Duration::from_secs(2);
+
+pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
+    let status = first.status()?;
+    let connect = |member: &Member| first.another(&member.address());
+    let mut nodes: Vec<Node> = status
+        .members
+        .iter()
+        .map(connect)
+        .collect::<Result<_, _>>()?;
+    let (started, mut quiet_count) = (Instant::now(), 0);
+    // In the first quiet round a node may have got a write after it was asked. Nodes go on by themselves if this fails.
+    while quiet_count < 2 && started.elapsed() < REPLICAS_WAIT {
+        let behind = nodes.iter_mut().map(|node| node.ask::<u64>(&["FREEZE"]));
+        quiet_count = if behind.sum::<Result<u64, _>>()? == 0 {
+            quiet_count + 1
+        } else {
+            0
+        };
+        sleep(ROUND_GAP);
+    }
+    if first.status()?.epoch != status.epoch {
+        eprintln!("fulmar: the cluster has changed meanwhile, so nothing was stopped; try again");
+        return Ok(Ending::Unwell);
+    }
+    nodes
+        .iter_mut()
+        .try_for_each(|node| node.ask::<u64>(&["FREEZE"]).map(drop))?;
+    let failures: Vec<_> = nodes
+        .iter_mut()
+        .filter_map(|node| node.shut_down().err())
+        .collect();
+    println!(
+        "{} of {} nodes are stopping. Each writes its snapshot, and exits with 5 if it can't.",
+        nodes.len() - failures.len(),
+        nodes.len()
+    );
+    failures.into_iter().next().map_or(Ok(Ending::Well), Err)
+}

@@ -1,0 +1,108 @@
+//! `fulmar export`.
+
+use std::fs::{self, OpenOptions};
+use std::io::BufWriter;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use clap::{Args, ValueEnum};
+use fulmar_commands::rdb::{Dialect, Writer, Written};
+
+use super::pipeline::Pipeline;
+use super::progress::Progress;
+use super::{Done, Failure, scan};
+use crate::size::Size;
+use crate::tool::{Ending, Target};
+
+#[derive(Args)]
+pub(crate) struct Export {
+    /// File to write; it appears only when it is complete
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Oldest server that is to load the file
+    #[arg(long, value_enum, default_value = "redis-7.0")]
+    format: Format,
+    /// Maximum number of bytes to read a second; 0 for no limit
+    #[arg(long, value_name = "SIZE", default_value = "100MiB")]
+    rate: Size,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Format {
+    /// Any Valkey loads it, too; hash fields lose their own TTLs
+    #[value(name = "redis-7.0")]
+    Common,
+    /// With the TTLs of hash fields; Valkey does not load it
+    #[value(name = "redis-7.4")]
+    Redis,
+    /// With the TTLs of hash fields; Redis does not load it
+    #[value(name = "valkey-9")]
+    Valkey,
+}
+
+impl Export {
+    pub(crate) fn run(self) -> Done<Ending> {
+        if fs::metadata(&self.file).is_ok_and(|there| !there.is_file()) {
+            return Err(Failure::Other(format!(
+                "{} is not an ordinary file",
+                self.file.display()
+            )));
+        }
+        let mut aside = self.file.clone().into_os_string();
+        aside.push(format!(".{}.new", std::process::id()));
+        let (progress, aside) = (Progress::new(self.rate), Arc::<Path>::from(aside.as_ref()));
+        let written = Arc::clone(&aside);
+        let job = move |progress: &Progress| {
+            (self.write(&written, progress)).map_err(|failure| failure.about(self.file.display()))
+        };
+        let ending = progress.watch(vec![job]);
+        let _ = fs::remove_file(aside);
+        match ending? {
+            Ending::Interrupted => Ok(Ending::Interrupted),
+            ending => progress.report("exported", Ok(ending)),
+        }
+    }
+
+    fn write(&self, aside: &Path, progress: &Progress) -> Done {
+        let mut server = Pipeline::new(self.target.connect()?)?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(aside)?;
+        let dialect = match self.format {
+            Format::Common => Dialect::Common,
+            Format::Redis => Dialect::Redis,
+            Format::Valkey => Dialect::Valkey,
+        };
+        let libraries: Vec<u8> = scan::ask(&mut server, &[b"FUNCTION", b"DUMP"])?;
+        let mut writer = Writer::new(BufWriter::new(&file), dialect, &libraries)?;
+        progress
+            .total_count
+            .store(scan::count(&mut server)?, Relaxed);
+        scan::scan(&mut server, progress, &mut |entry, payload| {
+            progress.pace(entry.key.len() + payload.len());
+            let written = writer.add(entry, payload)?;
+            if written == Written::WithoutFieldDeadlines {
+                progress.leave_out(
+                    &entry.key,
+                    "only the TTLs of their fields; --format redis-7.4 or valkey-9 keeps them",
+                );
+            }
+            for count in [&progress.read_count, &progress.copied_count] {
+                count.fetch_add((written != Written::Before).into(), Relaxed);
+            }
+            Ok(())
+        })?;
+        writer
+            .finish()?
+            .into_inner()
+            .map_err(|error| error.into_error())?;
+        file.sync_all()?;
+        Ok(fs::rename(aside, &self.file)?)
+    }
+}

@@ -1,0 +1,168 @@
+//! Stores the records of an RDB file, or of DUMP, in the target.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use fulmar_commands::rdb::{Entry, Record};
+
+use super::pipeline::{Pipeline, error_in, is_passing, is_unknown};
+use super::progress::Progress;
+use super::{Done, unix_ms};
+
+/// Keys wait until they have this much.
+const QUEUE_BYTES: usize = 48 << 10;
+
+pub(super) struct Loader<'p> {
+    pub(super) target: Pipeline,
+    progress: &'p Progress,
+    /// The keys are copied for the second time: they are not counted again, and don't wait for the rate.
+    pub(super) is_repairing: bool,
+    /// The last key, and how far it is.
+    entry: Entry,
+    stage: Stage,
+    /// Keys of the selected database with their first payloads.
+    queue: Vec<(Entry, Vec<u8>)>,
+    queue_bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Named,
+    Begun,
+    Dropped,
+}
+
+fn restore<T>((entry, payload): &(Entry, Vec<u8>), send: impl FnOnce(&[&[u8]]) -> T) -> T {
+    let deadline = entry.deadline.unwrap_or(0).to_string();
+    send(&[
+        b"RESTORE",
+        &entry.key,
+        deadline.as_bytes(),
+        payload,
+        b"REPLACE",
+        b"ABSTTL",
+    ])
+}
+
+fn is_over(entry: &Entry) -> bool {
+    entry.deadline.is_some_and(|deadline| deadline <= unix_ms())
+}
+
+impl<'p> Loader<'p> {
+    pub(super) fn new(target: Pipeline, progress: &'p Progress) -> Self {
+        Self {
+            target,
+            progress,
+            is_repairing: false,
+            entry: Entry::default(),
+            stage: Stage::Dropped,
+            queue: Vec::new(),
+            queue_bytes: 0,
+        }
+    }
+
+    pub(super) fn take(&mut self, record: Record<'_>) -> Done {
+        match (record, self.stage) {
+            (Record::Key(entry), _) => self.begin(entry)?,
+            (Record::Library(text), _) => self.load_library(text)?,
+            (_, Stage::Dropped) => {}
+            (Record::Lacking(kind), _) => self.leave_out(&format!("Fulmar has no type {kind}")),
+            (Record::Part(payload), Stage::Named) => {
+                self.queue_bytes += self.entry.key.len() + payload.len();
+                self.queue.push((self.entry.clone(), payload.to_vec()));
+                self.stage = Stage::Begun;
+                if self.queue_bytes >= QUEUE_BYTES {
+                    self.flush()?;
+                }
+            }
+            (Record::Part(payload), Stage::Begun) => self.append(payload)?,
+        }
+        Ok(())
+    }
+
+    /// Whether the last key has been left out, or had expired. To be called after `flush`.
+    pub(super) fn has_dropped(&self) -> bool {
+        self.stage == Stage::Dropped
+    }
+
+    fn count(&self) -> u64 {
+        u64::from(!self.is_repairing)
+    }
+
+    fn pace(&self, bytes_count: usize) {
+        if !self.is_repairing {
+            self.progress.pace(bytes_count);
+        }
+    }
+
+    fn begin(&mut self, entry: &Entry) -> Done {
+        if entry.database != self.target.database() {
+            self.flush()?;
+        }
+        self.progress.read_count.fetch_add(self.count(), Relaxed);
+        (self.entry, self.stage) = (entry.clone(), Stage::Named);
+        if is_over(entry) {
+            self.leave_out("");
+        } else if !self.target.select(entry.database)? {
+            self.leave_out(&format!("the target has no database {}", entry.database));
+        }
+        Ok(())
+    }
+
+    fn leave_out(&mut self, reason: &str) {
+        self.stage = Stage::Dropped;
+        match is_over(&self.entry) {
+            true => _ = self.progress.expired_count.fetch_add(self.count(), Relaxed),
+            false => self.progress.leave_out(&self.entry.key, reason),
+        }
+    }
+
+    fn load_library(&mut self, text: &[u8]) -> Done {
+        self.flush()?;
+        let reply = self
+            .target
+            .call(&[b"FUNCTION", b"LOAD", b"REPLACE", text], is_passing)?;
+        let first_line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
+        error_in(&reply).inspect(|error| self.progress.leave_out(first_line, error));
+        Ok(())
+    }
+
+    /// A value that lacks a part is deleted.
+    fn append(&mut self, payload: &[u8]) -> Done {
+        self.flush()?;
+        if self.stage == Stage::Begun {
+            self.pace(payload.len());
+            let key = &self.entry.key;
+            let reply = self
+                .target
+                .call(&[b"RESTORE", key, b"0", payload, b"APPEND"], is_passing)?;
+            if let Some(error) = error_in(&reply) {
+                self.target.call(&[b"UNLINK", key], is_passing)?;
+                self.progress.copied_count.fetch_sub(self.count(), Relaxed);
+                self.leave_out(&error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the keys that wait.
+    pub(super) fn flush(&mut self) -> Done {
+        let (queue, bytes_count) = (
+            std::mem::take(&mut self.queue),
+            std::mem::take(&mut self.queue_bytes),
+        );
+        self.pace(bytes_count);
+        (queue.iter()).try_for_each(|one| restore(one, |args| self.target.push(args)))?;
+        let is_retried = |error: &str| is_passing(error) || is_unknown(error);
+        for (one, mut reply) in queue.iter().zip(self.target.finish()?) {
+            if error_in(&reply).is_some_and(|error| is_retried(&error)) {
+                reply = restore(one, |args| self.target.call(args, is_retried))?;
+            }
+            match error_in(&reply) {
+                Some(error) if one.0 == self.entry => self.leave_out(&error),
+                Some(error) => self.progress.leave_out(&one.0.key, &error),
+                None => _ = self.progress.copied_count.fetch_add(self.count(), Relaxed),
+            }
+        }
+        Ok(())
+    }
+}

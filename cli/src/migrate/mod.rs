@@ -1,0 +1,62 @@
+//! `fulmar import` and `fulmar export`.
+//!
+//! ```text
+//! RDB file ------+
+//! PSYNC ---------+--> records --> loader --> RESTORE
+//! SCAN and DUMP -+                                        export: SCAN and DUMP --> RDB file
+//! PSYNC's commands ------------> follower --> the same commands
+//! ```
+
+mod doubts;
+mod export;
+mod follower;
+mod import;
+mod loader;
+mod pipeline;
+mod progress;
+mod replica;
+mod scan;
+
+use std::io;
+
+use fulmar_commands::rdb::Damage;
+
+pub(crate) use self::export::Export;
+pub(crate) use self::import::Import;
+use crate::node::NodeError;
+
+/// Why a migration has stopped.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    #[error(transparent)]
+    Damage(#[from] Damage),
+    #[error(transparent)]
+    File(#[from] io::Error),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Failure {
+    /// Names the file or the server that an error of reading or writing is about.
+    fn about(self, name: impl std::fmt::Display) -> Self {
+        match self {
+            Self::Damage(_) | Self::File(_) => Self::Other(format!("{name}: {self}")),
+            other => other,
+        }
+    }
+}
+
+type Done<T = ()> = Result<T, Failure>;
+
+fn unix_ms() -> i64 {
+    let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    elapsed.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+/// A field in the reply to INFO.
+fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
+    info.lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}

@@ -1,0 +1,145 @@
+//! Sends commands in batches.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use redis::Value;
+
+use super::Done;
+use crate::node::{Node, NodeError, REPLY_MAX};
+
+/// A batch fits the sockets' buffers unless it is one command. So it is sent even if the server stops reading until
+/// its replies are taken.
+const BATCH_BYTES: usize = 64 << 10;
+const RETRY_GAP: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+pub(super) struct Pipeline {
+    pub(super) node: Node,
+    database: u64,
+    batch: Vec<u8>,
+    batch_count: usize,
+    replies: Vec<Value>,
+}
+
+/// The text of a reply that is an error.
+pub(super) fn error_in(reply: &Value) -> Option<String> {
+    match reply {
+        Value::ServerError(error) => Some(format!(
+            "{} {}",
+            error.code(),
+            error.details().unwrap_or_default()
+        )),
+        _ => None,
+    }
+}
+
+/// Whether an error says that its command was not executed, and may be later.
+pub(super) fn is_passing(error: &str) -> bool {
+    ["TRYAGAIN ", "CLUSTERDOWN ", "LOADING ", "BUSY "]
+        .iter()
+        .any(|code| error.starts_with(code))
+}
+
+/// Whether an error says that its command may or may not have been executed.
+pub(super) fn is_unknown(error: &str) -> bool {
+    error.starts_with("ERR outcome is unknown")
+}
+
+pub(super) fn encode(args: &[&[u8]], out: &mut Vec<u8>) {
+    let mut number = itoa::Buffer::new();
+    let mut head = |mark, count: usize, out: &mut Vec<u8>| {
+        out.push(mark);
+        out.extend_from_slice(number.format(count).as_bytes());
+        out.extend_from_slice(b"\r\n");
+    };
+    head(b'*', args.len(), out);
+    for arg in args {
+        head(b'$', arg.len(), out);
+        out.extend_from_slice(arg);
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+impl Pipeline {
+    pub(super) fn new(node: Node) -> Done<Self> {
+        node.set_wait(REPLY_MAX)?;
+        Ok(Self {
+            node,
+            database: 0,
+            batch: Vec::new(),
+            batch_count: 0,
+            replies: Vec::new(),
+        })
+    }
+
+    pub(super) fn database(&self) -> u64 {
+        self.database
+    }
+
+    /// False if the server has no such database. No reply may be outstanding.
+    pub(super) fn select(&mut self, database: u64) -> Done<bool> {
+        if database != self.database {
+            let reply = self.call(&[b"SELECT", database.to_string().as_bytes()], is_passing)?;
+            if error_in(&reply).is_none() {
+                self.database = database;
+            }
+        }
+        Ok(database == self.database)
+    }
+
+    pub(super) fn push(&mut self, args: &[&[u8]]) -> Done {
+        if self.batch.len() + args.iter().map(|arg| arg.len()).sum::<usize>() > BATCH_BYTES {
+            self.exchange()?;
+        }
+        encode(args, &mut self.batch);
+        self.batch_count += 1;
+        Ok(())
+    }
+
+    fn exchange(&mut self) -> Done {
+        self.node.send(&self.batch)?;
+        self.batch.clear();
+        for _ in 0..std::mem::take(&mut self.batch_count) {
+            let reply = self.node.receive()?;
+            // These would be the replies to all other commands, too.
+            let is_fatal = |text: &String| {
+                ["NOAUTH ", "MOVED ", "READONLY "]
+                    .iter()
+                    .any(|code| text.starts_with(code))
+            };
+            if let Some(text) = error_in(&reply).filter(is_fatal) {
+                return Err(self.refusal(text).into());
+            }
+            self.replies.push(reply);
+        }
+        Ok(())
+    }
+
+    pub(super) fn refusal(&self, text: String) -> NodeError {
+        let address = self.node.address().to_owned();
+        NodeError::Refused { address, text }
+    }
+
+    /// The replies to all commands since the last call.
+    pub(super) fn finish(&mut self) -> Done<Vec<Value>> {
+        self.exchange()?;
+        Ok(std::mem::take(&mut self.replies))
+    }
+
+    /// Sends one command, and again for a while if its error `is_retried`. No reply may be outstanding.
+    pub(super) fn call(&mut self, args: &[&[u8]], is_retried: fn(&str) -> bool) -> Done<Value> {
+        let started = Instant::now();
+        loop {
+            self.push(args)?;
+            let reply = self.finish()?.pop().expect("one was sent");
+            match error_in(&reply).filter(|error| is_retried(error)) {
+                Some(text) if started.elapsed() > RETRY_MAX => {
+                    return Err(self.refusal(text).into());
+                }
+                Some(_) => sleep(RETRY_GAP),
+                None => return Ok(reply),
+            }
+        }
+    }
+}

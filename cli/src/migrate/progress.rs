@@ -1,0 +1,187 @@
+//! What the threads of a migration share: counts, the rate, and the line that shows them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread::{sleep, spawn};
+use std::time::{Duration, Instant};
+
+use signal_hook::consts::SIGTERM;
+
+use super::Done;
+use crate::line::Line;
+use crate::size::Size;
+use crate::tool::Ending;
+
+const BAR_WIDTH: u64 = 20;
+/// Where a line can't be overwritten, a new one follows after this time.
+const LOG_GAP: Duration = Duration::from_secs(1);
+/// Further reasons are counted as one.
+const REASONS_MAX: usize = 50;
+const EXAMPLES_MAX: usize = 3;
+const EXAMPLE_BYTES_MAX: usize = 60;
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The keys of the source, as far as they are known, and those that were read.
+    pub(super) total_count: AtomicU64,
+    pub(super) read_count: AtomicU64,
+    pub(super) copied_count: AtomicU64,
+    pub(super) expired_count: AtomicU64,
+    pub(super) followed_count: AtomicU64,
+    /// The followers are to catch up and end.
+    pub(super) is_ending: AtomicBool,
+    /// In bytes a second; 0 for no limit.
+    rate: u64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// When the bytes so far may have been sent.
+    paced_until: Option<Instant>,
+    /// By server: the bytes and the doubtful keys that its follower is behind.
+    lags: BTreeMap<String, (u64, usize)>,
+    /// By reason: a count, and some names.
+    left_out: BTreeMap<String, (u64, Vec<String>)>,
+}
+
+impl Progress {
+    pub(super) fn new(rate: Size) -> Arc<Self> {
+        Arc::new(Self {
+            rate: rate.0,
+            ..Self::default()
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the rate allows so many more bytes.
+    pub(super) fn pace(&self, bytes_count: usize) {
+        if self.rate > 0 {
+            let (now, mut state) = (Instant::now(), self.state());
+            let start = state.paced_until.map_or(now, |until| until.max(now));
+            state.paced_until =
+                Some(start + Duration::from_secs_f64(bytes_count as f64 / self.rate as f64));
+            drop(state);
+            sleep(start - now);
+        }
+    }
+
+    pub(super) fn leave_out(&self, name: &[u8], reason: &str) {
+        let all = &mut self.state().left_out;
+        let has_room = all.len() < REASONS_MAX || all.contains_key(reason);
+        let (count, names) = all
+            .entry(if has_room { reason } else { "other reasons" }.to_owned())
+            .or_default();
+        *count += 1;
+        if names.len() < EXAMPLES_MAX {
+            names.push(format!(
+                "\"{}\"",
+                name[..name.len().min(EXAMPLE_BYTES_MAX)].escape_ascii()
+            ));
+        }
+    }
+
+    pub(super) fn set_lag(&self, server: &str, lag: (u64, usize)) {
+        self.state().lags.insert(server.to_owned(), lag);
+    }
+
+    fn text(&self, is_following: bool) -> String {
+        if is_following {
+            let add = |sum: (u64, usize), lag: &(u64, usize)| (sum.0 + lag.0, sum.1 + lag.1);
+            let (bytes, keys) = self.state().lags.values().fold((0, 0), add);
+            let count = self.followed_count.load(Relaxed);
+            return format!(
+                "following: {count} writes, lag {bytes} bytes, {keys} keys to copy again"
+            );
+        }
+        let read = self.read_count.load(Relaxed);
+        let total = self.total_count.load(Relaxed).max(read).max(1);
+        let bar: String = (0..BAR_WIDTH)
+            .map(|place| {
+                if place < BAR_WIDTH * read / total {
+                    '#'
+                } else {
+                    '.'
+                }
+            })
+            .collect();
+        format!("[{bar}] {:3} %, {read} keys", 100 * read / total)
+    }
+
+    /// Runs each job in a thread, and shows the progress until all are done or one fails. A signal lets followers catch
+    /// up and end; before they follow, and the second time, it ends all at once.
+    pub(super) fn watch(
+        self: &Arc<Self>,
+        jobs: Vec<impl FnOnce(&Self) -> Done + Send + 'static>,
+    ) -> Done<Ending> {
+        let (mut line, jobs_count, (sender, results)) = (Line::new()?, jobs.len(), mpsc::channel());
+        signal_hook::flag::register(SIGTERM, Arc::clone(&line.interrupted))?;
+        for job in jobs {
+            let (progress, sender) = (Arc::clone(self), sender.clone());
+            spawn(move || sender.send(job(&progress)));
+        }
+        drop(sender);
+        let (mut shown, mut done_count) = (Instant::now(), 0);
+        let result = loop {
+            let is_interrupted = line.wait();
+            let is_following = self.state().lags.len() == jobs_count;
+            if line.is_terminal || shown.elapsed() >= LOG_GAP {
+                line.show(self.text(is_following));
+                shown = Instant::now();
+            }
+            match results.try_recv() {
+                Ok(Ok(())) => done_count += 1,
+                Ok(Err(failure)) => break Err(failure),
+                Err(mpsc::TryRecvError::Empty) => {}
+                Err(mpsc::TryRecvError::Disconnected) => {
+                    break Err(super::Failure::Other("a thread has failed".into()));
+                }
+            }
+            if done_count == jobs_count {
+                break Ok(Ending::Well);
+            }
+            if is_interrupted && (!is_following || self.is_ending.swap(true, Relaxed)) {
+                break Ok(Ending::Interrupted);
+            }
+            line.interrupted.fetch_and(!is_interrupted, Relaxed);
+        };
+        line.end();
+        result
+    }
+
+    /// Prints the counts after `verb`, and what was left out. That makes an ending unwell.
+    pub(super) fn report(&self, verb: &str, ending: Done<Ending>) -> Done<Ending> {
+        let more = [
+            (&self.expired_count, "had expired"),
+            (&self.followed_count, "writes were followed"),
+        ];
+        let mut text = format!("{verb} {} keys", self.copied_count.load(Relaxed));
+        for (count, what) in more.map(|(count, what)| (count.load(Relaxed), what)) {
+            text.extend((count > 0).then(|| format!("; {count} {what}")));
+        }
+        if ending.is_ok() || self.read_count.load(Relaxed) > 0 {
+            println!("{text}");
+        }
+        let left_out = &self.state().left_out;
+        for (reason, (count, names)) in left_out {
+            let more = if *count > names.len() as u64 {
+                ", ..."
+            } else {
+                ""
+            };
+            println!(
+                "left out: {count} ({}{more}): {}",
+                names.join(", "),
+                reason.replace(char::is_control, " ")
+            );
+        }
+        match ending {
+            Ok(Ending::Well) if !left_out.is_empty() => Ok(Ending::Unwell),
+            other => other,
+        }
+    }
+}

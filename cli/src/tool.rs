@@ -1,0 +1,66 @@
+//! What the commands that talk to a running node have in common: its address, and their exit codes.
+
+use std::fmt::Display;
+use std::process::ExitCode;
+
+use clap::Args;
+
+use crate::login::Login;
+use crate::node::{Node, NodeError};
+
+/// Copies differ, or the requested operation did not complete.
+const UNWELL: u8 = 1;
+/// A node is unreachable or refuses the request. Exit code 2 is for usage errors.
+pub(crate) const FAILED: u8 = 3;
+/// Ctrl-C. An operation of the cluster continues.
+const INTERRUPTED: u8 = 130;
+
+/// The node to connect to.
+#[derive(Args)]
+pub(crate) struct Target {
+    /// RESP address of a node, or its redis:// or rediss:// URL; several are tried in order
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        value_delimiter = ',',
+        default_value = "127.0.0.1:6379",
+        env = "FULMAR_NODE"
+    )]
+    node: Vec<String>,
+    #[command(flatten)]
+    login: Login,
+}
+
+impl Target {
+    /// Connects to the first node that answers.
+    pub(crate) fn connect(&self) -> Result<Node, NodeError> {
+        let mut failure = None;
+        for address in &self.node {
+            match Node::connect(address, &self.login) {
+                Ok(node) => return Ok(node),
+                Err(error) => failure = Some(error),
+            }
+        }
+        Err(failure.expect("clap gives at least one"))
+    }
+}
+
+/// The outcome of a command that ran without an error.
+pub(crate) enum Ending {
+    Well,
+    Unwell,
+    Interrupted,
+}
+
+/// Reports an error in one line.
+pub(crate) fn exit_code(result: Result<Ending, impl Display>) -> ExitCode {
+    match result {
+        Ok(Ending::Well) => ExitCode::SUCCESS,
+        Ok(Ending::Unwell) => ExitCode::from(UNWELL),
+        Ok(Ending::Interrupted) => ExitCode::from(INTERRUPTED),
+        Err(error) => {
+            eprintln!("fulmar: {error}");
+            ExitCode::from(FAILED)
+        }
+    }
+}

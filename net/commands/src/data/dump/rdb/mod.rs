@@ -1,0 +1,69 @@
+//! Redis's RDB files, read as payloads of RESTORE and written from those of DUMP.
+//!
+//! ```text
+//! file    "REDIS0012" or "VALKEY080" | marks and keys | END | CRC-64
+//! key     form | key | value as in a payload
+//! ```
+//! A mark selects a database, gives the next key a deadline, or has a function library or something to pass over.
+
+mod input;
+mod reader;
+mod values;
+mod writer;
+
+use std::io;
+
+pub use self::reader::{read, read_libraries, read_payload};
+pub use self::writer::{Dialect, Writer, Written};
+
+const DEADLINE_MS: u8 = 252;
+const DATABASE: u8 = 254;
+const END: u8 = 255;
+/// Valkey's versions begin here.
+const VALKEY_VERSION: u16 = 80;
+
+/// A key, without its value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Entry {
+    /// The number of its database.
+    pub database: u64,
+    /// Its name.
+    pub key: Vec<u8>,
+    /// In Unix milliseconds.
+    pub deadline: Option<i64>,
+}
+
+/// What a file has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Record<'a> {
+    /// A key. Its value follows.
+    Key(&'a Entry),
+    /// A payload for RESTORE. If the same key has more, they are for RESTORE's option APPEND.
+    Part(&'a [u8]),
+    /// In place of a value: the name of its type, which Fulmar does not have.
+    Lacking(&'a str),
+    /// The text of a function library.
+    Library(&'a [u8]),
+}
+
+/// Why a file can't be read.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts say what they mean")]
+pub enum Damage {
+    #[error("it is not an RDB file of Redis or Valkey")]
+    Foreign,
+    #[error("it is compressed; unpack it first")]
+    Compressed,
+    #[error("it ends too early, or claims more bytes than it has, at byte {0}")]
+    Truncated(u64),
+    #[error("it is damaged at byte {0}")]
+    At(u64),
+    #[error(
+        "it has type {form} at byte {offset}: it is damaged, or from a newer server than this release knows"
+    )]
+    Unknown { form: u8, offset: u64 },
+    #[error("its checksum is wrong")]
+    Checksum,
+    #[error("it can't be read: {0}")]
+    Unreadable(#[from] io::Error),
+}

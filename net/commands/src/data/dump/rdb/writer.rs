@@ -1,0 +1,146 @@
+//! Writes a file from the payloads of Fulmar's DUMP.
+
+use std::collections::HashSet;
+use std::io::{self, Write};
+
+use crc::{Digest, Table};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{DATABASE, DEADLINE_MS, END, Entry};
+use crate::arguments::Parsed;
+use crate::data::dump::collections::for_each_timed_field;
+use crate::data::dump::forms::{HASH, SORTED_SET, STREAMS, TIMED_HASH, VALKEY_TIMED_HASH};
+use crate::data::dump::payload::{CHECKSUM, open, unseal, write_number, write_text};
+
+/// Who is to load a file. The servers differ in how they store the deadlines of hash fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// Redis 7.0 or later and any Valkey. Fields lose their deadlines.
+    Common,
+    /// Redis 7.4 or later.
+    Redis,
+    /// Valkey 9 or later.
+    Valkey,
+}
+
+/// What has become of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Written {
+    /// It is in the file.
+    Whole,
+    /// The same, but its fields have no deadlines there.
+    WithoutFieldDeadlines,
+    /// It was there already. Redis refuses a file that has a key twice.
+    Before,
+}
+
+/// A file that is being written. The keys of a database must follow each other.
+pub struct Writer<W> {
+    out: W,
+    dialect: Dialect,
+    checksum: Digest<'static, u64, Table<16>>,
+    database: Option<u64>,
+    /// The hashes of that database's keys.
+    written: HashSet<u128>,
+}
+
+fn invalid<E>(_: E) -> io::Error {
+    io::Error::other("the server has dumped a value in a form that Fulmar does not write")
+}
+
+impl<W: Write> Writer<W> {
+    /// Begins a file with the payload of FUNCTION DUMP.
+    ///
+    /// # Errors
+    /// Of `out`, or the payload is not valid.
+    pub fn new(out: W, dialect: Dialect, libraries: &[u8]) -> io::Result<Self> {
+        let mut writer = Self {
+            out,
+            dialect,
+            checksum: CHECKSUM.digest(),
+            database: None,
+            written: HashSet::new(),
+        };
+        writer.write(match dialect {
+            Dialect::Common => b"REDIS0010",
+            Dialect::Redis => b"REDIS0012",
+            Dialect::Valkey => b"VALKEY080",
+        })?;
+        writer.write(unseal(libraries).map_err(invalid)?)?;
+        Ok(writer)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.checksum.update(bytes);
+        self.out.write_all(bytes)
+    }
+
+    /// Adds a key with the payload of its DUMP.
+    ///
+    /// # Errors
+    /// Of the output, or the payload is not valid.
+    pub fn add(&mut self, entry: &Entry, payload: &[u8]) -> io::Result<Written> {
+        let (form, content) = open(payload).map_err(invalid)?;
+        let mut head = Vec::new();
+        if self.database.replace(entry.database) != Some(entry.database) {
+            self.written.clear();
+            head.push(DATABASE);
+            write_number(entry.database, &mut head);
+        }
+        if !self.written.insert(xxh3_128(&entry.key)) {
+            return Ok(Written::Before);
+        }
+        if let Some(unix_ms) = entry.deadline {
+            head.extend([DEADLINE_MS].into_iter().chain(unix_ms.to_le_bytes()));
+        }
+        let new_form = match (form, self.dialect) {
+            (TIMED_HASH, Dialect::Common) => HASH,
+            (TIMED_HASH, Dialect::Valkey) => VALKEY_TIMED_HASH,
+            _ if form <= SORTED_SET || form == STREAMS[1] || form == TIMED_HASH => form,
+            _ => return Err(invalid(form)),
+        };
+        head.push(new_form);
+        write_text(&entry.key, &mut head);
+        self.write(&head)?;
+        match new_form == form {
+            true => self.write(content)?,
+            false => self.write(&convert_hash(content, new_form).map_err(invalid)?)?,
+        }
+        Ok(match (form, new_form) {
+            (TIMED_HASH, HASH) => Written::WithoutFieldDeadlines,
+            _ => Written::Whole,
+        })
+    }
+
+    /// Ends the file.
+    ///
+    /// # Errors
+    /// Of the output.
+    pub fn finish(mut self) -> io::Result<W> {
+        self.write(&[END])?;
+        self.out
+            .write_all(&self.checksum.finalize().to_le_bytes())?;
+        Ok(self.out)
+    }
+}
+
+fn convert_hash(mut content: &[u8], form: u8) -> Parsed<Vec<u8>> {
+    let (mut out, mut fields, mut count) = (Vec::new(), Vec::new(), 0);
+    for_each_timed_field(
+        TIMED_HASH,
+        &mut content,
+        &mut |_, _| Ok(()),
+        |name, value, unix_ms| {
+            write_text(name, &mut fields);
+            write_text(value, &mut fields);
+            if form == VALKEY_TIMED_HASH {
+                fields.extend(if unix_ms > 0 { unix_ms } else { -1 }.to_le_bytes());
+            }
+            count += 1;
+            Ok(())
+        },
+    )?;
+    write_number(count, &mut out);
+    out.append(&mut fields);
+    Ok(out)
+}
