@@ -6,4 +6,6 @@ mod errors;
 #[path = "../../protocol/tests/replies/parser.rs"]
 mod parser;
 mod parsing;
+mod persistence;
+mod store;
 mod support;

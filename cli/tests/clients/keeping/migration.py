@@ -1,0 +1,185 @@
+"""`fulmar import` and `fulmar export`, with real servers. OTHER_REDISES may name more of them, separated by colons."""
+
+import contextlib
+import dataclasses
+import gzip
+import os
+import pathlib
+import random
+import signal
+import subprocess
+import tempfile
+import time
+
+from checks import Context, check
+from cluster import Cluster, slot_of
+from data_types.commands import Commands
+from data_types.more_commands import MoreCommands
+from harness import Server, free_port, require, wait_until
+from keeping.data import fill, frames, loaded, require_same, send_all, state
+from resp import Connection, ErrorReply
+
+ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
+
+
+def referees(context):
+    others = [os.environ.get("NEWER_REDIS", ""), *os.environ.get("OTHER_REDISES", "").split(":")]
+    return [context.referee, *filter(os.path.exists, others)]
+
+
+@dataclasses.dataclass
+class Peer:
+    port: int
+    link: Connection
+    name: str
+    has_field_ttls: bool
+
+
+@contextlib.contextmanager
+def peer(binary, folder, *flags):
+    port = free_port()
+    server = Server.spawn([binary, "--port", str(port), "--bind", "127.0.0.1", "--dir", folder, "--save", "",
+                           "--repl-diskless-sync-delay", "0", *flags], is_redis=True)
+    try:
+        wait_until(lambda: not server.is_alive() or server._accepts(port), 15, "it listens")
+        require(server.is_alive(), server.log_tail())
+        with loaded(port) as link:
+            info = dict(line.split(":", 1) for line in link.ok("INFO", "server").decode().splitlines() if ":" in line)
+            name = f"Valkey {info['valkey_version']}" if "valkey_version" in info else f"Redis {info['redis_version']}"
+            yield Peer(port, link, name, not isinstance(link.call("HTTL", "none", "FIELDS", 1, "a"), ErrorReply))
+    finally:
+        server.kill()
+
+
+def tool(context, port, *args, exit_code=0):
+    done = subprocess.run([context.server, *map(str, args), "--node", f"127.0.0.1:{port}"], capture_output=True,
+                          text=True, timeout=600, check=False)
+    require(done.returncode == exit_code, f"{args}: exit code {done.returncode}\n{done.stdout}{done.stderr[-2_000:]}")
+    return done.stdout + done.stderr
+
+
+@check(timeout=100, **ONCE)
+def there_and_back(context):
+    """A dump, PSYNC and SCAN give the same keys, and the source loads their export."""
+    for binary in referees(context):
+        folder = tempfile.mkdtemp()
+        with context.serve() as server, Connection(server.port) as link:
+            with peer(binary, folder) as source:
+                fill(source.link, 300)
+                source.link.ok("SAVE")
+                want, url = state(source.port, source.has_field_ttls), f"redis://127.0.0.1:{source.port}"
+                has_functions = source.link.call("FCALL", "answer", 0) == 42
+                for way in ([f"{folder}/dump.rdb"], ["--from", url], ["--from", url]):
+                    send_all(link, [("FLUSHALL",), ("FUNCTION", "FLUSH")])
+                    require(f"imported {len(want)} keys" in tool(context, server.port, "import", *way), "a wrong count")
+                    require_same(want, state(server.port, source.has_field_ttls), f"{source.name}, {way}")
+                    require((link.call("FCALL", "answer", 0) == 42) == has_functions, "the library is missing")
+                    if way[0] == "--from":
+                        source.link.ok("ACL", "SETUSER", "default", "-psync")
+            if has_functions:
+                own = "valkey-9" if source.name.startswith("Valkey") else "redis-7.4"
+                for name in ["redis-7.0", *[own] * source.has_field_ttls]:
+                    loses = source.has_field_ttls and name != own
+                    tool(context, server.port, "export", f"{folder}/dump.rdb", "--format", name, exit_code=int(loses))
+                    with peer(binary, folder) as back:
+                        require_same(state(server.port, name == own), state(back.port, name == own), f"{back.name}, {name}")
+                        require(back.link.call("FCALL", "answer", 0) == 42, "the library is missing")
+        context.note(f"{source.name}: {len(want)} keys")
+
+
+@check(timeout=60, **ONCE)
+def what_is_lacking_or_damaged_is_named(context):
+    with context.serve_newer_referee() as source, Connection(source.port) as link, context.serve(databases=1) as server:
+        send_all(link, [
+            ("ARSET", "array", 3, "a", 12, 1.5), ("VADD", "vectors", "VALUES", 2, 1, 0, "a"), ("SET", "fine", 1),
+            ("XADD", "jobs", "IDMP", "ann", "one", "*", "f", "v"), ("XADD", "jobs", "9999999999999-1", "f", "v"),
+            ("XGROUP", "CREATE", "jobs", "g", 0), ("XREADGROUP", "GROUP", "g", "bob", "STREAMS", "jobs", ">"),
+            ("XNACK", "jobs", "g", "FAIL", "IDS", 1, "9999999999999-1"), ("SELECT", 2), ("SET", "far", 1), ("SAVE",),
+        ])
+        path, target = pathlib.Path(source.directory, "dump.rdb"), Connection(server.port)
+        whole = path.read_bytes()
+        for content, text in ((whole[:-20], "ends too early"), (whole.replace(b"fine", b"fire"), "checksum is wrong"),
+                              (gzip.compress(whole), "unpack it first"), (b"", "not an RDB file")):
+            path.write_bytes(content)
+            require(text in tool(context, server.port, "import", path, exit_code=3), f"it does not say: {text}")
+        require(target.ok("DBSIZE") == 0, "keys of a damaged file were stored")
+        path.write_bytes(whole)
+        report = tool(context, server.port, "import", path, exit_code=1)
+        for text in ("imported 2 keys", '1 ("array"): Fulmar has no type array', "no type vectorset", "no database 2"):
+            require(text in report, report)
+        require(target.ok("XAUTOCLAIM", "jobs", "g", "eve", 3_600_000, 0, "JUSTID")[1] == [b"9999999999999-1"],
+                "the released entry can't be claimed")
+        target.close()
+
+
+def following(context, source_port, port, *flags):
+    return Server.spawn([context.server, "import", "--from", f"redis://127.0.0.1:{source_port}", "--follow",
+                         "--node", f"127.0.0.1:{port}", *flags])
+
+
+def is_following(follower):
+    require(follower.is_alive(), follower.log_tail())
+    return "following" in follower.output("stderr")
+
+
+def switch(follower):
+    follower.signal(signal.SIGINT)
+    require(follower.wait(120) == 0, follower.log_tail())
+    return follower.output("stdout").strip()
+
+
+@check(timeout=100, **ONCE)
+def followed_under_load(context):
+    """Random commands, and sessions that are prolonged just in time while the copy is behind. A million keys in the
+    long form."""
+    count, rng = 1_000_000 if context.long else 3_000, random.Random(context.seed)
+    for binary in referees(context) if context.long else [context.referee]:
+        generators = [Commands(context.seed), MoreCommands(context.seed)]
+        with peer(binary, tempfile.mkdtemp()) as source, context.serve(max_memory="1GiB") as server:
+            fill(source.link, count)
+
+            def load(link=source.link, generators=generators):
+                commands = [one.next() for one in generators for _ in range(20)]
+                frames(link, [args for args in commands if args[0][0] != "B" and "BLOCK" not in args])
+                sessions = [f"session:{number}" for number in range(20)]
+                frames(link, [one for key in sessions for one in (("HINCRBY", key, rng.random(), 1), ("PEXPIRE", key, 700))])
+                frames(link, [("UNLINK", f"key:{rng.randrange(count)}"), ("MOVE", f"key:{rng.randrange(count)}", 1),
+                              ("EVAL", "redis.call('INCR', 'scripted')", 0), ("MULTI",), ("INCR", "a"), ("INCR", "b"),
+                              ("EXEC",), ("SET", f"new:{rng.random()}", "x", "EX", 3_600)])
+                time.sleep(0.01)
+                return sessions
+
+            load()
+            follower = following(context, source.port, server.port, "--rate", "20MiB" if context.long else "600KiB")
+            while not is_following(follower):
+                load()
+            for step in range(3_000 if context.long else 60):
+                sessions = load()
+                if step == 30:
+                    source.link.ok("CLIENT", "KILL", "TYPE", "replica")
+                    source.link.ok("SWAPDB", 1, 2)
+            send_all(source.link, (("PERSIST", key) for key in sessions))
+            context.note(f"{source.name}: {switch(follower)}")
+            require_same(state(source.port, source.has_field_ttls), state(server.port, source.has_field_ttls), source.name)
+
+
+@check(timeout=100, **ONCE)
+def from_a_cluster_to_a_cluster(context):
+    of_redis = Context(context.referee, context.referee, context.configuration, context.long, context.seed)
+    with Cluster(of_redis, 3, replicas=0) as source, Cluster(context, 3) as target:
+        owners = source.slots()
+
+        def write(name, *rest):
+            for node in source.nodes:
+                with node.connect() as link:
+                    send_all(link, ((name, key, *rest) for key in map(str, range(900)) if owners[slot_of(key)] is node))
+
+        write("RPUSH", "a", "b")
+        follower = following(context, source.nodes[1].port, target.nodes[0].port)
+        wait_until(lambda: is_following(follower), 30, "it follows")
+        write("LPUSH", "c")
+        switch(follower)
+        want = {name: value for node in source.nodes for name, value in state(node.port, False).items()}
+        require_same(want, state(target.nodes[2].port, False), "the clusters")
+        report = tool(context, target.nodes[1].port, "export", f"{target.directory}/dump.rdb")
+        require("exported 900 keys" in report, report)

@@ -1,0 +1,82 @@
+"""A cluster's snapshots, and its answers to clients of Sentinel."""
+
+import os
+import time
+
+import redis
+from redis.sentinel import Sentinel
+
+from checks import check
+from cluster import Cluster
+from cluster_clients import npm_folder
+from harness import Server, require, wait_until
+from keeping.data import fill, require_same, send_all, state
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
+
+
+def start_with_snapshots(cluster):
+    for node in cluster.nodes:
+        node.flags["snapshot_dir"] = f"{node.directory}/snapshots"
+    cluster.start()
+
+
+@check(timeout=100, **ONCE)
+def stopped_and_started(context):
+    """All nodes in another order; then a single one, which must bring back no deleted key."""
+    with Cluster(context, 3, start=False, rebuild_delay=600) as cluster:
+        start_with_snapshots(cluster)
+        first, second, third = cluster.nodes
+        with first.connect() as link:
+            fill(link, 2_000, has_databases=False)
+        want = state(first.port)
+        cluster.operator("stop")
+        require([node.server.wait(30) for node in cluster.nodes] == [0, 0, 0], "a node has failed")
+        for node in (third, first, second):
+            node.start()
+        cluster.wait_ready()
+        require_same(want, state(second.port), "after the stop")
+        require(second.call("FCALL", "answer", 0) == 42, "the library is gone")
+
+        third.call("SAVE")
+        third.kill()
+        cluster.wait_ready(owners=2, copies=0)
+        with first.connect() as link:
+            send_all(link, (("DEL", f"key:{number}") for number in range(0, 2_000, 7)))
+        want = state(first.port)
+        third.start()
+        cluster.wait_ready()
+        require(third.log_lines("loaded"), "it has not loaded its snapshot")
+        cluster.verify()
+        require_same(want, state(third.port), "after the return")
+
+
+@check(timeout=100, **ONCE)
+def sentinel_clients_outlive_their_master(context):
+    """redis-py and ioredis write through a kill of the node that they were sent to."""
+    with Cluster(context, 3) as cluster:
+        addresses = [node.address for node in cluster.nodes]
+        sentinel = Sentinel(addresses, socket_timeout=5)
+        master, victim = sentinel.master_for("mymaster"), cluster.node_at(*sentinel.discover_master("mymaster"))
+        other = next(node for node in cluster.nodes if node is not victim)
+        ports = [str(port) for _, port in addresses]
+        ioredis = Server.spawn(["node", f"{HERE}/sentinel.cjs", npm_folder(), *ports])
+        with other.connect(30) as listener:
+            listener.ok("SUBSCRIBE", "+switch-master")
+            require(master.set("before", 1) and sentinel.discover_slaves("mymaster"), "no replicas")
+            wait_until(lambda: f"wrote at {victim.port}" in ioredis.output("stdout"), 30, "ioredis writes")
+            master.wait(1, 5_000)
+            victim.kill()
+            name, _, old_port, _, new_port = listener.reply()[2].decode().split()
+        require((name, int(old_port)) == ("mymaster", victim.port), "the message names another master")
+        deadline = time.monotonic() + 30
+        while True:
+            try:
+                require(master.incr("before") >= 2, "a write was lost")
+                break
+            except (redis.ConnectionError, redis.TimeoutError, redis.ResponseError):
+                require(time.monotonic() < deadline, "redis-py does not go on")
+                time.sleep(0.05)
+        wait_until(lambda: f"wrote at {new_port}" in ioredis.output("stdout"), 30, "ioredis goes on")
+        ioredis.kill()

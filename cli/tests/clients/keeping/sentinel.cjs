@@ -1,0 +1,8 @@
+// Writes for ever through ioredis's Sentinel client, and prints the port that has taken each write.
+const [folder, ...ports] = process.argv.slice(2);
+const Redis = require(`${folder}/node_modules/ioredis`);
+
+const sentinels = ports.map((port) => ({ host: "127.0.0.1", port: Number(port) }));
+const client = new Redis({ sentinels, name: "mymaster", failoverDetector: true });
+client.on("error", () => {});
+setInterval(() => client.incr("count").then(() => console.log(`wrote at ${client.stream.remotePort}`), () => {}), 50);

@@ -1,0 +1,178 @@
+"""One server's snapshots: restarts, crashes, damaged files and failing disks."""
+
+import contextlib
+import os
+import pathlib
+import random
+import resource
+import shutil
+import signal
+import tempfile
+import time
+import urllib.error
+import urllib.request
+
+from checks import check
+from harness import Server, require, wait_until
+from keeping.data import fill, frames, loaded, require_same, send_all, state
+from resp import Connection, encode
+
+HERE = pathlib.Path(__file__).parent
+ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
+NOT_SAVED = 5
+
+
+@contextlib.contextmanager
+def crashing(context, **options):
+    """A server that is killed at the end."""
+    server = Server.start(context.server, **{"shards": 2, "max_memory": "256MiB", **options})
+    try:
+        yield server
+    finally:
+        server.kill()
+
+
+@check(timeout=60, **ONCE)
+def a_restart_keeps_all(context):
+    """By SIGTERM and SHUTDOWN, with other numbers of shards, and by both kinds of file I/O."""
+    folder = tempfile.mkdtemp()
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        fill(link, 2_000)
+        want = state(server.port)
+        link.ok("SET", "brief", "x", "PX", 300)
+    time.sleep(0.3)
+    require(os.stat(f"{folder}/cache.snapshot").st_mode & 0o077 == 0, "others can read the snapshot")
+    with crashing(context, snapshot_dir=folder, shards=3, io="epoll") as server, loaded(server.port) as link:
+        require_same(want, state(server.port), "with three shards")
+        link.send(encode("SHUTDOWN"))
+        require(server.wait(15) == 0, server.log_tail())
+    with context.serve(snapshot_dir=folder, shards=1) as server, loaded(server.port) as link:
+        require_same(want, state(server.port), "with one shard")
+        require(link.call("FCALL", "answer", 0) == 42, "the library is gone")
+
+
+@check(timeout=30, **ONCE)
+def the_first_format_loads(context):
+    """The file was written by two shards after `fill_as_the_sample`. It must never be written again."""
+    folder = tempfile.mkdtemp()
+    shutil.copy(HERE / "format-1.snapshot", f"{folder}/cache.snapshot")
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link, context.serve() as twin:
+        with Connection(twin.port) as other:
+            fill_as_the_sample(other)
+        require_same(state(twin.port), state(server.port), "format 1")
+        require(link.call("FCALL", "answer", 0) == 42, "the library is gone")
+
+
+def fill_as_the_sample(link):
+    fill(link, 20, large=50)
+    send_all(link, [("DEL", "long", "bits", *link.ok("KEYS", "*:9000"), *link.ok("KEYS", "[lsz]*:600:0"))])
+    year_2100_ms = 4_102_444_800_000
+    send_all(link, [("PEXPIREAT", key, year_2100_ms, "XX") for key in link.ok("KEYS", "*")])
+    send_all(link, [("HPEXPIREAT", f"hash:{name}", year_2100_ms, "FIELDS", 1, 1) for name in ("5:9", "50:60")])
+
+
+@check(timeout=100, **ONCE)
+def killed_while_saving(context):
+    """Jobs move between lists of all shards meanwhile. After each start every job is in exactly one."""
+    folder, rng, jobs_count = tempfile.mkdtemp(), random.Random(context.seed), 20_000
+    lists, rounds = [f"jobs{number}" for number in range(8)], 100 if context.long else 5
+    torn_count, generations = 0, set()
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        send_all(link, (("RPUSH", lists[job % 8], f"{job:060}") for job in range(jobs_count)))
+        send_all(link, (("SET", number, "x" * 200) for number in range(20_000)))
+    for generation in range(rounds + 1):
+        with crashing(context, snapshot_dir=folder) as server, loaded(server.port) as link:
+            jobs = sorted(int(job) for name in lists for job in link.ok("LRANGE", name, 0, -1))
+            require(jobs == list(range(jobs_count)), f"{len(jobs)} jobs, {len(set(jobs))} different:\n{server.log_tail()}")
+            require(link.ok("EXISTS", *range(20_000)) == 20_000, "keys are missing")
+            generations.add(link.ok("GET", "generation"))
+            link.ok("SET", "generation", generation)
+            started = time.monotonic()
+            link.ok("SAVE")
+            end = time.monotonic() + rng.uniform(0, 2) * (time.monotonic() - started)
+            link.ok("BGSAVE")
+            while time.monotonic() < end:
+                send_all(link, (("LMOVE", *rng.sample(lists, 2), "LEFT", "RIGHT") for _ in range(20)))
+        torn_count += os.path.exists(f"{folder}/cache.snapshot.new")
+    require(len(generations) == rounds + 1, "a snapshot that SAVE had confirmed was lost")
+    context.note(f"{rounds + 1} kills, {torn_count} of them within a snapshot")
+
+
+@check(timeout=30, **ONCE)
+def old_and_damaged_files_are_left_alone(context):
+    folder = tempfile.mkdtemp()
+    path = pathlib.Path(folder, "cache.snapshot")
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        send_all(link, (("SET", number, "x" * 200) for number in range(5_000)))
+    whole = path.read_bytes()
+
+    def start(count, text, **options):
+        with crashing(context, snapshot_dir=folder, **options) as server, loaded(server.port) as link:
+            require(link.ok("DBSIZE") == count and text in server.log_tail(), server.log_tail())
+
+    start(5_000, "loaded 5000", snapshot_max_age=0)
+    start(0, "writes may have followed it", snapshot_max_age=0)
+    start(5_000, "keys that were deleted since then come back")
+    middle = len(whole) // 2
+    for content, text in ((whole[:middle], "its end is missing"), (b"REDIS0012" * 9, "not a snapshot of Fulmar"),
+                          (whole[:8] + b"\x02" + whole[9:], "format version 2"),
+                          (whole[:middle] + b"!" + whole[middle + 1:], "damaged at byte")):
+        path.write_bytes(content)
+        start(0, text)
+        require(path.read_bytes() == content, "the file was changed")
+    with context.serve(snapshot_dir=folder) as server:
+        loaded(server.port).close()
+    require(pathlib.Path(f"{path}.refused").read_bytes() == content, "the refused file was not kept")
+
+
+@check(timeout=30, **ONCE)
+def a_failing_disk_stops_nothing(context):
+    """A limit on the size of files stands for a full disk, and a file in the folder's place for one that can't be used."""
+    def limit_files():
+        signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+
+    folder = tempfile.mkdtemp()
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        link.ok("SET", "kept", 1)
+    for options in ({"snapshot_dir": folder, "preexec": limit_files}, {"snapshot_dir": f"{folder}/cache.snapshot/in"}):
+        with crashing(context, **options) as server, loaded(server.port) as link:
+            send_all(link, (("SET", number, "x" * 1_000) for number in range(3_000)))
+            require(all(one.startswith(b"-ERR") for one in frames(link, [("SAVE",), ("SHUTDOWN",)])), "they succeeded")
+            require(b"rdb_last_bgsave_status:err" in link.ok("INFO", "persistence"), "INFO hides it")
+            require(link.ok("STRLEN", 7) == 1_000 and "cannot save a snapshot" in server.log_tail(), server.log_tail())
+            link.close()
+            server.signal(signal.SIGTERM)
+            require(server.wait(15) == NOT_SAVED, server.log_tail())
+    require(sorted(os.listdir(folder)) == ["cache.snapshot", "cache.snapshot.used"], f"left: {os.listdir(folder)}")
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        require(link.ok("KEYS", "*") == [b"kept"], "the previous snapshot is gone")
+
+
+@check(timeout=60, **ONCE)
+def a_slow_disk_holds_up_no_client(context):
+    """strace delays each read of the snapshot, and each fsync."""
+    folder = tempfile.mkdtemp()
+
+    def delayed(call, micros):
+        path = f"{folder}/cache.snapshot" + ("" if call == "pread64" else ".new")
+        return ["strace", "-D", "-f", "-o", "/dev/null", "--seccomp-bpf", "-P", path, "-e", f"trace={call}", "-e",
+                f"inject={call}:delay_enter={micros}"]
+
+    with crashing(context, snapshot_dir=folder, wrapper=delayed("fsync", 2_000_000)) as server, loaded(server.port) as link:
+        send_all(link, (("SET", number, "x" * 1_000) for number in range(6_000)))
+        link.ok("BGSAVE")
+        count = 0
+        while b"rdb_bgsave_in_progress:1" in link.ok("INFO", "persistence"):
+            count = link.ok("INCR", "served")
+        require(count > 20 and b"rdb_saves:1" in link.ok("INFO", "persistence"), f"{count} calls\n{server.log_tail()}")
+    with crashing(context, snapshot_dir=folder, wrapper=delayed("pread64", 100_000)) as server:
+        with Connection(server.port) as link:
+            require(str(link.call("GET", 1)).startswith("LOADING"), "it does not say LOADING")
+        try:
+            status = urllib.request.urlopen(f"http://127.0.0.1:{server.http_port}/-/readyz").status
+        except urllib.error.HTTPError as error:
+            status = error.code
+        require(status == 503, f"readyz is {status}")
+        with loaded(server.port) as link:
+            wait_until(lambda: link.ok("DBSIZE") >= 6_000, 1, "all keys are there")
