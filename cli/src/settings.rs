@@ -868,8 +868,9 @@ mod tests {
     #[test]
     fn the_packaged_file_shows_all_settings_with_their_defaults() {
         let file = include_str!("../packaging/fulmar.toml");
-        assert!(toml::from_str::<toml::Table>(file).is_ok_and(|table| table.is_empty()));
-        let settings = file.lines().filter_map(|line| line.strip_prefix('#'));
+        let active: toml::Table = toml::from_str(file).expect("TOML");
+        assert_eq!(active.keys().collect::<Vec<_>>(), ["snapshot_dir"]);
+        let settings = file.lines().map(|line| line.trim_start_matches('#'));
         let settings: Vec<&str> = settings.filter(|line| !line.starts_with(' ')).collect();
         let settings = settings.join("\n");
         toml::from_str::<Settings>(&settings).expect("usable as it stands");
@@ -887,6 +888,7 @@ mod tests {
                 && !default.contains([' ', '-'])
             {
                 let number = value.as_integer().map(|number| number.to_string());
+                let value = value.as_array().map_or(value, |all| &all[0]);
                 assert_eq!(value.as_str().or(number.as_deref()), Some(default), "{key}");
             }
         }

@@ -22,6 +22,12 @@ settings: {}
 # Seconds that a stopping pod has to hand over its keys. Kubernetes is asked for ten more.
 drainTimeout: 20
 
+# A stopping pod writes a snapshot to its volume, and loads it at its start.
+snapshots:
+  enabled: true
+  # Seconds that writing it may take.
+  timeout: 60
+
 auth:
   # A Secret whose key `password` clients must give. Default: no password.
   existingSecret: ""
@@ -43,9 +49,9 @@ zones:
   # ScheduleAnyway or DoNotSchedule.
   whenUnsatisfiable: ScheduleAnyway
 
-# The volume holds a node's identity and votes, never cached data.
+# The volume holds a node's identity and votes, and for a moment two snapshots.
 storage:
-  size: 1Gi
+  size: 4Gi
   className: ""
 
 disruptionBudget:

@@ -15,6 +15,11 @@
   "drain_timeout" .Values.drainTimeout
   "cluster_secret_file" "/etc/fulmar/cluster/secret"
 }}
+{{- $grace := add .Values.drainTimeout 10 }}
+{{- if .Values.snapshots.enabled }}
+{{- $_ := set $settings "snapshot_dir" "/var/lib/fulmar/snapshots" }}
+{{- $grace = add $grace .Values.snapshots.timeout }}
+{{- end }}
 {{- $secrets := dict "cluster" (.Values.clusterSecret.existingSecret | default (printf "%s-cluster" $name)) }}
 {{- with .Values.auth.existingSecret }}
 {{- $_ := set $secrets "auth" . }}
@@ -66,7 +71,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ add .Values.drainTimeout 10 }}
+      terminationGracePeriodSeconds: {{ $grace }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
