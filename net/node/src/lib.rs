@@ -14,7 +14,7 @@
 //!   admin/       INFO, CONFIG, CLUSTER, ACL, CLIENT and other commands without keys
 //!   control/     membership and topology, on the first core
 //!   push/        pub/sub, tracking, MONITOR
-//!   script/  users/  stats/
+//!   script/  snapshots/  users/  stats/
 //! around it
 //!   host/        the interface to the outside
 //!   boot/  config/

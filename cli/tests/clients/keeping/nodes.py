@@ -4,13 +4,12 @@ import os
 import time
 
 import redis
-from redis.sentinel import Sentinel
-
 from checks import check
 from cluster import Cluster
 from cluster_clients import npm_folder
 from harness import Server, require, wait_until
 from keeping.data import fill, require_same, send_all, state
+from redis.sentinel import Sentinel
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
