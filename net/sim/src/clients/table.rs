@@ -26,6 +26,7 @@ const OPTIONS: &str = "NX XX GT LT GET KEEPTTL EX PX PERSIST IFEQ REPLACE BYTE B
     IDX WITHMATCHLEN MATCH COUNT TYPE string * ON OFF YES BCAST NOLOOP OPTIN get default memory LEFT RIGHT MIN MAX BEFORE \
     WITHSCORES BYSCORE BYLEX REV LIMIT WEIGHTS - + (1 [a STREAMS MKSTREAM MAXLEN MINID ~ $ > 1-1 5-* GROUP NOACK FORCE JUSTID KM";
 const VALUES: [&str; 5] = ["", "7", "-3", "1.25", "a value"];
+const LIBRARY: &str = "#!lua name=counting\nredis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)";
 const TRIES_MAX: usize = 200;
 
 /// Any command of the table on a connection's own keys, to a node and to the reference.
@@ -82,6 +83,11 @@ pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
             let ms = pick(&mut client.rng, &["1", "300", "900000000"]);
             commands.push(command!["HSETEX", hash, "PX", ms, "FIELDS", "1", one, ms]);
             commands.push(command!["HPEXPIRE", hash, ms, "FIELDS", "2", one, two]);
+        }
+        if client.one_in(10) {
+            // Nor do they make a library.
+            commands.push(command!["FUNCTION", "LOAD", "REPLACE", LIBRARY]);
+            commands.push(command!["FCALL", "count", "1", keys[0]]);
         }
         if client.one_in(5) {
             commands = [vec![command!["MULTI"]], commands, vec![command!["EXEC"]]].concat();
