@@ -59,28 +59,26 @@ def array(*items):
 
 def frame_end(buffer, start=0):
     """The end of the frame that begins at `start`, or -1 if it is incomplete."""
-    position, remaining = start, 1
-    while remaining:
-        line_end = buffer.find(b"\r\n", position)
-        if line_end < 0:
-            return -1
-        kind, text = buffer[position], bytes(buffer[position + 1:line_end])
-        position = line_end + 2
-        remaining -= 1
-        if kind in LINE_TYPES:
-            continue
+    position, remaining = _pass_values(buffer, start, 1)
+    return -1 if remaining else position
+
+
+def _pass_values(buffer, position, remaining):
+    """Passes over so many values, as far as they have arrived. Returns the next position, and how many remain."""
+    while remaining and (line_end := buffer.find(b"\r\n", position)) >= 0:
+        kind, text, end = buffer[position], buffer[position + 1:line_end], line_end + 2
         if kind in BULK_TYPES:
-            if int(text) >= 0:
-                position += int(text) + 2
-                if position > len(buffer):
-                    return -1
+            end += int(text) + 2 if int(text) >= 0 else 0
+            if end > len(buffer):
+                break
         elif kind in ITEMS_PER_COUNT:
             remaining += max(int(text), 0) * ITEMS_PER_COUNT[kind]
         elif kind == ATTRIBUTE:
             remaining += int(text) * 2 + 1
-        else:
-            raise CheckFailed(f"not RESP at byte {start}: {bytes(buffer[start:start + 80])!r}")
-    return position
+        elif kind not in LINE_TYPES:
+            raise CheckFailed(f"not RESP at byte {position}: {bytes(buffer[position:position + 80])!r}")
+        position, remaining = end, remaining - 1
+    return position, remaining
 
 
 def decode(frame):
@@ -168,13 +166,13 @@ class Connection:
 
     def frame(self):
         """The raw bytes of the next reply."""
-        while True:
-            end = frame_end(self.buffer) if self.buffer else -1
-            if end >= 0:
-                frame = bytes(self.buffer[:end])
-                del self.buffer[:end]
-                return frame
+        end, remaining = _pass_values(self.buffer, 0, 1)
+        while remaining:
             self.fill()
+            end, remaining = _pass_values(self.buffer, end, remaining)
+        frame = bytes(self.buffer[:end])
+        del self.buffer[:end]
+        return frame
 
     def take(self, count):
         """The next `count` raw bytes."""
