@@ -273,11 +273,10 @@ impl Cache {
 
     /// Access to a draft; `None` if it is spoilt.
     pub fn draft_editor<'c>(&'c mut self, draft: &'c mut Draft) -> Option<Editor<'c>> {
-        (draft.flushes_count == self.flushes_count).then_some(Editor::new(
-            self,
-            &mut draft.content,
-            draft.kind,
-        ))
+        (draft.flushes_count == self.flushes_count).then(|| Editor {
+            expects_order: true,
+            ..Editor::new(self, &mut draft.content, draft.kind)
+        })
     }
 
     /// Makes a draft the value of a key, whatever was there. An empty one deletes the key. On error the draft is freed.

@@ -28,6 +28,8 @@ pub struct Editor<'c> {
     pub(super) content: &'c mut Content,
     pub(super) kind: CollectionType,
     pub(super) has_changed: bool,
+    /// Elements are likely to come in the tree's order, as they do from a copy or a snapshot.
+    pub(super) expects_order: bool,
     /// The earliest deadline that it has given to a field.
     pub(super) earliest: FieldDeadline,
 }
@@ -56,6 +58,7 @@ impl<'c> Editor<'c> {
             content,
             kind,
             has_changed: false,
+            expects_order: false,
             earliest: FieldDeadline::NEVER,
         }
     }
@@ -147,6 +150,17 @@ impl<'c> Editor<'c> {
         let (item, mut entry) = (self.tree()?, self.new_entry(name, value));
         entry.deadline = deadline;
         let tree = self.cache.tree_mut(item);
+        if self.expects_order
+            && let Some(end) = tree.read().end_before(&entry)
+        {
+            self.check_count()?;
+            let mut known = entry.long_parts().is_none().then_some(end);
+            self.change(item, entry, |tree, entry| {
+                let end = known.take().or_else(|| tree.read().end_before(entry));
+                tree.append(end.expect("it still belongs there"), entry)
+            })?;
+            return Ok(Put::Added);
+        }
         let Some(old) = tree.find(&entry) else {
             self.check_count()?;
             self.change(item, entry, |tree, entry| tree.add(entry))?;

@@ -40,7 +40,7 @@ impl<'a> Element<'a> {
 
     /// Whether it comes before this member in a sorted set.
     #[inline]
-    pub(crate) fn is_before(&self, score: f64, name: &[u8]) -> bool {
+    pub fn is_before(&self, score: f64, name: &[u8]) -> bool {
         self.score() < score || self.score() == score && self.name.compare(name).is_lt()
     }
 }

@@ -19,7 +19,7 @@ pub(crate) use changes::{
     ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges, WRITE_HEADER_BYTES,
     apply_effect, changes_deadline, overwrite_chain,
 };
-pub(crate) use pieces::{cursor_after, encode_elements};
+pub(crate) use pieces::{Member, cursor_after, encode_elements, encode_members};
 use pins::Pins;
 pub use store::ShardStore;
 use store::Stage;

@@ -45,6 +45,8 @@ pub struct Shard {
     /// While a snapshot is loaded: the values of which parts have come, and the protected items that found no room.
     pub(crate) staged: Vec<Staged>,
     pub(crate) dropped_count: u64,
+    /// The policy may not evict one of those.
+    pub(crate) lacks_protected: bool,
     /// All writes are paused, since the cluster is about to stop.
     is_frozen: bool,
     /// Ranges whose writes are paused until they are handed over.
@@ -111,6 +113,7 @@ impl Shard {
             saver: None,
             staged: Vec::new(),
             dropped_count: 0,
+            lacks_protected: false,
             is_frozen: false,
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,

@@ -114,7 +114,12 @@ impl TreeMut<'_> {
     }
 
     /// Moves a leaf's entries from `middle` on to a new one.
-    fn split(&mut self, place: Place, middle: usize, key: u64) -> Result<Place, NodesNeeded> {
+    pub(super) fn split(
+        &mut self,
+        place: Place,
+        middle: usize,
+        key: u64,
+    ) -> Result<Place, NodesNeeded> {
         let (left, needed) = (place.leaf, self.nodes_to_split(place.leaf));
         if self.trees.spares.len() < needed {
             return Err(NodesNeeded(needed));

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::entry::{Entry, Format, key_of_score};
+use super::entry::{Entry, Format, NewEntry, key_of_score};
 use super::inner::Inner;
 use super::leaf::Leaf;
 use crate::collection::{CollectionType, Direction, Element};
@@ -172,6 +172,16 @@ impl<'a> Tree<'a> {
     fn place_in(self, leaf: Handle, key: u64) -> Place {
         let index = (self.leaf(leaf)).count_while(|entry| entry.key(self.hasher) < key);
         Place { leaf, index }
+    }
+
+    /// The end of a hash or a set, if `entry` belongs behind all its elements. Its name is new then.
+    #[inline]
+    pub(crate) fn end_before(self, entry: &NewEntry<'_>) -> Option<Place> {
+        let leaf = self.end_leaf(self.root, Direction::Forward);
+        let index = self.leaf(leaf).count();
+        let last = self.leaf(leaf).entry(index.checked_sub(1)?);
+        (self.index.is_none() && last.key(self.hasher) < entry.key())
+            .then_some(Place { leaf, index })
     }
 
     /// The place behind the members with a lower score, or also with this one.

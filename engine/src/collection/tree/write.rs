@@ -97,6 +97,19 @@ impl TreeMut<'_> {
         Ok(())
     }
 
+    /// Adds an element to a hash or a set at the place that [`Tree::end_before`] has given. That fills leaves completely.
+    pub(crate) fn append(
+        &mut self,
+        mut end: Place,
+        entry: &NewEntry<'_>,
+    ) -> Result<(), NodesNeeded> {
+        if !self.leaf(end.leaf).has_room(entry.len()) {
+            end = self.split(end, end.index, entry.key())?;
+        }
+        self.insert_at(end, entry);
+        Ok(())
+    }
+
     fn room_for_member(&mut self, entry: &NewEntry<'_>) -> Result<Place, NodesNeeded> {
         let score = score_of(entry.value);
         let place = (self.read()).seek(Some(entry.key()), &|one| one.is_before(score, entry.name));

@@ -164,7 +164,7 @@ impl Reader {
         }
         if dropped > 0 {
             tracing::error!(
-                "{dropped} items that may not be evicted did not fit --max-memory or --max-value-size. The snapshot \
+                "{dropped} items did not fit --max-memory or --max-value-size. The snapshot \
                  is kept, after the next one as {}",
                 config.refused_file().display()
             );

@@ -60,6 +60,35 @@ pub(crate) fn encode_elements(
     (count > 0).then(|| (count, next.unwrap_or(end)))
 }
 
+/// A score and a name.
+pub(crate) type Member = (f64, Vec<u8>);
+
+/// The same for a sorted set in its own order, from a member on. That order fills the leaves of a new tree completely.
+/// Returns the next member.
+pub(crate) fn encode_members(
+    collection: &Collection<'_>,
+    (first, bytes_max): (Option<Member>, usize),
+    out: &mut Vec<u8>,
+) -> Option<Member> {
+    let start = first.map_or(0, |(score, name)| {
+        collection.count_while(&|one| one.is_before(score, &name))
+    });
+    let (mut changes, mut next) = (ChangesEncoder(out), None);
+    changes.collection(collection.kind());
+    collection.visit(start..collection.len(), Direction::Forward, |element| {
+        match changes.0.len() < bytes_max {
+            true => changes.element(ElementChange::Put(
+                element.name,
+                element.value,
+                element.deadline,
+            )),
+            false => next = Some((element.score(), element.name.bytes().into_owned())),
+        }
+        next.is_none()
+    });
+    next
+}
+
 impl Elements for Source<'_> {
     fn bytes_count(&self) -> usize {
         self.collection.bytes_of(0..self.collection.len())

@@ -36,7 +36,7 @@ enum Value {
 pub struct Loaded {
     /// Its items.
     pub items_count: u64,
-    /// Records that found no room, although the policy may not evict their items.
+    /// Items that found no room or are too long. Those that were evicted don't count.
     pub dropped_count: u64,
     /// The ranges of which it has a copy, in a cluster.
     pub ranges: RangeSet,
@@ -134,7 +134,8 @@ impl Shard {
                 if !self.load_one(key, record, now) {
                     self.cache.delete(key, now.time);
                     let is_protected = !self.cache.eviction().may_lose(record.deadline.is_some());
-                    self.dropped_count += u64::from(is_protected);
+                    self.dropped_count += 1;
+                    self.lacks_protected |= is_protected;
                 }
             }
         }
@@ -187,7 +188,7 @@ impl Shard {
         }
         let dropped_count = std::mem::take(&mut self.dropped_count);
         // A copy may lack only what can be evicted.
-        if !is_whole || dropped_count > 0 && self.replica.is_some() {
+        if !is_whole || self.lacks_protected && self.replica.is_some() {
             self.cache.flush();
             (self.replica.iter_mut()).for_each(|replica| replica.replication.forget_restored());
         }

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Cache, Database, Item, Key, Time};
+use fulmar_engine::{Cache, CollectionType, Database, Item, Key, Time};
 
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
 use super::record::{Kind, Label, Record};
 use super::summary::Stream;
-use crate::replica::{changes_deadline, cursor_after, encode_elements};
+use crate::replica::{Member, changes_deadline, cursor_after, encode_elements, encode_members};
 use crate::{Now, Shard};
 
 /// A block is handed out when it has this much.
@@ -45,6 +45,8 @@ pub(crate) struct Saver {
     next_label: Label,
     /// The value that is being written in parts, and its cursor.
     partial: Option<(Label, Vec<u8>, u64)>,
+    /// Where that goes on if it is a sorted set.
+    next_member: Option<Member>,
     /// Large items whose deadlines have changed since they were visited.
     redated: BTreeSet<(Label, Vec<u8>)>,
     uses_count: u64,
@@ -81,11 +83,22 @@ impl Saver {
             } else {
                 STEP_BYTES
             };
-            let piece = encode_elements(&collection, (cursor, bytes_max), &mut self.body);
-            let is_last = |count| cursor == 0 && count == collection.len();
-            let next = piece.filter(|&(count, _)| !is_last(count));
-            let kinds = [Kind::Collection, Kind::CollectionPart];
-            (kinds, &self.body[..], next.map(|(_, next)| next))
+            let next = if collection.kind() == CollectionType::SortedSet {
+                let first = self.next_member.take().filter(|_| cursor > 0);
+                self.next_member = encode_members(&collection, (first, bytes_max), &mut self.body);
+                self.next_member.as_ref().map(|_| 1)
+            } else {
+                let piece = encode_elements(&collection, (cursor, bytes_max), &mut self.body);
+                let is_last = |count| cursor == 0 && count == collection.len();
+                piece
+                    .filter(|&(count, _)| !is_last(count))
+                    .map(|(_, next)| next)
+            };
+            (
+                [Kind::Collection, Kind::CollectionPart],
+                &self.body[..],
+                next,
+            )
         } else {
             let (value, start) = (item.value(), usize::try_from(cursor).unwrap_or(usize::MAX));
             let end = value.len().min(start + 4 * STEP_BYTES);
@@ -194,6 +207,7 @@ impl Shard {
             labels: (0..count).collect(),
             next_label: count,
             partial: None,
+            next_member: None,
             redated: BTreeSet::new(),
             uses_count: 0,
             body: Vec::new(),
