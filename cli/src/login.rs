@@ -45,7 +45,7 @@ impl Login {
         }
         let wrong = || {
             format!(
-                "'{}' is not a redis:// or rediss:// URL",
+                "'{}' is not a redis:// or rediss:// URL; special characters in a password must be percent-encoded",
                 without_password(text)
             )
         };

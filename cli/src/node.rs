@@ -32,6 +32,9 @@ pub(crate) enum NodeError {
     /// The node is unreachable, or the connection was closed.
     #[error("{address}: {error}")]
     Connection { address: String, error: RedisError },
+    /// The node is connected, but silent.
+    #[error("{0} did not answer in time")]
+    Silent(String),
     /// The node refuses this side's certificate, or wants one.
     #[error(
         "{address} refuses the client's certificate ({alert:?}); give one for clientAuth in --tls-cert-file and --tls-key-file"
@@ -68,6 +71,7 @@ impl NodeError {
                 | AlertDescription::CertificateRequired
                 | AlertDescription::UnknownCA),
             )) => Self::Certificate { address, alert },
+            _ if error.kind() == io::ErrorKind::WouldBlock => Self::Silent(address),
             _ => Self::Connection {
                 address,
                 error: error.into(),
@@ -199,6 +203,7 @@ impl Node {
                 address,
                 text: format!("{code} {}", detail.unwrap_or_default()),
             },
+            _ if error.is_timeout() => NodeError::Silent(address),
             _ if error.is_io_error() || error.is_connection_dropped() => {
                 NodeError::Connection { address, error }
             }

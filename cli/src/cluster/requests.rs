@@ -19,7 +19,7 @@ impl Node {
     /// Stops the node. The end of the connection is its reply.
     pub(super) fn shut_down(&mut self) -> Result<(), NodeError> {
         match self.query(&["SHUTDOWN", "FORCE"], REPLY_MAX) {
-            Err(NodeError::Connection { error, .. }) if !error.is_timeout() => Ok(()),
+            Err(NodeError::Connection { .. }) => Ok(()),
             answer => answer,
         }
     }

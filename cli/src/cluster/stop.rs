@@ -19,6 +19,7 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
         .iter()
         .map(connect)
         .collect::<Result<_, _>>()?;
+    nodes.iter_mut().try_for_each(Node::ping)?;
     let (started, mut quiet_count) = (Instant::now(), 0);
     // In the first quiet round a node may have got a write after it was asked. Nodes go on by themselves if this fails.
     while quiet_count < 2 && started.elapsed() < REPLICAS_WAIT {
@@ -41,10 +42,11 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
         .iter_mut()
         .filter_map(|node| node.shut_down().err())
         .collect();
-    println!(
-        "{} of {} nodes are stopping. Each writes its snapshot, and exits with 5 if it can't.",
-        nodes.len() - failures.len(),
-        nodes.len()
-    );
+    if let count @ 1.. = nodes.len() - failures.len() {
+        let all = nodes.len();
+        println!(
+            "{count} of {all} nodes are stopping. Each writes its snapshot, and exits with 5 if it can't."
+        );
+    }
     failures.into_iter().next().map_or(Ok(Ending::Well), Err)
 }

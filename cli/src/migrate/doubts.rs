@@ -1,26 +1,39 @@
 //! The keys that may differ between the source and the target, although the target gets the same writes.
 //!
-//! The target may refuse a write. It also lets keys expire by itself, which a replica does not: a write that came just
-//! in time at the source may find its key gone. Such a key is copied again.
+//! The target may refuse a write. It may have had the key before. And it evicts keys and lets them expire by itself,
+//! which a replica does not, so a write may find its key gone. Such a key is copied again.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 
+use fulmar_commands::rdb::Entry;
+use redis::Value;
+
+use super::pipeline::error_in;
+
 /// The clocks of the target and of this program may differ by this much.
 const SKEW_MS: i64 = 1_000;
+const NEVER: i64 = i64::MAX;
 
 /// A database and a key.
 pub(super) type Name = (u64, Vec<u8>);
 
+/// A command that was sent to the target.
+pub(super) struct Write {
+    pub(super) command: &'static str,
+    pub(super) names: Vec<Name>,
+}
+
 #[derive(Default)]
 pub(super) struct Doubts {
     hasher: RandomState,
-    /// By the hash of a name: the deadlines of the source's keys.
+    /// By the hash of a name: the source's keys, with their deadlines or [`NEVER`].
     deadlines: HashMap<u64, i64>,
     /// The hashes of keys that can't be copied.
     hopeless: HashSet<u64>,
-    /// What stands for a database in those hashes, where a swap has changed that.
+    /// What stands for a database in those hashes, where a swap or a flush has changed that.
     labels: HashMap<u64, u64>,
+    flushes_count: u64,
     doubtful: HashSet<Name>,
     /// Those of them that the source has not been asked for.
     unasked: VecDeque<Name>,
@@ -43,7 +56,8 @@ impl Doubts {
         self.doubtful.iter()
     }
 
-    pub(super) fn set_deadline(&mut self, name: &Name, deadline: Option<i64>) {
+    /// `None` for a key that the source does not have.
+    fn set_deadline(&mut self, name: &Name, deadline: Option<i64>) {
         match deadline {
             Some(deadline) => self.deadlines.insert(self.hash(name), deadline),
             None => self.deadlines.remove(&self.hash(name)),
@@ -51,15 +65,69 @@ impl Doubts {
     }
 
     /// Whether a write that has been applied by now has found this key as it was at the source.
-    pub(super) fn was_right(&self, name: &Name, unix_ms: i64) -> bool {
-        let is_live = |&deadline: &i64| deadline > unix_ms + SKEW_MS;
-        self.deadlines.get(&self.hash(name)).is_none_or(is_live) && !self.doubtful.contains(name)
+    fn was_right(&self, name: &Name, was_there: bool, unix_ms: i64) -> bool {
+        let is_same = |&deadline: &i64| was_there && deadline > unix_ms + SKEW_MS;
+        self.deadlines
+            .get(&self.hash(name))
+            .map_or(!was_there, is_same)
+            && !self.doubtful.contains(name)
+    }
+
+    /// The source has this key, or not.
+    pub(super) fn note_copy(&mut self, entry: &Entry, is_there: bool) {
+        let deadline = is_there.then(|| entry.deadline.unwrap_or(NEVER));
+        self.set_deadline(&(entry.database, entry.key.clone()), deadline);
+    }
+
+    /// `replies` are those to EXISTS for each key, to the write, and to PEXPIRETIME for each key.
+    pub(super) fn note_write(
+        &mut self,
+        Write { command, names }: Write,
+        replies: &[Value],
+        unix_ms: i64,
+    ) {
+        let (before, reply, after) = (replies, &replies[names.len()], &replies[names.len() + 1..]);
+        let has_failed = replies.iter().any(|one| error_in(one).is_some());
+        if matches!(command, "del" | "unlink") && !has_failed {
+            return names.iter().for_each(|name| self.note_deletion(name));
+        }
+        let misses_field = matches!(command, "hpexpireat" | "hpersist")
+            && reply
+                .as_sequence()
+                .is_some_and(|all| all.contains(&Value::Int(-2)));
+        let was_right = |(name, exists): (&Name, &Value)| {
+            self.was_right(name, *exists == Value::Int(1), unix_ms)
+        };
+        let is_right = !has_failed && !misses_field && names.iter().zip(before).all(was_right);
+        let sets_deadline =
+            matches!(command, "set" | "setex" | "psetex" | "restore") || command.contains("expire");
+        for (name, deadline) in names.into_iter().zip(after) {
+            let deadline = match *deadline {
+                Value::Int(unix_ms @ 0..) => Some(unix_ms),
+                Value::Int(-1) => Some(NEVER),
+                // It had passed on arrival, but the source may have the key.
+                _ => sets_deadline.then_some(0),
+            };
+            self.set_deadline(&name, deadline);
+            if !is_right {
+                self.add(name);
+            }
+        }
     }
 
     pub(super) fn add(&mut self, name: Name) {
-        if !self.hopeless.contains(&self.hash(&name)) && self.doubtful.insert(name.clone()) {
+        if self.doubtful.insert(name.clone()) {
             self.unasked.push_back(name);
         }
+    }
+
+    /// Whether it can't be copied. Then what a write has left of it is only deleted.
+    pub(super) fn is_hopeless(&self, name: &Name) -> bool {
+        self.hopeless.contains(&self.hash(name))
+    }
+
+    pub(super) fn ask_again(&mut self, names: Vec<Name>) {
+        self.unasked.extend(names);
     }
 
     pub(super) fn next_to_ask(&mut self) -> Option<Name> {
@@ -72,9 +140,18 @@ impl Doubts {
         self.hopeless.extend(is_hopeless.then(|| self.hash(name)));
     }
 
-    pub(super) fn note_deletion(&mut self, name: &Name) {
+    fn note_deletion(&mut self, name: &Name) {
         self.set_deadline(name, None);
         self.hopeless.remove(&self.hash(name));
+    }
+
+    /// Of one database, or of all.
+    pub(super) fn note_flush(&mut self, database: Option<u64>) {
+        self.flushes_count += 1;
+        match database {
+            Some(database) => _ = self.labels.insert(database, self.flushes_count << 32),
+            None => (self.deadlines, self.hopeless) = Default::default(),
+        }
     }
 
     pub(super) fn note_swap(&mut self, one: u64, two: u64) {

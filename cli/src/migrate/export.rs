@@ -85,6 +85,9 @@ impl Export {
             .total_count
             .store(scan::count(&mut server)?, Relaxed);
         scan::scan(&mut server, progress, &mut |entry, payload| {
+            if progress.is_ending.load(Relaxed) {
+                return Err(Failure::Interrupted);
+            }
             progress.pace(entry.key.len() + payload.len());
             let written = writer.add(entry, payload)?;
             if written == Written::WithoutFieldDeadlines {

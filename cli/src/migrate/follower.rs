@@ -1,23 +1,22 @@
 //! Applies the source's writes to the target, and copies doubtful keys again.
-//!
-//! The source dumps a key in one transaction with its offset. The copy is stored when exactly the writes up to that
-//! offset have been applied.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use fulmar_commands::rdb::{self, Entry, Record};
+use fulmar_commands::rdb::{self, Record};
 use fulmar_commands::table::lookup;
 use redis::{FromRedisValue, Value};
 
-use super::doubts::{Doubts, Name};
+use super::doubts::{Doubts, Name, Write};
+use super::key_copy::{KeyCopy, offset_in};
 use super::loader::Loader;
 use super::pipeline::{Pipeline, error_in, is_passing};
 use super::progress::Progress;
 use super::replica::Replica;
-use super::{Done, Failure, info_field, scan, unix_ms};
+use super::{Done, Failure, scan, unix_ms};
+use crate::node::NodeError;
 
 /// Writes wait for a batch until there are so many or so long ones, or none arrives for this time.
 const BATCH_COUNT: usize = 500;
@@ -44,20 +43,7 @@ pub(super) struct Follower<'p> {
     batch: Vec<Write>,
     applied_offset: u64,
     doubts: Doubts,
-    copies: VecDeque<Copy>,
-}
-
-/// A command. Each of its keys is asked for its deadline afterwards.
-struct Write {
-    command: &'static str,
-    names: Vec<Name>,
-}
-
-struct Copy {
-    offset: u64,
-    entry: Entry,
-    /// `None` if the key was missing.
-    payload: Option<Vec<u8>>,
+    copies: VecDeque<KeyCopy>,
 }
 
 fn number(arg: &[u8]) -> Option<u64> {
@@ -71,10 +57,6 @@ fn key_in_other_database(name: &'static str, args: &[&[u8]]) -> Option<Name> {
         _ => return None,
     };
     Some((database?, key.to_vec()))
-}
-
-fn offset_in(info: &str) -> Option<u64> {
-    info_field(info, "master_repl_offset")?.parse().ok()
 }
 
 impl<'p> Follower<'p> {
@@ -99,19 +81,14 @@ impl<'p> Follower<'p> {
     }
 
     pub(super) fn run(mut self) -> Done {
-        self.replica.read_data(&mut |record| {
-            if let Record::Key(
-                entry @ Entry {
-                    deadline: Some(_), ..
-                },
-            ) = record
-            {
-                self.doubts
-                    .set_deadline(&(entry.database, entry.key.clone()), entry.deadline);
-            }
-            self.loader.take(record)
+        self.loader.load(|take| {
+            self.replica.read_data(&mut |record| {
+                if let Record::Key(entry) = record {
+                    self.doubts.note_copy(entry, true);
+                }
+                take(record)
+            })
         })?;
-        self.loader.flush()?;
         self.loader.is_repairing = true;
         let (mut upkeep_at, mut end) = (Instant::now(), None);
         loop {
@@ -194,7 +171,7 @@ impl<'p> Follower<'p> {
         };
         let offset = match ask() {
             // The connection for writes will tell whether the source is gone.
-            Err(Failure::Node(crate::node::NodeError::Connection { .. })) => {
+            Err(Failure::Node(NodeError::Connection { .. } | NodeError::Silent(_))) => {
                 self.source = None;
                 return Ok(self.replica.offset);
             }
@@ -233,6 +210,8 @@ impl<'p> Follower<'p> {
             _ => {}
         }
         self.progress.followed_count.fetch_add(1, Relaxed);
+        let other = name.and_then(|name| key_in_other_database(name, args));
+        other.into_iter().for_each(|name| self.doubts.add(name));
         match lookup(args) {
             Ok(spec) if self.select()? => self.push(spec.name, args, spec.keys_in(args).collect()),
             _ => self.doubt_keys_of(args),
@@ -247,23 +226,19 @@ impl<'p> Follower<'p> {
         self.loader.target.select(self.database)
     }
 
-    fn push(&mut self, name: &'static str, args: &[&[u8]], keys: Vec<&[u8]>) -> Done {
-        let names: Vec<Name> = keys
+    fn push(&mut self, command: &'static str, args: &[&[u8]], keys: Vec<&[u8]>) -> Done {
+        if keys.is_empty() && !matches!(command, "publish" | "spublish") {
+            return self.apply_alone(command, args);
+        }
+        let target = &mut self.loader.target;
+        (keys.iter()).try_for_each(|key| target.push(&[b"EXISTS", key]))?;
+        target.push(args)?;
+        (keys.iter()).try_for_each(|key| target.push(&[b"PEXPIRETIME", key]))?;
+        let names = keys
             .iter()
             .map(|key| (self.database, key.to_vec()))
             .collect();
-        key_in_other_database(name, args)
-            .into_iter()
-            .for_each(|name| self.doubts.add(name));
-        if keys.is_empty() && !matches!(name, "publish" | "spublish") {
-            return self.apply_alone(name, args);
-        }
-        self.loader.target.push(args)?;
-        (keys.iter()).try_for_each(|key| self.loader.target.push(&[b"PEXPIRETIME", key]))?;
-        self.batch.push(Write {
-            command: name,
-            names,
-        });
+        self.batch.push(Write { command, names });
         if self.batch.len() >= BATCH_COUNT
             || self.replica.offset - self.applied_offset >= BATCH_BYTES
         {
@@ -280,7 +255,13 @@ impl<'p> Follower<'p> {
             name,
             args,
         ) {
+            (Some(text), "swapdb" | "flushdb" | "flushall", _) => {
+                return Err(self.loader.target.refusal(text).into());
+            }
             (Some(error), ..) => self.progress.leave_out(args[0], &error),
+            (None, "flushdb" | "flushall", _) => self
+                .doubts
+                .note_flush((name == "flushdb").then_some(self.database)),
             (None, "swapdb", [_, one, two]) => {
                 self.doubts
                     .note_swap(number(one).unwrap_or(0), number(two).unwrap_or(0));
@@ -314,47 +295,9 @@ impl<'p> Follower<'p> {
     fn apply(&mut self) -> Done {
         let (mut replies, now_ms) = (self.loader.target.finish()?.into_iter(), unix_ms());
         self.applied_offset = self.replica.offset;
-        for Write { command, names } in self.batch.drain(..) {
-            let reply = replies.next().expect("it was sent");
-            let deadlines: Vec<_> = replies.by_ref().take(names.len()).collect();
-            let has_failed =
-                error_in(&reply).is_some() || deadlines.iter().any(|one| error_in(one).is_some());
-            if matches!(command, "del" | "unlink") && !has_failed {
-                names
-                    .iter()
-                    .for_each(|name| self.doubts.note_deletion(name));
-                continue;
-            }
-            let misses_field = matches!(command, "hpexpireat" | "hpersist")
-                && reply
-                    .as_sequence()
-                    .is_some_and(|all| all.contains(&Value::Int(-2)));
-            let is_right = !has_failed
-                && !misses_field
-                && names.iter().all(|name| self.doubts.was_right(name, now_ms));
-            let sets_deadline = matches!(
-                command,
-                "set"
-                    | "setex"
-                    | "psetex"
-                    | "restore"
-                    | "expire"
-                    | "pexpire"
-                    | "expireat"
-                    | "pexpireat"
-            );
-            for (name, deadline) in names.into_iter().zip(deadlines) {
-                let deadline = match deadline {
-                    Value::Int(unix_ms @ 0..) => Some(unix_ms),
-                    // It had passed on arrival, but the source may have the key.
-                    Value::Int(-2) if sets_deadline => Some(0),
-                    _ => None,
-                };
-                self.doubts.set_deadline(&name, deadline);
-                if !is_right {
-                    self.doubts.add(name);
-                }
-            }
+        for write in self.batch.drain(..) {
+            let replies: Vec<_> = replies.by_ref().take(2 * write.names.len() + 1).collect();
+            self.doubts.note_write(write, &replies, now_ms);
         }
         Ok(())
     }
@@ -367,13 +310,19 @@ impl<'p> Follower<'p> {
             if names.is_empty() {
                 break;
             }
-            match self.dump(&names) {
+            let (hopeless, names): (Vec<_>, Vec<_>) = names
+                .into_iter()
+                .partition(|name| self.doubts.is_hopeless(name));
+            hopeless
+                .into_iter()
+                .for_each(|name| self.copies.push_front(KeyCopy::missing(name)));
+            match self
+                .source()
+                .and_then(|source| KeyCopy::fetch(source, &names))
+            {
                 Ok(copies) => self.copies.extend(copies),
                 Err(failure) => {
-                    for name in names {
-                        self.doubts.settle(&name, false);
-                        self.doubts.add(name);
-                    }
+                    self.doubts.ask_again(names);
                     return Err(failure);
                 }
             }
@@ -381,62 +330,21 @@ impl<'p> Follower<'p> {
         Ok(())
     }
 
-    fn dump(&mut self, names: &[Name]) -> Done<Vec<Copy>> {
-        let (source, mut copies) = (self.source()?, Vec::new());
-        for names in names.chunk_by(|one, two| one.0 == two.0) {
-            source.select(names[0].0)?;
-            for (_, key) in names {
-                let commands: [&[&[u8]]; 6] = [
-                    &[b"MULTI"],
-                    &[b"TIME"],
-                    &[b"PTTL", key],
-                    &[b"DUMP", key],
-                    &[b"INFO", b"replication"],
-                    &[b"EXEC"],
-                ];
-                commands.iter().try_for_each(|args| source.push(args))?;
-            }
-            for ((database, key), replies) in names.iter().cloned().zip(source.finish()?.chunks(6))
-            {
-                if let Some(text) = replies.iter().find_map(error_in) {
-                    return Err(source.refusal(text).into());
-                }
-                let reply = FromRedisValue::from_redis_value_ref(&replies[5])
-                    .map_err(|_| source.node.unknown())?;
-                let ((seconds, micros), ttl, payload, info): ((i64, i64), i64, _, String) = reply;
-                let deadline =
-                    (ttl >= 0).then(|| (1_000 * seconds + micros / 1_000).saturating_add(ttl));
-                copies.push(Copy {
-                    offset: offset_in(&info).ok_or_else(|| source.node.unknown())?,
-                    entry: Entry {
-                        database,
-                        key,
-                        deadline,
-                    },
-                    payload,
-                });
-            }
-        }
-        Ok(copies)
-    }
-
-    fn store(&mut self, Copy { entry, payload, .. }: Copy) -> Done {
+    fn store(&mut self, KeyCopy { entry, payload, .. }: KeyCopy) -> Done {
         self.apply()?;
         if self.loader.target.select(entry.database)? {
-            self.loader
-                .target
-                .call(&[b"UNLINK", &entry.key], is_passing)?;
+            (self.loader.target).call(&[b"UNLINK", &entry.key], is_passing)?;
         }
         if let Some(payload) = &payload {
-            rdb::read_payload((&entry, payload), &mut |record| self.loader.take(record))?;
-            self.loader.flush()?;
+            (self.loader).load(|take| rdb::read_payload((&entry, payload), take))?;
         }
         let is_live =
             payload.is_some() && entry.deadline.is_none_or(|deadline| deadline > unix_ms());
-        let name = (entry.database, entry.key);
-        self.doubts
-            .settle(&name, is_live && self.loader.has_dropped());
-        self.doubts.set_deadline(&name, entry.deadline);
+        self.doubts.note_copy(&entry, payload.is_some());
+        (self.doubts).settle(
+            &(entry.database, entry.key),
+            is_live && self.loader.has_dropped(),
+        );
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use super::progress::Progress;
 use super::replica::Replica;
 use super::{Done, Failure, info_field, scan};
 use crate::login::Login;
-use crate::node::{Node, NodeError};
+use crate::node::{Node, NodeError, REPLY_MAX};
 use crate::size::Size;
 use crate::tool::{Ending, Target};
 
@@ -54,6 +54,12 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(self) -> Done<Ending> {
         let (progress, import) = (Progress::new(self.rate), Arc::new(self));
+        let (watcher, evicted_count) = (Arc::clone(&import), import.evicted_count()?);
+        if import.follow && scan::count(&mut Pipeline::new(import.target.connect()?)?)? > 0 {
+            eprintln!(
+                "fulmar: the target is not empty; its keys stay unless the source has or writes them"
+            );
+        }
         let ending = if let Some(path) = import.file.clone() {
             progress.watch(vec![move |progress: &Progress| {
                 (import.copy_file(&path, progress)).map_err(|failure| failure.about(path.display()))
@@ -66,7 +72,26 @@ impl Import {
             };
             progress.watch(sources.into_iter().map(job).collect())
         };
-        progress.report("imported", ending)
+        let evicted_count =
+            (watcher.evicted_count()).map_or(0, |count| count.saturating_sub(evicted_count));
+        match progress.report("imported", ending)? {
+            Ending::Well if evicted_count > 0 => {
+                println!("the target is full: its node has evicted {evicted_count} keys meanwhile");
+                Ok(Ending::Unwell)
+            }
+            ending => Ok(ending),
+        }
+    }
+
+    /// Of the target's node; 0 if it does not tell.
+    fn evicted_count(&self) -> Done<u64> {
+        let info = self
+            .target
+            .connect()?
+            .query::<String>(&["INFO", "stats"], REPLY_MAX);
+        Ok((info.ok())
+            .and_then(|info| info_field(&info, "evicted_keys")?.parse().ok())
+            .unwrap_or(0))
     }
 
     fn loader<'p>(&self, progress: &'p Progress) -> Done<Loader<'p>> {
@@ -93,14 +118,14 @@ impl Import {
             })?;
             input.rewind()?;
         }
-        rdb::read(&mut input, bytes_count, &mut |record| loader.take(record))?;
+        loader.load(|take| rdb::read(&mut input, bytes_count, take))?;
         if !input.fill_buf()?.is_empty() {
             progress.leave_out(
                 path.as_os_str().as_encoded_bytes(),
                 "what follows the RDB data, such as the commands of an append-only file",
             );
         }
-        loader.flush()
+        Ok(())
     }
 
     /// Connects to the source, or to another node of its cluster.
@@ -165,9 +190,7 @@ impl Import {
             Some(Ok(replica)) if self.follow => {
                 Follower::new(replica, loader, is_cluster, progress).run()
             }
-            Some(Ok(mut replica)) => replica
-                .read_data(&mut |record| loader.take(record))
-                .and_then(|()| loader.flush()),
+            Some(Ok(mut replica)) => loader.load(|take| replica.read_data(take)),
             Some(Err(Failure::Node(refusal @ NodeError::Refused { .. }))) if self.follow => {
                 Err(Failure::Other(format!(
                     "--follow needs PSYNC, but {refusal}; without --follow the keys are copied once"
@@ -185,10 +208,11 @@ impl Import {
 fn copy_by_scan(mut source: Pipeline, mut loader: Loader<'_>, progress: &Progress) -> Done {
     // Redis 6 has no functions.
     if let Value::BulkString(payload) = source.call(&[b"FUNCTION", b"DUMP"], is_passing)? {
-        rdb::read_libraries(&payload, &mut |record| loader.take(record))?;
+        loader.load(|take| rdb::read_libraries(&payload, take))?;
     }
-    scan::scan(&mut source, progress, &mut |entry, payload| {
-        rdb::read_payload((entry, payload), &mut |record| loader.take(record))
-    })?;
-    loader.flush()
+    loader.load(|take| {
+        scan::scan(&mut source, progress, &mut |entry, payload| {
+            rdb::read_payload((entry, payload), take)
+        })
+    })
 }

@@ -6,7 +6,7 @@ use fulmar_commands::rdb::{Entry, Record};
 
 use super::pipeline::{Pipeline, error_in, is_passing, is_unknown};
 use super::progress::Progress;
-use super::{Done, unix_ms};
+use super::{Done, Failure, unix_ms};
 
 /// Keys wait until they have this much.
 const QUEUE_BYTES: usize = 48 << 10;
@@ -60,7 +60,30 @@ impl<'p> Loader<'p> {
         }
     }
 
-    pub(super) fn take(&mut self, record: Record<'_>) -> Done {
+    /// Stores the records that `read` passes on. If that fails, the last key may lack parts, and is deleted.
+    pub(super) fn load(
+        &mut self,
+        read: impl FnOnce(&mut dyn FnMut(Record<'_>) -> Done) -> Done,
+    ) -> Done {
+        let result = read(&mut |record| self.take(record));
+        let flushed = self.flush();
+        if result.is_err() && flushed.is_ok() && self.stage == Stage::Begun {
+            self.take_back()?;
+        }
+        result.and(flushed)
+    }
+
+    fn take_back(&mut self) -> Done {
+        self.target
+            .call(&[b"UNLINK", &self.entry.key], is_passing)?;
+        self.progress.copied_count.fetch_sub(self.count(), Relaxed);
+        Ok(())
+    }
+
+    fn take(&mut self, record: Record<'_>) -> Done {
+        if !self.is_repairing && self.progress.is_ending.load(Relaxed) {
+            return Err(Failure::Interrupted);
+        }
         match (record, self.stage) {
             (Record::Key(entry), _) => self.begin(entry)?,
             (Record::Library(text), _) => self.load_library(text)?,
@@ -79,7 +102,7 @@ impl<'p> Loader<'p> {
         Ok(())
     }
 
-    /// Whether the last key has been left out, or had expired. To be called after `flush`.
+    /// Whether the last key has been left out, or had expired.
     pub(super) fn has_dropped(&self) -> bool {
         self.stage == Stage::Dropped
     }
@@ -136,8 +159,7 @@ impl<'p> Loader<'p> {
                 .target
                 .call(&[b"RESTORE", key, b"0", payload, b"APPEND"], is_passing)?;
             if let Some(error) = error_in(&reply) {
-                self.target.call(&[b"UNLINK", key], is_passing)?;
-                self.progress.copied_count.fetch_sub(self.count(), Relaxed);
+                self.take_back()?;
                 self.leave_out(&error);
             }
         }
@@ -145,7 +167,7 @@ impl<'p> Loader<'p> {
     }
 
     /// Stores the keys that wait.
-    pub(super) fn flush(&mut self) -> Done {
+    fn flush(&mut self) -> Done {
         let (queue, bytes_count) = (
             std::mem::take(&mut self.queue),
             std::mem::take(&mut self.queue_bytes),

@@ -11,6 +11,7 @@ mod doubts;
 mod export;
 mod follower;
 mod import;
+mod key_copy;
 mod loader;
 mod pipeline;
 mod progress;
@@ -34,6 +35,8 @@ pub(crate) enum Failure {
     Damage(#[from] Damage),
     #[error(transparent)]
     File(#[from] io::Error),
+    #[error("interrupted")]
+    Interrupted,
     #[error("{0}")]
     Other(String),
 }

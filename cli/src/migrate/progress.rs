@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use signal_hook::consts::SIGTERM;
 
-use super::Done;
+use super::{Done, Failure};
 use crate::line::Line;
 use crate::size::Size;
 use crate::tool::Ending;
@@ -16,6 +16,8 @@ use crate::tool::Ending;
 const BAR_WIDTH: u64 = 20;
 /// Where a line can't be overwritten, a new one follows after this time.
 const LOG_GAP: Duration = Duration::from_secs(1);
+/// How long an interrupted copy may take to delete its unfinished key.
+const CLEANUP_MAX: Duration = Duration::from_secs(3);
 /// Further reasons are counted as one.
 const REASONS_MAX: usize = 50;
 const EXAMPLES_MAX: usize = 3;
@@ -29,7 +31,7 @@ pub(super) struct Progress {
     pub(super) copied_count: AtomicU64,
     pub(super) expired_count: AtomicU64,
     pub(super) followed_count: AtomicU64,
-    /// The followers are to catch up and end.
+    /// The followers are to catch up and end, and a copy is to stop.
     pub(super) is_ending: AtomicBool,
     /// In bytes a second; 0 for no limit.
     rate: u64,
@@ -113,7 +115,7 @@ impl Progress {
     }
 
     /// Runs each job in a thread, and shows the progress until all are done or one fails. A signal lets followers catch
-    /// up and end; before they follow, and the second time, it ends all at once.
+    /// up and end, and interrupts a copy. A second one ends all at once.
     pub(super) fn watch(
         self: &Arc<Self>,
         jobs: Vec<impl FnOnce(&Self) -> Done + Send + 'static>,
@@ -125,7 +127,7 @@ impl Progress {
             spawn(move || sender.send(job(&progress)));
         }
         drop(sender);
-        let (mut shown, mut done_count) = (Instant::now(), 0);
+        let (mut shown, mut done_count, mut cancelled) = (Instant::now(), 0, None);
         let result = loop {
             let is_interrupted = line.wait();
             let is_following = self.state().lags.len() == jobs_count;
@@ -134,17 +136,22 @@ impl Progress {
                 shown = Instant::now();
             }
             match results.try_recv() {
-                Ok(Ok(())) => done_count += 1,
+                Ok(Ok(()) | Err(Failure::Interrupted)) => done_count += 1,
                 Ok(Err(failure)) => break Err(failure),
                 Err(mpsc::TryRecvError::Empty) => {}
                 Err(mpsc::TryRecvError::Disconnected) => {
-                    break Err(super::Failure::Other("a thread has failed".into()));
+                    break Err(Failure::Other("a thread has failed".into()));
                 }
             }
-            if done_count == jobs_count {
-                break Ok(Ending::Well);
+            if is_interrupted && !is_following {
+                cancelled.get_or_insert_with(Instant::now);
             }
-            if is_interrupted && (!is_following || self.is_ending.swap(true, Relaxed)) {
+            if done_count == jobs_count {
+                break Ok(cancelled.map_or(Ending::Well, |_| Ending::Interrupted));
+            }
+            if is_interrupted && self.is_ending.swap(true, Relaxed)
+                || cancelled.is_some_and(|at| at.elapsed() > CLEANUP_MAX)
+            {
                 break Ok(Ending::Interrupted);
             }
             line.interrupted.fetch_and(!is_interrupted, Relaxed);
@@ -159,7 +166,12 @@ impl Progress {
             (&self.expired_count, "had expired"),
             (&self.followed_count, "writes were followed"),
         ];
-        let mut text = format!("{verb} {} keys", self.copied_count.load(Relaxed));
+        let is_whole = matches!(ending, Ok(Ending::Well));
+        let mut text = format!(
+            "{verb} {}{} keys",
+            if is_whole { "" } else { "only " },
+            self.copied_count.load(Relaxed)
+        );
         for (count, what) in more.map(|(count, what)| (count.load(Relaxed), what)) {
             text.extend((count > 0).then(|| format!("; {count} {what}")));
         }
