@@ -23,21 +23,35 @@ from collections_cost import ROOT
 sys.path.insert(0, str(ROOT / "cli/tests/clients"))
 
 from harness import Server, free_port, status_field
-from resp import Connection
+from resp import Connection, encode
 
-STEP = 10_000
+STEP = 1_000
 LIMIT_MIB = 1_200
 ROUNDS = 5
-VALUE = "redis.sha1hex(i):sub(1, 32)"
-EACH = "for i = ARGV[1] + 0, ARGV[2] - 1 do {} end"
-STRING, FIELD = "'item:' .. i", "'hash', 'field:' .. i"
+# A name and a value for each number. The widths are fixed, so that a command is quickly made.
+STRING = (b"$13\r\nitem:%08d\r\n", b"$32\r\n%032x\r\n")
+FIELD = (b"$14\r\nfield:%08d\r\n", b"$8\r\n%08x\r\n")
 
 Figures = dict[str, float]
 
 
-def each(link: Connection, count: int, statement: str) -> None:
+def scrambled(number: int) -> int:
+    return number * 2_654_435_761 & 0xffff_ffff
+
+
+def each(link: Connection, words: tuple[str, ...], forms: tuple[bytes, bytes], count: int) -> None:
+    """Sends a command for each STEP numbers: with their values, or with the names alone and a check of the reply."""
+    (name, value), is_read = forms, "GET" in words[0]
+    head = b"*%d\r\n" % (len(words) + STEP * (1 if is_read else 2)) + encode(*words).split(b"\n", 1)[1]
     for start in range(0, count, STEP):
-        link.ok("EVAL", EACH.format(statement), 0, start, start + STEP)
+        numbers, both = range(start, start + STEP), name + value
+        if is_read:
+            link.send(head + b"".join([name % one for one in numbers]))
+            want = b"*%d\r\n" % STEP + b"".join([value % scrambled(one) for one in numbers])
+            assert link.take(len(want)) == want, f"{words[0]} differs from {start} on"
+        else:
+            link.send(head + b"".join([both % (one, scrambled(one)) for one in numbers]))
+            assert link.frame()[0] in b"+:", f"{words[0]} is refused"
 
 
 @contextlib.contextmanager
@@ -60,17 +74,17 @@ def serving(binary: str, folder: str, options: argparse.Namespace, cpus: str = "
 
 def times(binary: str, folder: str, options: argparse.Namespace) -> Figures:
     with serving(binary, folder, options) as (_, link):
-        each(link, options.items, f"redis.call('SET', {STRING}, {VALUE})")
-        each(link, 2 * options.items, f"redis.call('HSET', {FIELD}, i)")
-        each(link, options.items // 10, f"redis.call('GET', {STRING})")
+        each(link, ("MSET",), STRING, options.items)
+        each(link, ("HSET", "hash"), FIELD, 2 * options.items)
+        each(link, ("MGET",), STRING, options.items // 10)
         started = time.monotonic()
         link.ok("SAVE")
         saving = time.monotonic() - started
     started = time.monotonic()
     with serving(binary, folder, options) as (_, link):
         loading = time.monotonic() - started
-        each(link, 2 * options.items, f"assert(redis.call('HGET', {FIELD}) == tostring(i))")
-        each(link, options.items, f"assert(redis.call('GET', {STRING}) == {VALUE})")
+        each(link, ("HMGET", "hash"), FIELD, 2 * options.items)
+        each(link, ("MGET",), STRING, options.items)
         assert (link.ok("DBSIZE"), link.ok("HLEN", "hash")) == (options.items + 1, 2 * options.items)
     return {"saving, s": saving, "loading, s": loading,
             "the file, MiB": sum(path.stat().st_size for path in Path(folder).iterdir()) / 2**20}
@@ -85,12 +99,12 @@ def latencies(binary: str, folder: str, options: argparse.Namespace) -> Figures:
             with subprocess.Popen([*command, "--json", report.name], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
                 while load.poll() is None:
                     link.call("BGSAVE" if is_saving else "PING")
-                    link.ok("HSET", "hash", f"field:{time.monotonic_ns() % options.items}", "written")
+                    link.ok("HSET", "hash", f"field:{time.monotonic_ns() % options.items:08}", "written")
                     time.sleep(0.02)
             row = next(row for row in json.load(report)["operations"] if row["name"] == "all")["latency_ns"]
         while b"rdb_bgsave_in_progress:1" in link.ok("INFO", "persistence"):
             time.sleep(0.1)
-        return row["p99.9"] / 1e6, row["max"] / 1e6
+        return row["p99_9"] / 1e6, row["max"] / 1e6
 
     with serving(binary, folder, options, "0") as (server, link):
         rounds = [(*measure(False), *measure(True)) for _ in range(ROUNDS)]
@@ -111,7 +125,7 @@ def check_order(folder: str, options: argparse.Namespace) -> None:
             time.sleep(0.1)
         time.sleep(1)
         by_age = [(number + options.items // 10) % options.items for number in range(0, options.items, options.items // 1_000)]
-        kept = [link.ok("EXISTS", f"item:{number}") for number in by_age]
+        kept = [link.ok("EXISTS", f"item:{number:08}") for number in by_age]
     print(f"{sum(kept)} of 1,000 samples were kept, {sum(kept[-sum(kept):])} of them among the newest {sum(kept)}", file=sys.stderr)
 
 

@@ -112,6 +112,16 @@ def what_is_lacking_or_damaged_is_named(context):
         target.close()
 
 
+@check(timeout=30, **ONCE)
+def an_interrupted_import_leaves_no_half(context):
+    with peer(context.referee, tempfile.mkdtemp()) as source, context.serve() as server, Connection(server.port) as link:
+        send_all(source.link, (("RPUSH", "long", os.urandom(1_000)) for _ in range(3_000)))
+        importer = following(context, source.port, server.port, "--rate", "128KiB")
+        wait_until(lambda: link.ok("LLEN", "long"), 15, "it has begun")
+        importer.signal(signal.SIGINT)
+        require(importer.wait(15) == 130 and not link.ok("EXISTS", "long"), importer.log_tail())
+
+
 def following(context, source_port, port, *flags):
     return Server.spawn([context.server, "import", "--from", f"redis://127.0.0.1:{source_port}", "--follow",
                          "--node", f"127.0.0.1:{port}", *flags])
@@ -158,6 +168,9 @@ def followed_under_load(context):
                 if step == 30:
                     source.link.ok("CLIENT", "KILL", "TYPE", "replica")
                     source.link.ok("SWAPDB", 1, 2)
+                    # As if it had been evicted.
+                    with Connection(server.port) as link:
+                        link.ok("DEL", "scripted")
             send_all(source.link, (("PERSIST", key) for key in sessions))
             context.note(f"{source.name}: {switch(follower)}")
             require_same(state(source.port, source.has_field_ttls), state(server.port, source.has_field_ttls), source.name)

@@ -1,11 +1,12 @@
 """A cluster's snapshots, and its answers to clients of Sentinel."""
 
 import os
+import signal
 import time
 
 import redis
 from checks import check
-from cluster import Cluster
+from cluster import Cluster, Node
 from cluster_clients import npm_folder
 from harness import Server, require, wait_until
 from keeping.data import fill, require_same, send_all, state
@@ -23,15 +24,18 @@ def start_with_snapshots(cluster):
 
 @check(timeout=100, **ONCE)
 def stopped_and_started(context):
-    """All nodes in another order; then a single one, which must bring back no deleted key."""
+    """All nodes, of which one keeps an old snapshot; a single one, which must bring back no deleted key; all by signals."""
     with Cluster(context, 3, start=False, rebuild_delay=600) as cluster:
         start_with_snapshots(cluster)
         first, second, third = cluster.nodes
+        second.call("SAVE")
+        os.mkdir(obstacle := f"{second.directory}/snapshots/cache.snapshot.new")
         with first.connect() as link:
             fill(link, 2_000, has_databases=False)
         want = state(first.port)
         cluster.operator("stop")
-        require([node.server.wait(30) for node in cluster.nodes] == [0, 0, 0], "a node has failed")
+        require([node.server.wait(30) for node in cluster.nodes] == [0, 5, 0], "wrong exit codes")
+        os.rmdir(obstacle)
         for node in (third, first, second):
             node.start()
         cluster.wait_ready()
@@ -49,6 +53,31 @@ def stopped_and_started(context):
         require(third.log_lines("loaded"), "it has not loaded its snapshot")
         cluster.verify()
         require_same(want, state(third.port), "after the return")
+
+        for node in cluster.nodes:
+            node.signal(signal.SIGTERM)
+        require([node.server.wait(30) for node in cluster.nodes] == [0, 0, 0], "a node has failed")
+        cluster.start()
+        require_same(want, state(first.port), "after the signals")
+
+
+@check(timeout=100, **ONCE)
+def a_lone_node_waits_for_the_other_snapshots(context):
+    """After a power cut it would otherwise go on alone after 10 s, and empty its ranges."""
+    with Cluster(context, 3, start=False) as cluster:
+        start_with_snapshots(cluster)
+        with cluster.nodes[0].connect() as link:
+            send_all(link, (("SET", number, number) for number in range(300)))
+        want = state(cluster.nodes[0].port)
+        for act in (lambda node: node.call("SAVE"), Node.pause, Node.kill):
+            for node in cluster.nodes:
+                act(node)
+        cluster.nodes[0].start()
+        time.sleep(12)
+        for node in cluster.nodes[1:]:
+            node.start()
+        cluster.wait_ready()
+        require_same(want, state(cluster.nodes[1].port), "after the power cut")
 
 
 @check(timeout=100, **ONCE)

@@ -1,6 +1,7 @@
 """One server's snapshots: restarts, crashes, damaged files and failing disks."""
 
 import contextlib
+import itertools
 import os
 import pathlib
 import random
@@ -176,3 +177,26 @@ def a_slow_disk_holds_up_no_client(context):
         require(status == 503, f"readyz is {status}")
         with loaded(server.port) as link:
             wait_until(lambda: link.ok("DBSIZE") >= 6_000, 1, "all keys are there")
+
+
+@check(timeout=60, **ONCE)
+def a_full_server_comes_back_whole(context):
+    """Collections must not take more memory after loading. A script that runs at the stop is finished first."""
+    options = {"snapshot_dir": tempfile.mkdtemp(), "max_memory": "32MiB", "eviction": "noeviction"}
+    move = ("local job = redis.call('LPOP', KEYS[1]) local start = redis.call('TIME')[1] "
+            "while redis.call('TIME')[1] - start < 3 do end redis.call('RPUSH', KEYS[1], job .. ' done')")
+    with context.serve(**options) as server, loaded(server.port) as link:
+        link.ok("RPUSH", "jobs", "one", "two")
+        for step in itertools.count():
+            names = [f"{100 * step + number:0200}" for number in range(100)]
+            pairs = [word for name in names for word in (int(name), name)]
+            if any(one.startswith(b"-OOM") for one in frames(link, [("HSET", "hash", *pairs), ("ZADD", "sorted", *pairs)])):
+                break
+        counts = link.ok("HLEN", "hash"), link.ok("ZCARD", "sorted")
+    with context.serve(**options) as server, loaded(server.port) as link:
+        require((link.ok("HLEN", "hash"), link.ok("ZCARD", "sorted")) == counts, server.log_tail())
+        link.ok("DEL", "hash")
+        link.send(encode("EVAL", move, 1, "jobs"))
+        time.sleep(0.3)
+    with context.serve(**options) as server, loaded(server.port) as link:
+        require(link.ok("LRANGE", "jobs", 0, -1) == [b"two", b"one done"], "the script was cut")

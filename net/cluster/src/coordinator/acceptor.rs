@@ -94,9 +94,6 @@ impl Coordinator {
             self.give_promise();
             return;
         }
-        if self.waits_for_stopped_members() {
-            return;
-        }
         if self.resumed.is_some() && !accused.is_empty() {
             // This node slept, so it has heard nobody yet and is asking now. The proposer will repeat its
             // message.

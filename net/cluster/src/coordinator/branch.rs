@@ -103,7 +103,7 @@ impl Coordinator {
     fn may_found(&self, topology: &Topology) -> bool {
         let has_data = |member: &Member| self.is_heard(member.id) && !self.has_restarted(member);
         match self.is_current() {
-            true => !self.is_frozen,
+            true => !self.is_frozen(),
             false => self.has_waited_for_restarts() && !topology.members().iter().any(has_data),
         }
     }

@@ -12,6 +12,7 @@ use super::operator::OperatorRequests;
 use super::outbox::Outbox;
 use super::proposal::ProposalSchedule;
 use super::requests::Requests;
+use super::restart::Restart;
 use super::timing::{GATHERED_MS, PAUSE_MS, QUORUM_LOST_MS, SILENT_MS};
 use super::{Config, Counters, Event, Minority, Saved, SealedPosition, Serving, Start};
 use crate::decision::{Ballot, Proposer, Vote};
@@ -45,9 +46,7 @@ pub struct Coordinator {
     pub(super) counters: Counters,
     pub(super) now: Time,
     pub(super) started: Time,
-    /// It has loaded the snapshot of a cluster that was stopped as a whole.
-    pub(super) was_cluster_stopped: bool,
-    pub(super) is_frozen: bool,
+    pub(super) restart: Restart,
     pub(super) installed: Time,
     /// When this node found that it had slept, until a quorum answered.
     pub(super) resumed: Option<Time>,
@@ -90,8 +89,7 @@ impl Coordinator {
             counters: Counters::default(),
             now,
             started: now,
-            was_cluster_stopped: false,
-            is_frozen: false,
+            restart: Restart::default(),
             installed: now,
             resumed: None,
             ahead: None,
@@ -494,6 +492,7 @@ impl Coordinator {
             self.requests
                 .note_stale_copies(held.map(|(range, _)| range).collect());
         }
+        self.restart.handle_topology(&topology, (me, incarnation));
         self.requests.handle_topology(&topology);
         self.operator.handle_topology(self.now);
         let delay_ms = self.config.rebuild_delay_ms;

@@ -175,6 +175,9 @@ impl Coordinator {
 
     pub(super) fn advance_proposal(&mut self) {
         self.schedule.wake = None;
+        if self.restart.has_snapshots && self.is_cluster_stopping() {
+            self.stop_with_all();
+        }
         let Some(topology) = self.decided.clone().filter(|_| self.is_voter()) else {
             return;
         };
@@ -194,13 +197,14 @@ impl Coordinator {
             self.schedule.wake = Some(due);
             return;
         }
-        if self.is_frozen || !self.hears_quorum(&topology) || !self.may_propose(&topology) {
+        if self.is_frozen() || !self.hears_quorum(&topology) || !self.may_propose(&topology) {
             return;
         }
         if reasons.are_urgent() {
             let change = Change {
                 removed: reasons.removed,
                 restored: self.restored_by(&reasons.restarted),
+                stopped: self.stopped(),
                 restarted: reasons.restarted,
                 table: self.reuse_stale_copies(&topology, &reasons.joiners, None),
                 joiners: reasons.joiners,

@@ -69,7 +69,13 @@ impl Coordinator {
                 member,
                 stale_copies,
             } => {
-                self.receive_hello((from, theirs), member, *stale_copies);
+                self.receive_hello((from, theirs), member, (*stale_copies, false));
+            }
+            Message::HelloAfterStop {
+                member,
+                stale_copies,
+            } => {
+                self.receive_hello((from, theirs), member, (*stale_copies, true));
             }
             Message::HelloReply(None) => self.requests.meet(from, self.now),
             Message::HelloReply(Some(topology))
@@ -132,6 +138,7 @@ impl Coordinator {
                 self.requests.complete(from, incarnation, &completions);
             }
             Message::Leave => self.requests.note_leaving(from, incarnation, self.now),
+            Message::AllLeave => self.stop_with_all(),
             Message::FailOver => self.receive_fail_over(from),
             Message::PauseWrites { ballot, hand_overs } => {
                 self.receive_pause_writes(from, ballot, hand_overs);
@@ -150,7 +157,7 @@ impl Coordinator {
     fn is_of_this_cluster(&self, envelope: &Envelope) -> bool {
         let is_hello = matches!(
             envelope.message,
-            Message::Hello { .. } | Message::HelloReply(_)
+            Message::Hello { .. } | Message::HelloAfterStop { .. } | Message::HelloReply(_)
         );
         match (&self.decided, envelope.cluster) {
             (Some(mine), Some(theirs)) => mine.cluster() == theirs,

@@ -1,6 +1,6 @@
 //! Requests of nodes for the next topology: to join, to leave, to have a complete copy counted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::timing::{JOINER_MS, JOINERS_MAX, LEAVE_MS, REPEAT_MS, REPORT_FANOUT, RESEND_MS};
 use super::{Coordinator, Event, Start};
@@ -40,6 +40,8 @@ struct Joiner {
     member: Member,
     /// Ranges of which it has a copy from before.
     stale_copies: RangeSet,
+    /// Those are from the stop of the whole cluster.
+    is_after_stop: bool,
     heard: Time,
 }
 
@@ -80,6 +82,12 @@ impl Requests {
     pub(super) fn stale_copies_of(&self, id: NodeId, me: NodeId) -> Option<&RangeSet> {
         let of_joiner = self.joiners.get(&id).map(|joiner| &joiner.stale_copies);
         (id == me).then_some(&self.stale_copies).or(of_joiner)
+    }
+
+    /// The joiners whose copies are from the stop of the whole cluster.
+    pub(super) fn stopped(&self) -> impl Iterator<Item = NodeId> {
+        let all = self.joiners.iter();
+        all.filter_map(|(&id, joiner)| joiner.is_after_stop.then_some(id))
     }
 
     pub(super) fn joiner(&self, id: NodeId, now: Time) -> Option<&Member> {
@@ -186,7 +194,7 @@ impl Requests {
         self.stale_copies = stale_copies;
     }
 
-    fn join(&mut self, member: Member, stale_copies: RangeSet, now: Time) {
+    fn join(&mut self, member: Member, (stale_copies, is_after_stop): (RangeSet, bool), now: Time) {
         let id = member.id;
         if self.joiners.len() >= JOINERS_MAX && !self.joiners.contains_key(&id) {
             self.joiners.retain(|_, joiner| joiner.is_fresh(now));
@@ -197,6 +205,7 @@ impl Requests {
         let joiner = Joiner {
             member,
             stale_copies,
+            is_after_stop,
             heard: now,
         };
         let before = self.joiners.insert(id, joiner);
@@ -225,7 +234,7 @@ impl Coordinator {
         &mut self,
         (from, theirs): (NodeId, Epoch),
         member: Member,
-        stale_copies: RangeSet,
+        stale_copies: (RangeSet, bool),
     ) {
         if member.id != from {
             return;
@@ -337,16 +346,35 @@ impl Coordinator {
         let round = usize::try_from(self.now.0 / REPEAT_MS).unwrap_or(0);
         let first = round * REPORT_FANOUT % topology.members().len();
         let others = members.clone().cycle().skip(first).take(REPORT_FANOUT);
-        members.take(REPORT_FANOUT).chain(others).collect()
+        let heard = members
+            .clone()
+            .filter(|&id| self.is_heard(id))
+            .take(REPORT_FANOUT);
+        let all: BTreeSet<_> = members
+            .take(REPORT_FANOUT)
+            .chain(heard)
+            .chain(others)
+            .collect();
+        all.into_iter().collect()
     }
 
     fn say_hello(&mut self) {
         if self.requests.is_leaving() {
             return;
         }
-        let hello = Message::Hello {
-            member: self.config.member.clone(),
-            stale_copies: Box::new(self.requests.stale_copies.clone()),
+        let (member, stale_copies) = (
+            self.config.member.clone(),
+            Box::new(self.requests.stale_copies.clone()),
+        );
+        let hello = match self.restart.is_after_stop {
+            true => Message::HelloAfterStop {
+                member,
+                stale_copies,
+            },
+            false => Message::Hello {
+                member,
+                stale_copies,
+            },
         };
         if let Some(topology) = self.decided.clone() {
             let members = self.hello_targets(&topology);

@@ -1,30 +1,90 @@
 //! A cluster that stops as a whole, and comes back from snapshots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Coordinator;
-use super::timing::{RESTART_WAIT_MS, STOPPED_WAIT_MS};
-use crate::{Member, NodeId, RangeSet, Time, Topology};
+use super::timing::{LOADING_WAIT_MS, RESTART_WAIT_MS, STOPPED_WAIT_MS};
+use super::{Coordinator, Event};
+use crate::message::Message;
+use crate::{Incarnation, Member, NodeId, RangeSet, Time, Topology};
+
+#[derive(Debug, Default)]
+pub(super) struct Restart {
+    pub(super) has_snapshots: bool,
+    /// This node has copies from a snapshot, and is still the member that wrote that.
+    has_restored: bool,
+    /// That was when the whole cluster stopped.
+    pub(super) is_after_stop: bool,
+    /// An operator is about to stop all members.
+    is_frozen: bool,
+    /// All members are leaving, and keep their ranges.
+    is_stopping: bool,
+}
+
+impl Restart {
+    pub(super) fn handle_topology(
+        &mut self,
+        topology: &Topology,
+        (me, incarnation): (NodeId, Incarnation),
+    ) {
+        if topology
+            .member(me)
+            .is_none_or(|member| member.incarnation == incarnation)
+        {
+            (self.has_restored, self.is_after_stop) = (false, false);
+        }
+    }
+}
 
 impl Coordinator {
-    /// This node has loaded these ranges from a snapshot, and only now takes part. `was_cluster_stopped`: the other
-    /// members have snapshots of the same moment.
-    pub fn handle_restored(&mut self, now: Time, ranges: RangeSet, was_cluster_stopped: bool) {
+    /// This node writes a snapshot when it stops.
+    pub fn note_snapshots(&mut self) {
+        self.restart.has_snapshots = true;
+    }
+
+    /// This node has loaded these ranges from a snapshot, and only now takes part. `is_after_stop`: the other members
+    /// have snapshots of the same moment.
+    pub fn handle_restored(&mut self, now: Time, ranges: RangeSet, is_after_stop: bool) {
         (self.now, self.started, self.installed) = (now, now, now);
-        self.was_cluster_stopped = was_cluster_stopped;
+        let is_member =
+            (self.decided.as_ref()).is_some_and(|topology| topology.member(self.me).is_some());
+        (self.restart.has_restored, self.restart.is_after_stop) =
+            (is_member, is_member && is_after_stop);
         self.liveness.reset_timeouts(now);
         self.requests.note_stale_copies(ranges);
     }
 
-    /// Sets whether this node begins no change, because all members are about to stop.
+    /// Sets whether this node begins no change, because an operator is about to stop all members.
     pub fn set_frozen(&mut self, is_frozen: bool) {
-        self.is_frozen = is_frozen;
+        self.restart.is_frozen = is_frozen;
     }
 
-    /// How long after its start this node waits at most for the other members.
+    pub(super) fn is_frozen(&self) -> bool {
+        self.restart.is_frozen || self.restart.is_stopping
+    }
+
+    /// Whether this node stops together with all others, and keeps its ranges.
+    pub fn stops_with_all(&self) -> bool {
+        self.restart.is_stopping
+    }
+
+    /// Only the most senior members hear who is leaving, so each that knows tells all.
+    pub(super) fn stop_with_all(&mut self) {
+        if self.requests.is_leaving() && !std::mem::replace(&mut self.restart.is_stopping, true) {
+            self.send_all(self.others().collect::<Vec<_>>(), &Message::AllLeave);
+            self.outbox.push(Event::Left);
+        }
+    }
+
+    /// How long after its start this node waits at most for the other members. Their snapshots matter only if none has
+    /// lived on.
     pub fn restart_wait_ms(&self) -> u64 {
-        match self.was_cluster_stopped {
-            true => STOPPED_WAIT_MS,
+        let members = self.decided.iter().flat_map(|topology| topology.members());
+        let lives_on =
+            |one: &Member| one.id != self.me && self.is_heard(one.id) && !self.has_restarted(one);
+        match self.restart.has_restored {
+            _ if members.into_iter().any(lives_on) => RESTART_WAIT_MS,
+            _ if !self.stopped().is_empty() => STOPPED_WAIT_MS,
+            true => LOADING_WAIT_MS,
             false => RESTART_WAIT_MS,
         }
     }
@@ -39,11 +99,12 @@ impl Coordinator {
         // Only its greeting says what a member has restored. Release 0.1 restores nothing.
         let is_back = |member: &Member| {
             let is_old = (self.liveness.get(member.id)).is_some_and(|one| one.format_level == 0);
-            let goes_on = !self.was_cluster_stopped && !self.has_restarted(member);
-            self.is_heard(member.id) && (is_old || goes_on || self.restarted(member.id).is_some())
+            self.is_heard(member.id)
+                && (is_old || !self.has_restarted(member) || self.restarted(member.id).is_some())
         };
         let have_all_ranges = || {
-            let restored = self.restored_by(topology.members());
+            let (mut restored, stopped) = (self.restored_by(topology.members()), self.stopped());
+            restored.retain(|node, _| stopped.is_empty() || stopped.contains(node));
             topology.ranges().all(|(range, copies)| {
                 let mut holders = [&copies.primary].into_iter().chain(&copies.replicas);
                 holders.any(|node| restored.get(node).is_some_and(|all| all.contains(range)))
@@ -55,12 +116,6 @@ impl Coordinator {
             || self.now.ms_since(self.started) >= RESTART_WAIT_MS && have_all_ranges()
     }
 
-    /// Whether it promises nothing yet. A proposer that has lost its snapshot does not know that the cluster was stopped.
-    pub(super) fn waits_for_stopped_members(&self) -> bool {
-        let waits = |topology: &Topology| !self.may_propose(topology);
-        self.was_cluster_stopped && self.decided.as_deref().is_some_and(waits)
-    }
-
     /// What these members have said that they have restored.
     pub(super) fn restored_by(&self, members: &[Member]) -> BTreeMap<NodeId, RangeSet> {
         let of = |member: &Member| {
@@ -69,5 +124,11 @@ impl Coordinator {
             Some((member.id, ranges.clone()))
         };
         members.iter().filter_map(of).collect()
+    }
+
+    /// The members whose snapshots are from the stop of the whole cluster.
+    pub(super) fn stopped(&self) -> BTreeSet<NodeId> {
+        let own = self.restart.is_after_stop.then_some(self.me);
+        self.requests.stopped().chain(own).collect()
     }
 }

@@ -71,7 +71,9 @@ pub const JOIN_GAP_MS: u64 = 600;
 pub const JOIN_GAP_MAX_MS: u64 = 3_000;
 /// After a restart of all nodes, members wait at most this long for missing ones.
 pub const RESTART_WAIT_MS: u64 = 10_000;
-/// The same if the cluster was stopped with snapshots, which take time to load.
+/// The same if they may be loading snapshots: after a crash, and after the cluster was stopped.
+pub const LOADING_WAIT_MS: u64 = 120_000;
+/// See [`LOADING_WAIT_MS`].
 pub const STOPPED_WAIT_MS: u64 = 600_000;
 /// How long the founder of a branch waits for the positions of its side.
 pub const GATHER_MS: u64 = 200;

@@ -1,6 +1,6 @@
 //! The next topology: its members, and the nodes that take over orphaned ranges.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::message::Position;
 use crate::topology::{COPIES_MAX, CopyList, MEMBERS_MAX};
@@ -15,6 +15,8 @@ pub struct Change {
     pub restarted: Vec<Member>,
     /// The ranges that restarted members have loaded from snapshots.
     pub restored: BTreeMap<NodeId, RangeSet>,
+    /// Those of them whose snapshots are from the stop of the whole cluster. The others' may be older.
+    pub stopped: BTreeSet<NodeId>,
     /// New members, last in seniority. If there would be too many members, the last ones are left out.
     pub joiners: Vec<Member>,
     /// The table to start from instead of the last one, for moves.
@@ -96,6 +98,7 @@ struct Candidates {
     positions: Vec<Vec<(NodeId, Position)>>,
     /// What counts of [`Change::restored`].
     restored: BTreeMap<NodeId, RangeSet>,
+    stopped: BTreeSet<NodeId>,
 }
 
 struct Candidate {
@@ -121,6 +124,7 @@ impl Candidates {
             members: members.iter().map(|m| (m.id, candidate(m))).collect(),
             positions: vec![Vec::new(); usize::from(RANGES_COUNT)],
             restored: BTreeMap::new(),
+            stopped: change.stopped.clone(),
         };
         if members.iter().all(|member| is_new(member.id)) {
             candidates.restored.clone_from(&change.restored);
@@ -207,11 +211,12 @@ impl Candidates {
                 .get(node)
                 .is_some_and(|all| all.contains(range))
         };
-        if let Some(node) = [copies.primary]
-            .iter()
-            .chain(&copies.replicas)
-            .copied()
-            .find(has_restored)
+        let holders = [copies.primary]
+            .into_iter()
+            .chain(copies.replicas.iter().copied());
+        if let Some(node) = holders
+            .filter(has_restored)
+            .min_by_key(|node| !self.stopped.contains(node))
         {
             return (node, false);
         }

@@ -118,6 +118,8 @@ messages! {
     23 ResumeWrites { ballot };
     24 AcceptDelta { ballot, delta };
     25 CommitDelta(delta);
+    26 HelloAfterStop { member, stale_copies };
+    27 AllLeave;
 }
 
 /// Structs that are sent field by field. In brackets: most elements of a list of them.

@@ -8,14 +8,14 @@
 //! | message | from, to | answer |
 //! |---|---|---|
 //! | `Heartbeat` | every member to every member, or to a few | `Heartbeat`, at once if asked for |
-//! | `Hello` | a node that wants to be a member | `HelloReply` |
+//! | `Hello`, `HelloAfterStop` | a node that wants to be a member | `HelloReply` |
 //! | `FetchTopology` | who is behind, to who is ahead | `TopologyIs` |
 //! | `Prepare` | proposer to members | `Promise`, `Nack`, `Alive`, `TopologyIs` |
 //! | `Accept` | proposer to members | `Accepted`, `Nack`, `TopologyIs` |
 //! | `Commit` | proposer to old and new members | - |
 //! | `AcceptDelta`, `CommitDelta` | the same in a large cluster, as what changed | the same |
 //! | `Complete`, `Leave` | a member to the most senior ones | - |
-//! | `Rebalance`, `FailOver` | a member to all | - |
+//! | `Rebalance`, `FailOver`, `AllLeave` | a member to all | - |
 //! | `PauseWrites` | proposer to a primary | `HandOverReady` |
 //! | `ResumeWrites` | proposer to a primary | - |
 //! | `Gather` | founder of a branch to its side | `Gathered` |
@@ -121,6 +121,11 @@ pub enum Message {
         /// Ranges of which it still has copies from an earlier membership: they are cheap to fill.
         stale_copies: Box<RangeSet>,
     },
+    /// The same, with copies from a snapshot that was written when the whole cluster stopped.
+    HelloAfterStop {
+        member: Member,
+        stale_copies: Box<RangeSet>,
+    },
     /// "I heard you, and know this decided topology", or none.
     HelloReply(Option<Arc<Topology>>),
     /// "Send me the decided topology that your envelope names."
@@ -175,6 +180,8 @@ pub enum Message {
     Complete(Vec<Completion>),
     /// "I want to stop. Hand over what I have."
     Leave,
+    /// "All members want to stop. Keep what you have, in a snapshot."
+    AllLeave,
     /// "An operator wants ranges to move like this."
     Rebalance(RebalanceRequest),
     /// "Make me the primary of the ranges that I have replicas of."

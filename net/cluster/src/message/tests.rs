@@ -154,6 +154,7 @@ fn messages() -> Vec<Message> {
         Message::Rebalance(rebalance(None)),
         Message::Rebalance(rebalance(NonZeroU16::new(8))),
         Message::FailOver,
+        Message::AllLeave,
         Message::PauseWrites {
             ballot: ballot(1),
             hand_overs: vec![hand_over],

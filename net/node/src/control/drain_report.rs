@@ -10,6 +10,9 @@ use crate::shards::token::Tokens;
 /// must have ended.
 pub(crate) fn report_drain(process: &Process) -> Option<Unsaved> {
     let status = process.cluster.as_ref()?.admin.status();
+    if process.snapshots.is_cluster_stop() {
+        return None;
+    }
     let mut unsaved = status.given_up;
     let mut tokens = Tokens::new(&process.shards);
     for shard in (0..process.config.shards).map(ShardIndex) {

@@ -326,6 +326,9 @@ impl<'n> Control<'n> {
             match request {
                 AdminRequest::Leave => {
                     self.leaving_since.get_or_insert(now);
+                    if self.process.snapshots.will_save() {
+                        self.coordinator.note_snapshots();
+                    }
                     self.coordinator.handle_leave(now);
                 }
                 AdminRequest::Adopt => {
@@ -458,7 +461,12 @@ impl<'n> Control<'n> {
                     self.begin(Work::PauseWrites(ballot, hand_overs));
                 }
                 CoordinatorEvent::ResumeWrites => self.begin(Work::ResumeWrites),
-                CoordinatorEvent::Left => self.has_left = true,
+                CoordinatorEvent::Left => {
+                    self.has_left = true;
+                    if self.coordinator.stops_with_all() {
+                        self.process.snapshots.note_cluster_stop();
+                    }
+                }
             }
         }
     }

@@ -56,7 +56,8 @@ impl Suspended {
             Some("ERR Script ended, since it ran for longer than script-time-limit allows.")
         } else if elapsed_us <= URGENT_US_MAX {
             None
-        } else if process.is_stopping() {
+        } else if process.is_stopping() && !process.snapshots.will_save() {
+            // A snapshot would keep what it has half done.
             Some("ERR Script ended, since the server is stopping.")
         } else if watchdog.is_failover_waiting.load(Ordering::Relaxed) {
             Some("ERR Script ended, since it delayed a failover.")

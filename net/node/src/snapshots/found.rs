@@ -37,9 +37,9 @@ impl Found {
         };
         let checked = opened
             .map_err(|damage| damage.to_string())
-            .and_then(|contents| {
+            .and_then(|mut contents| {
                 check_fit(&contents.summary, config, own)?;
-                check_age(&contents, snapshots, host)?;
+                check_age(&mut contents, snapshots, host)?;
                 Ok(contents)
             });
         match checked {
@@ -77,7 +77,11 @@ fn check_fit(summary: &Summary, config: &Config, own: Option<NodeId>) -> Result<
 }
 
 /// A snapshot that writes may have followed brings back what they deleted.
-fn check_age(contents: &Contents, config: &SnapshotConfig, host: &dyn Host) -> Result<(), String> {
+fn check_age(
+    contents: &mut Contents,
+    config: &SnapshotConfig,
+    host: &dyn Host,
+) -> Result<(), String> {
     let (summary, mark) = (&contents.summary, mark_of(contents.id()));
     let used = host.read(&config.used_file());
     // If it could not be marked later, it would count as the last state for ever.
@@ -89,6 +93,7 @@ fn check_age(contents: &Contents, config: &SnapshotConfig, host: &dyn Host) -> R
     if is_last_state {
         Ok(())
     } else if age_ms < config.age_max.as_millis() {
+        contents.summary.occasion = Occasion::Running;
         tracing::warn!(
             "the snapshot is {seconds} s old, and keys that were deleted since then come back"
         );

@@ -51,6 +51,8 @@ struct State {
     attempt: Option<Arc<Attempt>>,
     is_wanted: bool,
     last: Last,
+    /// All other members stop as well.
+    is_cluster_stop: bool,
     /// The number of attempts that have ended, and why the latest has failed.
     ended_count: u64,
     failure: Option<String>,
@@ -64,9 +66,9 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
     /// It is to be written when the clients are gone.
-    Planned(Occasion),
+    Planned,
     /// They are gone.
-    Due(Occasion),
+    Due,
     Over {
         has_failed: bool,
     },
@@ -94,9 +96,10 @@ impl Snapshots {
                 attempt: None,
                 is_wanted: false,
                 last: match config {
-                    Some(_) => Last::Planned(Occasion::Stop),
+                    Some(_) => Last::Planned,
                     None => Last::Over { has_failed: false },
                 },
+                is_cluster_stop: false,
                 ended_count: 0,
                 failure: None,
                 ended_at: now.time,
@@ -186,9 +189,17 @@ impl Snapshots {
 
     /// The other members stop at the same point of their logs.
     pub(crate) fn note_cluster_stop(&self) {
-        if let Last::Planned(occasion) = &mut lock(&self.state).last {
-            *occasion = Occasion::ClusterStop;
-        }
+        let mut state = lock(&self.state);
+        state.is_cluster_stop |= state.last == Last::Planned;
+    }
+
+    pub(crate) fn is_cluster_stop(&self) -> bool {
+        lock(&self.state).is_cluster_stop
+    }
+
+    /// Whether the last snapshot is yet to come.
+    pub(crate) fn will_save(&self) -> bool {
+        !matches!(lock(&self.state).last, Last::Over { .. })
     }
 
     /// The node is to stop without a snapshot, or without waiting for it.
@@ -204,14 +215,12 @@ impl Snapshots {
         let mut state = lock(&self.state);
         match state.last {
             // The file is still as good as it was.
-            Last::Planned(_) if state.load.is_some() => {
-                state.last = Last::Over { has_failed: false }
-            }
-            Last::Planned(occasion) => {
-                state.last = Last::Due(occasion);
+            Last::Planned if state.load.is_some() => state.last = Last::Over { has_failed: false },
+            Last::Planned => {
+                state.last = Last::Due;
                 self.want(&mut state);
             }
-            Last::Due(_) | Last::Over { .. } => {}
+            Last::Due | Last::Over { .. } => {}
         }
         matches!(state.last, Last::Over { .. })
     }

@@ -92,7 +92,8 @@ impl Attempt {
         let summary = Summary {
             unix_ms: now.unix_ms.max(0).cast_unsigned(),
             occasion: match state.last {
-                Last::Due(occasion) => occasion,
+                Last::Due if state.is_cluster_stop => Occasion::ClusterStop,
+                Last::Due => Occasion::Stop,
                 _ => Occasion::Running,
             },
             seeds: process.snapshots.seeds,
@@ -149,7 +150,7 @@ fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
     let (process, text) = (dispatcher.process(), error.to_string());
     (process.snapshots.config.iter()).fold(text, |text, config| {
         let advice = process.host.access_advice(&config.directory, error);
-        format!("{}: {text}{advice}", config.directory.display())
+        format!("{}.new: {text}{advice}", config.file().display())
     })
 }
 
@@ -198,7 +199,7 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
     let is_final = result
         .as_ref()
         .map_or(!state.is_wanted, |&one| one != Occasion::Running);
-    if is_final && matches!(state.last, Last::Due(_)) {
+    if is_final && state.last == Last::Due {
         let has_failed = result.is_err();
         (state.last, state.is_wanted) = (Last::Over { has_failed }, false);
     }

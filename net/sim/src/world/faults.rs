@@ -45,7 +45,7 @@ impl World<'_> {
                 self.cores[node] = cores;
                 self.start(node);
             }
-            (FaultKind::StopAll { node: 0, .. }, true) => self.spawn(Workload::StopAll, 0, 0),
+            (FaultKind::StopAll { node: 0, .. }, true) => self.stop_all(),
             (
                 FaultKind::StopAll {
                     node,
@@ -153,5 +153,23 @@ impl World<'_> {
             }
             _ => {}
         }
+    }
+
+    /// By an operator's command, or by a signal to each. Then the first may leave before the last is asked, so that
+    /// some ranges have only one snapshot.
+    fn stop_all(&mut self) {
+        let damages = |fault: &Fault| {
+            matches!(
+                fault.kind,
+                FaultKind::StopAll {
+                    is_damaged: true,
+                    ..
+                }
+            )
+        };
+        if self.plan.faults.iter().any(damages) || self.scene.kernel.lock().rng.bool() {
+            return self.spawn(Workload::StopAll, 0, 0);
+        }
+        (self.processes.iter().flatten()).for_each(|process| process.node.leave());
     }
 }
