@@ -94,6 +94,10 @@ impl Coordinator {
             self.give_promise();
             return;
         }
+        if self.is_frozen() {
+            // The proposer may be a member that is back from the stop already, and has lost its snapshot.
+            return;
+        }
         if self.resumed.is_some() && !accused.is_empty() {
             // This node slept, so it has heard nobody yet and is asking now. The proposer will repeat its
             // message.

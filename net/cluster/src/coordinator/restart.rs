@@ -75,18 +75,21 @@ impl Coordinator {
         }
     }
 
-    /// How long after its start this node waits at most for the other members. Their snapshots matter only if none has
-    /// lived on.
+    /// How long after its start this node waits at most for the other members.
     pub fn restart_wait_ms(&self) -> u64 {
-        let members = self.decided.iter().flat_map(|topology| topology.members());
-        let lives_on =
-            |one: &Member| one.id != self.me && self.is_heard(one.id) && !self.has_restarted(one);
-        match self.restart.has_restored {
-            _ if members.into_iter().any(lives_on) => RESTART_WAIT_MS,
-            _ if !self.stopped().is_empty() => STOPPED_WAIT_MS,
-            true => LOADING_WAIT_MS,
-            false => RESTART_WAIT_MS,
+        if !self.stopped().is_empty() {
+            STOPPED_WAIT_MS
+        } else if self.restart.has_restored && !self.hears_earlier_process() {
+            LOADING_WAIT_MS
+        } else {
+            RESTART_WAIT_MS
         }
+    }
+
+    /// Whether a member has not restarted. Then no snapshot counts.
+    fn hears_earlier_process(&self) -> bool {
+        let mut members = self.decided.iter().flat_map(|topology| topology.members());
+        members.any(|one| one.id != self.me && self.is_heard(one.id) && !self.has_restarted(one))
     }
 
     pub(super) fn has_waited_for_restarts(&self) -> bool {
@@ -110,10 +113,15 @@ impl Coordinator {
                 holders.any(|node| restored.get(node).is_some_and(|all| all.contains(range)))
             })
         };
+        let are_enough_back = || {
+            topology.members().iter().all(is_back)
+                || self.now.ms_since(self.started) >= RESTART_WAIT_MS && have_all_ranges()
+        };
+        // After a stop such a process is still writing its snapshot. If it goes on instead, it proposes by itself.
+        let is_still_stopping = || !self.stopped().is_empty() && self.hears_earlier_process();
         self.is_current()
             || self.has_waited_for_restarts()
-            || topology.members().iter().all(is_back)
-            || self.now.ms_since(self.started) >= RESTART_WAIT_MS && have_all_ranges()
+            || are_enough_back() && !is_still_stopping()
     }
 
     /// What these members have said that they have restored.
