@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
@@ -15,7 +16,7 @@ use std::thread;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use fulmar_node::host::{NewSnapshot, ReadAt, SnapshotFiles};
 use glommio::LocalExecutor;
-use glommio::io::DmaFile;
+use glommio::io::{DmaBuffer, DmaFile};
 use rustix::fs::{Advice, FlockOperation, fadvise, flock};
 
 use super::files::{beside, sync_directory_of};
@@ -178,30 +179,34 @@ impl Job {
 
     /// Returns the length. The file is longer, since only whole sectors can be written.
     async fn write_direct(&mut self, file: DmaFile) -> io::Result<u64> {
-        let (mut buffer, mut filled, mut offset) =
-            (file.alloc_dma_buffer(DIRECT_WRITE_BYTES), 0, 0);
-        let write = async |buffer: glommio::io::DmaBuffer, offset| {
-            let len = buffer.len();
-            match file.write_at(buffer, offset).await? == len {
-                true => Ok(()),
-                false => Err(io::Error::from(rustix::io::Errno::NOSPC)),
-            }
+        // One buffer serves all writes: a new one would take a page fault for each page.
+        let mut buffer = Rc::new(file.alloc_dma_buffer(DIRECT_WRITE_BYTES));
+        let (mut filled, mut offset) = (0, 0);
+        let write = async |buffer: &Rc<DmaBuffer>, offset| match file
+            .write_rc_at(Rc::clone(buffer), offset)
+            .await?
+            == buffer.len()
+        {
+            true => Ok(()),
+            false => Err(io::Error::from(rustix::io::Errno::NOSPC)),
         };
         while let Some(bytes) = self.next() {
             let mut rest = &bytes[..];
             while !rest.is_empty() {
-                filled += io::Read::read(&mut rest, &mut buffer.as_bytes_mut()[filled..])?;
+                filled += io::Read::read(
+                    &mut rest,
+                    &mut exclusive(&mut buffer, &file).as_bytes_mut()[filled..],
+                )?;
                 if filled == DIRECT_WRITE_BYTES {
-                    let full = std::mem::replace(&mut buffer, file.alloc_dma_buffer(filled));
-                    write(full, offset).await?;
+                    write(&buffer, offset).await?;
                     (offset, filled) = (offset + filled as u64, 0);
                 }
             }
         }
         if filled > 0 {
-            buffer.as_bytes_mut()[filled..].fill(0);
-            buffer.trim_to_size(file.align_up(filled as u64).try_into().unwrap_or(filled));
-            write(buffer, offset).await?;
+            exclusive(&mut buffer, &file)
+                .trim_to_size(file.align_up(filled as u64).try_into().unwrap_or(filled));
+            write(&buffer, offset).await?;
         }
         file.close().await?;
         Ok(offset + filled as u64)
@@ -232,6 +237,14 @@ impl Job {
         }
         sync_directory_of(&self.path)
     }
+}
+
+/// The buffer, or a new one if glommio has not let go of it after a write.
+fn exclusive<'b>(buffer: &'b mut Rc<DmaBuffer>, file: &DmaFile) -> &'b mut DmaBuffer {
+    if Rc::strong_count(buffer) > 1 {
+        *buffer = Rc::new(file.alloc_dma_buffer(DIRECT_WRITE_BYTES));
+    }
+    Rc::get_mut(buffer).expect("nobody else has it")
 }
 
 /// glommio panics if it runs out of descriptors, or can't make sense of a device.

@@ -15,11 +15,11 @@ use crate::replica::{Member, changes_deadline, cursor_after, encode_elements, en
 use crate::{Now, Shard};
 
 /// A block is handed out when it has this much.
-const BLOCK_BYTES: usize = 256 << 10;
+const BLOCK_BYTES: usize = 64 << 10;
 /// A step passes this many items and writes about this much, and as much again for each so many uses of the shard since
 /// the last step. So it outruns the clients, and takes long only when their turn did.
-const STEP_ITEMS: usize = 256;
-const STEP_BYTES: usize = 32 << 10;
+const STEP_ITEMS: usize = 64;
+const STEP_BYTES: usize = 8 << 10;
 const USES_PER_STEP: usize = STEP_ITEMS / 2;
 /// The most that a step writes, apart from its last record.
 const STEP_BYTES_MAX: usize = 1 << 20;
