@@ -2,13 +2,14 @@
 """Compares snapshots with Valkey 9's: the times to save and to load, and what clients notice meanwhile.
 
 The data are five million strings and a hash of ten million fields. For the times a server has both CPUs. For the
-latencies it has CPU 0, and loadgen has CPU 1.
+latencies it has CPU 0, loadgen has CPU 1, and the file is in /dev/shm: any writing to its disk can stall a virtual machine.
 """
 
 import argparse
 import contextlib
 import json
 import os
+import shutil
 import statistics
 import subprocess
 import sys
@@ -138,11 +139,12 @@ def main() -> None:
     options.fulmar = os.path.abspath(options.fulmar)
     results = []
     for binary in (peers.binary("valkey") or sys.exit("valkey is missing"), options.fulmar):
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory(dir="/dev/shm") as in_memory:
             results.append(times(binary, folder, options))
             if binary == options.fulmar:
                 check_order(folder, options)
-            results[-1] |= latencies(binary, folder, options)
+            shutil.copytree(folder, in_memory, dirs_exist_ok=True)
+            results[-1] |= latencies(binary, in_memory, options)
     print("| | Valkey | Fulmar | ratio |")
     for title, (theirs, ours) in ((title, [one[title] for one in results]) for title in results[0]):
         print(f"| {title} | {theirs:.2f} | {ours:.2f} | {ours / theirs:.2f}x |")
