@@ -6,7 +6,7 @@ from resp import Connection, ErrorReply, decode, encode
 
 READS = {b"hash": ("HGETALL",), b"set": ("SMEMBERS",), b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
          b"list": ("LRANGE", 0, -1), b"stream": ("XRANGE", "-", "+"), b"string": ("GET",)}
-GROUP_FIELDS = (b"name", b"consumers", b"pending", b"last-delivered-id")
+GROUP_FIELDS = (b"name", b"pending", b"last-delivered-id", b"consumers")
 LIBRARY = "#!lua name=kept\nredis.register_function('answer', function() return 42 end)"
 HOUR_MS = 3_600_000
 STEP = 1_000
@@ -79,7 +79,9 @@ def contents(link, keys, has_field_ttls):
     for at, (kind, read, value) in enumerate(zip(kinds, reads, values, strict=True)):
         detail, deadlines = decode(next(details)) if kind in more else [], []
         if kind == b"stream":
-            detail = [[group[group.index(name) + 1] for name in GROUP_FIELDS] for group in detail]
+            # Redis does not replicate each consumer that a random command creates.
+            names = GROUP_FIELDS[:-1] if keys[at].startswith(b"{") else GROUP_FIELDS
+            detail = [[group[group.index(name) + 1] for name in names] for group in detail]
         else:
             detail, deadlines = [], detail
         (seconds, micros), ttl = decode(times[2 * at]), decode(times[2 * at + 1])

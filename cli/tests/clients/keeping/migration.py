@@ -180,6 +180,9 @@ def followed_under_load(context):
 def from_a_cluster_to_a_cluster(context):
     of_redis = Context(context.referee, context.referee, context.configuration, context.long, context.seed)
     with Cluster(of_redis, 3, replicas=0) as source, Cluster(context, 3) as target:
+        for node in source.nodes:
+            node.call("CONFIG", "SET", "cluster-node-timeout", 60_000)
+        source.wait_ready()
         owners = source.slots()
 
         def write(name, *rest):

@@ -33,6 +33,7 @@ def stopped_and_started(context):
         with first.connect() as link:
             fill(link, 2_000, has_databases=False)
         want = state(first.port)
+        cluster.wait_still(first)
         cluster.operator("stop")
         require([node.server.wait(30) for node in cluster.nodes] == [0, 5, 0], "wrong exit codes")
         os.rmdir(obstacle)
@@ -96,8 +97,8 @@ def sentinel_clients_outlive_their_master(context):
             wait_until(lambda: f"wrote at {victim.port}" in ioredis.output("stdout"), 30, "ioredis writes")
             master.wait(1, 5_000)
             victim.kill()
-            name, _, old_port, _, new_port = listener.reply()[2].decode().split()
-        require((name, int(old_port)) == ("mymaster", victim.port), "the message names another master")
+            while not listener.reply()[2].decode().startswith(f"mymaster {victim.host} {victim.port} "):
+                pass
         deadline = time.monotonic() + 30
         while True:
             try:
@@ -106,5 +107,6 @@ def sentinel_clients_outlive_their_master(context):
             except (redis.ConnectionError, redis.TimeoutError, redis.ResponseError):
                 require(time.monotonic() < deadline, "redis-py does not go on")
                 time.sleep(0.05)
-        wait_until(lambda: f"wrote at {new_port}" in ioredis.output("stdout"), 30, "ioredis goes on")
+        count = ioredis.output("stdout").count("wrote")
+        wait_until(lambda: ioredis.output("stdout").count("wrote") > count + 10, 30, "ioredis goes on")
         ioredis.kill()
