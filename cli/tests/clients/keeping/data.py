@@ -1,6 +1,5 @@
 """Data of all types, and the comparison of two servers key by key."""
 
-from data_types.agreement import comparable
 from harness import require, wait_until
 from resp import Connection, ErrorReply, decode, encode
 
@@ -66,6 +65,15 @@ def fill(link, count, large=3_000, has_databases=True):
         send_all(link, [("SELECT", 3), ("SET", "key:1", "in another database"), ("SELECT", 0)])
 
 
+def plain(name, frame):
+    """A reply without what servers choose freely: the order of elements, and the digits of scores."""
+    value = decode(frame)
+    if name in ("HGETALL", "ZRANGE"):
+        pairs = list(zip(value[::2], value[1::2], strict=True))
+        return sorted(pairs) if name == "HGETALL" else [(member, float(score) + 0.0) for member, score in pairs]
+    return sorted(value) if name == "SMEMBERS" else value
+
+
 def contents(link, keys, has_field_ttls):
     """For each key its value, and its deadlines."""
     kinds = [decode(one) for one in frames(link, (("TYPE", key) for key in keys))]
@@ -86,7 +94,7 @@ def contents(link, keys, has_field_ttls):
             detail, deadlines = [], detail
         (seconds, micros), ttl = decode(times[2 * at]), decode(times[2 * at + 1])
         deadline = ttl if ttl < 0 else 1_000 * int(seconds) + int(micros) // 1_000 + ttl
-        yield (kind, comparable(read[0], value), detail), [deadline, *deadlines]
+        yield (kind, plain(read[0], value), detail), [deadline, *deadlines]
 
 
 def all_keys(link):
@@ -108,8 +116,6 @@ def state(port, has_field_ttls=True):
             for start in range(0, len(keys), 20_000):
                 some = keys[start:start + 20_000]
                 for key, (value, deadlines) in zip(some, contents(link, some, has_field_ttls), strict=True):
-                    if isinstance(value[1], tuple) and isinstance(value[1][1], dict):
-                        value = (value[0], sorted(value[1][1].items()))
                     found[database, key] = (hash(repr(value)), deadlines)
     return found
 
