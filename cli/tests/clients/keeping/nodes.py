@@ -84,8 +84,11 @@ def a_lone_node_waits_for_the_other_snapshots(context):
 @check(timeout=100, **ONCE)
 def sentinel_clients_outlive_their_master(context):
     """redis-py and ioredis write through a kill of the node that they were sent to."""
-    with Cluster(context, 3) as cluster:
-        addresses = [node.address for node in cluster.nodes]
+    with Cluster(context, 3, start=False) as cluster:
+        for node in cluster.nodes:
+            node.flags["sentinel_port"] = node.port + 5
+        cluster.start()
+        addresses = [(node.host, node.flags["sentinel_port"]) for node in cluster.nodes]
         sentinel = Sentinel(addresses, socket_timeout=5)
         master, victim = sentinel.master_for("mymaster"), cluster.node_at(*sentinel.discover_master("mymaster"))
         other = next(node for node in cluster.nodes if node is not victim)

@@ -286,6 +286,8 @@ pub struct NodeConfig {
     pub tls: TlsView,
     /// Path of the file with the users; empty: none.
     pub acl_file: String,
+    /// The port that answers SENTINEL MASTERS.
+    pub sentinel_port: Option<u16>,
     /// The names of the master for clients of Sentinel.
     pub sentinel_names: Vec<String>,
     /// The directory of snapshots; empty: none.

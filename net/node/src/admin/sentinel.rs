@@ -90,6 +90,11 @@ pub(super) fn answer(
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
     let config = node.config();
+    // StackExchange.Redis sends SENTINEL MASTERS to each server, and gives no keys to one that answers.
+    let is_at_sentinel = matches!(client.address, ClientAddress::Tcp { local, .. } if Some(local.port()) == config.sentinel_port);
+    if name.is_none() && !is_at_sentinel {
+        return Err(CommandError::unknown_command(&[b"SENTINEL", b"MASTERS"]));
+    }
     let all: Vec<Instance> = match node.cluster() {
         Some(view) => Instance::all_in(&view, client.is_encrypted).collect(),
         None if config.is_clustered => Vec::new(),

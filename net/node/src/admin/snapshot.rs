@@ -48,6 +48,7 @@ pub(crate) fn node_config(process: &Process) -> NodeConfig {
     let unix = process.config.unix_socket.as_ref();
     let snapshots = process.config.snapshots.as_ref();
     NodeConfig {
+        sentinel_port: process.config.sentinel_port,
         sentinel_names: process.config.sentinel_names.clone(),
         snapshot_directory: path_text(snapshots.map(|one| &*one.directory)),
         snapshot_every_seconds: snapshots

@@ -73,7 +73,8 @@ impl Listeners {
             (None, Some(port)) => (None, Some(self.listen(port, Port::Http, true)?)),
             (None, None) => (None, None),
         };
-        if let Some(port) = config.sentinel_port {
+        let is_new = |&port: &u16| port != config.port && Some(port) != tls_port;
+        if let Some(port) = config.sentinel_port.filter(is_new) {
             self.listen(port, Port::Resp, is_twice(config.port, tls_port))?;
         }
         Ok(Ports {
