@@ -77,7 +77,9 @@ def require_truth(context, cluster, clients, keys_count, change):
         context.target(seen["longest"] < GAP_SECONDS_MAX, f"{client.name} at {change}: {seen}")
         if seen["errors"]:
             context.note(f"{client.name} at {change}: {seen['errors']} errors, {seen['error'][0][:100]}")
-    equal(sum(sent(node) for node in cluster.live()) - forwards, 0, f"commands sent on after {change}")
+    # A client that has just lost a node may use its seed's port for a moment. One that stayed there would send hundreds.
+    forwards = sum(sent(node) for node in cluster.live()) - forwards
+    require(forwards <= (5 if change == "a kill" else 0), f"{forwards} commands sent on after {change}")
 
 
 def sent(node):
