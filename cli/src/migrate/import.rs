@@ -26,7 +26,7 @@ pub(crate) struct Import {
     /// RDB file of Redis 6 to 8 or Valkey
     #[arg(value_name = "FILE", required_unless_present = "from")]
     file: Option<PathBuf>,
-    /// Running server, or any node of a cluster: redis://[USER:PASSWORD@]HOST:PORT, or rediss:// for TLS
+    /// Running server, or any node of a cluster: redis://HOST:PORT, perhaps with USER:PASSWORD@, or rediss:// for TLS
     #[arg(
         long,
         value_name = "URL",
