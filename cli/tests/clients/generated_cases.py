@@ -23,7 +23,7 @@ GEORADIUS_RO GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO SORT SORT_RO""".split()
 SUBSCRIPTIONS = "SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUNSUBSCRIBE".split()
 
 # Some Redis commands that Fulmar does not have.
-ABSENT_COMMANDS = """MIGRATE BGSAVE SAVE SLAVEOF""".split()
+ABSENT_COMMANDS = """MIGRATE BGREWRITEAOF SLAVEOF""".split()
 
 # With arbitrary arguments, their replies depend on the product or the time, or they are tested separately.
 NOT_SWEPT = {"COMMAND", "INFO", "TIME", "HELLO", "RANDOMKEY", "CLIENT", "CONFIG"}
