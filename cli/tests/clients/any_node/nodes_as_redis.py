@@ -13,7 +13,7 @@ from harness import CheckFailed, require
 from resp import Connection, Frames, encode
 
 # What a cluster refuses. The rest of such a case would differ, too.
-REFUSED = re.compile(rb"CROSSSLOT |-MOVED |is not allowed in cluster mode|Copying to another database is not allowed")
+REFUSED = re.compile(rb"CROSSSLOT |-MOVED |non local key|is not allowed in cluster mode|Copying to another database is not allowed")
 # Steps that show that it is a cluster, a cursor, and a script that scans its own node.
 EXEMPT = re.compile(r"\b(CLUSTER|READONLY|READWRITE|ASKING|HELLO|WAIT|databases|SCAN 0|delete by pattern)\b", re.IGNORECASE)
 # Steps that only see one node: after READONLY, after a script's SCAN, a script's count of subscribers, and the watch of a key
