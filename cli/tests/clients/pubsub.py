@@ -253,6 +253,19 @@ def key_events_start_at_once(context: Context) -> None:
         equal(hearing.reply()[-1], b"heard")
 
 
+@check(timeout=30, shards=(2,), dispatch=("borrow",))
+def key_events_start_at_a_busy_shard(context: Context) -> None:
+    """A script holds the key's shard while they are turned on."""
+    busy = "local start = redis.call('TIME')[1] while redis.call('TIME')[1] - start < 2 do end"
+    with (context.serve() as server, Connection(server.port) as link, Connection(server.port) as other,
+          subscribe(server.port, "__keyevent@0__:set") as hearing):
+        other.send(encode("EVAL", busy, 1, "heard"))
+        time.sleep(0.2)
+        link.ok("CONFIG", "SET", "notify-keyspace-events", "EA")
+        link.ok("SET", "heard", 1)
+        equal(hearing.reply()[-1], b"heard")
+
+
 @check(timeout=30, shards=(1,))
 def monitors_are_never_idle(context: Context) -> None:
     """`timeout` does not disconnect them."""

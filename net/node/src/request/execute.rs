@@ -10,6 +10,7 @@ use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::{ShardMask, ShardSet, Steps};
 
 use super::long_reply::LongReply;
+use super::news::sets_key_events;
 use super::place::scan_part;
 use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
@@ -367,13 +368,17 @@ fn route_of<'a>(request: &Request<'a, '_>, dispatcher: &Dispatcher<'_>) -> Route
     }
 }
 
-/// The shards that a command on the connection needs: that of a slot, all for a broadcast, or mostly none.
+/// The shards that a command on the connection needs: that of a slot, all if they are to report their changes from now
+/// on, or mostly none.
 fn shards_for_connection(command: &ConnectionCommand<'_>, context: &Context<'_, '_>) -> ShardMask {
-    if let ConnectionCommand::Client(ClientCommand::Tracking { options, .. }) = command
-        && options
-            .iter()
-            .any(|option| option.eq_ignore_ascii_case(b"BCAST"))
-    {
+    let starts_reports = match command {
+        ConnectionCommand::Client(ClientCommand::Tracking { options, .. }) => {
+            (options.iter()).any(|option| option.eq_ignore_ascii_case(b"BCAST"))
+        }
+        ConnectionCommand::ConfigSet { pairs } => sets_key_events(pairs),
+        _ => false,
+    };
+    if starts_reports {
         return ShardMask::first(context.tokens.shards_count());
     }
     let mut mask = ShardMask::EMPTY;

@@ -70,11 +70,10 @@ pub(super) fn news_of(
         return;
     }
     let classes = || process.key_events.classes().to_bits().to_le_bytes();
-    let is_events = |name: &&[u8]| name.eq_ignore_ascii_case(b"notify-keyspace-events");
     match *command {
         ConnectionCommand::Script(ScriptCommand::Load { text }) => add(SCRIPT, text),
         ConnectionCommand::Script(ScriptCommand::Flush) => add(NO_SCRIPTS, b""),
-        ConnectionCommand::ConfigSet { pairs } if pairs.iter().step_by(2).any(is_events) => {
+        ConnectionCommand::ConfigSet { pairs } if sets_key_events(pairs) => {
             add(EVENTS, &classes());
             if process.key_events.has_plain_subscribers() {
                 add(LISTENING, &classes());
@@ -89,6 +88,11 @@ pub(super) fn news_of(
         }
         _ => {}
     }
+}
+
+/// Whether these arguments of CONFIG SET select keyspace events.
+pub(super) fn sets_key_events(pairs: &[&[u8]]) -> bool {
+    (pairs.iter().step_by(2)).any(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
 }
 
 /// Applies the news of another node. Those of a later release are ignored.
