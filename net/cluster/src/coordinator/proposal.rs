@@ -45,10 +45,10 @@ pub(super) struct ProposalSchedule {
 
 /// Why a topology is to be decided.
 #[derive(Debug, Default)]
-struct Reasons {
+pub(super) struct Reasons {
     accused: Vec<Accused>,
-    removed: Vec<NodeId>,
-    restarted: Vec<Member>,
+    pub(super) removed: Vec<NodeId>,
+    pub(super) restarted: Vec<Member>,
     joiners: Vec<Member>,
     is_stale: bool,
     is_healing: bool,
@@ -264,7 +264,7 @@ impl Coordinator {
         (topology.epoch(), self.requests.version(), self.may_move())
     }
 
-    fn reasons(&self, topology: &Topology) -> Reasons {
+    pub(super) fn reasons(&self, topology: &Topology) -> Reasons {
         let now = self.now;
         let mut reasons = Reasons {
             is_stale: self.has_stale_promise(topology) || self.is_write_pause_late(),
@@ -313,10 +313,7 @@ impl Coordinator {
         match hello {
             _ if is_me => reasons.restarted.push(self.config.member.clone()),
             Some(hello) => reasons.restarted.push(hello.clone()),
-            None if self.is_heard(member.id) => reasons.restarted.push(Member {
-                incarnation,
-                ..member.clone()
-            }),
+            // Only its greeting says which cores, weight and zone it has now. It joins when that comes.
             None => reasons.removed.push(member.id),
         }
     }

@@ -82,13 +82,14 @@ fn hear(coordinator: &mut Coordinator, from: u64, now: Time, echo: Time) {
     hear_offer(coordinator, from, (now, echo), 0);
 }
 
-fn hear_offer(
-    coordinator: &mut Coordinator,
-    from: u64,
-    (now, echo): (Time, Time),
-    format_level: u8,
-) {
-    let heartbeat = Heartbeat {
+fn hear_offer(coordinator: &mut Coordinator, from: u64, times: (Time, Time), format_level: u8) {
+    let mut bytes = Vec::new();
+    envelope(from, Message::Heartbeat(heartbeat(times, format_level))).encode(&mut bytes);
+    coordinator.handle_datagram(times.0, &bytes);
+}
+
+fn heartbeat((now, echo): (Time, Time), format_level: u8) -> Heartbeat {
+    Heartbeat {
         nonce: now.0,
         echo: echo.0,
         is_asking: false,
@@ -96,10 +97,7 @@ fn hear_offer(
         takes_relayed: false,
         format_level,
         relayed: None,
-    };
-    let mut bytes = Vec::new();
-    envelope(from, Message::Heartbeat(heartbeat)).encode(&mut bytes);
-    coordinator.handle_datagram(now, &bytes);
+    }
 }
 
 fn accuse(id: u64) -> Message {
@@ -112,6 +110,37 @@ fn accuse(id: u64) -> Message {
         ballot: ballot(9, 3),
         accused: vec![accused],
     }
+}
+
+#[test]
+fn a_restarted_member_is_readmitted_only_as_its_greeting_describes_it() {
+    let mut coordinator = follower(Minority::Refuse);
+    let topology = Arc::clone(coordinator.topology().expect("saved"));
+    let of_new_process = |message| Envelope {
+        from_incarnation: Incarnation(2),
+        ..envelope(3, message)
+    };
+    let mut bytes = Vec::new();
+    of_new_process(Message::Heartbeat(heartbeat((START, START), 2))).encode(&mut bytes);
+    coordinator.handle_datagram(START, &bytes);
+    let reasons = coordinator.reasons(&topology);
+    assert_eq!(
+        (reasons.removed, reasons.restarted),
+        (vec![NodeId(3)], vec![])
+    );
+
+    let mut changed = member(3);
+    (changed.incarnation, changed.cores) = (Incarnation(2), changed.cores + 1);
+    coordinator.receive_hello(
+        (NodeId(3), Epoch(5)),
+        changed.clone(),
+        (RangeSet::EMPTY, false),
+    );
+    let reasons = coordinator.reasons(&topology);
+    assert_eq!(
+        (reasons.removed, reasons.restarted),
+        (vec![], vec![changed])
+    );
 }
 
 #[test]
