@@ -76,7 +76,7 @@ pub(super) async fn through_any_node(client: &mut Client, port: Port) -> Option<
                 command!["SCRIPT", "LOAD", SET_SCRIPT],
             ])
             .await?;
-        session.digest = Some(replies[1].text().to_vec());
+        session.digest = Some(replies[1].text().to_vec()).filter(|digest| !digest.is_empty());
     }
     let all = client.checkers().history.keys();
     // Some connections read one key most of the time, so that it becomes hot.

@@ -106,7 +106,7 @@ impl Reply {
             return None;
         };
         Some(match text.split(' ').next() {
-            Some("TRYAGAIN" | "CLUSTERDOWN") => Failure::Unavailable,
+            Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING") => Failure::Unavailable,
             Some("BUSY" | "MOVED" | "CROSSSLOT" | "EXECABORT") => Failure::Refused,
             Some("OOM") => Failure::OutOfMemory,
             _ if text.contains("outcome is unknown") || text.contains("Script ended") => {
