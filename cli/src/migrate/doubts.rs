@@ -22,6 +22,8 @@ pub(super) type Name = (u64, Vec<u8>);
 pub(super) struct Write {
     pub(super) command: &'static str,
     pub(super) names: Vec<Name>,
+    /// What it adds to a hash's field.
+    pub(super) increment: Option<i64>,
 }
 
 #[derive(Default)]
@@ -31,6 +33,9 @@ pub(super) struct Doubts {
     deadlines: HashMap<u64, i64>,
     /// The hashes of keys that can't be copied.
     hopeless: HashSet<u64>,
+    /// Those of hashes in which an increment has created a field, perhaps only in the target. If the source had it,
+    /// its expiry there deletes it again, unless it is prolonged.
+    restarted: HashSet<u64>,
     /// What stands for a database in those hashes, where a swap or a flush has changed that.
     labels: HashMap<u64, u64>,
     flushes_count: u64,
@@ -82,7 +87,11 @@ impl Doubts {
     /// `replies` are those to EXISTS for each key, to the write, and to PEXPIRETIME for each key.
     pub(super) fn note_write(
         &mut self,
-        Write { command, names }: Write,
+        Write {
+            command,
+            names,
+            increment,
+        }: Write,
         replies: &[Value],
         unix_ms: i64,
     ) {
@@ -91,10 +100,17 @@ impl Doubts {
         if matches!(command, "del" | "unlink") && !has_failed {
             return names.iter().for_each(|name| self.note_deletion(name));
         }
-        let misses_field = matches!(command, "hpexpireat" | "hpersist")
-            && reply
-                .as_sequence()
-                .is_some_and(|all| all.contains(&Value::Int(-2)));
+        let misses_field = match (command, &names[..], increment) {
+            ("hpexpireat" | "hpersist", [name], _) => {
+                let is_missed = |all: &[Value]| all.contains(&Value::Int(-2));
+                self.restarted.remove(&self.hash(name)) | reply.as_sequence().is_some_and(is_missed)
+            }
+            (_, [name], Some(sum)) if *reply == Value::Int(sum) && before[0] == Value::Int(1) => {
+                self.restarted.insert(self.hash(name));
+                false
+            }
+            _ => false,
+        };
         let was_right = |(name, exists): (&Name, &Value)| {
             self.was_right(name, *exists == Value::Int(1), unix_ms)
         };
@@ -143,6 +159,7 @@ impl Doubts {
     fn note_deletion(&mut self, name: &Name) {
         self.set_deadline(name, None);
         self.hopeless.remove(&self.hash(name));
+        self.restarted.remove(&self.hash(name));
     }
 
     /// Of one database, or of all.
@@ -150,7 +167,7 @@ impl Doubts {
         self.flushes_count += 1;
         match database {
             Some(database) => _ = self.labels.insert(database, self.flushes_count << 32),
-            None => (self.deadlines, self.hopeless) = Default::default(),
+            None => (self.deadlines, self.hopeless, self.restarted) = Default::default(),
         }
     }
 
@@ -164,5 +181,38 @@ impl Doubts {
             .map(|(database, key)| (database ^ one ^ two, key.clone()))
             .collect();
         moved.into_iter().for_each(|name| self.add(name));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_commands::rdb::Entry;
+    use redis::Value::{Array, Int};
+
+    use super::{Doubts, Write};
+
+    #[test]
+    fn a_field_that_may_have_expired_early_is_doubted_when_it_is_prolonged() {
+        for (sum, doubts_count) in [(8, 0), (1, 1)] {
+            let (mut doubts, key) = (Doubts::default(), b"hash".to_vec());
+            let write = |command, increment| Write {
+                command,
+                names: vec![(0, key.clone())],
+                increment,
+            };
+            let entry = Entry {
+                key: key.clone(),
+                ..Entry::default()
+            };
+            doubts.note_copy(&entry, true);
+            doubts.note_write(write("hincrby", Some(1)), &[Int(1), Int(sum), Int(-1)], 0);
+            assert_eq!(doubts.count(), 0);
+            doubts.note_write(
+                write("hpexpireat", None),
+                &[Int(1), Array(vec![Int(1)]), Int(-1)],
+                0,
+            );
+            assert_eq!(doubts.count(), doubts_count);
+        }
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct Follower<'p> {
     copies: VecDeque<KeyCopy>,
 }
 
-fn number(arg: &[u8]) -> Option<u64> {
+fn number<N: std::str::FromStr>(arg: &[u8]) -> Option<N> {
     str::from_utf8(arg).ok()?.parse().ok()
 }
 
@@ -238,7 +238,15 @@ impl<'p> Follower<'p> {
             .iter()
             .map(|key| (self.database, key.to_vec()))
             .collect();
-        self.batch.push(Write { command, names });
+        let increment = match (command, args) {
+            ("hincrby", [.., amount]) => number(amount),
+            _ => None,
+        };
+        self.batch.push(Write {
+            command,
+            names,
+            increment,
+        });
         if self.batch.len() >= BATCH_COUNT
             || self.replica.offset - self.applied_offset >= BATCH_BYTES
         {

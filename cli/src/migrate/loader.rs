@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_commands::rdb::{Entry, Record};
 
-use super::pipeline::{Pipeline, error_in, is_passing, is_unknown};
+use super::pipeline::{Pipeline, error_in, is_passing, is_passing_or_unknown};
 use super::progress::Progress;
 use super::{Done, Failure, unix_ms};
 
@@ -174,10 +174,9 @@ impl<'p> Loader<'p> {
         );
         self.pace(bytes_count);
         (queue.iter()).try_for_each(|one| restore(one, |args| self.target.push(args)))?;
-        let is_retried = |error: &str| is_passing(error) || is_unknown(error);
         for (one, mut reply) in queue.iter().zip(self.target.finish()?) {
-            if error_in(&reply).is_some_and(|error| is_retried(&error)) {
-                reply = restore(one, |args| self.target.call(args, is_retried))?;
+            if error_in(&reply).is_some_and(|error| is_passing_or_unknown(&error)) {
+                reply = restore(one, |args| self.target.call(args, is_passing_or_unknown))?;
             }
             match error_in(&reply) {
                 Some(error) if one.0 == self.entry => self.leave_out(&error),

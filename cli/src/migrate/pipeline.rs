@@ -41,9 +41,9 @@ pub(super) fn is_passing(error: &str) -> bool {
         .any(|code| error.starts_with(code))
 }
 
-/// Whether an error says that its command may or may not have been executed.
-pub(super) fn is_unknown(error: &str) -> bool {
-    error.starts_with("ERR outcome is unknown")
+/// The same, or that it may have been executed: for commands that can be repeated.
+pub(super) fn is_passing_or_unknown(error: &str) -> bool {
+    is_passing(error) || error.starts_with("ERR outcome is unknown")
 }
 
 pub(super) fn encode(args: &[&[u8]], out: &mut Vec<u8>) {
@@ -77,15 +77,22 @@ impl Pipeline {
         self.database
     }
 
-    /// False if the server has no such database. No reply may be outstanding.
+    /// False if the server has no such database, or does not let this user select it.
     pub(super) fn select(&mut self, database: u64) -> Done<bool> {
-        if database != self.database {
-            let reply = self.call(&[b"SELECT", database.to_string().as_bytes()], is_passing)?;
-            if error_in(&reply).is_none() {
-                self.database = database;
-            }
+        Ok(self.try_select(database)?.is_none())
+    }
+
+    /// Returns the server's error, if it refuses. No reply may be outstanding.
+    pub(super) fn try_select(&mut self, database: u64) -> Done<Option<String>> {
+        if database == self.database {
+            return Ok(None);
         }
-        Ok(database == self.database)
+        let reply = self.call(&[b"SELECT", database.to_string().as_bytes()], is_passing)?;
+        let error = error_in(&reply);
+        if error.is_none() {
+            self.database = database;
+        }
+        Ok(error)
     }
 
     pub(super) fn push(&mut self, args: &[&[u8]]) -> Done {

@@ -3,7 +3,7 @@
 use fulmar_commands::rdb::Entry;
 use redis::{FromRedisValue, Value};
 
-use super::pipeline::{Pipeline, error_in, is_passing, is_unknown};
+use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
 use super::progress::Progress;
 use super::{Done, unix_ms};
 
@@ -11,35 +11,48 @@ use super::{Done, unix_ms};
 const KEYS_PER_STEP: &[u8] = b"100";
 const DATABASES_MAX: u64 = 1_024;
 
-fn is_retried(error: &str) -> bool {
-    is_passing(error) || is_unknown(error)
-}
-
 /// Sends a command that must succeed.
 pub(super) fn ask<T: FromRedisValue>(server: &mut Pipeline, args: &[&[u8]]) -> Done<T> {
-    let reply = server.call(args, is_retried)?;
+    let reply = server.call(args, is_passing_or_unknown)?;
     match error_in(&reply) {
         Some(text) => Err(server.refusal(text).into()),
         None => T::from_redis_value(reply).map_err(|_| server.node.unknown().into()),
     }
 }
 
-/// Calls `visit` with each database selected.
-fn for_each_database(server: &mut Pipeline, mut visit: impl FnMut(&mut Pipeline) -> Done) -> Done {
+/// Calls `visit` with each database selected. Returns the first one that may have keys but is refused, and why.
+fn for_each_database(
+    server: &mut Pipeline,
+    mut visit: impl FnMut(&mut Pipeline) -> Done,
+) -> Done<Option<(u64, String)>> {
     for database in 0..DATABASES_MAX {
-        if !server.select(database)? {
-            break;
+        match server.try_select(database)? {
+            None => visit(server)?,
+            Some(error) if error.contains("out of range") || error.contains("cluster mode") => {
+                break;
+            }
+            Some(error) => return Ok(next_with_keys(server, database)?.map(|next| (next, error))),
         }
-        visit(server)?;
     }
-    Ok(())
+    Ok(None)
+}
+
+/// The first database from `first` on that has keys; `first` if the server does not tell.
+fn next_with_keys(server: &mut Pipeline, first: u64) -> Done<Option<u64>> {
+    let reply = server.call(&[b"INFO", b"keyspace"], is_passing_or_unknown)?;
+    let Ok(info) = String::from_redis_value(reply) else {
+        return Ok(Some(first));
+    };
+    let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+    Ok(info.lines().filter_map(number).find(|&one| one >= first))
 }
 
 /// The number of its keys; less if it does not tell.
 pub(super) fn count(server: &mut Pipeline) -> Done<u64> {
     let mut sum = 0;
     for_each_database(server, |server| {
-        sum += u64::from_redis_value(server.call(&[b"DBSIZE"], is_retried)?).unwrap_or(0);
+        sum +=
+            u64::from_redis_value(server.call(&[b"DBSIZE"], is_passing_or_unknown)?).unwrap_or(0);
         Ok(())
     })?;
     Ok(sum)
@@ -51,7 +64,7 @@ pub(super) fn scan(
     progress: &Progress,
     take: &mut dyn FnMut(&Entry, &[u8]) -> Done,
 ) -> Done {
-    for_each_database(server, |server| {
+    let refused = for_each_database(server, |server| {
         let mut cursor = b"0".to_vec();
         loop {
             let keys: Vec<Vec<u8>>;
@@ -61,7 +74,12 @@ pub(super) fn scan(
                 return Ok(());
             }
         }
-    })
+    })?;
+    if let Some((database, error)) = refused {
+        let name = format!("database {database} and higher");
+        progress.leave_out(name.as_bytes(), &error);
+    }
+    Ok(())
 }
 
 fn dump(
@@ -84,10 +102,10 @@ fn dump(
         if both
             .iter()
             .filter_map(error_in)
-            .any(|error| is_retried(&error))
+            .any(|error| is_passing_or_unknown(&error))
         {
-            both[1] = server.call(&[NAMES[1], &key], is_retried)?;
-            both[0] = server.call(&[NAMES[0], &key], is_retried)?;
+            both[1] = server.call(&[NAMES[1], &key], is_passing_or_unknown)?;
+            both[0] = server.call(&[NAMES[0], &key], is_passing_or_unknown)?;
             asked_ms = unix_ms();
         }
         match both {

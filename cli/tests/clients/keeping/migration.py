@@ -113,6 +113,17 @@ def what_is_lacking_or_damaged_is_named(context):
 
 
 @check(timeout=30, **ONCE)
+def a_forbidden_database_is_named(context):
+    with peer(context.referee, tempfile.mkdtemp()) as source, context.serve() as server:
+        send_all(source.link, [("SET", "near", 1), ("ACL", "SETUSER", "ann", "on", ">a", "~*", "+@all", "-select")])
+        scan = ("import", "--scan", "--from", f"redis://ann:a@127.0.0.1:{source.port}")
+        tool(context, server.port, *scan)
+        send_all(source.link, [("SELECT", 3), ("SET", "far", 1)])
+        report = tool(context, server.port, *scan, exit_code=1)
+        require("database 3" in report and "NOPERM" in report, report)
+
+
+@check(timeout=30, **ONCE)
 def an_interrupted_import_leaves_no_half(context):
     with peer(context.referee, tempfile.mkdtemp()) as source, context.serve() as server, Connection(server.port) as link:
         send_all(source.link, (("RPUSH", "long", os.urandom(1_000)) for _ in range(3_000)))
