@@ -21,6 +21,9 @@ struct Arguments {
     /// Put a mended bug back; a wrong name lists them
     #[arg(long, value_parser = bug_named)]
     bug: Option<Bug>,
+    /// Run only the seeds whose plan mentions this, such as StopAll or Guard
+    #[arg(long, value_name = "WORD")]
+    with: Option<String>,
     /// List all seeds that have a finding, instead of shrinking the first
     #[arg(long)]
     keep_going: bool,
@@ -50,7 +53,13 @@ fn main() -> ExitCode {
         Duration::from_secs(minutes.saturating_mul(60))
     });
     let (started, mut totals) = (Instant::now(), Totals::default());
-    for seed in (0..count).map(|step| first.wrapping_add(step)) {
+    let is_wanted = |&seed: &u64| {
+        (arguments.with.as_ref()).is_none_or(|word| Plan::new(seed).to_string().contains(word))
+    };
+    for seed in (0..count)
+        .map(|step| first.wrapping_add(step))
+        .filter(is_wanted)
+    {
         let report = run_seed(seed, &arguments);
         totals.add(&report);
         if report.finding.is_some() && !arguments.keep_going || started.elapsed() >= limit {

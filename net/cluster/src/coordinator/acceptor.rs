@@ -98,6 +98,10 @@ impl Coordinator {
             // The proposer may be a member that is back from the stop already, and has lost its snapshot.
             return;
         }
+        if self.restart.has_restored && accused.iter().all(|one| one.id != self.me) {
+            // The proposer takes this process for the one before. Then snapshots would not count in the next decision.
+            return;
+        }
         if self.resumed.is_some() && !accused.is_empty() {
             // This node slept, so it has heard nobody yet and is asking now. The proposer will repeat its
             // message.

@@ -11,7 +11,7 @@ use crate::{Incarnation, Member, NodeId, RangeSet, Time, Topology};
 pub(super) struct Restart {
     pub(super) has_snapshots: bool,
     /// This node has copies from a snapshot, and is still the member that wrote that.
-    has_restored: bool,
+    pub(super) has_restored: bool,
     /// That was when the whole cluster stopped.
     pub(super) is_after_stop: bool,
     /// An operator is about to stop all members.
@@ -119,8 +119,14 @@ impl Coordinator {
         };
         // After a stop such a process is still writing its snapshot. If it goes on instead, it proposes by itself.
         let is_still_stopping = || !self.stopped().is_empty() && self.hears_earlier_process();
+        // However long this node has waited, one that has just started may have the snapshots that count.
+        let is_greeting_due = || {
+            let is_due = |one: &Member| self.is_heard(one.id) && !is_back(one);
+            self.now.ms_since(self.started) < STOPPED_WAIT_MS
+                && topology.members().iter().any(is_due)
+        };
         self.is_current()
-            || self.has_waited_for_restarts()
+            || self.has_waited_for_restarts() && !is_greeting_due()
             || are_enough_back() && !is_still_stopping()
     }
 

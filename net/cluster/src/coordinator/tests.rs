@@ -144,6 +144,27 @@ fn a_restarted_member_is_readmitted_only_as_its_greeting_describes_it() {
 }
 
 #[test]
+fn a_restored_member_promises_only_to_a_proposer_that_knows_of_its_restart() {
+    let mut coordinator = follower(Minority::Refuse);
+    coordinator.handle_restored(START, RangeSet::EMPTY, true);
+    let restarted = |id| Accused {
+        id: NodeId(id),
+        incarnation: Incarnation(0),
+        restarted: Some(Incarnation(1)),
+    };
+    for (accused, promises) in [
+        (vec![restarted(3)], false),
+        (vec![restarted(2), restarted(3)], true),
+    ] {
+        coordinator.receive_prepare(NodeId(3), ballot(9, 3), &accused);
+        assert_eq!(
+            coordinator.acceptor.vote().promised == ballot(9, 3),
+            promises
+        );
+    }
+}
+
+#[test]
 fn a_founder_serves_when_its_cluster_is_on_disk() {
     let start = Start::Found(ClusterId(7));
     let config = Config::new(member(1), Saved::default(), start);

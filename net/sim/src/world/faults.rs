@@ -156,18 +156,13 @@ impl World<'_> {
     }
 
     /// By an operator's command, or by a signal to each. Then the first may leave before the last is asked, so that
-    /// some ranges have only one snapshot.
+    /// some ranges have only one snapshot, and a replica that stands in for a late node may lack its last writes.
     fn stop_all(&mut self) {
-        let damages = |fault: &Fault| {
-            matches!(
-                fault.kind,
-                FaultKind::StopAll {
-                    is_damaged: true,
-                    ..
-                }
-            )
+        let needs_replicas = |fault: &Fault| match fault.kind {
+            FaultKind::StopAll { is_damaged, .. } => is_damaged || fault.for_ms >= 9_000,
+            _ => false,
         };
-        if self.plan.faults.iter().any(damages) || self.scene.kernel.lock().rng.bool() {
+        if self.plan.faults.iter().any(needs_replicas) || self.scene.kernel.lock().rng.bool() {
             return self.spawn(Workload::StopAll, 0, 0);
         }
         (self.processes.iter().flatten()).for_each(|process| process.node.leave());
