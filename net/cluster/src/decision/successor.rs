@@ -39,8 +39,8 @@ pub struct Outcome {
 /// The new primary of an orphaned range is the sealed holder with the greatest (complete, term, primary
 /// in a branch, seq); among equals, the one with the fewest ranges. A copy that is being filled counts only if it is
 /// filled from the last term. Without any, a holder that did not answer in time takes over with whatever it has;
-/// without that, one that started empty in a branch (term 0). If all members have restarted, it is the first holder
-/// that has restored the range. Else the range starts empty: on its restarted primary, or on the member with the fewest
+/// without that, one that started empty in a branch (term 0). If all members have restarted or were stopped
+/// together, it is the first holder that has restored the range. Else the range starts empty: on its restarted primary, or on the member with the fewest
 /// ranges.
 pub fn successor<'a>(
     base: &Topology,
@@ -126,9 +126,9 @@ impl Candidates {
             restored: BTreeMap::new(),
             stopped: change.stopped.clone(),
         };
-        if members.iter().all(|member| is_new(member.id)) {
-            candidates.restored.clone_from(&change.restored);
-        }
+        let are_all_new = members.iter().all(|member| is_new(member.id));
+        candidates.restored.clone_from(&change.restored);
+        (candidates.restored).retain(|node, _| are_all_new || change.stopped.contains(node));
         for (node, position) in positions {
             if candidates.has_copies(node) {
                 candidates.positions[usize::from(position.range.index())].push((node, *position));

@@ -401,10 +401,14 @@ impl<'n> Control<'n> {
         let (own, incarnation) = (self.shared.own, self.shared.incarnation);
         self.newest.as_ref().is_some_and(|before| {
             let is_new = |member: &Member| !before.is_life_of(member.id, member.incarnation);
+            // This node may have missed the decision that admitted it.
+            let first = before.epoch().next();
+            let is_next = next.epoch() == first
+                || (next.ranges()).any(|(_, copies)| (copies.primary, copies.term) == (own, first));
             let are_all_new = match next.branch() {
                 // Others may be running beyond a partition, unless all were stopped.
                 Some(_) => self.was_cluster_stopped,
-                None => next.epoch() == before.epoch().next() && next.members().iter().all(is_new),
+                None => is_next && (self.was_cluster_stopped || next.members().iter().all(is_new)),
             };
             are_all_new && before.member(own).is_some() && next.is_life_of(own, incarnation)
         })

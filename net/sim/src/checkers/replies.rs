@@ -32,8 +32,14 @@ pub(crate) fn check_wait(timeline: &Timeline, wait: Wait, now: u64) -> Verdict {
     } = wait;
     let excused_us = timeline.stalled_us(machine, sent_at..now)
         + u64::from(timeline.has_long_scripts) * SCRIPT_US_MAX;
+    // Then one command waits for the paused writes, and the next for a node that is gone.
+    let total_us_max = if timeline.was_stopping(sent_at..now) {
+        2 * REPLY_US_MAX
+    } else {
+        PIPELINE_US_MAX
+    };
     require(
-        alone_us <= REPLY_US_MAX + excused_us && total_us <= PIPELINE_US_MAX + excused_us,
+        alone_us <= REPLY_US_MAX + excused_us && total_us <= total_us_max + excused_us,
         || {
             let (sent_ms, alone_ms) = (sent_at / MS, alone_us / MS);
             format!(

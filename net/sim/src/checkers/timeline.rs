@@ -249,6 +249,11 @@ impl Timeline {
         !self.periods.iter().any(|period| period.overlaps(&span))
     }
 
+    /// Whether all nodes were being stopped then.
+    pub(super) fn was_stopping(&self, span: Span<u64>) -> bool {
+        (self.periods.iter()).any(|period| period.overlaps(&span) && period.is_planned_stop())
+    }
+
     /// Whether there were at most joins and drains then.
     pub(super) fn was_harmless(&self, span: Span<u64>) -> bool {
         !self
