@@ -2,12 +2,12 @@
 
 use thiserror::Error;
 
+use crate::attributes::Version;
 use crate::eviction::Eviction;
 use crate::key::KeyHasher;
 use crate::limits::{
     DATABASES_COUNT_MAX, ELEMENTS_MAX, PAGE_BYTES, RANGES_COUNT_MAX, VALUE_BYTES_MAX,
 };
-use crate::version::Version;
 
 /// Bytes of the largest arena: a handle is a u32 that counts units of 8 bytes, and the handles of the last 64
 /// KiB are reserved for marks.

@@ -38,6 +38,7 @@
 //! assert!(cache.get(&key, Time(5_000)).is_none());
 //! ```
 
+mod attributes;
 mod cache;
 mod collection;
 mod config;
@@ -53,12 +54,12 @@ mod prefetch;
 mod slab;
 mod stats;
 mod time;
-mod version;
 mod wheel;
 
+pub use attributes::{Attributes, Freshness, Version};
 pub use cache::{
     Cache, Chain, Draft, Editor, End, Lease, Need, Progress, Put, Rooms, SWEEP_MEMORY_DIVISOR,
-    SnapshotId, Supply, Swap,
+    SnapshotId, Supply,
 };
 pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};
@@ -71,4 +72,3 @@ pub use limits::{DATABASES_COUNT_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use slab::{Populate, Span};
 pub use stats::Stats;
 pub use time::{Expiry, Time};
-pub use version::Version;

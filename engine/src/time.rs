@@ -7,6 +7,11 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub u64);
 
+impl Time {
+    /// Later than any other.
+    pub const NEVER: Self = Self(u64::MAX);
+}
+
 /// What a write does to the item's deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {

@@ -9,8 +9,8 @@
 use std::collections::{HashMap, HashSet};
 
 use fulmar_engine::{
-    Cache, Chain, Config, Database, Eviction, Expiry, IncrError, Key, KeyHasher, Lease, StoreError,
-    Swap, Time, Version,
+    Attributes, Cache, Chain, Config, Database, Eviction, Expiry, IncrError, Key, KeyHasher, Lease,
+    StoreError, Time, Version,
 };
 
 const VALUE_BYTES_MAX: usize = 200_000;
@@ -148,7 +148,10 @@ impl Pair {
         assert_eq!(item.key(), bytes);
         assert_eq!(item.deadline(), *deadline);
         let version = self.versions.get(&number).filter(|(_, is_right)| *is_right);
-        assert_eq!(item.version(), version.map(|&(version, _)| version));
+        assert_eq!(
+            item.attributes().version,
+            version.map(|&(version, _)| version)
+        );
         let mut held = Vec::new();
         item.value().copy_to(&mut held);
         assert!(held == *value, "value of key {number}");
@@ -170,7 +173,6 @@ impl Pair {
         let is_other = operation / 20 % 2 == 1;
         match operation % 20 {
             4 if is_other => self.ask_version(number, &key),
-            5 if is_other => self.set_if_version(number, &key, seed, input),
             0..=3 => {
                 let value = content(seed, input.length());
                 let expiry = self.expiry(input);
@@ -294,7 +296,19 @@ impl Pair {
 
     /// A version is stable until its key is written, and is never reused.
     fn ask_version(&mut self, number: u8, key: &Key<'_>) {
-        match self.cache.version(key, self.now) {
+        let old = self
+            .cache
+            .peek(key, self.now)
+            .and_then(|item| item.attributes().version);
+        let version = old.or_else(|| Some(self.cache.new_version()));
+        let attributes = Attributes {
+            version,
+            ..Attributes::NONE
+        };
+        let result = self
+            .cache
+            .set_attributes(key, Expiry::Keep, attributes, self.now);
+        match result.map(|is_there| version.filter(|_| is_there)) {
             Ok(None) => assert!(!self.has(key)),
             Ok(Some(version)) => {
                 if let Some(&(held, is_right)) = self.versions.get(&number) {
@@ -304,24 +318,6 @@ impl Pair {
                 self.versions.insert(number, (version, true));
             }
             Err(_) => self.may_miss = true,
-        }
-    }
-
-    fn set_if_version(&mut self, number: u8, key: &Key<'_>, seed: usize, input: &mut Input<'_>) {
-        let (version, is_right) = *self.versions.get(&number).unwrap_or(&(Version(0), false));
-        let expected = match (self.has(key), is_right) {
-            (false, _) => Swap::Absent,
-            (true, true) => Swap::Stored,
-            (true, false) => Swap::Differs,
-        };
-        let value = content(seed, input.length());
-        let expiry = self.expiry(input);
-        let stored = self
-            .cache
-            .set_if_version(key, &value, expiry, version, self.now);
-        let stored = stored.map(|swap| assert_eq!(swap, expected));
-        if stored.is_err() || expected == Swap::Stored {
-            self.note(number, stored, value, expiry);
         }
     }
 

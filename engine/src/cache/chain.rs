@@ -19,6 +19,7 @@
 //!    the value, or a flag that there was no memory to cut it.
 //! 4. Uncommitted segments are pinned: eviction can't reach them.
 
+use crate::attributes::Attributes;
 use crate::cache::Cache;
 use crate::cache::Need;
 use crate::cache::write::Resolved;
@@ -28,7 +29,6 @@ use crate::item::{Extensions, Layout, Meta, Parts, SEGMENT_HEADER_BYTES, Segment
 use crate::key::Key;
 use crate::slab::{ClassId, Handle, Slab};
 use crate::time::{Expiry, Time};
-use crate::version::Version;
 
 /// Classes of segments while a chain grows.
 const SEGMENT_CLASSES: [ClassId; 3] = [
@@ -181,14 +181,29 @@ impl Cache {
         expiry: Expiry,
         now: Time,
     ) -> Result<(), StoreError> {
+        self.set_chain_with(key, chain, expiry, Attributes::NONE, now)
+    }
+
+    /// The same with attributes; see [`set_with`](Self::set_with).
+    ///
+    /// # Errors
+    /// As `set_chain`.
+    pub fn set_chain_with(
+        &mut self,
+        key: &Key<'_>,
+        chain: Chain,
+        expiry: Expiry,
+        mut attributes: Attributes,
+        now: Time,
+    ) -> Result<(), StoreError> {
         if let Err(error) = self.check_lengths(key, chain.len()) {
             self.chain_free(chain);
             return Err(error);
         }
         let old = self.find_or_expire(key, now);
-        match self.resolve(expiry, old) {
+        match self.resolve_with(expiry, old, &mut attributes) {
             Resolved::Deadline(deadline) => {
-                self.commit(key, chain, deadline, None)?;
+                self.commit(key, chain, deadline, &attributes)?;
                 self.count_write(old.is_some());
                 if let Some(handle) = self.find(key).filter(|_| self.slab.is_over()) {
                     self.fit_budget_around(handle);
@@ -356,11 +371,11 @@ impl Cache {
         key: &Key<'_>,
         chain: Chain,
         deadline: Option<Time>,
-        version: Option<Version>,
+        attributes: &Attributes,
     ) -> Result<(), StoreError> {
-        let extensions = self.extensions(deadline, version);
+        let extensions = self.extensions(deadline, attributes);
         if let Some((layout, class)) = Self::inline_layout(key, chain.len(), extensions) {
-            return self.commit_inline(key, chain, (&layout, class), deadline, version);
+            return self.commit_inline(key, chain, (&layout, class), deadline, attributes);
         }
         let mut chain = chain;
         let flags = extensions | Meta::CHAIN;
@@ -384,7 +399,7 @@ impl Cache {
         layout.write_key(&mut self.slab, handle, key.bytes());
         self.give_segments(handle, chain.segments);
         Extensions::set_stamp(&mut self.slab, handle, meta, 0);
-        self.write_version(handle, version);
+        self.write_attributes(handle, attributes);
         let old = self.find(key);
         self.publish(key, handle, old, deadline)
     }
@@ -395,7 +410,7 @@ impl Cache {
         chain: Chain,
         (layout, class): (&Layout, ClassId),
         deadline: Option<Time>,
-        version: Option<Version>,
+        attributes: &Attributes,
     ) -> Result<(), StoreError> {
         let mut result = self.allocate(class);
         if let Ok(handle) = result {
@@ -412,7 +427,7 @@ impl Cache {
                 at += bytes;
                 segment = self.slab.next(from).some();
             }
-            self.write_version(handle, version);
+            self.write_attributes(handle, attributes);
             let old = self.find(key);
             result = self.publish(key, handle, old, deadline).map(|()| handle);
         }

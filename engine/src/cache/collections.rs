@@ -17,7 +17,7 @@ use crate::time::{Expiry, Time};
 /// A packed collection keeps its chunk until it has shrunk by this fraction.
 const SLACK_DIVISOR: usize = 8;
 /// A packed collection must fit one chunk whichever of these it gets later.
-const LONGEST_EXTENSIONS: u32 = Meta::TTL_FAR | Meta::VERSION | Meta::CLIENT_FLAGS;
+const LONGEST_EXTENSIONS: u32 = Meta::TTL_FAR | Meta::VERSION;
 
 /// A collection under construction. No key has it yet, and it is not evicted; a flush spoils it.
 ///
@@ -166,7 +166,7 @@ impl Cache {
         buffer: &PackedBuffer,
         deadline: Option<Time>,
     ) -> Result<(), StoreError> {
-        let (Packed(bytes), flags) = (buffer.view(), self.extensions(deadline, None));
+        let (Packed(bytes), flags) = (buffer.view(), self.wheel.form(deadline).flag());
         let layout = Self::inline_layout(key, bytes.len(), flags | Meta::COLLECTION);
         old.into_iter().for_each(|old| self.pin_item(old));
         let stored = self.store_anew(key, old, bytes, deadline, layout.expect("it was checked"));
@@ -212,7 +212,7 @@ impl Cache {
         deadline: Option<Time>,
     ) -> Result<Handle, StoreError> {
         self.snapshots.give_up(Some(key));
-        let flags = self.extensions(deadline, None) | Meta::CHAIN | Meta::COLLECTION;
+        let flags = self.wheel.form(deadline).flag() | Meta::CHAIN | Meta::COLLECTION;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
         let item = self.allocate(class)?;

@@ -1,5 +1,6 @@
 //! Counters: values that are the decimal text of an `i64`.
 
+use crate::attributes::Attributes;
 use crate::cache::Cache;
 use crate::error::{IncrError, StoreError};
 use crate::key::Key;
@@ -31,7 +32,12 @@ impl Cache {
         let text = buffer.format(sum).as_bytes();
         self.check_lengths(key, text.len())?;
         let deadline = old.and_then(|handle| self.deadline(handle));
-        self.store(key, old, text, deadline)?;
+        match self.attributes_after_edit(old) {
+            Attributes {
+                client_flags: 0, ..
+            } => self.store(key, old, text, deadline)?,
+            attributes => self.store_with(key, old, text, deadline, &attributes)?,
+        }
         Ok(sum)
     }
 }

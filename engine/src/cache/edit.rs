@@ -96,7 +96,7 @@ impl Cache {
         self.check_lengths(key, len)?;
         let deadline = old.and_then(|handle| self.deadline(handle));
         let is_long = old.is_some_and(|handle| self.slab.meta(handle).has(Meta::CHAIN));
-        let extensions = self.extensions(deadline, None);
+        let extensions = self.extensions(deadline, &self.attributes_after_edit(old));
         let inline = Self::inline_layout(key, len, extensions).filter(|_| !is_long);
         let Some((layout, class)) = inline else {
             self.write_long(key, old, offset, bytes, deadline)?;
@@ -149,6 +149,7 @@ impl Cache {
                 let from = Layout::of(&self.slab, old, self.slab.meta(old));
                 let (from, to) = ((old, from.value_at()), (handle, layout.value_at()));
                 self.slab.copy(from, to, self.value_len(Some(old)));
+                self.write_attributes(handle, &self.attributes_after_edit(Some(old)));
             }
             let value_at = layout.value_at();
             write(self.slab.bytes_mut(handle, value_at, layout.inline_len));
@@ -171,6 +172,7 @@ impl Cache {
         if let Some(handle) = old.filter(|&handle| self.is_growable(handle)) {
             return self.write_in_place(key, handle, offset, bytes);
         }
+        let attributes = self.attributes_after_edit(old);
         let mut chain = match old {
             Some(handle) => self.chain_of_item(handle)?,
             None => self.chain_begin(0),
@@ -179,7 +181,7 @@ impl Cache {
             self.chain_free(chain);
             return Err(error);
         }
-        self.commit(key, chain, deadline, None)
+        self.commit(key, chain, deadline, &attributes)
     }
 
     pub(super) fn write_chain_at(

@@ -1,5 +1,6 @@
 //! Deadlines: changing them, and reclaiming what has expired.
 
+use crate::attributes::Attributes;
 use crate::cache::write::Resolved;
 use crate::cache::{Cache, End};
 use crate::error::StoreError;
@@ -8,7 +9,6 @@ use crate::key::Key;
 use crate::limits::{ADVANCE_WORK_MAX, EVACUATED_CHUNKS_MAX};
 use crate::slab::Handle;
 use crate::time::{Expiry, Time};
-use crate::version::Version;
 use crate::wheel::Step;
 
 impl Cache {
@@ -26,12 +26,15 @@ impl Cache {
         expiry: Expiry,
         now: Time,
     ) -> Result<bool, StoreError> {
-        let Some(handle) = self.find_or_expire(key, now) else {
+        let Some(handle) = self.find_live(key, now) else {
             return Ok(false);
         };
         match self.resolve(expiry, Some(handle)) {
             Resolved::Past => self.delete_found(key, Some(handle)),
-            Resolved::Deadline(deadline) => self.change_deadline(key, handle, deadline)?,
+            Resolved::Deadline(deadline) => {
+                let attributes = self.item(handle).attributes();
+                self.change_extensions(key, handle, deadline, &attributes)?;
+            }
         }
         Ok(true)
     }
@@ -79,44 +82,52 @@ impl Cache {
                 .is_some_and(|deadline| deadline <= self.latest)
         );
         let (range, hash) = self.range_and_hash(handle);
-        self.report_end(range, handle, End::Expired);
-        self.remove_entry(range, hash, handle);
-        self.stats.expired += 1;
+        self.expire(range, hash, handle);
     }
 
-    fn change_deadline(
+    /// Removes an item whose deadline has passed, or hides it for its grace time.
+    pub(super) fn expire(&mut self, range: u16, hash: u64, handle: Handle) {
+        self.report_end(range, handle, End::Expired);
+        let meta = self.slab.meta(handle);
+        self.stats.expired += u64::from(!meta.is_hidden());
+        if !(meta.has(Meta::VERSION) && self.begin_grace(range, handle)) {
+            self.remove_entry(range, hash, handle);
+        }
+    }
+
+    /// Gives an item this deadline and these attributes, and makes it the most recently used.
+    pub(super) fn change_extensions(
         &mut self,
         key: &Key<'_>,
         handle: Handle,
         deadline: Option<Time>,
+        attributes: &Attributes,
     ) -> Result<(), StoreError> {
         let meta = self.slab.meta(handle);
-        let form = self.wheel.form(deadline).flag();
-        if meta.0 & Meta::TTL == form {
-            if form != 0 {
-                self.end_deadline(key.range(), handle);
-                self.start_deadline(key.range(), handle, meta, deadline);
-            }
-            self.touch_handle(handle);
-            return Ok(());
+        if meta.0 & (Meta::TTL | Meta::ATTRIBUTES) != self.extensions(deadline, attributes) {
+            return self.relayout(key, handle, deadline, attributes);
         }
-        let version = self.version_of(handle);
-        self.relayout(key, handle, deadline, version)
+        if meta.has(Meta::TTL) {
+            self.end_deadline(key.range(), handle);
+            self.start_deadline(key.range(), handle, meta, deadline);
+        }
+        self.write_attributes(handle, attributes);
+        self.touch_handle(handle);
+        Ok(())
     }
 
-    /// Gives an item this deadline and version, moves it to a chunk that fits them, and makes it the most
-    /// recently used.
-    pub(super) fn relayout(
+    /// The same for an item that needs other extensions, and perhaps another chunk.
+    fn relayout(
         &mut self,
         key: &Key<'_>,
         handle: Handle,
         deadline: Option<Time>,
-        version: Option<Version>,
+        attributes: &Attributes,
     ) -> Result<(), StoreError> {
         let meta = self.slab.meta(handle);
         let value_len = ItemValue::new(&self.slab, handle, meta).len();
         let old = Layout::of(&self.slab, handle, meta);
-        let extensions = self.extensions(deadline, version) | meta.0 & Meta::COLLECTION;
+        let extensions = self.extensions(deadline, attributes) | meta.0 & Meta::COLLECTION;
         if !meta.has(Meta::CHAIN)
             && let Some((layout, class)) = Self::inline_layout(key, value_len, extensions)
         {
@@ -127,7 +138,7 @@ impl Cache {
                 }
                 self.slab.copy((handle, from), (handle, to), value_len);
                 self.rewrite_header(key, handle, &layout, deadline);
-                self.write_version(handle, version);
+                self.write_attributes(handle, attributes);
                 self.touch_handle(handle);
                 return Ok(());
             }
@@ -142,16 +153,16 @@ impl Cache {
                     (new, layout.value_at()),
                     value_len,
                 );
-                self.write_version(new, version);
+                self.write_attributes(new, attributes);
                 result = self.publish(key, new, Some(handle), deadline).map(|()| new);
             }
             self.unpin_item(handle);
             return result.map(drop);
         }
         if self.is_growable(handle) {
-            return self.change_header(key, handle, deadline, version);
+            return self.change_header(key, handle, deadline, attributes);
         }
         let chain = self.chain_of_item(handle)?;
-        self.commit(key, chain, deadline, version)
+        self.commit(key, chain, deadline, attributes)
     }
 }

@@ -11,6 +11,7 @@
 //! So a call costs as much as it writes, however long the value is. The item is pinned meanwhile: it isn't
 //! evicted for its own growth, and if there is no memory the value stays as it was.
 
+use crate::attributes::Attributes;
 use crate::cache::Cache;
 use crate::cache::chain::{Chain, SLACK_DIVISOR, piece_class};
 use crate::error::StoreError;
@@ -18,7 +19,6 @@ use crate::item::{Extensions, Layout, Meta, Segments};
 use crate::key::Key;
 use crate::slab::{ClassId, Handle};
 use crate::time::Time;
-use crate::version::Version;
 
 impl Cache {
     /// Whether an item is a long value that may change in place.
@@ -45,34 +45,35 @@ impl Cache {
         }
         let segments = Extensions::chain(&self.slab, handle, meta);
         self.overwrite_segments(segments, offset, inside);
-        self.drop_version(key, handle);
+        self.keep_only_flags(key, handle);
         self.touch_handle(handle);
         Ok(())
     }
 
-    /// Removes the version. Only the key lies behind it, and moves. The item keeps its chunk, even if a
-    /// smaller one would do.
-    fn drop_version(&mut self, key: &Key<'_>, handle: Handle) {
+    /// Removes all attributes but the client flags, which come first. Only the key lies behind them, and moves. The item
+    /// keeps its chunk, even if a smaller one would do.
+    fn keep_only_flags(&mut self, key: &Key<'_>, handle: Handle) {
         let meta = self.slab.meta(handle);
         if meta.has(Meta::VERSION) {
-            let meta = meta.without(Meta::VERSION);
+            let kept = self.extensions(None, &self.attributes_after_edit(Some(handle)));
+            let meta = meta.without(Meta::ATTRIBUTES).with(kept);
             self.slab.set_meta(handle, meta);
             let layout = Layout::new(key.bytes().len(), 0, meta.0);
             layout.write_key(&mut self.slab, handle, key.bytes());
         }
     }
 
-    /// Replaces the header of a growable value by one with this deadline and version. The segments stay.
+    /// Replaces the header of a growable value by one with this deadline and these attributes. The segments stay.
     /// O(1).
     pub(super) fn change_header(
         &mut self,
         key: &Key<'_>,
         handle: Handle,
         deadline: Option<Time>,
-        version: Option<Version>,
+        attributes: &Attributes,
     ) -> Result<(), StoreError> {
         let kept = self.slab.meta(handle).0 & (Meta::CHAIN | Meta::COLLECTION);
-        let flags = self.extensions(deadline, version) | kept;
+        let flags = self.extensions(deadline, attributes) | kept;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");
         self.pin_chunk(handle);
@@ -87,7 +88,7 @@ impl Cache {
         self.give_segments(new, segments);
         let stamp = Extensions::stamp(&self.slab, handle, old);
         Extensions::set_stamp(&mut self.slab, new, meta, stamp);
-        self.write_version(new, version);
+        self.write_attributes(new, attributes);
         let len = segments.len;
         let none = Segments {
             len,

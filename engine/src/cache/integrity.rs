@@ -61,11 +61,11 @@ impl Cache {
             key_bytes += key.len() as u64;
             value_bytes += ItemValue::new(&self.slab, handle, meta).len() as u64;
             with_ttl[usize::from(database.0)] += usize::from(meta.has(Meta::TTL));
-            let version = Extensions::version(&self.slab, handle, meta);
-            let given = self.config.first_version..self.next_version;
-            assert!(
-                version.is_none_or(|version| given.contains(&version)),
-                "version that was never given"
+            let attributes = self.item(handle).attributes();
+            assert_eq!(
+                meta.is_hidden(),
+                attributes.is_hidden(),
+                "hidden but fresh, or the reverse"
             );
             self.check_value(handle, meta, owned);
         }

@@ -113,11 +113,11 @@ fn spread(handle: Handle) -> u64 {
 }
 
 impl Cache {
-    /// Pins a key's live string and makes it the most recently used. Neither a hit nor a miss.
+    /// Pins a key's live or hidden string and makes it the most recently used. Neither a hit nor a miss.
     ///
     /// O(segments). Allocates the list of parts.
     pub fn lease(&mut self, key: &Key<'_>, now: Time) -> Option<Lease> {
-        let handle = self.find_or_expire(key, now)?;
+        let handle = self.find_any(key, now)?;
         self.item(handle).string()?;
         self.hold(key, now)
     }
@@ -125,7 +125,7 @@ impl Cache {
     /// The same for a value of any type. A collection must not be edited or renamed until the release, and its lease
     /// serves only to keep it from being evicted.
     pub fn hold(&mut self, key: &Key<'_>, now: Time) -> Option<Lease> {
-        let handle = self.find_or_expire(key, now)?;
+        let handle = self.find_any(key, now)?;
         self.touch_handle(handle);
         self.pin_item(handle);
         let meta = self.slab.meta(handle);

@@ -9,7 +9,7 @@
 //! | `expiry` | set_expiry, advance |
 //! | `counter`, `edit` | incr; append and set_range |
 //! | `grow` | the same on long values, in their place |
-//! | `version` | versions given to who asks; set_if_version |
+//! | `attributes` | client flags, versions, grace times; hidden items |
 //! | `chain` | long values streamed in |
 //! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
 //! | `field_timers` | hashes whose fields expire |
@@ -24,6 +24,7 @@
 //! | `databases` | those beside the first: swap_databases, flush_database |
 //! | `flush`, `integrity` | flush, drop_range; check_integrity |
 
+mod attributes;
 mod budget;
 mod chain;
 mod collections;
@@ -49,7 +50,6 @@ mod snapshots;
 mod sweep;
 #[cfg(test)]
 mod tests;
-mod version;
 mod write;
 
 pub use budget::{Need, Supply};
@@ -59,13 +59,13 @@ pub use editor::{Editor, Put};
 pub use lease::Lease;
 pub use snapshots::{Progress, SnapshotId};
 pub use sweep::SWEEP_MEMORY_DIVISOR;
-pub use version::Swap;
 
 use budget::Unneeded;
 use evacuate::Evacuation;
 use field_timers::FieldTimers;
 use lease::LeaseTable;
 
+use crate::attributes::Version;
 use crate::collection::PackedBuffer;
 use crate::collection::tree::Trees;
 use crate::config::{ARENA_BYTES_MAX, Config, ConfigError};
@@ -79,7 +79,6 @@ use crate::order::{ListId, ListKind, Lists};
 use crate::slab::{CLASSES_COUNT, ClassId, Handle, Populate, Slab};
 use crate::stats::Stats;
 use crate::time::Time;
-use crate::version::Version;
 use crate::wheel::Wheel;
 
 /// A single-owner cache. See the crate's documentation for its shape and invariants.
@@ -206,12 +205,12 @@ impl Cache {
         self.listener = listener;
     }
 
-    /// Call while the item still exists in this range. Flushed items are not reported.
+    /// Call while the item still exists in this range. Flushed and hidden items are not reported.
     #[inline]
     fn report_end(&self, range: u16, handle: Handle, end: End) {
         if let Some(listener) = &self.listener {
             let (database, _) = Database::of_range(range);
-            if database.0 < self.config.databases_count {
+            if database.0 < self.config.databases_count && !self.slab.meta(handle).is_hidden() {
                 listener(database, self.item(handle).key(), end);
             }
         }

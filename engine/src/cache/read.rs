@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::cache::{Cache, End};
+use crate::cache::Cache;
 use crate::item::{Extensions, Item, Meta};
 use crate::key::{Database, Key};
 use crate::order::Queues;
@@ -16,7 +16,7 @@ impl Cache {
     /// The live item of a key; counts a hit or a miss, and the item as used. An expired item is reclaimed on the spot, and a miss. O(1).
     #[inline(always)]
     pub fn get(&mut self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
-        let Some(handle) = self.find_or_expire(key, now) else {
+        let Some(handle) = self.find_live(key, now) else {
             self.stats.misses += 1;
             return None;
         };
@@ -44,7 +44,7 @@ impl Cache {
 
     /// Makes a key's item the most recently used; false if there is no live one. O(1).
     pub fn touch(&mut self, key: &Key<'_>, now: Time) -> bool {
-        let Some(handle) = self.find_or_expire(key, now) else {
+        let Some(handle) = self.find_live(key, now) else {
             return false;
         };
         self.touch_handle(handle);
@@ -97,6 +97,25 @@ impl Cache {
         let range = usize::from(range);
         let part = (Database::FIRST, range..range + 1);
         self.walk_ranges(part, cursor, count, now, visit)
+    }
+
+    /// The same with hidden items.
+    pub fn walk_range_any(
+        &self,
+        range: u16,
+        cursor: u64,
+        count: usize,
+        now: Time,
+        visit: &mut dyn FnMut(Item<'_>),
+    ) -> u64 {
+        let (range, items) = (usize::from(range), Self::indexed(&self.config));
+        let mut visit_kept = |handle| {
+            if self.item(handle).is_kept(now.max(self.latest)) {
+                visit(self.item(handle));
+            }
+        };
+        let part = (Database::FIRST, range..range + 1);
+        (self.index).walk(&self.slab, part, cursor, count, &items, &mut visit_kept)
     }
 
     fn walk_ranges(
@@ -171,15 +190,24 @@ impl Cache {
         }
     }
 
-    /// The handle of a key's live item. An expired one is reclaimed.
+    /// The handle of a key's live item. An expired one is reclaimed, or hidden.
+    #[inline(always)]
+    pub(super) fn find_live(&mut self, key: &Key<'_>, now: Time) -> Option<Handle> {
+        let now = self.observe(now);
+        let handle = self.find(key)?;
+        if !self.is_live_at(handle, now) {
+            self.expire_if_due(key, handle);
+            return None;
+        }
+        Some(handle)
+    }
+
+    /// The same for a write, which needs the key's place: a hidden item is removed, too.
     #[inline(always)]
     pub(super) fn find_or_expire(&mut self, key: &Key<'_>, now: Time) -> Option<Handle> {
         let now = self.observe(now);
         let handle = self.find(key)?;
-        if self
-            .deadline(handle)
-            .is_some_and(|deadline| now >= deadline)
-        {
+        if !self.is_live_at(handle, now) {
             self.reclaim_found(key, handle);
             return None;
         }
@@ -187,10 +215,18 @@ impl Cache {
     }
 
     #[cold]
+    fn expire_if_due(&mut self, key: &Key<'_>, handle: Handle) {
+        if self.deadline(handle).is_some_and(|at| at <= self.latest) {
+            self.expire(key.range(), key.hash(), handle);
+        }
+    }
+
+    #[cold]
     fn reclaim_found(&mut self, key: &Key<'_>, handle: Handle) {
-        self.report_end(key.range(), handle, End::Expired);
-        self.remove(key, handle);
-        self.stats.expired += 1;
+        self.expire_if_due(key, handle);
+        if let Some(hidden) = self.find(key) {
+            self.remove(key, hidden);
+        }
     }
 
     /// An item's deadline.
@@ -214,7 +250,17 @@ impl Cache {
     }
 
     fn is_live(&self, handle: Handle, now: Time) -> bool {
-        let now = now.max(self.latest);
-        self.deadline(handle).is_none_or(|deadline| now < deadline)
+        self.is_live_at(handle, now.max(self.latest))
+    }
+
+    #[inline(always)]
+    fn is_live_at(&self, handle: Handle, now: Time) -> bool {
+        let (meta, wheel_ms) = (self.slab.meta(handle), self.wheel.time_ms());
+        let deadline_ms = || Extensions::deadline_ms(&self.slab, handle, meta, wheel_ms);
+        match meta.0 & Meta::TTL {
+            0 => true,
+            Meta::HIDDEN => false,
+            _ => now.0 < deadline_ms(),
+        }
     }
 }

@@ -85,7 +85,7 @@ impl Cache {
         (self.sweep.as_ref()).is_none_or(|sweep| sweep.swept_count == self.len())
     }
 
-    /// Passes at most `count_max` items, and visits those that are live and not swept, as long as `visit` says true.
+    /// Passes at most `count_max` items, and visits those that are live or hidden, and not swept, as long as `visit` says true.
     pub fn sweep(
         &mut self,
         mut count_max: usize,
@@ -109,7 +109,7 @@ impl Cache {
             let has_passed_some = lists.walk(slab, |slab, handle| {
                 count_max -= 1;
                 let item = Item::new(slab, (handle, slab.meta(handle)), wheel_ms, &config.hasher);
-                if sweep.set(handle, true) && item.deadline().is_none_or(|at| now < at) {
+                if sweep.set(handle, true) && item.is_kept(now) {
                     let (range, hash) = (config.range_of, |key| config.hasher.hash(key));
                     let locate = |key| index.locate(slab, range(key), hash(key), handle);
                     let database = match is_one_database {

@@ -1,5 +1,6 @@
 //! Writing whole values, and deleting.
 
+use crate::attributes::Attributes;
 use crate::cache::Cache;
 use crate::cache::Need;
 use crate::error::StoreError;
@@ -9,7 +10,6 @@ use crate::key::{Database, Key};
 use crate::limits::{INLINE_ITEM_BYTES_MAX, KEY_BYTES_MAX, SHORT_VALUE_BYTES_MAX};
 use crate::slab::{ClassId, Handle};
 use crate::time::{Expiry, Time};
-use crate::version::Version;
 
 /// The deadline that an `Expiry` comes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,9 +95,22 @@ impl Cache {
         value: &[u8],
         deadline: Option<Time>,
     ) -> Result<(), StoreError> {
-        let extensions = self.extensions(deadline, None);
+        let extensions = self.wheel.form(deadline).flag();
+        self.store_as(key, old, value, (deadline, extensions), &Attributes::NONE)
+    }
+
+    /// The same with these extensions. The caller writes the attributes of a short value.
+    #[inline(always)]
+    pub(super) fn store_as(
+        &mut self,
+        key: &Key<'_>,
+        old: Option<Handle>,
+        value: &[u8],
+        (deadline, extensions): (Option<Time>, u32),
+        attributes: &Attributes,
+    ) -> Result<(), StoreError> {
         let Some((layout, class)) = Self::inline_layout(key, value.len(), extensions) else {
-            return self.store_long(key, old.is_some(), value, deadline);
+            return self.store_long(key, old.is_some(), value, deadline, attributes);
         };
         if let Some(old) = old.filter(|&old| self.is_rewritable(old, class)) {
             self.overwrite(key, old, &layout, deadline);
@@ -148,9 +161,10 @@ impl Cache {
         is_replaced: bool,
         value: &[u8],
         deadline: Option<Time>,
+        attributes: &Attributes,
     ) -> Result<(), StoreError> {
         let chain = self.chain_from(value)?;
-        self.commit(key, chain, deadline, None)?;
+        self.commit(key, chain, deadline, attributes)?;
         self.count_write(is_replaced);
         Ok(())
     }
@@ -163,9 +177,21 @@ impl Cache {
 
     /// The extensions that an item needs, but for CHAIN.
     #[inline]
-    pub(super) fn extensions(&self, deadline: Option<Time>, version: Option<Version>) -> u32 {
-        let version = version.map_or(0, |_| Meta::VERSION);
-        self.wheel.form(deadline).flag() | version
+    pub(super) fn extensions(&self, deadline: Option<Time>, attributes: &Attributes) -> u32 {
+        let ttl = self.wheel.form(deadline).flag();
+        match attributes {
+            _ if attributes.is_hidden() => Meta::HIDDEN | Meta::ATTRIBUTES,
+            // So it can be hidden in its place.
+            _ if attributes.grace_ms() > 0 && ttl != 0 => Meta::TTL_FAR | Meta::ATTRIBUTES,
+            _ if attributes.has_state() => ttl | Meta::ATTRIBUTES,
+            Attributes {
+                version: Some(_), ..
+            } => ttl | Meta::VERSION,
+            Attributes {
+                client_flags: 1.., ..
+            } => ttl | Meta::CLIENT_FLAGS,
+            _ => ttl,
+        }
     }
 
     /// The layout and class of an item whose value lies in its own chunk; `None` if the value
@@ -302,13 +328,11 @@ impl Cache {
         })
     }
 
-    /// Stores a version in an item laid out for it.
+    /// Stores attributes in an item laid out for them.
     #[inline]
-    pub(super) fn write_version(&mut self, handle: Handle, version: Option<Version>) {
-        if let Some(version) = version {
-            let meta = self.slab.meta(handle);
-            Extensions::set_version(&mut self.slab, handle, meta, version);
-        }
+    pub(super) fn write_attributes(&mut self, handle: Handle, attributes: &Attributes) {
+        let meta = self.slab.meta(handle);
+        Extensions::set_attributes(&mut self.slab, handle, meta, attributes);
     }
 
     /// Stores a deadline in an item laid out for it, and puts it in the wheel. The index has it in this range.

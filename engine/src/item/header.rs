@@ -9,10 +9,9 @@
 //! bit  22 .. 23   kind: 0 free, 1 item, 2 segment, 3 zombie (laid out like an item)
 //! bit  24         item: TTL extension, 12 bytes (deadline as u32)
 //! bit  24         segment: a tree's node, with its format and its height in place of the payload
-//! bit  25         item: TTL extension, 16 bytes (deadline as u64)
+//! bit  25         item: TTL extension, 16 bytes (deadline as u64); together with bit 24 the item is hidden
 //! bit  26         item: CHAIN, the value is a chain of segments
-//! bit  27         item: version extension, 8 bytes
-//! bit  28         item: client flags extension, 4 bytes (reserved)
+//! bit  27 .. 28   item: attributes: 0 none, 2 client flags, 1 also a version, 3 all
 //! bit  29         item, zombie: leased
 //! bit  29         segment: there was no memory to cut it to size
 //! bit  30         item: its list has an age mark here
@@ -56,9 +55,11 @@ impl Meta {
     pub(crate) const TTL_NEAR: u32 = 1 << 24;
     pub(crate) const TTL_FAR: u32 = 1 << 25;
     pub(crate) const TTL: u32 = Self::TTL_NEAR | Self::TTL_FAR;
+    pub(crate) const HIDDEN: u32 = Self::TTL;
     pub(crate) const CHAIN: u32 = 1 << 26;
     pub(crate) const VERSION: u32 = 1 << 27;
     pub(crate) const CLIENT_FLAGS: u32 = 1 << 28;
+    pub(crate) const ATTRIBUTES: u32 = Self::VERSION | Self::CLIENT_FLAGS;
     pub(crate) const LEASED: u32 = 1 << 29;
     pub(crate) const UNCUT: u32 = 1 << 29;
     pub(crate) const MARKED: u32 = 1 << 30;
@@ -109,6 +110,12 @@ impl Meta {
     #[inline]
     pub(crate) const fn node_height(self) -> u8 {
         self.0.to_le_bytes()[1]
+    }
+
+    /// Whether an item is not [fresh](crate::Freshness).
+    #[inline]
+    pub(crate) const fn is_hidden(self) -> bool {
+        self.0 & Self::TTL == Self::HIDDEN
     }
 
     /// Whether an item's value is a tree.

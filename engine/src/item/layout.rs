@@ -2,12 +2,14 @@
 //!
 //! ```text
 //! byte  0      4          8      12
-//!       meta | previous | next | TTL 12 or 16 | chain 28 | version 8 | client flags 4
+//!       meta | previous | next | TTL 12 or 16 | chain 28 | attributes 4, 12 or 28
 //!            | long key 4 | key | value
 //!
 //! TTL:      wheel previous | wheel next | deadline u32 (ms modulo 2^32), or u64 in two words
 //! chain:    first segment | last segment | value length u32 | stamp 16
 //!           of a tree: root | root of the index | number of elements u32 | stamp 16
+//! attributes: client flags u32 | version u64 | end of the lock u64 | ms of its freshness u32
+//!           | freshness 3 bits, second of the last read + 1 above them
 //! long key: key length u32
 //!
 //! segment:  meta | previous | next | payload
@@ -15,9 +17,10 @@
 //! Extensions are there only when flagged. A 16 B key with a 32 B value takes 12 + 48 = 60 bytes,
 //! 72 with a deadline less than 24 days away.
 
+use crate::attributes::{Attributes, Freshness, Version};
 use crate::item::header::{Kind, Meta};
 use crate::slab::{Handle, Slab};
-use crate::version::Version;
+use crate::time::Time;
 
 /// Bytes before a segment's payload.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 12;
@@ -29,12 +32,13 @@ const TTL_FAR_BYTES: u8 = 16;
 const CHAIN_BYTES: u8 = 28;
 const STAMP_AT: usize = 12;
 const STAMP_BYTES: usize = 16;
-const VERSION_BYTES: u8 = 8;
-const CLIENT_FLAGS_BYTES: u8 = 4;
+/// By the two bits of [`Meta::ATTRIBUTES`].
+const ATTRIBUTES_BYTES: [u8; 4] = [0, 12, 4, 28];
+const FRESHNESS_BITS: u32 = 3;
 const LONG_KEY_BYTES: usize = 4;
 
 const FLAGS_SHIFT: u32 = 24;
-const TTL_BYTES: [u8; 4] = [0, TTL_NEAR_BYTES, TTL_FAR_BYTES, 0];
+const TTL_BYTES: [u8; 4] = [0, TTL_NEAR_BYTES, TTL_FAR_BYTES, TTL_FAR_BYTES];
 const KEY_AT: [u8; 32] = build_key_at();
 
 const fn build_key_at() -> [u8; 32] {
@@ -46,13 +50,7 @@ const fn build_key_at() -> [u8; 32] {
         if meta & Meta::CHAIN != 0 {
             at += CHAIN_BYTES;
         }
-        if meta & Meta::VERSION != 0 {
-            at += VERSION_BYTES;
-        }
-        if meta & Meta::CLIENT_FLAGS != 0 {
-            at += CLIENT_FLAGS_BYTES;
-        }
-        table[flags as usize] = at;
+        table[flags as usize] = at + ATTRIBUTES_BYTES[(flags >> 3) as usize];
         flags += 1;
     }
     table
@@ -96,7 +94,7 @@ pub(crate) struct Layout {
 impl Layout {
     /// The flags that say what the chunk has.
     pub(crate) const EXTENSIONS: u32 =
-        Meta::COLLECTION | Meta::TTL | Meta::CHAIN | Meta::VERSION | Meta::CLIENT_FLAGS;
+        Meta::COLLECTION | Meta::TTL | Meta::CHAIN | Meta::ATTRIBUTES;
 
     /// The layout of an item with these extensions.
     #[inline]
@@ -289,27 +287,70 @@ impl Extensions {
             .copy_from_slice(&stamp.to_le_bytes());
     }
 
-    /// The version, if the item was given one.
     #[inline]
-    pub(crate) fn version(slab: &Slab, handle: Handle, meta: Meta) -> Option<Version> {
-        meta.has(Meta::VERSION).then(|| {
-            let at = Self::version_at(meta);
-            let (low, high) = (slab.word(handle, at), slab.word(handle, at + 4));
-            Version(u64::from(low) | u64::from(high) << 32)
-        })
-    }
-
-    /// Stores the version in the room that `meta` says is there.
-    #[expect(clippy::cast_possible_truncation, reason = "split into words")]
-    pub(crate) fn set_version(slab: &mut Slab, handle: Handle, meta: Meta, version: Version) {
-        debug_assert!(meta.has(Meta::VERSION));
-        let at = Self::version_at(meta);
-        slab.set_word(handle, at, version.0 as u32);
-        slab.set_word(handle, at + 4, (version.0 >> 32) as u32);
+    pub(crate) fn client_flags(slab: &Slab, handle: Handle, meta: Meta) -> u32 {
+        match meta.has(Meta::ATTRIBUTES) {
+            true => slab.word(handle, Self::attributes_at(meta)),
+            false => 0,
+        }
     }
 
     #[inline]
-    fn version_at(meta: Meta) -> usize {
+    pub(crate) fn attributes(slab: &Slab, handle: Handle, meta: Meta) -> Attributes {
+        let mut all = Attributes::with_flags(Self::client_flags(slab, handle, meta));
+        if !meta.has(Meta::VERSION) {
+            return all;
+        }
+        let word = |index: usize| slab.word(handle, Self::attributes_at(meta) + 4 * index);
+        let number = |index| {
+            Some(u64::from(word(index)) | u64::from(word(index + 1)) << 32)
+                .filter(|&number| number > 0)
+        };
+        all.version = number(1).map(Version);
+        if meta.has(Meta::CLIENT_FLAGS) {
+            let code = word(6).to_le_bytes()[0] % (1 << FRESHNESS_BITS);
+            let second = u64::from(word(6) >> FRESHNESS_BITS).checked_sub(1);
+            all.locked_until = number(3).map(Time);
+            all.freshness = Freshness::from_numbers(code, word(5)).expect("it was stored");
+            all.read_at = second.map(|second| Time(second * 1_000));
+        }
+        all
+    }
+
+    /// Stores those for which `meta` says that there is room.
+    #[inline]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "split into words; seconds wrap after 17 years"
+    )]
+    pub(crate) fn set_attributes(slab: &mut Slab, handle: Handle, meta: Meta, all: &Attributes) {
+        if !meta.has(Meta::ATTRIBUTES) {
+            return;
+        }
+        let at = Self::attributes_at(meta);
+        let mut set = |index: usize, word| slab.set_word(handle, at + 4 * index, word);
+        set(0, all.client_flags);
+        if !meta.has(Meta::VERSION) {
+            return;
+        }
+        let version = all.version.map_or(0, |version| version.0);
+        set(1, version as u32);
+        set(2, (version >> 32) as u32);
+        if meta.has(Meta::CLIENT_FLAGS) {
+            let (lock_ms, (code, ms)) = (
+                all.locked_until.map_or(0, |at| at.0),
+                all.freshness.to_numbers(),
+            );
+            let second = all.read_at.map_or(0, |at| at.0 / 1_000 + 1) as u32;
+            set(3, lock_ms as u32);
+            set(4, (lock_ms >> 32) as u32);
+            set(5, ms);
+            set(6, second << FRESHNESS_BITS | u32::from(code));
+        }
+    }
+
+    #[inline]
+    fn attributes_at(meta: Meta) -> usize {
         let before = meta.0 & (Meta::TTL | Meta::CHAIN);
         usize::from(KEY_AT[(before >> FLAGS_SHIFT) as usize])
     }
@@ -324,9 +365,9 @@ impl Extensions {
 #[cfg(test)]
 mod tests {
     use super::{Extensions, Layout, Segments};
+    use crate::attributes::{Attributes, Version};
     use crate::item::header::Meta;
     use crate::slab::{ClassId, Handle, Slab};
-    use crate::version::Version;
 
     #[test]
     fn budgeted_sizes_hold() {
@@ -371,13 +412,14 @@ mod tests {
                     Extensions::set_chain(&mut slab, handle, meta, chain);
                     assert_eq!(Extensions::chain(&slab, handle, meta), chain);
                 }
-                if meta.has(Meta::VERSION) {
-                    let version = Version(0x0102_0304_0506_0708);
-                    Extensions::set_version(&mut slab, handle, meta, version);
-                    assert_eq!(Extensions::version(&slab, handle, meta), Some(version));
-                } else {
-                    assert_eq!(Extensions::version(&slab, handle, meta), None);
-                }
+                let attributes = Attributes {
+                    version: meta
+                        .has(Meta::VERSION)
+                        .then_some(Version(0x0102_0304_0506_0708)),
+                    ..Attributes::NONE
+                };
+                Extensions::set_attributes(&mut slab, handle, meta, &attributes);
+                assert_eq!(Extensions::attributes(&slab, handle, meta), attributes);
                 if meta.has(Meta::CHAIN) {
                     assert_eq!(Extensions::chain(&slab, handle, meta), chain);
                 }

@@ -3,6 +3,7 @@
 use std::num::NonZeroU128;
 use std::ops::Range;
 
+use crate::attributes::Attributes;
 use crate::collection::tree::Tree;
 use crate::collection::{Collection, Packed};
 use crate::item::header::Meta;
@@ -10,7 +11,6 @@ use crate::item::layout::{Extensions, Layout, SEGMENT_HEADER_BYTES, segment_afte
 use crate::key::KeyHasher;
 use crate::slab::{Handle, Slab};
 use crate::time::Time;
-use crate::version::Version;
 
 /// A live item.
 #[derive(Clone, Copy)]
@@ -81,20 +81,35 @@ impl<'a> Item<'a> {
     /// When it expires, if ever.
     #[inline]
     pub fn deadline(&self) -> Option<Time> {
-        self.meta.has(Meta::TTL).then(|| {
+        let read = || {
             Time(Extensions::deadline_ms(
                 self.slab,
                 self.handle,
                 self.meta,
                 self.wheel_ms,
             ))
-        })
+        };
+        (self.meta.has(Meta::TTL).then(read))
+            .filter(|&at| !self.meta.is_hidden() || at != Time::NEVER)
     }
 
-    /// Its version, if `Cache::version` gave it one and nothing was written since.
+    /// Whether it has not ended by `now`. It may be hidden, or about to be.
     #[inline]
-    pub fn version(&self) -> Option<Version> {
-        Extensions::version(self.slab, self.handle, self.meta)
+    pub(crate) fn is_kept(&self, now: Time) -> bool {
+        let is_in_grace = |at: Time| now.0 - at.0 < self.attributes().grace_ms().into();
+        self.deadline().is_none_or(|at| now < at || is_in_grace(at))
+    }
+
+    /// Whether its attributes may be other than [`Attributes::NONE`].
+    #[inline]
+    pub fn has_attributes(&self) -> bool {
+        self.meta.has(Meta::ATTRIBUTES)
+    }
+
+    /// Its attributes.
+    #[inline]
+    pub fn attributes(&self) -> Attributes {
+        Extensions::attributes(self.slab, self.handle, self.meta)
     }
 
     /// Its stamp, if `Cache::set_stamp` gave it one.

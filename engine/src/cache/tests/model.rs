@@ -8,8 +8,9 @@
 use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, channel};
 
+use crate::attributes::Version;
 use crate::cache::tests::operation::{KEYS_COUNT, Operation, Ttl};
-use crate::cache::{Cache, Chain, Lease, Swap};
+use crate::cache::{Cache, Chain, Lease};
 use crate::config::Config;
 use crate::error::{IncrError, StoreError};
 use crate::eviction::Eviction;
@@ -18,7 +19,6 @@ use crate::key::{Key, KeyHasher};
 use crate::limits::PAGE_BYTES;
 use crate::slab::{ClassId, Handle, Populate};
 use crate::time::{Expiry, Time};
-use crate::version::Version;
 
 pub(super) const VALUE_BYTES_MAX: usize = 150_000;
 /// Segments of three sizes, the last segment's, the item's own; and the old value while it is read.
@@ -237,16 +237,7 @@ impl Pair {
                     Err(error) => Outcome::Stored(Err(error)),
                 }
             }
-            Operation::Version(_) => Outcome::Version(self.cache.version(&key, now)),
-            Operation::SetIfVersion { len, ttl, back, .. } => {
-                let (expiry, version) =
-                    (self.expiry(ttl), self.version_to_try(operation.key(), back));
-                let value = content(seed, len);
-                let swap = self
-                    .cache
-                    .set_if_version(&key, &value, expiry, version, now);
-                Outcome::Swapped(swap, version)
-            }
+            Operation::Version(_) => Outcome::Version(super::version(&mut self.cache, &key, now)),
             Operation::Incr(_, delta) => Outcome::Number(self.cache.incr(&key, delta, now)),
             Operation::Append { len, .. } => {
                 Outcome::Length(self.cache.append(&key, &content(seed, len), now))
@@ -339,14 +330,6 @@ impl Pair {
                 unreachable!("run splits it")
             }
         }
-    }
-
-    /// The key's latest version, or the one `back` before it. Falls back to the latest version of any key.
-    fn version_to_try(&self, key: u16, back: usize) -> Version {
-        let of_key = |given: &&(u16, Version)| given.0 == key;
-        let mut latest = self.given.iter().rev().filter(of_key);
-        let chosen = latest.nth(back).or_else(|| self.given.last());
-        chosen.map_or(Version(7), |&(_, version)| version)
     }
 
     fn check_lease(&self, lease: &Lease, value: &[u8]) {
@@ -502,7 +485,7 @@ impl Pair {
         let mut value = Vec::new();
         item.value().copy_to(&mut value);
         assert_eq!(item.value().len(), value.len());
-        Some((value, item.deadline(), item.version()))
+        Some((value, item.deadline(), item.attributes().version))
     }
 
     fn handle_of(&self, key: u16) -> Handle {
@@ -564,23 +547,6 @@ impl Pair {
                 self.apply_out_of_memory(key, len);
             }
             (Operation::Version(_), Outcome::Version(result)) => self.apply_version(key, result),
-            (Operation::SetIfVersion { len, ttl, .. }, Outcome::Swapped(swap, version)) => {
-                let held = self.entries.get(&key).map(|entry| entry.version);
-                let expected = match held {
-                    None => Swap::Absent,
-                    Some(held) if held == Some(version) => Swap::Stored,
-                    Some(_) => Swap::Differs,
-                };
-                match swap {
-                    Ok(Swap::Stored) => {
-                        self.store(key, content(seed, len), self.expiry(ttl));
-                    }
-                    Ok(_) => {}
-                    Err(StoreError::OutOfMemory) => self.apply_out_of_memory(key, len),
-                    Err(error) => panic!("unexpected {error:?}"),
-                }
-                assert_eq!(swap.unwrap_or(Swap::Stored), expected);
-            }
             (Operation::Incr(_, delta), Outcome::Number(result)) => {
                 self.apply_incr(key, delta, result);
             }
@@ -804,7 +770,6 @@ enum Outcome {
     Length(Result<usize, StoreError>),
     Number(Result<i64, IncrError>),
     Version(Result<Option<Version>, StoreError>),
-    Swapped(Result<Swap, StoreError>, Version),
 }
 
 /// Pushes bytes by writing them into the chain's rooms, which are not all filled each time.

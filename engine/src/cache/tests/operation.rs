@@ -30,13 +30,6 @@ pub(super) enum Operation {
     Delete(u16),
     SetExpiry(u16, Ttl),
     Version(u16),
-    /// With the key's latest version, or an earlier one.
-    SetIfVersion {
-        key: u16,
-        len: usize,
-        ttl: Ttl,
-        back: usize,
-    },
     Incr(u16, i64),
     Append {
         key: u16,
@@ -139,9 +132,6 @@ fn operation() -> BoxedStrategy<Operation> {
         2 => key().prop_map(Operation::Delete),
         4 => (key(), ttl()).prop_map(|(key, ttl)| Operation::SetExpiry(key, ttl)),
         6 => key().prop_map(Operation::Version),
-        4 => (key(), length(), ttl(), 0usize..2).prop_map(|(key, len, ttl, back)| {
-            Operation::SetIfVersion { key, len, ttl, back }
-        }),
         3 => (key(), any::<i64>()).prop_map(|(key, delta)| Operation::Incr(key, delta)),
         4 => (key(), length()).prop_map(|(key, len)| Operation::Append { key, len }),
         4 => (key(), 1u16..40, 0usize..500).prop_map(|(key, count, len)| {
@@ -201,7 +191,6 @@ impl Operation {
             Self::Set { key, .. }
             | Self::SetExpiry(key, _)
             | Self::Version(key)
-            | Self::SetIfVersion { key, .. }
             | Self::Incr(key, _)
             | Self::Append { key, .. }
             | Self::SetRange { key, .. }

@@ -677,7 +677,7 @@ fn what_is_appended_fills_segments_and_wastes_little() {
 fn what_is_appended_in_turns_with_versions_fills_segments() {
     let mut cache = cache(4 * MIB);
     for _ in 0..1_000 {
-        cache.version(&key(b"a"), Time(0)).expect("there is memory");
+        super::version(&mut cache, &key(b"a"), Time(0)).expect("there is memory");
         cache.append(&key(b"a"), &[7; 20], Time(0)).expect("fits");
     }
     let (count, held) = segments_of(&cache, b"a");
@@ -704,12 +704,12 @@ fn another_header_has_the_same_segments() {
         Expiry::Never,
     ] {
         assert_eq!(cache.set_expiry(&key(b"a"), expiry, Time(0)), Ok(true));
-        cache.version(&key(b"a"), Time(0)).expect("there is memory");
+        super::version(&mut cache, &key(b"a"), Time(0)).expect("there is memory");
         cache.check_integrity();
         assert_eq!(segments(&cache), before);
         cache.set_range(&key(b"a"), 5, b"x", Time(0)).expect("fits");
         let item = cache.peek(&key(b"a"), Time(0)).expect("it is there");
-        assert_eq!(item.version(), None);
+        assert_eq!(item.attributes().version, None);
         cache.check_integrity();
         assert_eq!(segments(&cache), before);
     }
