@@ -30,6 +30,7 @@ fn config(shards: u16, cpus: Vec<usize>) -> Config {
         port: 0,
         unix_socket: None,
         http_port: None,
+        memcached: Default::default(),
         http_hosts: Vec::new(),
         password: None,
         users_file: None,

@@ -246,12 +246,23 @@ fn greeting(server: &Server) -> String {
     );
     let resp = Some(summary.resp).filter(|_| summary.resp_tls != Some(summary.resp));
     let http = summary.http.filter(|_| summary.http_tls != summary.http);
-    let tls = [
-        ("resp over tls", summary.resp_tls),
-        ("http over tls", summary.http_tls),
+    let port = |address: Option<SocketAddr>| address.map(|address| address.port());
+    let memcached = &summary.memcached;
+    let services = [
+        ("resp", port(resp)),
+        ("http", port(http)),
+        (
+            "memcached",
+            memcached
+                .port
+                .filter(|_| memcached.port != memcached.tls_port),
+        ),
+        ("resp over tls", port(summary.resp_tls)),
+        ("http over tls", port(summary.http_tls)),
+        ("memcached over tls", memcached.tls_port),
     ];
-    for (service, first) in [("resp", resp), ("http", http)].into_iter().chain(tls) {
-        let Some(port) = first.map(|first| first.port()) else {
+    for (service, port) in services {
+        let Some(port) = port else {
             continue;
         };
         for &address in &summary.addresses {
@@ -261,6 +272,10 @@ fn greeting(server: &Server) -> String {
     }
     if let Some(path) = &summary.unix_socket {
         text.push_str(&format!("unix socket listening on {}\n", path.display()));
+    }
+    if let Some(socket) = &memcached.unix_socket {
+        let path = socket.path.display();
+        text.push_str(&format!("memcached listening on {path}\n"));
     }
     text.push_str(&format!("network by {}\n", summary.io.name()));
     let limit = size::Size(summary.memory_bytes_max);

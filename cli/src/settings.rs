@@ -20,8 +20,8 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use fulmar_server::machine::{Granted, parse_cpus};
 use fulmar_server::{
-    Bind, Config, DATABASES_COUNT_MAX, Dispatch, Eviction, HOT_COPY_MS_MAX, Io, SHARD_BYTES_MIN,
-    UnixSocket, base_bytes_max,
+    Bind, Config, DATABASES_COUNT_MAX, Dispatch, Eviction, HOT_COPY_MS_MAX, Io, MemcachedConfig,
+    SHARD_BYTES_MIN, UnixSocket, base_bytes_max,
 };
 use serde::{Deserialize, Serialize};
 
@@ -84,7 +84,14 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "PATH", env = "FULMAR_UNIX_SOCKET")]
     #[serde(serialize_with = "file::path_text")]
     unix_socket: Option<PathBuf>,
-    /// Permissions of the Unix socket in octal, such as 770 [default: set by the umask]
+    /// Port for clients of memcached, such as 11211 [default: no such port]
+    #[arg(long, value_name = "PORT", env = "FULMAR_MEMCACHED_PORT")]
+    memcached_port: Option<u16>,
+    /// Serve clients of memcached on a Unix socket at this path
+    #[arg(long, value_name = "PATH", env = "FULMAR_MEMCACHED_UNIX_SOCKET")]
+    #[serde(serialize_with = "file::path_text")]
+    memcached_unix_socket: Option<PathBuf>,
+    /// Permissions of the Unix sockets in octal, such as 770 [default: set by the umask]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNIX_SOCKET_PERM")]
     unix_socket_perm: Option<Permissions>,
     /// Password that clients must send with AUTH or in the HTTP Authorization header
@@ -109,6 +116,9 @@ pub(crate) struct Settings {
     /// Port for HTTPS
     #[arg(long, value_name = "PORT", env = "FULMAR_TLS_HTTP_PORT")]
     tls_http_port: Option<u16>,
+    /// Port for clients of memcached over TLS
+    #[arg(long, value_name = "PORT", env = "FULMAR_TLS_MEMCACHED_PORT")]
+    tls_memcached_port: Option<u16>,
     /// Server certificate, followed by any intermediate certificates (PEM)
     #[arg(long, value_name = "FILE", env = "FULMAR_TLS_CERT_FILE")]
     #[serde(serialize_with = "file::path_text")]
@@ -429,7 +439,7 @@ pub(crate) enum SettingsError {
     CpuList(String),
     #[error("--cpus: CPU {cpu} is not among those this process may use: {allowed:?}")]
     CpuForbidden { cpu: usize, allowed: Vec<usize> },
-    #[error("--unix-socket-perm needs --unix-socket")]
+    #[error("--unix-socket-perm needs --unix-socket or --memcached-unix-socket")]
     NoUnixSocket,
     #[error("--snapshot-every and --snapshot-max-age need --snapshot-dir")]
     NoSnapshotDirectory,
@@ -520,7 +530,12 @@ impl Settings {
             sentinel_port: settings.sentinel_port.filter(|&port| port != 0),
             sentinel_names: (settings.sentinel_names.clone())
                 .unwrap_or_else(|| vec![SENTINEL_NAME.to_owned()]),
-            unix_socket: settings.unix_socket()?,
+            unix_socket: settings.socket_at(settings.unix_socket.as_ref())?,
+            memcached: MemcachedConfig {
+                port: settings.memcached_port.filter(|&port| port != 0),
+                tls_port: settings.tls_memcached_port.filter(|&port| port != 0),
+                unix_socket: settings.socket_at(settings.memcached_unix_socket.as_ref())?,
+            },
             http_port: (http_port != 0).then_some(http_port),
             http_hosts,
             password,
@@ -644,16 +659,12 @@ impl Settings {
         bind.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into())
     }
 
-    fn unix_socket(&self) -> Result<Option<UnixSocket>, SettingsError> {
+    fn socket_at(&self, path: Option<&PathBuf>) -> Result<Option<UnixSocket>, SettingsError> {
         let mode = self.unix_socket_perm.map(|Permissions(mode)| mode);
-        match &self.unix_socket {
-            Some(path) => Ok(Some(UnixSocket {
-                path: path.clone(),
-                mode,
-            })),
-            None if mode.is_some() => Err(SettingsError::NoUnixSocket),
-            None => Ok(None),
+        if mode.is_some() && self.unix_socket.is_none() && self.memcached_unix_socket.is_none() {
+            return Err(SettingsError::NoUnixSocket);
         }
+        Ok(path.cloned().map(|path| UnixSocket { path, mode }))
     }
 
     fn or(self, file: Self) -> Self {
@@ -664,12 +675,15 @@ impl Settings {
             sentinel_port: self.sentinel_port.or(file.sentinel_port),
             sentinel_names: self.sentinel_names.or(file.sentinel_names),
             unix_socket: self.unix_socket.or(file.unix_socket),
+            memcached_port: self.memcached_port.or(file.memcached_port),
+            memcached_unix_socket: self.memcached_unix_socket.or(file.memcached_unix_socket),
             unix_socket_perm: self.unix_socket_perm.or(file.unix_socket_perm),
             requirepass: self.requirepass.or(file.requirepass),
             requirepass_file: self.requirepass_file.or(file.requirepass_file),
             aclfile: self.aclfile.or(file.aclfile),
             tls_port: self.tls_port.or(file.tls_port),
             tls_http_port: self.tls_http_port.or(file.tls_http_port),
+            tls_memcached_port: self.tls_memcached_port.or(file.tls_memcached_port),
             tls_cert_file: self.tls_cert_file.or(file.tls_cert_file),
             tls_key_file: self.tls_key_file.or(file.tls_key_file),
             tls_ca_cert_file: self.tls_ca_cert_file.or(file.tls_ca_cert_file),

@@ -79,6 +79,7 @@ impl Settings {
         let reasons = [
             (port.is_some(), "--tls-port"),
             (self.tls_http_port.is_some(), "--tls-http-port"),
+            (self.tls_memcached_port > Some(0), "--tls-memcached-port"),
             (is_cluster, "--tls-cluster"),
             (self.tls_cert_file.is_some(), "--tls-cert-file"),
             (self.tls_key_file.is_some(), "--tls-key-file"),

@@ -49,7 +49,9 @@ pub use self::boot::{Boot, BootError, Ports};
 pub use self::config::bind::{Bind, BindAddress, BindError};
 pub use self::config::cluster::{ClusterConfig, Minority};
 pub use self::config::snapshots::SnapshotConfig;
-pub use self::config::{Config, Dispatch, HOT_COPY_MS_MAX, Io, Log, SHARD_BYTES_MIN, UnixSocket};
+pub use self::config::{
+    Config, Dispatch, HOT_COPY_MS_MAX, Io, Log, MemcachedConfig, SHARD_BYTES_MIN, UnixSocket,
+};
 pub use self::connection::replies::{Replies, RespSink};
 pub use self::connection::service::Port;
 pub use self::connection::tls::{

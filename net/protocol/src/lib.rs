@@ -3,6 +3,7 @@
 //! ```text
 //! bytes --resp::Decoder--> Argv
 //! bytes --http::Decoder--> Request
+//! bytes --memcached::Decoder--> ItemCommand
 //! bytes <--resp::Encoder / http::...-- ReplySink <-- whoever executes the command
 //! bytes <--node::Decoder, node::Encoder--> frames between nodes
 //! ```
@@ -10,6 +11,7 @@
 
 pub mod command;
 pub mod http;
+pub mod memcached;
 pub mod node;
 pub mod reply;
 pub mod resp;

@@ -25,6 +25,7 @@ impl Running {
         let mut config = Config {
             bind: Ipv4Addr::LOCALHOST.into(),
             unix_socket: None,
+            memcached: Default::default(),
             port: 0,
             http_port: Some(0),
             http_hosts: Vec::new(),

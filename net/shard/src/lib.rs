@@ -14,6 +14,7 @@
 //! 2. Leases of long values in a reply are given back by the caller.
 #![forbid(unsafe_code)]
 
+mod attributes;
 mod balance;
 mod balancer;
 mod budget;
@@ -28,6 +29,7 @@ mod hot_keys;
 mod key_events;
 mod keyspace;
 mod listed_keys;
+mod memcached_counts;
 mod now;
 mod prefetch;
 mod random;
@@ -52,14 +54,15 @@ pub use digests::{Digests, parse_ranges};
 pub use edit::{Edit, Extent};
 pub use fulmar_cluster::ShardIndex;
 pub use fulmar_engine::{
-    Collection, CollectionType, Database, Direction, Element, Expiry, FieldDeadline,
-    ItemValue as StringValue, Key, Progress, Put, Text,
+    Attributes, Collection, CollectionType, Database, Direction, Element, Expiry, FieldDeadline,
+    Freshness, Item, ItemValue as StringValue, Key, Progress, Put, Text, Time, Version,
 };
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};
 pub use keyspace::{
-    ElementWriter, Entry, KeyList, Keyspace, LongRead, SCAN_COUNT_MAX, ScanPart, Value,
+    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, SCAN_COUNT_MAX, ScanPart, Value,
 };
+pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use now::Now;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};
 pub use random::Random;

@@ -11,7 +11,7 @@ mod store;
 use fulmar_cluster::replication::{Replication, Stamp};
 use fulmar_cluster::{Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
-use fulmar_engine::{Cache, Key, KeyHasher};
+use fulmar_engine::{Cache, Item, Key, KeyHasher};
 
 use crate::{Now, Shard};
 
@@ -67,7 +67,9 @@ impl Replica {
                 self.replication.log_change(range, bytes, time)
             }
             Logged::Effect(Some(before), changes) => {
-                let deadline = cache.peek(key, now.time).and_then(|item| item.deadline());
+                let deadline = cache
+                    .peek_any(key, now.time)
+                    .and_then(|item| item.deadline());
                 let deadline = deadline.map(|deadline| Time(deadline.0));
                 (self.replication).log_effect(range, bytes, (before, changes), deadline, time)
             }
@@ -161,7 +163,7 @@ impl Shard {
     pub fn end_write(&mut self, key: &Key<'_>, now: Now) {
         if let Some(replica) = &mut self.replica
             && replica.last_logged.take() != Some(key.hash())
-            && self.cache.peek(key, now.time).is_none()
+            && self.cache.peek_any(key, now.time).is_none()
         {
             (replica.replication).log_deletion(range_of(key), key.bytes(), now.cluster_time());
         }
@@ -192,8 +194,12 @@ impl Shard {
         bytes_count: usize,
         now: Now,
     ) -> Option<Stamp> {
+        self.replication()?;
+        self.stamp_of(&self.cache.peek(key, now.time)?, bytes_count)
+    }
+
+    pub(crate) fn stamp_of(&self, item: &Item<'_>, bytes_count: usize) -> Option<Stamp> {
         let bytes_max = self.replication()?.effect_bytes_max();
-        let item = self.cache.peek(key, now.time)?;
         let pays = match item.string().map(|value| value.len()) {
             // A follower may keep a shorter value in one piece, which has no room for a stamp.
             Some(length) => length > INLINE_ITEM_BYTES_MAX && bytes_count <= bytes_max.min(length),

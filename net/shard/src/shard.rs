@@ -17,7 +17,7 @@ use crate::replica::{Logged, Replica};
 use crate::snapshot::{Saver, Staged};
 use crate::waiters::Waiters;
 use crate::watch::{WatchToken, Watches, WatchesFull};
-use crate::{Budget, Databases, Held, Now, Random, Reservations, ShardStats};
+use crate::{Budget, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats};
 
 /// The most bytes of scratch space that are kept between commands.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
@@ -55,6 +55,9 @@ pub struct Shard {
     paused_reads: RangeSet,
     /// Ranges whose writes wait for a transaction.
     pub reservations: Reservations,
+    /// When the first database is to be flushed.
+    pub(crate) flush_at: Option<Time>,
+    pub(crate) memcached_counts: MemcachedCounts,
     /// When the pause began.
     writes_paused_since: Time,
     index: ShardIndex,
@@ -118,6 +121,8 @@ impl Shard {
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,
             reservations: Reservations::default(),
+            flush_at: None,
+            memcached_counts: MemcachedCounts::default(),
             writes_paused_since: Time(0),
             index,
             value_bytes_max,
@@ -231,12 +236,14 @@ impl Shard {
             watched_keys: self.watches.keys_count() as u64,
             replication: self.replication_stats(now),
             hot_keys: self.hot_keys.hot().collect(),
+            memcached: self.memcached_counts,
         }
     }
 
     /// Resets the counts of events, but not those of items.
     pub fn reset_stats(&mut self) {
         self.cache.reset_stats();
+        self.memcached_counts = MemcachedCounts::default();
     }
 
     /// Watches `key`. The token must be given back to [`unwatch`](Self::unwatch).
@@ -349,13 +356,25 @@ impl Shard {
             Logged::Short
         };
         self.note_write(key, (event, is_new), logged, now);
+        self.report_deadline(event, key, expiry, now);
+        Ok(())
+    }
+
+    /// Reports the deadline of a value that was stored with this event.
+    #[inline(always)]
+    pub(crate) fn report_deadline(
+        &self,
+        event: Option<KeyEvent>,
+        key: &Key<'_>,
+        expiry: Expiry,
+        now: Now,
+    ) {
         if let (Some(KeyEvent::Set), Expiry::At(deadline)) = (event, expiry) {
             self.report(KeyEvent::Expire, key);
             if deadline <= now.time {
                 self.report(KeyEvent::Expired, key);
             }
         }
-        Ok(())
     }
 
     /// Deletes a key; true if it existed.
@@ -377,8 +396,11 @@ impl Shard {
         let was_there = self.cache.delete(key, now.time);
         self.hot_keys.note(Use::Write, key);
         self.log_write(key, Logged::Deleted, now);
-        if was_there && self.is_observed {
+        if was_there {
             self.note_change(key);
+        }
+        // Some wait for a hidden item.
+        if self.is_observed {
             self.waiters.tell(key, &self.cache, now.time);
         }
         was_there
@@ -446,8 +468,18 @@ impl Shard {
         outlives.then_some(ms)
     }
 
-    /// Measures the hot keys if the time has come, and drops abandoned work. To be called at every tick.
+    /// Measures the hot keys and flushes if the time has come, and drops abandoned work. To be called at every tick.
     pub fn tick(&mut self, now: Now) {
+        let may_write = self.can_write_all() && self.reservations.is_empty();
+        if self
+            .flush_at
+            .take_if(|at| may_write && *at <= now.time)
+            .is_some()
+        {
+            self.begin_command();
+            self.flush_database(Database::FIRST, now);
+            self.note_all_changed();
+        }
         self.drop_idle_copies(now.time);
         self.reservations.tick(now.time);
         self.waiters.tick(&self.cache, now.time);
@@ -485,7 +517,7 @@ impl Shard {
     }
 
     #[cold]
-    fn tell_observers(
+    pub(crate) fn tell_observers(
         &mut self,
         key: &Key<'_>,
         (event, is_new): (Option<KeyEvent>, bool),
@@ -508,7 +540,7 @@ impl Shard {
     }
 
     #[inline]
-    fn log_write(&mut self, key: &Key<'_>, logged: Logged<'_>, now: Now) {
+    pub(crate) fn log_write(&mut self, key: &Key<'_>, logged: Logged<'_>, now: Now) {
         if let Some(replica) = &mut self.replica {
             replica.log_write(&mut self.cache, key, logged, now);
         }

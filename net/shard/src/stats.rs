@@ -2,7 +2,7 @@
 
 use fulmar_engine::Stats;
 
-use crate::{HotKey, ReplicationStats};
+use crate::{HotKey, MemcachedCounts, ReplicationStats};
 
 /// The number of keys of a database, for INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub struct ShardStats {
     pub replication: ReplicationStats,
     /// Its hot keys, in no order.
     pub hot_keys: Vec<HotKey>,
+    /// The outcomes of memcached's commands.
+    pub memcached: MemcachedCounts,
 }
 
 impl ShardStats {
@@ -47,6 +49,7 @@ impl ShardStats {
             sum.with_deadline += more.with_deadline;
         }
         self.watched_keys += other.watched_keys;
+        self.memcached.add_all(&other.memcached);
         self.replication.add(&other.replication);
         self.hot_keys.extend_from_slice(&other.hot_keys);
     }

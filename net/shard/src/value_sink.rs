@@ -27,6 +27,11 @@ pub trait ValueSink: ReplySink {
         &[]
     }
 
+    /// Its buffer, if a string is sent as its mere bytes. These may then be appended instead.
+    fn unframed(&mut self) -> Option<&mut Vec<u8>> {
+        None
+    }
+
     /// Whether [`bulk_leased`](Self::bulk_leased) may be called.
     fn takes_leases(&self) -> bool {
         false

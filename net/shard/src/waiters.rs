@@ -3,7 +3,8 @@
 //! A write to a key wakes its first waiter, whose own core then executes its command again. Until it has, the key is
 //! not taken by the waiters behind it, nor by a blocking command that has just come. A waiter that leaves wakes the next.
 //!
-//! A stream keeps its entries, so its readers are woken by *news*: all plain ones, and the first of each group.
+//! A stream keeps its entries, so its readers are woken by *news*: all plain ones, and the first of each group. So
+//! are all who wait for a string that another client computes.
 //!
 //! A waiter is gone once its owner drops it, which needs no shard. So is the turn of one that does not come in time.
 
@@ -57,6 +58,15 @@ pub(crate) enum Interest {
     Elements(CollectionType),
     /// To read new entries of a stream; with others of the group whose name has this hash.
     Entries(Option<u64>),
+    /// To read the key after its next write, or at this time.
+    Write(Time),
+}
+
+impl Interest {
+    /// Whether any write of the key concerns it.
+    fn is_in_news(self) -> bool {
+        !matches!(self, Self::Elements(_))
+    }
 }
 
 /// A waiter in a queue.
@@ -126,22 +136,31 @@ impl Queue {
 
     fn note_news(&mut self) {
         for place in self.places.values_mut().take_while(|_| self.has_readers) {
-            place.has_news = matches!(place.interest, Interest::Entries(_));
+            place.has_news = place.interest.is_in_news();
         }
     }
 
-    /// Wakes those that have news; true if a group is among them.
+    /// Wakes those that have news; true if a group is among them, or if one waits for a time.
     fn wake_readers(&mut self, now: Time) -> bool {
-        let mut groups = BTreeSet::new();
+        let (mut groups, mut is_timed) = (BTreeSet::new(), false);
         for place in self.places.values_mut().take_while(|_| self.has_readers) {
-            if let (true, Interest::Entries(group)) = (place.has_news, place.interest)
-                && place.holds_up(place.interest, now)
-                && group.is_none_or(|group| groups.insert(group))
-            {
+            let is_due = match place.interest {
+                Interest::Entries(group) => {
+                    place.has_news
+                        && place.holds_up(place.interest, now)
+                        && group.is_none_or(|group| groups.insert(group))
+                }
+                Interest::Write(end) if place.waiter.strong_count() > 0 => {
+                    is_timed = true;
+                    place.has_news || end <= now
+                }
+                _ => false,
+            };
+            if is_due {
                 place.wake(now);
             }
         }
-        !groups.is_empty()
+        is_timed || !groups.is_empty()
     }
 }
 
@@ -195,7 +214,11 @@ impl Waiters {
             has_readers: false,
         });
         let queue = queue.into_mut();
-        queue.has_readers |= matches!(interest, Interest::Entries(_));
+        queue.has_readers |= interest.is_in_news();
+        if matches!(interest, Interest::Write(_)) && !std::mem::replace(&mut queue.is_listed, true)
+        {
+            self.listed.push(key.hash());
+        }
         if let Interest::Entries(Some(_)) = interest {
             let group = queue
                 .places

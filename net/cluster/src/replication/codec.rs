@@ -49,6 +49,8 @@ const EDIT: u8 = 22;
 const EDIT_PART: u8 = 23;
 const LAST_WRITE: u8 = 24;
 const SET_COLLECTION: u8 = 25;
+const SET_WITH_ATTRIBUTES: u8 = 26;
+const LANE_END_WITH_ATTRIBUTES: u8 = 27;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -139,15 +141,17 @@ impl EntrySink for EntryEncoder<'_> {
                 value,
                 ttl_ms,
                 stamp,
+                attributes,
             } => {
                 encode_key(key, out);
                 out.put_u64_le(ttl_ms.unwrap_or(0));
                 let bytes_count: usize = value.iter().map(|part| part.len()).sum();
                 out.put_u32_le(u32::try_from(bytes_count).expect("at most SET_BYTES_MAX"));
                 value.iter().for_each(|part| out.put_slice(part));
-                if stamp.is_some() {
+                if stamp.is_some() || !attributes.is_empty() {
                     encode_stamp(stamp, out);
                 }
+                encode_attributes(attributes, out);
             }
             EntryKind::SetCollection { key, head, piece } => {
                 encode_key(key, out);
@@ -178,9 +182,14 @@ impl EntrySink for EntryEncoder<'_> {
                 encode_lane(lane, out);
                 encode_tail(changes, out);
             }
-            EntryKind::ValueEnd { lane, head } => {
+            EntryKind::ValueEnd {
+                lane,
+                head,
+                attributes,
+            } => {
                 encode_lane(lane, out);
                 head.into_iter().for_each(|head| encode_head(head, out));
+                encode_attributes(attributes, out);
             }
             EntryKind::ValueAbort { lane } => encode_lane(lane, out),
             EntryKind::Edit {
@@ -216,6 +225,14 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Resync => RESYNC,
         EntryKind::SyncBegin { .. } => SYNC_BEGIN,
         EntryKind::SyncEnd => SYNC_END,
+        EntryKind::Set {
+            attributes: [_, ..],
+            ..
+        } => SET_WITH_ATTRIBUTES,
+        EntryKind::ValueEnd {
+            attributes: [_, ..],
+            ..
+        } => LANE_END_WITH_ATTRIBUTES,
         EntryKind::Set { stamp: None, .. } => SET,
         EntryKind::Set { .. } => STAMPED_SET,
         EntryKind::SetCollection { .. } => SET_COLLECTION,
@@ -258,7 +275,7 @@ pub fn decode_entry(
     let term = Term::read(input)?;
     let seq = Seq::read(input)?;
     let lane = match kind {
-        LANE_BEGIN..=LANE_ABORT => decode_lane(input)?,
+        LANE_BEGIN..=LANE_ABORT | LANE_END_WITH_ATTRIBUTES => decode_lane(input)?,
         _ => Lane::ONLY,
     };
     let mut give = |kind: EntryKind<'_>| {
@@ -280,7 +297,7 @@ pub fn decode_entry(
             history: &decode_history(input)?,
         }),
         SYNC_END => give(EntryKind::SyncEnd),
-        SET | STAMPED_SET => give(EntryKind::Set {
+        SET | STAMPED_SET | SET_WITH_ATTRIBUTES => give(EntryKind::Set {
             key: decode_key(input)?,
             ttl_ms: decode_ttl(input)?,
             value: &[decode_value(input, SET_BYTES_MAX)?],
@@ -289,6 +306,7 @@ pub fn decode_entry(
             } else {
                 decode_stamp(input)?
             },
+            attributes: decode_attributes(kind, input)?,
         }),
         SET_COLLECTION => give(EntryKind::SetCollection {
             key: decode_key(input)?,
@@ -318,10 +336,15 @@ pub fn decode_entry(
             lane,
             changes: decode_tail(input)?,
         }),
-        VALUE_END => give(EntryKind::ValueEnd { lane, head: None }),
-        LANE_END => give(EntryKind::ValueEnd {
+        VALUE_END => give(EntryKind::ValueEnd {
+            lane,
+            head: None,
+            attributes: &[],
+        }),
+        LANE_END | LANE_END_WITH_ATTRIBUTES => give(EntryKind::ValueEnd {
             lane,
             head: Some(decode_head(input)?),
+            attributes: decode_attributes(kind, input)?,
         }),
         VALUE_ABORT | LANE_ABORT => give(EntryKind::ValueAbort { lane }),
         EDIT => give(decode_edit(input)?),
@@ -501,6 +524,21 @@ fn decode_head(input: &mut &[u8]) -> Decoded<ItemHead> {
     })
 }
 
+fn encode_attributes(attributes: &[u8], out: &mut Vec<u8>) {
+    if !attributes.is_empty() {
+        out.put_u8(u8::try_from(attributes.len()).expect("a few numbers"));
+        out.put_slice(attributes);
+    }
+}
+
+fn decode_attributes<'a>(kind: u8, input: &mut &'a [u8]) -> Decoded<&'a [u8]> {
+    let length = match kind {
+        SET_WITH_ATTRIBUTES | LANE_END_WITH_ATTRIBUTES => input.try_get_u8()?,
+        _ => 0,
+    };
+    take(input, length.into())
+}
+
 fn encode_stamp(stamp: Option<Stamp>, out: &mut Vec<u8>) {
     encode_varint(stamp.map_or(0, |stamp| stamp.term.0), out);
     encode_varint(stamp.map_or(0, |stamp| stamp.seq.0), out);
@@ -643,12 +681,21 @@ mod tests {
                 value: &[b"value"],
                 ttl_ms: None,
                 stamp: None,
+                attributes: &[],
+            },
+            EntryKind::Set {
+                key: b"key",
+                value: &[b"value"],
+                ttl_ms: None,
+                stamp: None,
+                attributes: b"flags",
             },
             EntryKind::Set {
                 key: b"",
                 value: &[b""],
                 ttl_ms: Some(1),
                 stamp: Some(STAMP),
+                attributes: &[],
             },
             EntryKind::ValueBegin {
                 lane: Lane::ONLY,
@@ -665,6 +712,7 @@ mod tests {
             EntryKind::ValueEnd {
                 lane: Lane::ONLY,
                 head: None,
+                attributes: &[],
             },
             EntryKind::ValueAbort { lane: Lane::ONLY },
             EntryKind::ValueBegin {
@@ -680,6 +728,12 @@ mod tests {
             EntryKind::ValueEnd {
                 lane,
                 head: Some(HEAD),
+                attributes: &[],
+            },
+            EntryKind::ValueEnd {
+                lane,
+                head: Some(HEAD),
+                attributes: b"flags",
             },
             EntryKind::ValueAbort { lane },
             EntryKind::EditPart { changes },
@@ -793,6 +847,7 @@ mod tests {
             value,
             ttl_ms: None,
             stamp: None,
+            attributes: &[],
         }));
         let mut check = |decoded: &Entry<'_>| {
             assert!(matches!(
@@ -836,7 +891,7 @@ mod tests {
         let mut bytes = Vec::new();
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
-        for (at, value) in [(0, 0), (0, super::SET_COLLECTION + 1), (2, 8)] {
+        for (at, value) in [(0, 0), (0, super::LANE_END_WITH_ATTRIBUTES + 1), (2, 8)] {
             let mut damaged = bytes.clone();
             damaged[at] = value;
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);

@@ -162,6 +162,7 @@ mod tests {
 
     fn of(key: &[u8], parts: &[&[u8]], ttl_ms: Option<u64>) -> u128 {
         hash(ItemView {
+            attributes: &[],
             key,
             elements: None,
             head: ItemHead {

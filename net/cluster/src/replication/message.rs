@@ -123,6 +123,8 @@ pub enum EntryKind<'a> {
         ttl_ms: Option<u64>,
         /// From format level 2 on, if the value has one.
         stamp: Option<Stamp>,
+        /// Its [attributes](super::ItemView::attributes), at most 255 bytes; none before format level 2.
+        attributes: &'a [u8],
     },
     /// A key's collection, if one piece of at most `SET_BYTES_MAX` has all of it.
     SetCollection {
@@ -146,6 +148,8 @@ pub enum EntryKind<'a> {
         lane: Lane,
         /// The value as it is now. `None` in the lane of format level 1, where it can't have changed.
         head: Option<ItemHead>,
+        /// As in `Set`.
+        attributes: &'a [u8],
     },
     /// A lane's value was replaced: forget its parts.
     ValueAbort { lane: Lane },

@@ -24,6 +24,8 @@ pub struct ItemView<'a> {
     pub key: &'a [u8],
     /// Its length, time to live and stamp.
     pub head: ItemHead,
+    /// What a string has beside its value, in an encoding that only the [`Store`] knows. Mostly empty.
+    pub attributes: &'a [u8],
     /// The value, piece by piece.
     pub parts: &'a mut dyn Iterator<Item = &'a [u8]>,
     /// Its elements instead, if it is a collection.
@@ -87,6 +89,7 @@ pub trait Store {
         value: &[&[u8]],
         ttl_ms: Option<u64>,
         stamp: Option<Stamp>,
+        attributes: &[u8],
     ) -> bool;
 
     /// The same for a collection in one piece.
@@ -142,7 +145,14 @@ pub trait Store {
     fn stage_edit(&mut self, stage: StageId, changes: &[u8]) -> bool;
 
     /// Stores a long value, and frees the place. Fails like `set`.
-    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead) -> bool;
+    fn stage_end(
+        &mut self,
+        stage: StageId,
+        range: Range,
+        key: &[u8],
+        head: ItemHead,
+        attributes: &[u8],
+    ) -> bool;
 
     /// Forgets a long value, and frees the place.
     fn stage_abort(&mut self, stage: StageId);

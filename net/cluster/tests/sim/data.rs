@@ -565,7 +565,7 @@ impl Data {
                 Verdict::Old if self.bugs.applies_late_batches => {
                     let mut store = |entry: &Entry<'_>| {
                         if let EntryKind::Set { key, value, .. } = entry.kind {
-                            items.set(entry.range, key, value, None, None);
+                            items.set(entry.range, key, value, None, None, &[]);
                         }
                     };
                     while !input.is_empty() {

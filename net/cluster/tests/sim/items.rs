@@ -86,6 +86,7 @@ impl Store for Items {
         _: &[&[u8]],
         _: Option<u64>,
         _: Option<Stamp>,
+        _: &[u8],
     ) -> bool {
         self.add(range, write_of(key));
         true
@@ -143,7 +144,7 @@ impl Store for Items {
         unreachable!("no value is long")
     }
 
-    fn stage_end(&mut self, _: StageId, _: Range, _: &[u8], _: ItemHead) -> bool {
+    fn stage_end(&mut self, _: StageId, _: Range, _: &[u8], _: ItemHead, _: &[u8]) -> bool {
         unreachable!("no value is long")
     }
 
@@ -156,6 +157,7 @@ fn view(key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) {
     visit(ItemView {
         key,
         elements: None,
+        attributes: &[],
         head: ItemHead {
             elements_count: 0,
             value_bytes: 0,

@@ -28,8 +28,14 @@ impl CommandId {
     pub const ECHO: Self = Self::named("echo");
     pub const EXEC: Self = Self::named("exec");
     pub const GET: Self = Self::named("get");
+    pub const GETITEM: Self = Self::named("getitem");
     pub const HELLO: Self = Self::named("hello");
     pub const KEYS: Self = Self::named("keys");
+    pub const MCDEL: Self = Self::named("mcdel");
+    pub const MCGET: Self = Self::named("mcget");
+    pub const MCINCR: Self = Self::named("mcincr");
+    pub const MCSET: Self = Self::named("mcset");
+    pub const MCTOUCH: Self = Self::named("mctouch");
     pub const MONITOR: Self = Self::named("monitor");
     pub const MOVE: Self = Self::named("move");
     pub const MULTI: Self = Self::named("multi");

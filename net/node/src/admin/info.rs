@@ -32,7 +32,7 @@ type Section = (
     fn(&Snapshot, &mut String) -> fmt::Result,
 );
 
-const SECTIONS: [Section; 13] = [
+const SECTIONS: [Section; 14] = [
     ("Server", true, write_server),
     ("Clients", true, write_clients),
     ("Memory", true, write_memory),
@@ -46,6 +46,7 @@ const SECTIONS: [Section; 13] = [
     ("Errorstats", true, write_error_stats),
     ("Latencystats", false, write_latency_stats),
     ("Hotkeys", false, write_hot_keys),
+    ("Memcached", false, write_memcached),
     ("Cluster", true, write_cluster),
     ("Keyspace", true, write_keyspace),
 ];
@@ -260,6 +261,21 @@ fn write_hot_keys(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
         }
     }
     Ok(())
+}
+
+/// With the names that memcached's `stats` has.
+fn write_memcached(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
+    let shards = &snapshot.stats.shards;
+    field(out, "tcpport", snapshot.facts.memcached_port.unwrap_or(0))?;
+    field(out, "item_size_max", snapshot.config.value_bytes_max)?;
+    field(out, "time", snapshot.now.unix_ms / 1_000)?;
+    field(
+        out,
+        "curr_items",
+        shards.databases.first().map_or(0, |counts| counts.keys),
+    )?;
+    field(out, "total_items", shards.engine.sets)?;
+    (shards.memcached.iter()).try_for_each(|(name, count)| field(out, name, count))
 }
 
 fn write_cluster(snapshot: &Snapshot, out: &mut String) -> fmt::Result {

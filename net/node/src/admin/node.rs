@@ -263,6 +263,8 @@ pub struct NodeFacts {
     pub multiplexing_api: &'static str,
     /// The port for HTTP, if there is one.
     pub http_port: Option<u16>,
+    /// The port for clients of memcached, if there is one.
+    pub memcached_port: Option<u16>,
     /// Shards, each with a core.
     pub shards_count: usize,
     /// Seconds since the start.

@@ -36,6 +36,7 @@ pub(crate) fn node_facts(process: &Process, now: Now) -> NodeFacts {
         config_file: path_text(process.config.file.as_deref()),
         multiplexing_api: process.io.name(),
         http_port: process.http_port,
+        memcached_port: process.config.memcached.port,
         shards_count: process.shards.len(),
         uptime_seconds: (now.time.0 - process.started.time.0) / 1_000,
         resident_bytes: facts.resident_bytes,

@@ -67,6 +67,17 @@ pub struct UnixSocket {
     pub mode: Option<u32>,
 }
 
+/// Where clients of memcached connect; by default nowhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemcachedConfig {
+    /// The port without TLS, unless it is the same as the next.
+    pub port: Option<u16>,
+    /// The port with TLS.
+    pub tls_port: Option<u16>,
+    /// The Unix socket.
+    pub unix_socket: Option<UnixSocket>,
+}
+
 /// The process's log, whose level CONFIG shows and changes.
 pub trait Log: fmt::Debug + Send + Sync {
     /// The current level.
@@ -96,6 +107,8 @@ pub struct Config {
     pub unix_socket: Option<UnixSocket>,
     /// HTTP port; `None` turns HTTP off, 0 lets the kernel choose.
     pub http_port: Option<u16>,
+    /// Where clients of memcached connect.
+    pub memcached: MemcachedConfig,
     /// Host names that HTTP requests may have, beside `localhost` and the addresses of `bind`.
     pub http_hosts: Vec<String>,
     /// The password of the default user.

@@ -1,22 +1,13 @@
 //! Fills in the replies that come later than their commands: from other nodes, and from long scripts.
 
-use std::sync::Arc;
-
-use fulmar_protocol::node::Encoder as NodeEncoder;
-use fulmar_protocol::resp::{Token, next_token};
-use fulmar_protocol::{CommandError, ReplySink, http};
-use fulmar_shard::{Budget, LEASED_BYTES_MIN};
-
 use super::output::ReplyId;
 use super::replies::Replies;
 use super::segment::{Segment, Shared};
+use super::translate::{LONG_REPLY_BYTES, translate};
 use super::{Connection, Progress};
 use crate::forward::forwards::{Failure, Reply};
 use crate::shards::dispatch::{Dispatcher, with_sink};
 use crate::shards::message::ReplyForm;
-
-/// A longer reply is sent from its own buffer.
-const LONG_REPLY_BYTES: usize = 2 * LEASED_BYTES_MIN;
 
 impl Connection {
     /// Fills in a reply from another node, or its error.
@@ -28,7 +19,10 @@ impl Connection {
         dispatcher: &mut Dispatcher<'_>,
     ) -> Progress {
         let mut replies = Replies::default();
-        translate(reply, form, &mut replies, &dispatcher.process().budget);
+        match reply {
+            Ok(bytes) => translate(bytes, form, &mut replies, &dispatcher.process().budget),
+            Err(failure) => with_sink(form, &mut replies, |sink| sink.error(&failure.into())),
+        }
         if replies.bytes.starts_with(b"-") && matches!(form, ReplyForm::Resp(_)) {
             dispatcher.count_error(&replies.bytes);
         }
@@ -72,52 +66,5 @@ impl Connection {
             client.fill_part(part, reply);
         }
         self.resume_after_reply()
-    }
-}
-
-/// Converts another node's reply to the form that the client expects.
-fn translate(
-    reply: Result<Vec<u8>, Failure>,
-    form: ReplyForm,
-    replies: &mut Replies,
-    budget: &Arc<Budget>,
-) {
-    match (reply, form) {
-        (Ok(bytes), ReplyForm::Http(form))
-            if bytes.len() > LONG_REPLY_BYTES && bytes.starts_with(b"$") =>
-        {
-            let value = bytes
-                .iter()
-                .position(|&byte| byte == b'\n')
-                .map_or(0, |at| at + 1)..bytes.len() - 2;
-            replies
-                .http_sink(form)
-                .bulk_shared(Shared::new(bytes, budget), value);
-        }
-        (Ok(bytes), ReplyForm::Resp(_) | ReplyForm::Part(_)) => replies.bytes = bytes,
-        (Ok(_), ReplyForm::Silent) => {}
-        (Ok(bytes), ReplyForm::Node { request, .. }) => {
-            NodeEncoder::new(&mut replies.bytes).whole_reply(request, &bytes);
-        }
-        (Ok(bytes), ReplyForm::Http(form)) => {
-            let mut encoder = http::Encoder::new(form, &mut replies.bytes);
-            match next_token(&mut bytes.as_slice()) {
-                Some(Token::Status(_)) => encoder.ok(),
-                Some(Token::Integer(number)) => encoder.integer(number),
-                Some(Token::Bulk(value)) => encoder.bulk(value),
-                Some(Token::Null) => encoder.null(),
-                Some(Token::Error(text)) if text.starts_with(b"WRONGTYPE ") => {
-                    encoder.error(&CommandError::WrongType);
-                }
-                Some(Token::Error(text)) => {
-                    let text = String::from_utf8_lossy(text);
-                    encoder.refuse(http::Status::ServiceUnavailable, &text);
-                }
-                _ => encoder.error(&Failure::Unknown.into()),
-            }
-        }
-        (Err(failure), form) => {
-            with_sink(form, replies, |sink| sink.error(&failure.into()));
-        }
     }
 }

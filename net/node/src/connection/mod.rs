@@ -15,7 +15,9 @@ mod refusal;
 pub(crate) mod replies;
 pub(crate) mod segment;
 pub(crate) mod service;
+mod sinks;
 pub(crate) mod tls;
+pub(crate) mod translate;
 mod windows;
 
 use fulmar_engine::Time;

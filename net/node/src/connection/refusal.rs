@@ -18,6 +18,10 @@ impl Refusal {
             (Self::TooMany, Service::Http) => {
                 b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
             }
+            (Self::TooMany, Service::Memcached) => b"ERROR Too many open connections\r\n",
+            (Self::Protected, Service::Memcached) => {
+ b"SERVER_ERROR protected mode is on and there is no password, so only clients of the server's own machine are accepted\r\n"
+ }
             (Self::TooMany, _) => b"-ERR max number of clients reached\r\n",
             (Self::Protected, Service::Http) => {
                 b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"

@@ -11,7 +11,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::segment::{Coding, Segment, Shared, Source};
-use fulmar_protocol::http;
 use fulmar_protocol::node::{self, PART_BYTES_MAX};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -24,7 +23,7 @@ pub struct Replies {
     pub bytes: Vec<u8>,
     /// Sorted by position.
     pub(super) segments: Vec<Segment>,
-    values_bytes: usize,
+    pub(super) values_bytes: usize,
 }
 
 impl Replies {
@@ -50,16 +49,6 @@ impl Replies {
     pub fn sink(&mut self, version: RespVersion) -> RespSink<'_> {
         RespSink {
             encoder: Encoder::new(&mut self.bytes, version),
-            segments: &mut self.segments,
-            values_bytes: &mut self.values_bytes,
-        }
-    }
-
-    /// An encoder for one HTTP response.
-    #[inline]
-    pub(crate) fn http_sink(&mut self, form: http::ReplyForm) -> HttpSink<'_> {
-        HttpSink {
-            encoder: http::Encoder::new(form, &mut self.bytes),
             segments: &mut self.segments,
             values_bytes: &mut self.values_bytes,
         }
@@ -343,83 +332,6 @@ impl ValueSink for RespSink<'_> {
         });
         self.encoder.bulk_part(behind);
         self.encoder.bulk_end();
-    }
-}
-
-/// Encodes an HTTP response, with a lease if its value is long.
-pub(crate) struct HttpSink<'a> {
-    encoder: http::Encoder<'a>,
-    segments: &'a mut Vec<Segment>,
-    values_bytes: &'a mut usize,
-}
-
-impl HttpSink<'_> {
-    /// Answers with a value that another node has sent.
-    pub(super) fn bulk_shared(&mut self, shared: Arc<Shared>, range: Range<usize>) {
-        self.bulk_from(Source::Shared(shared, range));
-    }
-
-    fn bulk_from(&mut self, source: Source) {
-        let start = self.encoder.position();
-        let (at, coding) = match self.encoder.around_value(source.parts_from(0)) {
-            Some((at, http::Escaping::None)) => (at, Coding::None),
-            Some((at, escaping)) => (at, Coding::Escaped(escaping)),
-            None => (start, Coding::Omitted),
-        };
-        *self.values_bytes += source.len();
-        self.segments.push(Segment { at, source, coding });
-    }
-}
-
-impl ReplySink for HttpSink<'_> {
-    fn status(&mut self, text: &str) {
-        self.encoder.status(text);
-    }
-
-    fn error(&mut self, error: &CommandError) {
-        self.encoder.error(error);
-    }
-
-    fn null(&mut self) {
-        self.encoder.null();
-    }
-
-    fn null_array(&mut self) {
-        self.encoder.null_array();
-    }
-
-    fn integer(&mut self, value: i64) {
-        self.encoder.integer(value);
-    }
-
-    fn bulk(&mut self, bytes: &[u8]) {
-        self.encoder.bulk(bytes);
-    }
-
-    fn bulk_parts(&mut self, bytes_count: usize, parts: &mut dyn Iterator<Item = &[u8]>) {
-        self.encoder.bulk_parts(bytes_count, parts);
-    }
-
-    fn array(&mut self, count: usize) {
-        self.encoder.array(count);
-    }
-
-    fn map(&mut self, count: usize) {
-        self.encoder.map(count);
-    }
-
-    fn verbatim(&mut self, text: &str) {
-        self.encoder.verbatim(text);
-    }
-}
-
-impl ValueSink for HttpSink<'_> {
-    fn takes_leases(&self) -> bool {
-        true
-    }
-
-    fn bulk_leased(&mut self, leased: Leased, _: [&[u8]; 2]) {
-        self.bulk_from(Source::Leased(leased));
     }
 }
 

@@ -84,6 +84,19 @@ impl Source {
         }
     }
 
+    /// Removes its last byte, which is then copied: a segment needs a byte behind it.
+    pub(super) fn split_off_last(&mut self) -> u8 {
+        let (last, len) = (
+            self.parts_from(0).last().and_then(<[u8]>::last).copied(),
+            self.len(),
+        );
+        match self {
+            Self::Leased(leased) => leased.lease.narrow(0..len - 1),
+            Self::Shared(_, range) => range.end -= 1,
+        }
+        last.expect("it is long")
+    }
+
     /// Its bytes, piece by piece, from the piece with this index on.
     pub(super) fn parts_from(&self, first: usize) -> impl Iterator<Item = &[u8]> + Clone {
         (first..).map_while(|index| match self {

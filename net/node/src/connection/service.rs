@@ -15,6 +15,8 @@ pub enum Port {
     Replica,
     /// HTTP.
     Http,
+    /// memcached's protocols.
+    Memcached,
     /// Other nodes.
     Node,
 }
@@ -27,6 +29,7 @@ impl From<Port> for Service {
             Port::Core => Self::Core,
             Port::Replica => Self::Replica,
             Port::Http => Self::Http,
+            Port::Memcached => Self::Memcached,
             Port::Node => Self::InboundNode,
         }
     }
@@ -49,6 +52,8 @@ pub(crate) enum Service {
     Http,
     /// HTTP beyond the limit of clients, with only the node's own pages.
     Pages,
+    /// memcached's protocols.
+    Memcached,
     /// Another node has connected to this one.
     InboundNode,
     /// This node has connected to another one.
@@ -75,6 +80,7 @@ impl Service {
             | Self::Operator
             | Self::Replica
             | Self::Http
+            | Self::Memcached
             | Self::Pages => true,
             Self::InboundNode | Self::OutboundNode(_) | Self::Relay => false,
         }

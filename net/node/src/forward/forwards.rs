@@ -266,7 +266,7 @@ impl Forward {
 
     /// Whether its reply may be reused, if the owner allows it.
     pub(crate) fn is_keepable(&self) -> bool {
-        self.id == CommandId::GET && !self.may_read_replica
+        super::hot_copies::may_be_copied(self.id, self.args.count()) && !self.may_read_replica
     }
 
     /// Whether it may write. A transaction's queue is checked as a whole.

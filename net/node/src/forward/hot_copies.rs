@@ -12,12 +12,14 @@
 //! In the last quarter of that time a single read goes to the owner to renew the copy, so that not all reads go
 //! there when it ends. This read reports how many reads the copy has answered. The client that sent it is not
 //! answered from the old copy any more, since the owner's reply to it may be newer.
+//!
+//! A copy is the reply to one form of read, such as GET or memcached's `gets`, and answers only that form.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
 use fulmar_cluster::{NodeId, Range, Time};
-use fulmar_commands::table::{Scope, lookup};
+use fulmar_commands::table::{CommandId, Scope, lookup};
 use fulmar_engine::KeyHasher;
 use fulmar_protocol::resp::{Token, next_token};
 
@@ -42,6 +44,7 @@ const OVERHEAD_BYTES: usize = size_of::<HotCopy>() + 2 * size_of::<Box<[u8]>>();
 struct HotCopy {
     /// `None`: the copy is spent.
     value: Option<Box<[u8]>>,
+    form: u64,
     /// The owner that sent the value.
     node: NodeId,
     until: Time,
@@ -73,6 +76,15 @@ pub(crate) struct HotCopies {
 pub(crate) struct SentRead {
     pub(crate) node: NodeId,
     pub(crate) at: Time,
+}
+
+/// Whether a copy can answer a command with so many arguments, its name among them.
+#[inline]
+pub(crate) fn may_be_copied(id: CommandId, args_count: usize) -> bool {
+    matches!(
+        (id, args_count),
+        (CommandId::GET | CommandId::MCGET, _) | (CommandId::GETITEM, 2)
+    )
 }
 
 impl HotCopies {
@@ -114,17 +126,30 @@ impl HotCopies {
 
     // --- reads ---
 
-    /// The value of a key, if this core may return it to a client. `None`: ask the owner.
+    /// Tells the forms of reads apart.
+    fn form_of(&self, args: &[&[u8]]) -> u64 {
+        match args {
+            [name, _] => name.len() as u64,
+            _ => self.copies.hasher().hash_one(&args[2..]),
+        }
+    }
+
+    /// The reply to a read, if this core may give it to a client: a string, or else the RESP of an array. `None`: ask the
+    /// owner.
     pub(crate) fn read(
         &mut self,
-        key: &[u8],
+        args: &[&[u8]],
         connection: ConnectionId,
         now: Time,
     ) -> Option<&[u8]> {
         if self.copies.is_empty() {
             return None;
         }
-        let copy = self.copies.get_mut(key)?;
+        let form = self.form_of(args);
+        let copy = self
+            .copies
+            .get_mut(args[1])
+            .filter(|copy| copy.form == form)?;
         let value = copy.value.as_deref()?;
         if now >= copy.until || copy.renewers.contains(&connection) {
             return None;
@@ -151,15 +176,18 @@ impl HotCopies {
     /// sent. An older copy is spent in any case, because the reply may be newer.
     pub(crate) fn handle_reply(
         &mut self,
-        key: &[u8],
-        mut reply: &[u8],
+        args: &[&[u8]],
+        reply: &[u8],
         keep_ms: Option<u16>,
         read: SentRead,
         now: Time,
     ) {
+        let key = args[1];
         self.spend(key, now);
-        let (Some(ms), Some(Token::Bulk(value))) = (keep_ms, next_token(&mut reply)) else {
-            return;
+        let (ms, value) = match (keep_ms, next_token(&mut { reply })) {
+            (Some(ms), Some(Token::Bulk(value))) => (ms, value),
+            (Some(ms), Some(Token::Array(_))) => (ms, reply),
+            _ => return,
         };
         let ms = u64::from(ms.min(self.age_ms_max));
         let until = read.at.plus_ms(ms);
@@ -179,6 +207,7 @@ impl HotCopies {
         self.bytes += bytes;
         let copy = HotCopy {
             value: Some(value.into()),
+            form: self.form_of(args),
             node: read.node,
             until,
             renew_at: read.at.plus_ms(ms - ms / 4),
@@ -307,7 +336,7 @@ mod tests {
 
     /// Reads a key as client 1.
     fn read<'c>(copies: &'c mut HotCopies, key: &[u8], now: u64) -> Option<&'c [u8]> {
-        copies.read(key, client(1), Time(now))
+        copies.read(&[b"GET", key], client(1), Time(now))
     }
 
     fn bulk(value: &str) -> Vec<u8> {
@@ -316,7 +345,13 @@ mod tests {
 
     fn keep(copies: &mut HotCopies, key: &[u8], value: &str, sent: u64, now: u64) {
         let keep_ms = Some(AGE_MS);
-        copies.handle_reply(key, &bulk(value), keep_ms, read_at(sent), Time(now));
+        copies.handle_reply(
+            &[b"GET", key],
+            &bulk(value),
+            keep_ms,
+            read_at(sent),
+            Time(now),
+        );
     }
 
     #[test]
@@ -326,7 +361,7 @@ mod tests {
         assert_eq!(read(&mut copies, b"k", 1_070), Some(&b"v"[..]));
         assert_eq!(read(&mut copies, b"other", 1_070), None);
         assert_eq!(read(&mut copies, b"k", 1_074), Some(&b"v"[..]));
-        assert_eq!(copies.read(b"k", client(2), Time(1_100)), None);
+        assert_eq!(copies.read(&[b"GET", b"k"], client(2), Time(1_100)), None);
         copies.expire(Time(1_100));
         assert_eq!(copies.count(), 0);
         copies.expire(Time(1_100 + SPENT_MS));
@@ -343,10 +378,16 @@ mod tests {
         keep(&mut copies, b"k", "v", 1_000, 1_001);
         assert_eq!(read(&mut copies, b"k", 1_075), None);
         assert_eq!(read(&mut copies, b"k", 1_076), None);
-        assert_eq!(copies.read(b"k", client(2), Time(1_076)), Some(&b"v"[..]));
+        assert_eq!(
+            copies.read(&[b"GET", b"k"], client(2), Time(1_076)),
+            Some(&b"v"[..])
+        );
         // That refresh got no reply, so the next reader tries.
-        assert_eq!(copies.read(b"k", client(2), Time(1_087)), None);
-        assert_eq!(copies.read(b"k", client(3), Time(1_088)), Some(&b"v"[..]));
+        assert_eq!(copies.read(&[b"GET", b"k"], client(2), Time(1_087)), None);
+        assert_eq!(
+            copies.read(&[b"GET", b"k"], client(3), Time(1_088)),
+            Some(&b"v"[..])
+        );
         keep(&mut copies, b"k", "w", 1_075, 1_090);
         assert_eq!(read(&mut copies, b"k", 1_091), Some(&b"w"[..]));
     }
@@ -355,7 +396,7 @@ mod tests {
     fn the_shorter_of_two_maximum_ages_counts() {
         let mut copies = copies();
         let keep_ms = Some(10 * AGE_MS);
-        copies.handle_reply(b"k", &bulk("v"), keep_ms, read_at(0), Time(1));
+        copies.handle_reply(&[b"GET", b"k"], &bulk("v"), keep_ms, read_at(0), Time(1));
         assert_eq!(read(&mut copies, b"k", u64::from(AGE_MS)), None);
     }
 
@@ -421,7 +462,13 @@ mod tests {
         ] {
             let mut copies = copies();
             keep(&mut copies, b"k", "v", 1_000, 1_001);
-            copies.handle_reply(b"k", &reply, keep_ms, read_at(1_002), Time(1_003));
+            copies.handle_reply(
+                &[b"GET", b"k"],
+                &reply,
+                keep_ms,
+                read_at(1_002),
+                Time(1_003),
+            );
             assert_eq!(read(&mut copies, b"k", 1_003), None);
         }
     }
@@ -521,7 +568,7 @@ mod tests {
                 keep(&mut copies, b"k", &value.to_string(), counted_from, now);
             }
             let number = u32::try_from(now % 8).expect("small");
-            let Some(value) = copies.read(b"k", client(number), Time(now)) else {
+            let Some(value) = copies.read(&[b"GET", b"k"], client(number), Time(now)) else {
                 let last = asked.back().map_or(0, |&(at, _)| at);
                 asked.push_back(((now + below(delay_ms_max)).max(last), now));
                 continue;

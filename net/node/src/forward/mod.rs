@@ -12,7 +12,7 @@
 pub(crate) mod forwards;
 pub(crate) mod frames;
 pub(crate) mod gather;
-mod hot_copies;
+pub(crate) mod hot_copies;
 pub(crate) mod lateness;
 mod patience;
 pub(crate) mod remote_nodes;

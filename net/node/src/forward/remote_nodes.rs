@@ -294,11 +294,11 @@ impl<'n> RemoteNodes<'n> {
     #[inline]
     pub(crate) fn read_hot_copy(
         &mut self,
-        key: &[u8],
+        args: &[&[u8]],
         connection: ConnectionId,
         now: Time,
     ) -> Option<&[u8]> {
-        self.hot_copies.as_mut()?.read(key, connection, now)
+        self.hot_copies.as_mut()?.read(args, connection, now)
     }
 
     pub(crate) fn forward_counts(&self) -> ForwardCounts {
@@ -543,7 +543,7 @@ impl<'n> RemoteNodes<'n> {
             let keep_ms = reply.keep_ms.filter(|_| reply.is_last);
             forward.args.with_argv(|argv| {
                 let read = SentRead { node, at };
-                copies.handle_reply(argv.args[1], reply.bytes, keep_ms, read, self.now);
+                copies.handle_reply(argv.args, reply.bytes, keep_ms, read, self.now);
             });
         }
     }
@@ -792,8 +792,11 @@ mod tests {
             at: now,
         };
         let copies = nodes.hot_copies.as_mut().expect("given");
-        copies.handle_reply(key, b"$1\r\nv\r\n", Some(250), read, now);
-        assert_eq!(nodes.read_hot_copy(key, connection, now), Some(&b"v"[..]));
+        copies.handle_reply(&[b"GET", key], b"$1\r\nv\r\n", Some(250), read, now);
+        assert_eq!(
+            nodes.read_hot_copy(&[b"GET", key], connection, now),
+            Some(&b"v"[..])
+        );
         let argv = Argv {
             args: &[b"SET", key, b"w"],
             staged: &[],
@@ -815,6 +818,6 @@ mod tests {
             now,
         ));
         assert_eq!(nodes.forward_counts().sent, 0, "it waits");
-        assert_eq!(nodes.read_hot_copy(key, connection, now), None);
+        assert_eq!(nodes.read_hot_copy(&[b"GET", key], connection, now), None);
     }
 }

@@ -27,6 +27,7 @@ use super::pending::Pending;
 use super::place::Place;
 use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Request};
+use crate::connection::translate::append_reply;
 use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Failure, Forward, Reply, Target};
 use crate::host::ConnectionId;
 use crate::session::clients::Unblocking;
@@ -310,11 +311,9 @@ fn pass_on(id: CommandId, reply: &[u8], form: ReplyForm, context: &mut Context<'
             Outcome::Done
         },
     );
-    if let ReplyForm::Resp(_) = form {
-        context.output.writer().extend_from_slice(reply);
-        if is_error {
-            context.dispatcher.count_error(reply);
-        }
+    append_reply(reply, form, context.output.replies());
+    if let (true, ReplyForm::Resp(_)) = (is_error, form) {
+        context.dispatcher.count_error(reply);
     }
 }
 

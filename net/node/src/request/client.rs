@@ -24,16 +24,14 @@ use crate::shards::dispatch::{Dispatcher, Holding};
 /// Where requests come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
+    /// A client that is listed: of RESP, or of memcached.
     Resp,
     /// The same while the server is full: only commands about the server are allowed.
     Operator,
     /// The rights of each request were checked before its body was read.
     Http,
     /// Another node, which has checked the rights, and had the topology of this epoch.
-    Node {
-        epoch: Epoch,
-        is_local: bool,
-    },
+    Node { epoch: Epoch, is_local: bool },
     /// This node has forwarded them, and has got their keys since.
     Returned,
 }
@@ -91,7 +89,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A client that speaks RESP, which is listed from now on.
+    /// A client of RESP or of memcached, which is listed from now on.
     pub(crate) fn connected(
         socket: &dyn Socket,
         service: Service,
@@ -334,12 +332,8 @@ impl Client {
                 .map_or(0, |waiting| waiting.heap_bytes())
     }
 
-    /// Releases what it has in shards and registers.
-    pub(crate) fn close(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        let process = dispatcher.process();
-        dispatcher
-            .cleanups
-            .end_transaction(self.transaction.abandon());
+    /// Gives up the request that is not done.
+    pub(crate) fn end_waiting(&mut self, dispatcher: &mut Dispatcher<'_>) {
         if let Some(mut waiting) = self.waiting.take() {
             waiting.set_blocked(false, dispatcher);
             if let Work::Blocked(blocked) = &mut waiting.work {
@@ -347,6 +341,15 @@ impl Client {
             }
             dispatcher.cleanups.free(&mut waiting.into_chains());
         }
+    }
+
+    /// Releases what it has in shards and registers.
+    pub(crate) fn close(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        let process = dispatcher.process();
+        dispatcher
+            .cleanups
+            .end_transaction(self.transaction.abandon());
+        self.end_waiting(dispatcher);
         if self.state.is_subscriber() {
             dispatcher.cleanups.end_subscriptions(&self.registration);
         }

@@ -12,8 +12,10 @@ use super::pending::Pending;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
+use crate::connection::translate::append_reply;
 use crate::forward::forwards::{Destination, Forward, Redirection, Target};
-use crate::shards::dispatch::{Dispatcher, Holding, PENDING_REPLIES_MAX};
+use crate::forward::hot_copies::may_be_copied;
+use crate::shards::dispatch::{Dispatcher, Holding, PENDING_REPLIES_MAX, with_sink};
 use crate::shards::message;
 use crate::shards::token::Tokens;
 
@@ -32,7 +34,9 @@ impl Client {
         let accepts_hot_copies = !mode.is_cluster_aware
             && !self.state.tracking.is_on
             && !self.transaction.has_foreign_watches();
-        if spec.id == CommandId::GET && accepts_hot_copies && answer_from_hot_copy(request, context)
+        if may_be_copied(spec.id, args.len())
+            && accepts_hot_copies
+            && answer_from_hot_copy(request, context)
         {
             return Ok(());
         }
@@ -85,16 +89,23 @@ impl Client {
 }
 
 fn answer_from_hot_copy(request: &Request<'_, '_>, context: &mut Context<'_, '_>) -> bool {
-    let (now, nodes) = (context.now(), context.dispatcher.nodes_mut());
-    let Some(value) =
-        nodes.and_then(|nodes| nodes.read_hot_copy(request.argv.args[1], context.id, now))
+    let (id, now, nodes) = (
+        request.spec.id,
+        context.now(),
+        context.dispatcher.nodes_mut(),
+    );
+    let Some(copy) =
+        nodes.and_then(|nodes| nodes.read_hot_copy(request.argv.args, context.id, now))
     else {
         return false;
     };
-    crate::shards::dispatch::with_sink(request.form, context.output.replies(), |sink| {
-        sink.bulk(value);
-    });
-    context.dispatcher.count(CommandId::GET, Outcome::Done);
+    match id {
+        CommandId::GETITEM => append_reply(copy, request.form, context.output.replies()),
+        _ => with_sink(request.form, context.output.replies(), |sink| {
+            sink.bulk(copy);
+        }),
+    }
+    context.dispatcher.count(id, Outcome::Done);
     true
 }
 
@@ -174,7 +185,13 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         context.aside(target, |context| client.attempt(request, context))
     });
     match attempt {
-        Ok(replies) if replies.is_empty() && !matches!(form, message::ReplyForm::Silent) => {
+        Ok(replies)
+            if replies.is_empty()
+                && !matches!(
+                    form,
+                    message::ReplyForm::Silent | message::ReplyForm::Memcached(_)
+                ) =>
+        {
             Returned::Detached
         }
         Ok(replies) => Returned::Done(replies),

@@ -17,6 +17,7 @@ use super::place::route::ClusterRoute;
 use super::waiting::Work;
 use super::watching::{Guards, Sequel};
 use super::{Attempt, Client, Context, Event, Halt, Request};
+use crate::connection::translate::append_reply;
 use crate::forward::forwards::{Destination, Forward, Reply, Target};
 use crate::forward::gather::{Gather, Next, Piece};
 use crate::host::Bug;
@@ -175,9 +176,7 @@ impl Client {
                 outcome,
             );
         }
-        if let ReplyForm::Resp(_) = form {
-            context.output.writer().extend_from_slice(&reply);
-        }
+        append_reply(&reply, form, context.output.replies());
         Ok(())
     }
 

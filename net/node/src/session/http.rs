@@ -1,9 +1,10 @@
 //! An HTTP connection. Requests on keys become commands; pages are answered here.
 
+use fulmar_cluster::FormatLevel;
 use fulmar_engine::Time;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::http::{
-    CONTINUE, ContentType, Decoded, Decoder, Encoder, KeyCommand, Page, ReplyForm, Request,
+    CONTINUE, ContentType, Decoded, Decoder, Encoder, OPENAPI, Page, ReplyForm, Request,
     RequestError, Status,
 };
 
@@ -140,6 +141,7 @@ impl HttpSession {
                     request: Request::Page(page),
                     form,
                     consumed: used,
+                    ..
                 } => {
                     *consumed += used;
                     let form = form.at(unix_seconds);
@@ -160,13 +162,16 @@ impl HttpSession {
                 }
                 Decoded::Request {
                     request: Request::Command(command),
+                    options,
                     form,
                     consumed: used,
                 } => {
                     *consumed += used;
                     let form = form.at(unix_seconds);
                     self.is_closing = !form.keep_alive();
-                    let submitted = with_args(&command, |args| {
+                    let has_versions = (context.dispatcher.nodes())
+                        .is_none_or(|nodes| nodes.format_level() >= FormatLevel::EFFECTS);
+                    let submitted = options.with_args(&command, has_versions, |args| {
                         let (argv, form) =
                             (Argv { args, staged: &[] }, message::ReplyForm::Http(form));
                         self.client
@@ -189,18 +194,6 @@ impl HttpSession {
 /// Whether to stop after a request that is done.
 fn after(form: ReplyForm) -> Option<Stop> {
     (!form.keep_alive()).then_some(Stop::Close)
-}
-
-/// The request as a command's arguments.
-fn with_args<R>(command: &KeyCommand<'_>, use_args: impl FnOnce(&[&[u8]]) -> R) -> R {
-    match command {
-        KeyCommand::Get { key } => use_args(&[b"GET", key]),
-        KeyCommand::Delete { key } => use_args(&[b"DEL", key]),
-        KeyCommand::Set { key, value, ttl_ms } => match ttl_ms {
-            Some(ms) => use_args(&[b"SET", key, value, b"PX", ms.to_string().as_bytes()]),
-            None => use_args(&[b"SET", key, value]),
-        },
-    }
 }
 
 /// Why a load balancer should not use this node, as JSON; `None` if it is ready.
@@ -234,6 +227,7 @@ fn answer_page(page: Page, form: ReplyForm, context: &mut Context<'_, '_>) {
                 why.as_bytes(),
             ),
         },
+        Page::OpenApi => encoder.page(Status::Ok, ContentType::Json, OPENAPI.as_bytes()),
         Page::Metrics => {
             let text = metrics::render(process);
             encoder.page(Status::Ok, ContentType::OpenMetrics, text.as_bytes());

@@ -5,11 +5,13 @@ pub(crate) mod clients;
 mod http;
 mod inbound_node;
 mod inbound_waits;
+mod memcached;
 mod outbound_node;
 mod pipeline;
 mod relay;
 mod resp;
 mod stop;
+mod streamed;
 
 use fulmar_engine::{Rooms, Time};
 use fulmar_protocol::node::Goodbye;
@@ -24,6 +26,7 @@ use crate::shards::dispatch::Dispatcher;
 use crate::shards::token::Tokens;
 use http::HttpSession;
 use inbound_node::InboundNodeSession;
+use memcached::MemcachedSession;
 use outbound_node::OutboundNodeSession;
 use relay::RelaySession;
 use resp::RespSession;
@@ -35,7 +38,8 @@ pub(crate) use stop::{Served, Stop};
 #[repr(u8)]
 pub(crate) enum Session {
     Resp(RespSession),
-    Http(HttpSession),
+    Http(Box<HttpSession>),
+    Memcached(MemcachedSession),
     /// A connection that another node has opened.
     InboundNode(Box<InboundNodeSession>),
     /// A connection to another node that this one has opened.
@@ -54,6 +58,9 @@ impl Session {
             | Service::Replica => Self::Resp(RespSession::new(Client::connected(
                 socket, service, dispatcher,
             ))),
+            Service::Memcached => Self::Memcached(MemcachedSession::new(Client::connected(
+                socket, service, dispatcher,
+            ))),
             Service::InboundNode => {
                 // It is only logged.
                 let address = socket.remote_address();
@@ -64,8 +71,8 @@ impl Session {
                 Self::OutboundNode(Box::new(OutboundNodeSession::new(name, dispatcher.host())))
             }
             Service::Relay => Self::Relay(RelaySession::new(dispatcher.now().time)),
-            Service::Http => Self::Http(HttpSession::new(dispatcher, false)),
-            Service::Pages => Self::Http(HttpSession::new(dispatcher, true)),
+            Service::Http => Self::Http(Box::new(HttpSession::new(dispatcher, false))),
+            Service::Pages => Self::Http(Box::new(HttpSession::new(dispatcher, true))),
         }
     }
 
@@ -88,6 +95,7 @@ impl Session {
         };
         match self {
             Self::Resp(session) => session.serve(input, context),
+            Self::Memcached(session) => session.serve(input, context),
             Self::Http(session) => session.serve(input, context),
             Self::InboundNode(session) => {
                 let served = session.serve(input, context);
@@ -132,6 +140,7 @@ impl Session {
     pub(crate) fn value_bytes_left(&self) -> usize {
         match self {
             Self::Resp(session) => session.value_bytes_left(),
+            Self::Memcached(session) => session.value_bytes_left(),
             _ => 0,
         }
     }
@@ -144,16 +153,17 @@ impl Session {
         dispatcher: &mut Dispatcher<'_>,
         fill: impl FnOnce(Rooms<'_>) -> usize,
     ) {
-        if let Self::Resp(session) = self {
-            let mut tokens = Tokens::new(&dispatcher.process().shards);
-            let context = &mut Context {
-                id,
-                tokens: &mut tokens,
-                output,
-                dispatcher,
-                aside: None,
-            };
-            session.fill_value(context, fill);
+        let context = &mut Context {
+            id,
+            tokens: &mut Tokens::new(&dispatcher.process().shards),
+            output,
+            dispatcher,
+            aside: None,
+        };
+        match self {
+            Self::Resp(session) => session.fill_value(context, fill),
+            Self::Memcached(session) => session.fill_value(context, fill),
+            _ => {}
         }
     }
 
@@ -161,6 +171,7 @@ impl Session {
     pub(crate) fn client(&self) -> Option<&Client> {
         match self {
             Self::Resp(session) => Some(&session.client),
+            Self::Memcached(session) => Some(&session.client),
             Self::Http(session) => Some(&session.client),
             _ => None,
         }
@@ -169,18 +180,25 @@ impl Session {
     pub(crate) fn client_mut(&mut self) -> Option<&mut Client> {
         match self {
             Self::Resp(session) => Some(&mut session.client),
+            Self::Memcached(session) => Some(&mut session.client),
             Self::Http(session) => Some(&mut session.client),
             _ => None,
         }
     }
 
-    /// Its entry in the register, if it speaks RESP.
+    /// Its client, if CLIENT LIST has that.
     #[inline]
-    fn registration(&self) -> Option<&clients::Registration> {
+    fn listed(&self) -> Option<&Client> {
         match self {
-            Self::Resp(session) => Some(&session.client.registration),
+            Self::Resp(session) => Some(&session.client),
+            Self::Memcached(session) => Some(&session.client),
             _ => None,
         }
+    }
+
+    #[inline]
+    fn registration(&self) -> Option<&clients::Registration> {
+        Some(&self.listed()?.registration)
     }
 
     /// From now on this core serves the client, as this connection.
@@ -214,6 +232,7 @@ impl Session {
     pub(crate) fn take_certified(&mut self, name: String, dispatcher: &Dispatcher<'_>) -> bool {
         match self {
             Self::Resp(session) => session.client.take_certified(&name, dispatcher),
+            Self::Memcached(session) => session.client.take_certified(&name, dispatcher),
             Self::Http(session) => session.take_certified(name, dispatcher),
             Self::InboundNode(_) | Self::OutboundNode(_) | Self::Relay(_) => true,
         }
@@ -225,20 +244,25 @@ impl Session {
             .inspect(|entry| entry.mark_active(now, None));
     }
 
-    /// When a RESP client last sent or read something.
+    /// When a listed client last sent or read something. `None` for a subscriber, a monitor or a blocked client, which
+    /// wait for others.
     pub(crate) fn last_active(&self) -> Option<Time> {
-        match self {
-            Self::Resp(session) => session.last_active(),
-            _ => None,
-        }
+        let Client {
+            state,
+            registration,
+            ..
+        } = self.listed()?;
+        let waits = state.is_subscriber() || state.is_monitor || registration.is_blocked();
+        (!waits).then(|| registration.last_active())
     }
 
     /// Whether a client has not authenticated itself for this long.
     pub(crate) fn is_unproven_for(&self, ms: u64, now: Time) -> bool {
         match self {
-            Self::Resp(session) => session.is_unproven_for(ms, now),
             Self::Http(session) => session.is_unproven_for(ms, now),
-            _ => false,
+            _ => (self.listed()).is_some_and(|Client { state, .. }| {
+                !state.is_authenticated && now.0 > state.created.0 + ms
+            }),
         }
     }
 
@@ -253,6 +277,7 @@ impl Session {
         match self {
             Self::Resp(session) => session.has_pending(),
             Self::Http(session) => session.client.has_pending(),
+            Self::Memcached(session) => session.client.has_pending(),
             Self::InboundNode(session) => session.has_pending(),
             Self::OutboundNode(_) | Self::Relay(_) => false,
         }
@@ -261,7 +286,11 @@ impl Session {
     /// Whether it certainly has no memory to account for.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        matches!(self, Self::Resp(session) if session.is_empty())
+        match self {
+            Self::Resp(session) => session.is_empty(),
+            Self::Memcached(session) => session.is_empty(),
+            _ => false,
+        }
     }
 
     /// What a client has sent of commands that are not executed yet, in buffers and in shards.
@@ -269,6 +298,7 @@ impl Session {
     pub(crate) fn arriving_bytes(&self) -> usize {
         match self {
             Self::Resp(session) => session.arriving_bytes(),
+            Self::Memcached(session) => session.arriving_bytes(),
             Self::Http(session) => session.buffered_bytes(),
             _ => 0,
         }
@@ -279,6 +309,7 @@ impl Session {
     pub(crate) fn buffered_bytes(&self) -> usize {
         match self {
             Self::Resp(session) => session.buffered_bytes(),
+            Self::Memcached(session) => session.buffered_bytes(),
             Self::Http(session) => session.buffered_bytes(),
             Self::InboundNode(session) => session.buffered_bytes(),
             Self::OutboundNode(_) | Self::Relay(_) => 0,
@@ -295,6 +326,7 @@ impl Session {
     pub(crate) fn close(&mut self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
         match self {
             Self::Resp(session) => session.close(dispatcher),
+            Self::Memcached(session) => session.close(dispatcher),
             Self::OutboundNode(session) => session.close(id, dispatcher),
             Self::InboundNode(session) => session.close(id, dispatcher),
             Self::Relay(_) => {
@@ -302,7 +334,7 @@ impl Session {
                     nodes.relays.ended(id);
                 }
             }
-            Self::Http(_) => {}
+            Self::Http(session) => session.client.end_waiting(dispatcher),
         }
     }
 
@@ -328,7 +360,7 @@ impl Session {
         match self {
             Self::InboundNode(session) => session.needed_bytes,
             Self::OutboundNode(session) => session.needed_bytes,
-            Self::Resp(_) | Self::Http(_) | Self::Relay(_) => 0,
+            Self::Resp(_) | Self::Http(_) | Self::Memcached(_) | Self::Relay(_) => 0,
         }
     }
 
@@ -361,7 +393,7 @@ impl Session {
         match self {
             Self::InboundNode(session) => session.say_goodbye(reason, output),
             Self::OutboundNode(session) => session.say_goodbye(reason, output),
-            Self::Resp(_) | Self::Http(_) | Self::Relay(_) => {}
+            Self::Resp(_) | Self::Http(_) | Self::Memcached(_) | Self::Relay(_) => {}
         }
     }
 
@@ -370,7 +402,7 @@ impl Session {
         match self {
             Self::Resp(session) => session.client.wakes_at(),
             Self::InboundNode(session) => session.wakes_at(),
-            Self::Http(_) | Self::OutboundNode(_) | Self::Relay(_) => None,
+            Self::Http(_) | Self::Memcached(_) | Self::OutboundNode(_) | Self::Relay(_) => None,
         }
     }
 }

@@ -133,7 +133,7 @@ impl<'i> Pipeline<'i> {
 }
 
 #[inline(never)]
-fn prefetch(keys: &PrefetchBatch<'_>, context: &mut Context<'_, '_>) {
+pub(super) fn prefetch(keys: &PrefetchBatch<'_>, context: &mut Context<'_, '_>) {
     keys.for_each_shard(|shard| {
         if context.dispatcher.runs_in_place(shard, context.output) && context.tokens.try_take(shard)
         {

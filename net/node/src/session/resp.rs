@@ -1,21 +1,19 @@
 //! A RESP connection: decodes commands for its client, and streams long values into shards.
 
-mod streamed;
-
 use fulmar_commands::server::Replying;
 use fulmar_commands::table::long_argument;
-use fulmar_engine::{Rooms, Time};
+use fulmar_engine::Rooms;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Decoded, Decoder, Slices, WireError};
 
-use self::streamed::Streamed;
 use super::affinity::Affinity;
 use super::pipeline::Pipeline;
 use super::stop::{
-    COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
+    COMMANDS_PER_TURN, Served, Stop, begin_serving, end_serving, stop_after, stop_for, with_copy,
 };
-use crate::request::{Attempt, Client, Context, Event, Halt, Request};
-use crate::shards::dispatch::{Dispatcher, Holding};
+use super::streamed::Streamed;
+use crate::request::{Attempt, Client, Context, Halt, Request};
+use crate::shards::dispatch::Dispatcher;
 use crate::shards::message::ReplyForm;
 
 /// The state of a RESP connection.
@@ -34,19 +32,6 @@ impl RespSession {
             affinity: Affinity::NONE,
             client,
         }
-    }
-
-    /// `None` for a subscriber, a monitor or a blocked client, which wait for others.
-    pub(crate) fn last_active(&self) -> Option<Time> {
-        let waits = self.client.state.is_subscriber()
-            || self.client.state.is_monitor
-            || self.client.registration.is_blocked();
-        (!waits).then(|| self.client.registration.last_active())
-    }
-
-    /// Whether its client has not authenticated itself for this long.
-    pub(crate) fn is_unproven_for(&self, ms: u64, now: Time) -> bool {
-        !self.client.state.is_authenticated && now.0 > self.client.state.created.0 + ms
     }
 
     #[inline]
@@ -73,25 +58,11 @@ impl RespSession {
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         let mut consumed = 0;
-        self.client.registration.set_busy(true);
-        if !self.client.renew(context.dispatcher)
-            || !self.client.state.is_authenticated
-                && context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
-        {
-            context.output.is_held = false;
-            let stop = Stop::Close;
-            return Served { consumed, stop };
-        }
-        self.client.take_pushes(context.output);
-        let stop = match self.client.resume(context) {
-            Err(event) => stop_for(event, context),
-            Ok(()) if self.client.state.is_closing => Stop::Close,
-            Ok(()) => self.decode(input, &mut consumed, context),
+        let stop = match begin_serving(&mut self.client, context) {
+            Some(stop) => stop,
+            None => self.decode(input, &mut consumed, context),
         };
-        self.client.invalidate_foreign_keys(context);
-        self.client.publish_activity(context.dispatcher.now());
-        let is_busy = context.output.pending_count() > 0 || self.client.has_pending();
-        self.client.registration.set_busy(is_busy);
+        end_serving(&mut self.client, context);
         Served { consumed, stop }
     }
 
@@ -107,10 +78,7 @@ impl RespSession {
         context: &mut Context<'_, '_>,
         fill: impl FnOnce(Rooms<'_>) -> usize,
     ) {
-        if self
-            .prepare_part(self.decoder.buffered_bytes(), 0, context)
-            .is_err()
-        {
+        if self.prepare_part(0, context).is_err() {
             return;
         }
         let bytes_left = self.decoder.value_bytes_left();
@@ -159,7 +127,7 @@ impl RespSession {
                     form: self.next_form(),
                 };
                 let submitted = self.client.submit(request, context);
-                if let Some(stop) = self.stop_after(submitted, context) {
+                if let Some(stop) = stop_after(submitted, &self.client, context) {
                     return stop;
                 }
             }
@@ -171,18 +139,6 @@ impl RespSession {
             steps_count += pipeline.commands().len().max(1);
         }
         Stop::Again
-    }
-
-    #[inline]
-    fn stop_after(
-        &self,
-        submitted: Result<(), Event>,
-        context: &mut Context<'_, '_>,
-    ) -> Option<Stop> {
-        match submitted {
-            Ok(()) => self.client.state.is_closing.then_some(Stop::Close),
-            Err(event) => Some(stop_for(event, context)),
-        }
     }
 
     /// Takes one step in a command that is incomplete, long, inline or wrong.
@@ -197,11 +153,7 @@ impl RespSession {
             return Some(Stop::Wait);
         }
         if self.decoder.is_inside_command() {
-            match self.prepare_part(
-                self.decoder.buffered_bytes(),
-                input.len() - *consumed,
-                context,
-            ) {
+            match self.prepare_part(input.len() - *consumed, context) {
                 Ok(()) => {}
                 Err(Halt::Wait(event)) => return Some(stop_for(event, context)),
                 Err(_) => {
@@ -247,7 +199,7 @@ impl RespSession {
                 let submitted = self
                     .client
                     .submit_args((frame.argv(), chains), form, context);
-                return self.stop_after(submitted, context);
+                return stop_after(submitted, &self.client, context);
             }
             Decoded::StagedBegin {
                 key,
@@ -287,25 +239,9 @@ impl RespSession {
         None
     }
 
-    /// Makes room for the next bytes of a command of which the decoder has `buffered_bytes`.
-    #[cold]
-    fn prepare_part(
-        &mut self,
-        buffered_bytes: usize,
-        input_bytes: usize,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        if self.streamed.is_waiting() {
-            // Its bytes wait for room in their shard.
-        } else if buffered_bytes + self.streamed.bytes_count
-            <= context.dispatcher.memory.free_bytes()
-        {
-            self.client.holding.end_wait();
-        } else {
-            let is_streamed = self.streamed.bytes_count > buffered_bytes;
-            (self.client).make_room(if is_streamed { 0 } else { input_bytes }, context)?;
-        }
-        self.streamed.prepare(&mut self.client.holding, context)
+    fn prepare_part(&mut self, input_bytes: usize, context: &mut Context<'_, '_>) -> Attempt {
+        let bytes = (self.decoder.buffered_bytes(), input_bytes);
+        self.streamed.prepare_part(bytes, &mut self.client, context)
     }
 
     /// The form of the next command's reply.

@@ -1,6 +1,6 @@
 //! When and why a session stops serving its input.
 
-use crate::request::{Context, Event};
+use crate::request::{Client, Context, Event};
 
 /// The most commands of a connection that are executed in one turn.
 pub(super) const COMMANDS_PER_TURN: usize = 128;
@@ -47,5 +47,42 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
             nodes.park(context.id);
             Stop::Wait
         }
+    }
+}
+
+/// Does what comes before a listed client's input; `None` if that may be decoded now.
+#[inline(always)]
+pub(super) fn begin_serving(client: &mut Client, context: &mut Context<'_, '_>) -> Option<Stop> {
+    client.registration.set_busy(true);
+    if !client.renew(context.dispatcher)
+        || !client.state.is_authenticated && context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
+    {
+        context.output.is_held = false;
+        return Some(Stop::Close);
+    }
+    client.take_pushes(context.output);
+    let resumed = client.resume(context);
+    stop_after(resumed, client, context)
+}
+
+/// Does what comes behind it.
+#[inline(always)]
+pub(super) fn end_serving(client: &mut Client, context: &mut Context<'_, '_>) {
+    client.invalidate_foreign_keys(context);
+    client.publish_activity(context.dispatcher.now());
+    let is_busy = context.output.pending_count() > 0 || client.has_pending();
+    client.registration.set_busy(is_busy);
+}
+
+/// Whether to stop after a command that is done, or waits.
+#[inline]
+pub(super) fn stop_after(
+    submitted: Result<(), Event>,
+    client: &Client,
+    context: &mut Context<'_, '_>,
+) -> Option<Stop> {
+    match submitted {
+        Ok(()) => client.state.is_closing.then_some(Stop::Close),
+        Err(event) => Some(stop_for(event, context)),
     }
 }

@@ -559,6 +559,7 @@ pub(crate) fn with_sink<R>(
         ReplyForm::Part(version) => reply(&mut Encoder::new(&mut out.bytes, version)),
         ReplyForm::Silent => reply(&mut Encoder::new(&mut Vec::new(), form.version())),
         ReplyForm::Http(form) => reply(&mut out.http_sink(form)),
+        ReplyForm::Memcached(form) => out.with_memcached_sink(form, |sink| reply(sink)),
         ReplyForm::Node {
             request,
             version,

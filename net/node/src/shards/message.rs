@@ -6,8 +6,8 @@
 
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Key;
-use fulmar_protocol::http;
 use fulmar_protocol::resp::RespVersion;
+use fulmar_protocol::{http, memcached};
 use fulmar_shard::Access;
 
 use crate::connection::output::ReplyId;
@@ -38,6 +38,8 @@ pub(crate) enum ReplyForm {
     Silent,
     /// One HTTP response.
     Http(http::ReplyForm),
+    /// The reply to a request of memcached, which may be empty.
+    Memcached(memcached::ReplyForm),
     /// A reply for another node.
     Node {
         /// The request's id.
@@ -54,7 +56,7 @@ impl ReplyForm {
     pub(crate) fn version(self) -> RespVersion {
         match self {
             Self::Resp(version) | Self::Part(version) | Self::Node { version, .. } => version,
-            Self::Http(_) | Self::Silent => RespVersion::Resp2,
+            Self::Http(_) | Self::Memcached(_) | Self::Silent => RespVersion::Resp2,
         }
     }
 

@@ -36,6 +36,7 @@ fn serve<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
                 Decoded::Continue { consumed } => (consumed, false),
                 Decoded::Request {
                     request,
+                    options,
                     form,
                     consumed,
                 } => {
@@ -50,7 +51,7 @@ fn serve<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
                         Request::Page(_) => encoder.null(),
                     }
                     events.push(format!(
-                        "{request:?} {}",
+                        "{request:?} {options:?} {}",
                         String::from_utf8_lossy(&response)
                     ));
                     (consumed, false)

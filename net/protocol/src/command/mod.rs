@@ -111,3 +111,43 @@ pub enum Deadline {
         ms: i64,
     },
 }
+
+/// The first element of the replies to GETITEM and GUARD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ItemState {
+    /// The value is up to date.
+    Fresh,
+    /// It is not, and another caller computes the next.
+    Stale,
+    /// This caller is to do that.
+    Compute,
+    /// The item has none of the versions that it was to have.
+    Changed,
+    /// It has one that it was not to have.
+    Unchanged,
+}
+
+impl ItemState {
+    /// Its word in a reply.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Fresh => "fresh",
+            Self::Stale => "stale",
+            Self::Compute => "compute",
+            Self::Changed => "changed",
+            Self::Unchanged => "unchanged",
+        }
+    }
+
+    /// The one with this word.
+    pub fn named(name: &str) -> Option<Self> {
+        let all = [
+            Self::Fresh,
+            Self::Stale,
+            Self::Compute,
+            Self::Changed,
+            Self::Unchanged,
+        ];
+        all.into_iter().find(|state| state.name() == name)
+    }
+}

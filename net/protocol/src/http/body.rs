@@ -154,18 +154,23 @@ impl Visitor<'_> for TtlVisitor {
     }
 
     fn visit_f64<E: Error>(self, seconds: f64) -> Result<Ttl, E> {
-        let ms = (seconds * 1000.0).round();
-        if !(1.0..=f64::from(TTL_SECONDS_MAX) * 1000.0).contains(&ms) {
-            return Err(out_of_range());
-        }
-        #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^43")]
-        let ms = ms as i64;
-        Ok(Ttl(Some(ms)))
+        ttl_ms(seconds)
+            .map(|ms| Ttl(Some(ms)))
+            .ok_or_else(out_of_range)
     }
 
     fn visit_str<E: Error>(self, _text: &str) -> Result<Ttl, E> {
         Err(Error::invalid_type(Unexpected::Other("string"), &self))
     }
+}
+
+/// `None` if it is out of range.
+#[expect(clippy::cast_possible_truncation, reason = "whole and below 2^43")]
+pub(super) fn ttl_ms(seconds: f64) -> Option<i64> {
+    let ms = (seconds * 1000.0).round();
+    (1.0..=f64::from(TTL_SECONDS_MAX) * 1000.0)
+        .contains(&ms)
+        .then_some(ms as i64)
 }
 
 fn out_of_range<E: Error>() -> E {

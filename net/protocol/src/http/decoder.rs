@@ -8,6 +8,7 @@ use super::config::Config;
 use super::error::{Refusal, RequestError};
 use super::gate::{Gate, Open};
 use super::head::{BodyLength, Expectation, Head, HeadScan, Method};
+use super::options::Options;
 use super::parted::PartedBody;
 use super::reader::BodyReader;
 use super::request::{Page, Persistence, ReplyForm, ReplyKind, Request};
@@ -35,6 +36,8 @@ pub enum Decoded<'a> {
     Request {
         /// What it asks for.
         request: Request<'a>,
+        /// What its headers and its query add to that.
+        options: &'a Options,
         /// Needed to encode the reply; also says whether the connection stays open.
         form: ReplyForm,
         /// Bytes used.
@@ -65,6 +68,7 @@ pub struct Decoder {
     is_proven: bool,
     state: State,
     key: Vec<u8>,
+    options: Options,
     body: PartedBody,
     unescaped: String,
 }
@@ -98,6 +102,7 @@ impl Decoder {
             is_proven: false,
             state: State::Head(HeadScan::default()),
             key: Vec::new(),
+            options: Options::default(),
             body: PartedBody::default(),
             unescaped: String::new(),
         }
@@ -166,10 +171,22 @@ impl Decoder {
             Err(refusal) => return self.close(refusal, input.len()),
         };
         self.is_proven = self.is_proven || self.gate.knows(head.authorization);
-        let validated = validate(&head, &self.config, &*self.gate, &mut self.key);
+        let validated = validate(
+            &head,
+            &self.config,
+            &*self.gate,
+            (&mut self.key, &mut self.options),
+        );
         let form = ReplyForm {
             kind: match (&validated, head.method) {
-                (Ok(Route::Key(_)), Method::Get) => ReplyKind::Get,
+                (Ok(Route::Key(_)), Method::Get) => {
+                    match (self.options.grace_ms, self.options.is_raw) {
+                        (None, false) => ReplyKind::Get,
+                        (None, true) => ReplyKind::GetRaw,
+                        (Some(_), false) => ReplyKind::Guard,
+                        (Some(_), true) => ReplyKind::GuardRaw,
+                    }
+                }
                 (Ok(Route::Key(_)), Method::Set) => ReplyKind::Set,
                 (Ok(Route::Key(_)), Method::Delete) => ReplyKind::Delete,
                 _ => ReplyKind::Page,
@@ -201,14 +218,14 @@ impl Decoder {
                         form.kind,
                         key,
                         (body, None),
-                        &self.config,
+                        (&self.options, &self.config),
                         &mut self.unescaped,
                     )
                     .map(Request::Command)
                 }
                 Err(error) => Err(error),
             };
-            return answer(request, form, consumed);
+            return answer(request, &self.options, form, consumed);
         }
         let verdict = validated.map(|route| match route {
             Route::Page(page) => Some(page),
@@ -257,7 +274,12 @@ impl Decoder {
                     data,
                 }) => {
                     consumed += bytes_count;
-                    pending.take(data, bytes_count, &mut self.body, &self.config);
+                    pending.take(
+                        data,
+                        bytes_count,
+                        &mut self.body,
+                        (&self.options, &self.config),
+                    );
                 }
                 Ok(Step::End {
                     consumed: bytes_count,
@@ -298,13 +320,13 @@ impl Decoder {
                             form.kind,
                             &self.key,
                             body,
-                            &self.config,
+                            (&self.options, &self.config),
                             &mut self.unescaped,
                         )
                         .map(Request::Command)
                     }
                 });
-                answer(request, form, consumed)
+                answer(request, &self.options, form, consumed)
             }
         }
     }
@@ -320,6 +342,7 @@ impl Decoder {
 
     fn free_buffers(&mut self) {
         self.key = Vec::new();
+        self.options = Options::default();
         self.body = PartedBody::default();
         self.unescaped = String::new();
     }
@@ -327,9 +350,16 @@ impl Decoder {
 
 impl Pending {
     /// Adds the data of one step to `body`, or drops it if the request is refused.
-    fn take(&mut self, data: &[u8], step_bytes: usize, body: &mut PartedBody, config: &Config) {
+    fn take(
+        &mut self,
+        data: &[u8],
+        step_bytes: usize,
+        body: &mut PartedBody,
+        (options, config): (&Options, &Config),
+    ) {
         if self.verdict.is_ok() && !data.is_empty() {
             let taken = match self.form.kind {
+                ReplyKind::Set if options.is_raw => body.push_raw(data, config),
                 ReplyKind::Set => body.push(data, config),
                 _ => Err(RequestError::UnexpectedBody),
             };
@@ -346,12 +376,14 @@ impl Pending {
 
 fn answer<'a>(
     request: Result<Request<'a>, RequestError>,
+    options: &'a Options,
     form: ReplyForm,
     consumed: usize,
 ) -> Decoded<'a> {
     match request {
         Ok(request) => Decoded::Request {
             request,
+            options,
             form,
             consumed,
         },

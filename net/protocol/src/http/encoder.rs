@@ -9,7 +9,7 @@ use httpdate::HttpDate;
 use super::escaping::Escaping;
 use super::request::{Persistence, ReplyForm, ReplyKind};
 use super::status::Status;
-use crate::command::CommandError;
+use crate::command::{CommandError, ItemState};
 use crate::reply::ReplySink;
 
 const BASE64_OPEN: &[u8] = b"{\"value_base64\":\"";
@@ -17,7 +17,7 @@ const VALUE_OPEN: &[u8] = b"{\"value\":\"";
 const VALUE_CLOSE: &[u8] = b"\"}";
 
 /// The largest head of a response with a body, in bytes, rounded up.
-const HEAD_BYTES: usize = 320;
+const HEAD_BYTES: usize = 400;
 
 /// The media types of the server's pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub enum ContentType {
     Json,
     /// `application/openmetrics-text`, which Prometheus prefers.
     OpenMetrics,
+    /// `application/octet-stream`
+    OctetStream,
 }
 
 impl ContentType {
@@ -35,6 +37,10 @@ impl ContentType {
         match self {
             Self::Json => {
                 "Content-Type: application/json\r\n\
+                 Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nContent-Length: "
+            }
+            Self::OctetStream => {
+                "Content-Type: application/octet-stream\r\n\
                  Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nContent-Length: "
             }
             Self::OpenMetrics => {
@@ -55,6 +61,50 @@ pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     form: ReplyForm,
     is_answered: bool,
+    item: Item,
+}
+
+/// What a reply has said of an item so far: a state, a version, a time to live and client flags come before its value.
+#[derive(Debug, Default)]
+struct Item {
+    /// How many of those four are still to come.
+    missing_count: u8,
+    state: Option<ItemState>,
+    /// 0 is none.
+    version: u64,
+    ttl_ms: Option<u64>,
+}
+
+impl Item {
+    fn write_headers(&self, kind: ReplyKind, out: &mut Vec<u8>) {
+        let mut put = |parts: [&str; 3]| {
+            parts
+                .iter()
+                .for_each(|part| out.extend_from_slice(part.as_bytes()));
+        };
+        if self.version != 0 {
+            put([
+                "ETag: \"",
+                itoa::Buffer::new().format(self.version),
+                "\"\r\n",
+            ]);
+        }
+        if let Some(ms) = self.ttl_ms {
+            put([
+                "TTL: ",
+                itoa::Buffer::new().format(ms.div_ceil(1_000)),
+                "\r\n",
+            ]);
+        }
+        if let Some(state) = self.state.filter(|_| kind.is_guarded()) {
+            let is_fresh = !matches!(state, ItemState::Stale | ItemState::Compute);
+            put([
+                "Guard: ",
+                if is_fresh { ItemState::Fresh } else { state }.name(),
+                "\r\n",
+            ]);
+        }
+    }
 }
 
 impl<'a> Encoder<'a> {
@@ -64,6 +114,7 @@ impl<'a> Encoder<'a> {
             out,
             form,
             is_answered: false,
+            item: Item::default(),
         }
     }
 
@@ -97,10 +148,9 @@ impl<'a> Encoder<'a> {
         !mem::replace(&mut self.is_answered, true)
     }
 
-    fn no_content(&mut self) {
+    fn without_body(&mut self, status: Status) {
         if self.begin() {
-            self.out
-                .extend_from_slice(Status::NoContent.line().as_bytes());
+            self.out.extend_from_slice(status.line().as_bytes());
             self.finish_head();
         }
     }
@@ -138,6 +188,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn finish_head(&mut self) {
+        self.item.write_headers(self.form.kind, self.out);
         if self.form.unix_seconds > 0 {
             let time = UNIX_EPOCH + Duration::from_secs(self.form.unix_seconds);
             let date = HttpDate::from(time);
@@ -158,8 +209,19 @@ impl<'a> Encoder<'a> {
     ) -> Option<(usize, Escaping)> {
         let escaping = self.open_value(parts)?;
         let at = self.out.len();
-        self.out.extend_from_slice(VALUE_CLOSE);
+        self.close_value();
         Some((at, escaping))
+    }
+
+    /// Appends the last bytes of a value that nothing follows.
+    pub fn end_value(&mut self, bytes: &[u8]) {
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn close_value(&mut self) {
+        if !self.form.kind.is_raw() {
+            self.out.extend_from_slice(VALUE_CLOSE);
+        }
     }
 
     /// Writes all that comes before a value; `None` if nothing must follow.
@@ -167,10 +229,19 @@ impl<'a> Encoder<'a> {
         &mut self,
         parts: impl Iterator<Item = &'v [u8]> + Clone,
     ) -> Option<Escaping> {
-        if self.form.kind != ReplyKind::Get {
+        if !self.form.kind.is_read() || self.item.missing_count > 0 {
             self.unexpected();
         }
         self.begin().then_some(())?;
+        if self.form.kind.is_raw() {
+            self.head(
+                Status::Ok,
+                ContentType::OctetStream,
+                parts.map(<[u8]>::len).sum(),
+                None,
+            );
+            return (!self.form.head_only).then_some(Escaping::None);
+        }
         let (escaping, bytes_count) = Escaping::of(parts);
         let open = if escaping == Escaping::Base64 {
             BASE64_OPEN
@@ -196,9 +267,12 @@ impl<'a> Encoder<'a> {
 }
 
 impl ReplySink for Encoder<'_> {
-    fn status(&mut self, _text: &str) {
+    fn status(&mut self, text: &str) {
         match self.form.kind {
-            ReplyKind::Set => self.no_content(),
+            _ if self.item.missing_count == 4 => {
+                (self.item.state, self.item.missing_count) = (ItemState::named(text), 3);
+            }
+            ReplyKind::Set => self.without_body(Status::NoContent),
             _ => self.unexpected(),
         }
     }
@@ -210,28 +284,56 @@ impl ReplySink for Encoder<'_> {
     }
 
     fn null(&mut self) {
-        match self.form.kind {
-            ReplyKind::Get => self.not_found(),
-            _ => self.unexpected(),
+        match (self.form.kind, self.item.state) {
+            (ReplyKind::Page, _) => self.unexpected(),
+            (_, Some(ItemState::Unchanged)) => self.without_body(Status::NotModified),
+            (ReplyKind::Set | ReplyKind::Delete, _) | (_, Some(ItemState::Changed)) => {
+                self.error_page(
+                    Status::PreconditionFailed,
+                    "If-Match or If-None-Match does not hold",
+                    None,
+                );
+            }
+            (kind, None) if kind.is_guarded() => {
+                self.error_page(
+                    Status::ServiceUnavailable,
+                    "another caller is still computing the value",
+                    Some("Retry-After: 1"),
+                );
+            }
+            _ => self.not_found(),
         }
     }
 
     fn null_array(&mut self) {
-        self.unexpected();
+        self.null();
     }
 
     fn integer(&mut self, value: i64) {
-        match (self.form.kind, value) {
-            (ReplyKind::Delete, 0) => self.not_found(),
-            (ReplyKind::Delete, _) => self.no_content(),
+        match (self.form.kind, self.item.missing_count, value) {
+            (_, 2, _) => (self.item.ttl_ms, self.item.missing_count) = (value.try_into().ok(), 1),
+            (_, 1, _) => self.item.missing_count = 0,
+            (ReplyKind::Delete, _, 0) => self.not_found(),
+            (ReplyKind::Delete, ..) => self.without_body(Status::NoContent),
             _ => self.unexpected(),
         }
     }
 
     fn bulk(&mut self, bytes: &[u8]) {
-        if let Some(escaping) = self.open_value(std::iter::once(bytes)) {
+        let version = || {
+            str::from_utf8(bytes)
+                .ok()
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(0)
+        };
+        if self.item.missing_count == 3 {
+            (self.item.version, self.item.missing_count) = (version(), 2);
+        } else if self.form.kind == ReplyKind::Set {
+            self.item.version = version();
+            self.ok();
+        } else if let Some(escaping) = self.open_value(std::iter::once(bytes)) {
             escaping.write(bytes, self.out);
-            self.out.extend_from_slice(VALUE_CLOSE);
+            self.close_value();
         }
     }
 
@@ -239,8 +341,11 @@ impl ReplySink for Encoder<'_> {
         self.bulk(&parts.collect::<Vec<_>>().concat());
     }
 
-    fn array(&mut self, _count: usize) {
-        self.unexpected();
+    fn array(&mut self, count: usize) {
+        match count == 5 && self.form.kind.is_read() {
+            true => self.item.missing_count = 4,
+            false => self.unexpected(),
+        }
     }
 
     fn map(&mut self, _count: usize) {
@@ -258,7 +363,12 @@ fn status_of(error: &CommandError) -> Status {
         CommandError::WrongType => Status::Conflict,
         CommandError::KeyTooLong => Status::UriTooLong,
         CommandError::ValueTooLong | CommandError::StringTooLong => Status::ContentTooLarge,
-        CommandError::Busy
+        // Another node's errors come as texts.
+        CommandError::Text(text) if text.starts_with(b"WRONGTYPE ") => Status::Conflict,
+        CommandError::Text(text) if text.starts_with(b"OOM ") => Status::InsufficientStorage,
+        CommandError::Text(_)
+        | CommandError::Other(_)
+        | CommandError::Busy
         | CommandError::TooManyClients
         | CommandError::Loading
         | CommandError::TryAgain

@@ -71,8 +71,14 @@ pub enum RequestError {
     Target,
     #[error("a % in the path must be followed by two hex digits")]
     PercentEncoding,
-    #[error("a key takes no query string; write ? as %3F")]
+    #[error(
+        "the query may have ttl for PUT and POST, and lock and wait for GET; write ? in a key as %3F"
+    )]
     Query,
+    #[error("ttl must be from 0.001 to {seconds_max} seconds")]
+    Ttl { seconds_max: u32 },
+    #[error("stale-while-revalidate, lock and wait must be from 0 to 4294967 seconds")]
+    Span,
     #[error("the key is empty")]
     KeyEmpty,
     #[error("the key is too long")]
@@ -85,7 +91,9 @@ pub enum RequestError {
     PageMethod,
     #[error("this method takes no body")]
     UnexpectedBody,
-    #[error("the body must be sent with Content-Type: application/json")]
+    #[error(
+        "the body must be sent with Content-Type: application/json or application/octet-stream"
+    )]
     MediaType,
     #[error("the value is too long: at most {bytes_max} bytes (--max-value-size)")]
     ValueTooLong { bytes_max: usize },
@@ -108,6 +116,8 @@ impl RequestError {
             | Self::Target
             | Self::PercentEncoding
             | Self::Query
+            | Self::Ttl { .. }
+            | Self::Span
             | Self::KeyEmpty
             | Self::UnexpectedBody
             | Self::Body(_) => Status::BadRequest,

@@ -6,12 +6,16 @@
 use std::mem::MaybeUninit;
 
 use memchr::memchr;
+use smallvec::SmallVec;
 
 use super::error::{Refusal, RequestError};
+use super::options::{is_option, media_type};
 use super::request::Persistence;
 
 /// The most header lines of a request.
 const HEADERS_COUNT_MAX: usize = 64;
+
+type OptionHeaders<'a> = SmallVec<[(&'a str, &'a [u8]); 2]>;
 
 /// Finds the end of a head as it arrives, and looks at each byte once.
 #[derive(Clone, Copy, Debug, Default)]
@@ -107,8 +111,10 @@ pub(super) struct Head<'a> {
     pub(super) persistence: Persistence,
     pub(super) length: BodyLength,
     pub(super) expectation: Expectation,
-    /// The Content-Type is JSON.
-    pub(super) is_json: bool,
+    /// Of its only Content-Type; else empty.
+    pub(super) media_type: &'a [u8],
+    /// The headers with options.
+    pub(super) options: OptionHeaders<'a>,
 }
 
 impl<'a> Head<'a> {
@@ -156,7 +162,8 @@ impl<'a> Head<'a> {
             } else {
                 fields.expectation
             },
-            is_json: fields.is_json,
+            media_type: fields.media_type,
+            options: fields.options,
         })
     }
 }
@@ -171,7 +178,8 @@ struct Fields<'a> {
     says_keep_alive: bool,
     expectation: Expectation,
     content_types_count: usize,
-    is_json: bool,
+    media_type: &'a [u8],
+    options: OptionHeaders<'a>,
 }
 
 impl<'a> Fields<'a> {
@@ -185,7 +193,8 @@ impl<'a> Fields<'a> {
             says_keep_alive: false,
             expectation: Expectation::None,
             content_types_count: 0,
-            is_json: false,
+            media_type: &[],
+            options: OptionHeaders::new(),
         };
         for header in headers {
             fields.read_one(header.name, header.value.trim_ascii())?;
@@ -193,7 +202,7 @@ impl<'a> Fields<'a> {
         Ok(fields)
     }
 
-    fn read_one(&mut self, name: &str, value: &'a [u8]) -> Result<(), RequestError> {
+    fn read_one(&mut self, name: &'a str, value: &'a [u8]) -> Result<(), RequestError> {
         if name.eq_ignore_ascii_case("host") {
             if self.host.replace(value).is_some() {
                 return Err(RequestError::Host);
@@ -227,7 +236,13 @@ impl<'a> Fields<'a> {
             };
         } else if name.eq_ignore_ascii_case("content-type") {
             self.content_types_count += 1;
-            self.is_json = self.content_types_count == 1 && is_json(value);
+            self.media_type = if self.content_types_count == 1 {
+                media_type(value)
+            } else {
+                &[]
+            };
+        } else if is_option(name) {
+            self.options.push((name, value));
         }
         Ok(())
     }
@@ -261,16 +276,6 @@ fn parse_length(value: &[u8]) -> Result<u64, RequestError> {
             .saturating_mul(10)
             .saturating_add(u64::from(digit - b'0'))
     }))
-}
-
-fn is_json(content_type: &[u8]) -> bool {
-    let media_type = content_type
-        .split(|&byte| byte == b';')
-        .next()
-        .unwrap_or_default();
-    media_type
-        .trim_ascii()
-        .eq_ignore_ascii_case(b"application/json")
 }
 
 fn head_error(error: httparse::Error, head: &[u8]) -> RequestError {

@@ -9,29 +9,17 @@
 //!
 //! # What it speaks
 //!
-//! | request | answer |
-//! |---|---|
-//! | `GET /:key` | `200 {"value":"..."}`, or `404 {"error":"..."}` |
-//! | `POST /:key` or `PUT /:key` with `{"value": "...", "ttl": seconds?}` | `204` |
-//! | `DELETE /:key` | `204`, or `404 {"error":"..."}` |
-//! | `GET /-/healthz`, `/-/readyz`, `/-/metrics` | the server's pages |
+//! [`OPENAPI`] describes the requests and their answers. Beyond that:
 //!
-//! `HEAD` goes wherever `GET` goes. Every other method, `OPTIONS` with it, is answered 405 with
-//! `Allow`; there are no CORS headers, so that no web page of another origin reads or writes.
-//!
+//! - **Methods**: `HEAD` goes wherever `GET` goes. Every other method, `OPTIONS` with it, is answered 405 with
+//!   `Allow`; there are no CORS headers, so that no web page of another origin reads or writes.
 //! - **Key**: the whole path after its first `/`, percent-decoded: `/a/b%20c` is the key `a/b c`.
-//!   Any byte can be named; a `%` without two hex digits, an empty key, or a query string on a key
+//!   Any byte can be named; a `%` without two hex digits, an empty key, or an unknown query
 //!   is 400 (a `?` in a key is `%3F`), a key above [`KEY_BYTES_MAX`] is 414. A path that *decodes*
 //!   to `-/...` is a page, however it was spelled, so no key can shadow a page or be mistaken for
 //!   one; such keys cannot be named over HTTP. Pages ignore a query string. Dot segments are not
 //!   resolved.
-//! - **Body**: `application/json` only (415), parameters of the media type are ignored. An object
-//!   with `value`, a JSON string, and optionally `ttl`, a number of seconds from 0.001 to
-//!   [`TTL_SECONDS_MAX`], fractions rounded to milliseconds; `null` stands for no TTL. A field that
-//!   is unknown or comes twice is 400. A value above [`Config::value_bytes_max`]: 413.
-//! - **Value**: bytes in the cache, text in JSON. A value that is not UTF-8 (stored over another
-//!   protocol) is answered `{"value_base64":"..."}`, standard alphabet, padded: lossless and never
-//!   mistaken for text. It cannot be stored in that form.
+//! - **Body**: parameters of its media type are ignored. In JSON, a field that is unknown or comes twice is 400.
 //! - **Host**: a 1.1 request without `Host` is 400. A host that is not known is 421, whatever its
 //!   port, so that a page in a browser cannot reach a cache on localhost by rebinding its own name.
 //! - **Connection**: keep-alive, `Connection: close`, HTTP/1.0 and pipelining as RFC 9112 has them;
@@ -57,7 +45,7 @@
 //!                 out.extend_from_slice(CONTINUE);
 //!                 (consumed, true)
 //!             }
-//!             Decoded::Request { request, form, consumed } => {
+//!             Decoded::Request { request, form, consumed, .. } => {
 //!                 let mut encoder = Encoder::new(form, out);
 //!                 match request {
 //!                     // Here it would be executed, with the encoder as its sink.
@@ -107,6 +95,7 @@ mod escaping;
 mod gate;
 mod head;
 mod host;
+mod options;
 mod parted;
 mod reader;
 mod request;
@@ -122,7 +111,11 @@ pub use error::{Refusal, RequestError};
 pub use escaping::Escaping;
 pub use gate::Gate;
 pub use host::KnownHosts;
+pub use options::Options;
 pub use request::{KeyCommand, Page, Persistence, ReplyForm, ReplyKind, Request};
 pub use status::Status;
 pub use target::KEY_BYTES_MAX;
 pub use validate::DRAIN_BYTES_MAX;
+
+/// The description of the requests and their answers, in OpenAPI 3.1.
+pub const OPENAPI: &str = include_str!("openapi.json");

@@ -53,6 +53,15 @@ impl PartedBody {
         Ok(())
     }
 
+    /// Adds the next piece of a body that is the value itself, and is all kept in `rest`.
+    pub(super) fn push_raw(&mut self, data: &[u8], config: &Config) -> Result<(), RequestError> {
+        let needed = self.rest.len() + data.len();
+        self.rest
+            .reserve_exact(capacity_for(needed, self.rest.capacity(), config)? - self.rest.len());
+        self.rest.extend_from_slice(data);
+        Ok(())
+    }
+
     /// Bytes of memory held.
     pub(super) fn capacity(&self) -> usize {
         self.rest.capacity() + self.value.capacity() + self.tail.capacity()
@@ -111,16 +120,19 @@ impl PartedBody {
             RequestError::Body(Error::custom(what))
         })?;
         let needed = self.value.len() + text.len();
-        if needed > config.value_bytes_max {
-            return Err(config.value_too_long());
-        }
-        if needed > self.value.capacity() {
-            let capacity =
-                crate::grown_capacity(self.value.capacity()).clamp(needed, config.value_bytes_max);
-            self.value.reserve_exact(capacity - self.value.len());
-        }
+        self.value
+            .reserve_exact(capacity_for(needed, self.value.capacity(), config)? - self.value.len());
         self.value.push_str(&text);
         Ok(following)
+    }
+}
+
+/// The capacity for a value that has grown to `needed` bytes.
+fn capacity_for(needed: usize, capacity: usize, config: &Config) -> Result<usize, RequestError> {
+    match needed {
+        _ if needed > config.value_bytes_max => Err(config.value_too_long()),
+        _ if needed <= capacity => Ok(capacity),
+        _ => Ok(crate::grown_capacity(capacity).clamp(needed, config.value_bytes_max)),
     }
 }
 

@@ -42,6 +42,8 @@ pub enum Page {
     Readyz,
     /// `/-/metrics`: Prometheus text.
     Metrics,
+    /// `/-/openapi.json`: the description of all this.
+    OpenApi,
 }
 
 /// What an [`Encoder`](super::Encoder) needs to know about the request.
@@ -77,14 +79,37 @@ impl ReplyForm {
 /// The kinds of requests, by their possible replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyKind {
-    /// A value or nothing.
+    /// A value in JSON, or nothing.
     Get,
+    /// The same, but the value is the body.
+    GetRaw,
+    /// As `Get`, and what the caller is to do.
+    Guard,
+    /// The same, but the value is the body.
+    GuardRaw,
     /// Stored, or an error.
     Set,
     /// Deleted, or not found.
     Delete,
     /// A page. Refused requests have this kind, too.
     Page,
+}
+
+impl ReplyKind {
+    pub(super) fn is_read(self) -> bool {
+        matches!(
+            self,
+            Self::Get | Self::GetRaw | Self::Guard | Self::GuardRaw
+        )
+    }
+
+    pub(super) fn is_raw(self) -> bool {
+        matches!(self, Self::GetRaw | Self::GuardRaw)
+    }
+
+    pub(super) fn is_guarded(self) -> bool {
+        matches!(self, Self::Guard | Self::GuardRaw)
+    }
 }
 
 /// What a reply says about its connection.

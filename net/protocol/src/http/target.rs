@@ -19,7 +19,7 @@ pub(super) struct Target<'a> {
     pub(super) authority: Option<&'a [u8]>,
     /// The path after its first `/`, still encoded.
     path: &'a [u8],
-    has_query: bool,
+    pub(super) query: Option<&'a str>,
 }
 
 impl<'a> Target<'a> {
@@ -28,15 +28,15 @@ impl<'a> Target<'a> {
         if path.contains('#') {
             return Err(RequestError::Target);
         }
-        let (path, has_query) = match path.split_once('?') {
-            Some((path, _)) => (path, true),
-            None => (path, false),
+        let (path, query) = match path.split_once('?') {
+            Some((path, query)) => (path, Some(query)),
+            None => (path, None),
         };
         let path = path.strip_prefix('/').unwrap_or(path);
         Ok(Self {
             authority: authority.map(str::as_bytes),
             path: path.as_bytes(),
-            has_query,
+            query,
         })
     }
 
@@ -55,11 +55,11 @@ impl<'a> Target<'a> {
                 b"healthz" => Ok(Route::Page(Page::Healthz)),
                 b"readyz" => Ok(Route::Page(Page::Readyz)),
                 b"metrics" => Ok(Route::Page(Page::Metrics)),
+                b"openapi.json" => Ok(Route::Page(Page::OpenApi)),
                 _ => Err(RequestError::NoSuchPage),
             };
         }
         match key.len() {
-            _ if self.has_query => Err(RequestError::Query),
             0 => Err(RequestError::KeyEmpty),
             1..=KEY_BYTES_MAX => Ok(Route::Key(key_source)),
             _ => Err(RequestError::KeyTooLong),

@@ -7,6 +7,7 @@ use super::config::Config;
 use super::error::RequestError;
 use super::gate::Gate;
 use super::head::{BodyLength, Expectation, Head, Method};
+use super::options::{JSON, OCTET_STREAM, Options};
 use super::request::{KeyCommand, Page, ReplyKind};
 use super::target::{KeySource, Route, Target};
 
@@ -21,9 +22,10 @@ pub(super) fn validate<'a>(
     head: &Head<'a>,
     config: &Config,
     gate: &dyn Gate,
-    decoded_key: &mut Vec<u8>,
+    (decoded_key, options): (&mut Vec<u8>, &mut Options),
 ) -> Result<Route<'a>, RequestError> {
     let target = Target::parse(head.target);
+    let query = target.as_ref().ok().and_then(|target| target.query);
     let authority = target.as_ref().ok().and_then(|target| target.authority);
     if let Some(host) = authority.or(head.host) {
         match config.known_hosts.knows(host) {
@@ -40,14 +42,18 @@ pub(super) fn validate<'a>(
         Err(_) if head.method == Method::Other => return Err(RequestError::KeyMethod),
         target => target?.route(decoded_key)?,
     };
-    authorize(&route, head, config, gate, decoded_key)?;
+    if matches!(route, Route::Key(_)) && head.method != Method::Other {
+        options.read(head.method, &head.options, query)?;
+    }
+    authorize(&route, (head, options), config, gate, decoded_key)?;
     match (route, head.method) {
         (Route::Key(_), Method::Other) => return Err(RequestError::KeyMethod),
         (Route::Page(_), Method::Set | Method::Delete | Method::Other) => {
             return Err(RequestError::PageMethod);
         }
         (Route::Key(_), Method::Set) => {
-            if !head.is_json {
+            options.is_raw = head.media_type.eq_ignore_ascii_case(OCTET_STREAM);
+            if !options.is_raw && !head.media_type.eq_ignore_ascii_case(JSON) {
                 return Err(RequestError::MediaType);
             }
         }
@@ -58,10 +64,13 @@ pub(super) fn validate<'a>(
             }
         }
     }
+    let bytes_max = if options.is_raw {
+        config.value_bytes_max
+    } else {
+        config.body_bytes_max()
+    };
     match head.length {
-        BodyLength::Exact(length) if length > config.body_bytes_max() as u64 => {
-            Err(config.value_too_long())
-        }
+        BodyLength::Exact(length) if length > bytes_max as u64 => Err(config.value_too_long()),
         _ => Ok(route),
     }
 }
@@ -69,13 +78,13 @@ pub(super) fn validate<'a>(
 /// Whether the authenticated user may execute the request.
 fn authorize(
     route: &Route<'_>,
-    head: &Head<'_>,
+    (head, options): (&Head<'_>, &Options),
     config: &Config,
     gate: &dyn Gate,
     decoded_key: &[u8],
 ) -> Result<(), RequestError> {
     let is_open = match route {
-        Route::Page(Page::Healthz | Page::Readyz) => true,
+        Route::Page(Page::Healthz | Page::Readyz | Page::OpenApi) => true,
         Route::Page(Page::Metrics) => config.are_metrics_open,
         Route::Key(_) => false,
     };
@@ -91,6 +100,7 @@ fn authorize(
         (Route::Page(_), _) => &[b"INFO"],
         (_, Method::Set) => &[b"SET", key, b""],
         (_, Method::Delete) => &[b"DEL", key],
+        _ if options.grace_ms.is_some() => &[b"GUARD", key],
         _ => &[b"GET", key],
     };
     gate.check(head.authorization, args)
@@ -113,16 +123,23 @@ pub(super) fn key_command<'a>(
     kind: ReplyKind,
     key: &'a [u8],
     (body, value): (&'a [u8], Option<&'a str>),
-    config: &Config,
+    (options, config): (&Options, &Config),
     unescaped: &'a mut String,
 ) -> Result<KeyCommand<'a>, RequestError> {
     match kind {
-        ReplyKind::Get => return Ok(KeyCommand::Get { key }),
         ReplyKind::Delete => return Ok(KeyCommand::Delete { key }),
-        ReplyKind::Set | ReplyKind::Page => {}
+        _ if kind.is_read() => return Ok(KeyCommand::Get { key }),
+        _ if options.is_raw => {
+            return Ok(KeyCommand::Set {
+                key,
+                value: body,
+                ttl_ms: options.ttl_ms,
+            });
+        }
+        _ => {}
     }
     let body = SetBody::parse(body).map_err(RequestError::Body)?;
-    let ttl_ms = body.ttl_ms;
+    let ttl_ms = options.ttl_with(body.ttl_ms);
     let value = value.map_or(body.value, Cow::Borrowed);
     if value.len() > config.value_bytes_max {
         return Err(config.value_too_long());

@@ -67,6 +67,7 @@ impl Server {
                     request,
                     form,
                     consumed,
+                    ..
                 } => (consumed, Some(event(&request, form.keep_alive()))),
                 Decoded::Refuse { refusal, consumed } => {
                     let mut response = Vec::new();

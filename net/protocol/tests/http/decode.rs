@@ -92,6 +92,7 @@ fn commands_are_those_that_shards_execute() {
             request: Request::Command(command),
             form,
             consumed,
+            ..
         } = decoder.decode(rest)
         else {
             panic!("three commands")

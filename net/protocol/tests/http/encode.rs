@@ -238,10 +238,8 @@ fn a_request_has_exactly_one_response() {
     }
     for (kind, reply) in [
         (ReplyKind::Get, (|e| e.integer(1)) as fn(&mut Encoder<'_>)),
-        (ReplyKind::Set, |e| e.null()),
-        (ReplyKind::Set, |e| e.bulk(b"")),
+        (ReplyKind::Set, |e| e.integer(1)),
         (ReplyKind::Delete, |e| e.ok()),
-        (ReplyKind::Get, |e| e.null_array()),
         (ReplyKind::Get, |e| e.map(0)),
         (ReplyKind::Get, |e| e.verbatim("")),
     ] {

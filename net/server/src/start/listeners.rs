@@ -73,6 +73,14 @@ impl Listeners {
             (None, Some(port)) => (None, Some(self.listen(port, Port::Http, true)?)),
             (None, None) => (None, None),
         };
+        let (port, tls_memcached_port) = (config.memcached.port, config.memcached.tls_port);
+        for (port, is_encrypted) in [
+            (port.filter(|_| port != tls_memcached_port), false),
+            (tls_memcached_port, true),
+        ] {
+            port.map(|port| self.listen(port, Port::Memcached, is_encrypted))
+                .transpose()?;
+        }
         let is_new = |&port: &u16| port != config.port && Some(port) != tls_port;
         if let Some(port) = config.sentinel_port.filter(is_new) {
             self.listen(port, Port::Resp, is_twice(config.port, tls_port))?;
@@ -123,20 +131,25 @@ impl Listeners {
         Ok(())
     }
 
-    /// Listens on the Unix socket, if one is configured. The first core accepts its connections for all.
-    pub(super) fn add_unix_socket(
+    /// Listens on the Unix sockets that are configured. The first core accepts their connections for all.
+    pub(super) fn add_unix_sockets(
         &mut self,
         config: &Config,
-    ) -> Result<Option<SocketFile>, StartError> {
-        let Some(unix) = &config.unix_socket else {
-            return Ok(None);
-        };
-        let (socket, file) = unix_socket::listen(unix)?;
-        self.by_core[0].push(Listener::for_all_cores(
-            Box::new(KernelSocket(socket)),
-            Port::Resp,
-        ));
-        Ok(Some(file))
+    ) -> Result<Vec<SocketFile>, StartError> {
+        let mut files = Vec::new();
+        for (unix, port) in [
+            (&config.unix_socket, Port::Resp),
+            (&config.memcached.unix_socket, Port::Memcached),
+        ] {
+            if let Some((socket, file)) = unix.as_ref().map(unix_socket::listen).transpose()? {
+                self.by_core[0].push(Listener::for_all_cores(
+                    Box::new(KernelSocket(socket)),
+                    port,
+                ));
+                files.push(file);
+            }
+        }
+        Ok(files)
     }
 
     /// Gives each core one of these sockets.

@@ -17,7 +17,9 @@ use std::thread;
 use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{NodeId, ShardIndex};
 use fulmar_engine::Eviction;
-use fulmar_node::{Boot, Config, Dispatch, Io, Node, SnapshotConfig, Tuner, reserve_clients};
+use fulmar_node::{
+    Boot, Config, Dispatch, Io, MemcachedConfig, Node, SnapshotConfig, Tuner, reserve_clients,
+};
 use fulmar_shard::Shard;
 
 pub use self::error::StartError;
@@ -65,6 +67,8 @@ pub struct Summary {
     pub resp_tls: Option<SocketAddr>,
     /// HTTP over TLS, at the first address.
     pub http_tls: Option<SocketAddr>,
+    /// Where clients of memcached connect.
+    pub memcached: MemcachedConfig,
     /// The address for other nodes, if this is one of a cluster.
     pub cluster: Option<SocketAddr>,
 }
@@ -76,7 +80,7 @@ pub struct Server {
     cores: Vec<RunningCore>,
     summary: Summary,
     /// The file is removed with the server.
-    _unix_socket: Option<SocketFile>,
+    _unix_sockets: Vec<SocketFile>,
     /// It is locked while the server runs.
     _snapshot_directory: Option<File>,
 }
@@ -124,7 +128,7 @@ impl Server {
         let system = Arc::new(System::new(threads.io == Io::Uring));
         let mut listeners = Listeners::new(&config)?;
         let ports = listeners.add_for_clients(&config)?;
-        let unix_socket = listeners.add_unix_socket(&config)?;
+        let unix_sockets = listeners.add_unix_sockets(&config)?;
         let prepare =
             |cluster| cluster::prepare((&config, cluster), ports.resp, &mut listeners, fresh);
         let member = config.cluster.as_ref().map(prepare).transpose()?;
@@ -153,6 +157,7 @@ impl Server {
             http: ports.http.map(address),
             resp_tls: ports.tls.map(address),
             http_tls: ports.tls_http.map(address),
+            memcached: config.memcached.clone(),
             cluster: member
                 .as_ref()
                 .map(|member| SocketAddr::new(config.bind.first().ip(), member.cluster_port)),
@@ -170,7 +175,7 @@ impl Server {
             system,
             cores,
             summary,
-            _unix_socket: unix_socket,
+            _unix_sockets: unix_sockets,
             _snapshot_directory: snapshot_directory.flatten(),
         })
     }

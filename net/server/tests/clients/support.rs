@@ -52,6 +52,7 @@ impl Running {
         let config = Config {
             bind: Ipv4Addr::LOCALHOST.into(),
             unix_socket: None,
+            memcached: Default::default(),
             port: 0,
             http_port: Some(0),
             http_hosts: Vec::new(),

@@ -69,6 +69,7 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
     Config {
         bind: Ipv4Addr::LOCALHOST.into(),
         unix_socket: None,
+        memcached: Default::default(),
         port: 0,
         http_port: None,
         http_hosts: Vec::new(),

@@ -1,6 +1,6 @@
 //! Commands that wait until one of their keys has elements.
 
-use fulmar_engine::CollectionType;
+use fulmar_engine::{CollectionType, Time};
 
 use super::Keyspace;
 use crate::Steps;
@@ -31,6 +31,11 @@ impl Keyspace<'_> {
     ) -> bool {
         let group = group.map(|name| self.shards.place(name).1.hash());
         self.wait(keys, Interest::Entries(group), resolved)
+    }
+
+    /// The same until a key is written, at the latest until `end`.
+    pub fn wait_for_write(&mut self, key: &[u8], end: Time) -> bool {
+        self.wait(&[key], Interest::Write(end), String::new())
     }
 
     fn wait(&mut self, keys: &[&[u8]], interest: Interest, resolved: String) -> bool {

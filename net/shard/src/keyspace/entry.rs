@@ -7,7 +7,7 @@
 use std::iter::once;
 use std::ops::Range;
 
-use fulmar_engine::{Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
+use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
 use super::failure;
@@ -116,19 +116,23 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     /// In a cluster, a text that changes with each write of its value or deadline. All missing keys have the same.
     pub fn version(&mut self) -> Result<String, CommandError> {
-        let (cache, now) = (&mut self.shard.cache, self.now.time);
-        let Some(item) = cache.peek(&self.key, now) else {
+        let Some(item) = self.shard.cache.peek(&self.key, self.now.time) else {
             return Ok("missing".to_owned());
         };
         let deadline = item.deadline().map_or(0, |at| at.0);
         if item.stamp().is_some() || item.string().is_none() {
             return Ok(format!("{:x}", item.stamp().map_or(0, u128::from)));
         }
-        let version = cache.version(&self.key, now).map_err(failure::store)?;
-        Ok(format!(
-            "{:x}-{deadline:x}",
-            version.map_or(0, |version| version.0)
-        ))
+        // The replicas need not learn of it, so this works at any format level.
+        let (old, cache) = (item.attributes(), &mut self.shard.cache);
+        let version = old.version.unwrap_or_else(|| cache.new_version());
+        let attributes = Attributes {
+            version: Some(version),
+            ..old
+        };
+        (cache.set_attributes(&self.key, Expiry::Keep, attributes, self.now.time))
+            .map_err(failure::store)?;
+        Ok(format!("{:x}-{deadline:x}", version.0))
     }
 
     /// Its range, and the reservations of its shard.
@@ -245,7 +249,7 @@ impl<'s, 'k> Entry<'s, 'k> {
             return Ok(());
         }
         let _charge = is_long.then(|| self.reserve(range.len())).transpose()?;
-        let (value, [before, behind]) = (self.peek_string()?.expect("the key is live"), around);
+        let (value, [before, behind]) = (self.peek_any().expect("the key is live"), around);
         let bytes_count = before.len() + range.len() + behind.len();
         reply.bulk_parts(
             bytes_count,

@@ -6,14 +6,16 @@ mod blocking;
 mod collections;
 mod entry;
 pub(crate) mod failure;
+mod items;
 mod long_read;
 mod walk;
 
-use fulmar_engine::{Database, Expiry, Key};
+use fulmar_engine::{Attributes, Database, Expiry, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 
 pub use entry::{Entry, Value};
+pub use items::Head;
 pub use long_read::{ElementWriter, LongRead};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
@@ -207,6 +209,7 @@ impl<'s> Keyspace<'s> {
             return Ok(Some(false));
         };
         let expiry = item.deadline().map_or(Expiry::Never, Expiry::At);
+        let attributes = Attributes::with_flags(item.attributes().client_flags);
         let kind = item.collection().map(|collection| collection.kind());
         if !replaces && self.entry_in(database, to).exists() {
             return Ok(Some(false));
@@ -219,7 +222,11 @@ impl<'s> Keyspace<'s> {
                 let mut source = self.entry(from);
                 let _charge = source.reserve_copies(1)?;
                 let value = source.peek_string()?.expect("the key is live").to_vec();
-                (self.entry_in(database, to)).store_string(Content::Bytes(&value), expiry, None)?;
+                (self.entry_in(database, to)).store_item(
+                    Content::Bytes(&value),
+                    (expiry, attributes),
+                    None,
+                )?;
                 Some(false)
             }
         };

@@ -5,6 +5,7 @@ use fulmar_engine::{Item, cursor_of_range, range_of_cursor};
 use fulmar_protocol::CommandError;
 
 use super::{Keyspace, Value};
+use crate::{Database, MemcachedCounter, Time};
 
 /// The number of items that a walk reads from the engine at a time.
 const WALK_ITEMS: usize = 1_024;
@@ -235,6 +236,25 @@ impl Keyspace<'_> {
             self.shards.at(index).flush_database(database, self.now);
         }
         self.invalidate_all();
+    }
+
+    /// Does that to the first database at this time, and no longer at one that was given before.
+    pub fn flush_at(&mut self, time: Time) {
+        let (is_now, now) = (time <= self.now.time, self.now);
+        self.shards
+            .at(0)
+            .memcached_counts
+            .add(MemcachedCounter::CmdFlush);
+        for index in 0..self.shards.count() {
+            let shard = self.shards.at(index);
+            shard.flush_at = (!is_now).then_some(time);
+            if is_now {
+                shard.flush_database(Database::FIRST, now);
+            }
+        }
+        if is_now {
+            self.invalidate_all();
+        }
     }
 
     /// Deletes the keys of all databases.

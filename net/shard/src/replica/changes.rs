@@ -4,6 +4,7 @@
 //! ```text
 //! write       1 | offset u32 | text        a gap behind the string's end is filled with zeros
 //! deadline    2                            the entry that carries the effect has the new one
+//! attributes 11 | text                     all of them; the entry has the deadline, too
 //! collection  3 | type u8                  the first change, if those below follow
 //! put         4 | text | text              a name and its value
 //! remove      5 | text
@@ -18,6 +19,8 @@
 use bytes::{Buf, BufMut};
 use fulmar_engine::{Cache, Chain, CollectionType, Editor, Expiry, FieldDeadline, Key, Text, Time};
 
+use crate::attributes::Encoded;
+
 const WRITE: u8 = 1;
 const DEADLINE: u8 = 2;
 const COLLECTION: u8 = 3;
@@ -28,6 +31,7 @@ const REPLACE: u8 = 7;
 const CUT: u8 = 8;
 const TIMED_PUT: u8 = 9;
 const EXPIRE: u8 = 10;
+const ATTRIBUTES: u8 = 11;
 
 /// The most that a change of a string, or of a collection, takes beside its texts.
 pub(crate) const WRITE_HEADER_BYTES: usize = 9;
@@ -38,6 +42,7 @@ pub(crate) const ELEMENT_HEADER_BYTES: usize = 15;
 enum ValueChange<'a> {
     Write { offset: usize, bytes: &'a [u8] },
     Deadline,
+    Attributes(&'a [u8]),
 }
 
 /// One change of a collection, with texts of the type `T`.
@@ -61,6 +66,10 @@ impl ChangesEncoder<'_> {
 
     pub(crate) fn deadline(&mut self) {
         self.0.put_u8(DEADLINE);
+    }
+
+    pub(crate) fn attributes(&mut self, encoded: &[u8]) {
+        self.kind(ATTRIBUTES).text(encoded.into());
     }
 
     pub(crate) fn collection(&mut self, kind: CollectionType) {
@@ -125,9 +134,12 @@ pub(crate) fn apply_effect(
         }
         None => apply_all(changes, |change| match change {
             ValueChange::Write { offset, bytes } => {
-                cache.set_range(key, offset, bytes, now).is_ok()
+                // It may have been hidden here before the effect came.
+                cache.peek(key, now).is_some() && cache.set_range(key, offset, bytes, now).is_ok()
             }
             ValueChange::Deadline => cache.set_expiry(key, expiry, now) == Ok(true),
+            ValueChange::Attributes(bytes) => (Encoded::of(bytes).decode(now))
+                .is_some_and(|all| cache.set_attributes(key, expiry, all, now) == Ok(true)),
         }),
     }
 }
@@ -140,6 +152,10 @@ pub(crate) fn overwrite_chain(cache: &mut Cache, chain: &mut Chain, changes: &[u
         }
         true
     })
+}
+
+pub(super) fn changes_attributes(changes: &[u8]) -> bool {
+    changes.first() == Some(&ATTRIBUTES)
 }
 
 pub(crate) fn changes_deadline(mut changes: &[u8]) -> bool {
@@ -163,6 +179,7 @@ fn decode<'a>(input: &mut &'a [u8]) -> Option<ValueChange<'a>> {
             bytes: text(input)?,
         }),
         DEADLINE => Some(ValueChange::Deadline),
+        ATTRIBUTES => Some(ValueChange::Attributes(text(input)?)),
         _ => None,
     }
 }

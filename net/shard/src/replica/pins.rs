@@ -16,11 +16,13 @@ pub(super) struct Pin {
     pub(super) lease: Lease,
     pub(super) deadline: Option<Time>,
     pub(super) stamp: Option<Stamp>,
+    pub(super) attributes: Vec<u8>,
 }
 
 impl Pins {
     pub(super) fn add(&mut self, cache: &mut Cache, key: &Key<'_>, now: Time) -> Option<Pinned> {
-        let item = cache.peek(key, now)?;
+        let item = cache.peek_any(key, now)?;
+        let attributes = crate::attributes::encode(&item, now);
         let (deadline, stamp) = (item.deadline(), item.stamp().map(Stamp::from_bits));
         let lease = cache.lease(key, now)?;
         if !has_room_to_replace(cache, &lease) {
@@ -33,6 +35,7 @@ impl Pins {
             lease,
             deadline,
             stamp,
+            attributes,
         });
         Some(token)
     }

@@ -6,11 +6,12 @@ use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Elements, ItemHead, ItemView, Pinned, StageId, Stamp, Store};
 use fulmar_engine::{Cache, Chain, Expiry, Item, Key, KeyHasher, Time};
 
-use super::changes::{apply_effect, overwrite_chain};
+use super::changes::{apply_effect, changes_attributes, overwrite_chain};
 use super::pieces::{Arriving, Source, cursor_after};
 use super::pins::Pins;
 use super::set_stamp;
 use crate::Budget;
+use crate::attributes::{self, Encoded};
 use crate::changes::{Change, ChangeListener};
 use crate::snapshot::Saver;
 use crate::waiters::Waiters;
@@ -57,10 +58,25 @@ impl ShardStore<'_> {
         })
     }
 
-    fn set_parts(&mut self, key: &Key<'_>, value: &[&[u8]], expiry: Expiry) -> bool {
+    fn set_parts(
+        &mut self,
+        key: &Key<'_>,
+        value: &[&[u8]],
+        expiry: Expiry,
+        attributes: &[u8],
+    ) -> bool {
+        if let ([bytes], []) = (value, attributes) {
+            return self.cache.set(key, bytes, expiry, self.time).is_ok();
+        }
+        let Some(attributes) = Encoded::of(attributes).decode(self.time) else {
+            return false;
+        };
         if let [] | [_] = value {
             let bytes = value.first().copied().unwrap_or_default();
-            return self.cache.set(key, bytes, expiry, self.time).is_ok();
+            return self
+                .cache
+                .set_with(key, bytes, expiry, attributes, self.time)
+                .is_ok();
         }
         let mut chain = self
             .cache
@@ -71,7 +87,9 @@ impl ShardStore<'_> {
                 return false;
             }
         }
-        self.cache.set_chain(key, chain, expiry, self.time).is_ok()
+        self.cache
+            .set_chain_with(key, chain, expiry, attributes, self.time)
+            .is_ok()
     }
 
     /// Stamps a key's new value, or deletes the key if that could not be stored.
@@ -98,10 +116,26 @@ impl ShardStore<'_> {
     }
 
     /// Stores a value that has arrived, or deletes its key.
-    fn store(&mut self, stage: Option<Stage>, range: Range, key: &[u8], head: ItemHead) -> bool {
+    fn store(
+        &mut self,
+        stage: Option<Stage>,
+        range: Range,
+        key: &[u8],
+        head: ItemHead,
+        attributes: &[u8],
+    ) -> bool {
         let (key, expiry) = (self.key(range, key), self.expiry(head.ttl_ms));
         let stored = stage.and_then(|stage| match stage {
-            Stage::String(chain) => Some(self.cache.set_chain(&key, chain, expiry, self.time)),
+            Stage::String(chain) => {
+                let Some(attributes) = Encoded::of(attributes).decode(self.time) else {
+                    self.cache.chain_free(chain);
+                    return None;
+                };
+                Some(
+                    self.cache
+                        .set_chain_with(&key, chain, expiry, attributes, self.time),
+                )
+            }
             Stage::Collection(arriving) => {
                 let draft = arriving.end(self.cache, Some(head.elements_count))?;
                 Some(self.cache.set_draft(&key, draft, expiry, self.time))
@@ -117,6 +151,7 @@ impl ShardStore<'_> {
         let source = (item.collection()).map(|collection| Source { collection, budget });
         visit(ItemView {
             key: item.key(),
+            attributes: &attributes::encode(item, self.time),
             head: ItemHead {
                 value_bytes: item.string().map_or(0, |value| value.len()),
                 elements_count: source.as_ref().map_or(0, |source| source.collection.len()),
@@ -131,7 +166,7 @@ impl ShardStore<'_> {
 
 impl Store for ShardStore<'_> {
     fn read(&self, range: Range, key: &[u8], visit: &mut dyn FnMut(ItemView<'_>)) -> bool {
-        let item = self.cache.peek(&self.key(range, key), self.time);
+        let item = self.cache.peek_any(&self.key(range, key), self.time);
         let Some(item) = item else {
             return false;
         };
@@ -159,6 +194,7 @@ impl Store for ShardStore<'_> {
         let parts = &mut value.parts();
         visit(ItemView {
             key: &[],
+            attributes: &pin.attributes,
             head,
             parts,
             elements: None,
@@ -173,9 +209,10 @@ impl Store for ShardStore<'_> {
         value: &[&[u8]],
         ttl_ms: Option<u64>,
         stamp: Option<Stamp>,
+        attributes: &[u8],
     ) -> bool {
         let key = self.key(range, key);
-        let is_stored = self.set_parts(&key, value, self.expiry(ttl_ms));
+        let is_stored = self.set_parts(&key, value, self.expiry(ttl_ms), attributes);
         self.end_write(&key, is_stored, (stamp, None));
         is_stored
     }
@@ -184,7 +221,7 @@ impl Store for ShardStore<'_> {
         let mut arriving = Arriving::new(None);
         // If this fails, elements are missing at the end.
         arriving.push(self.cache, piece);
-        self.store(Some(Stage::Collection(arriving)), range, key, head)
+        self.store(Some(Stage::Collection(arriving)), range, key, head, &[])
     }
 
     fn cursor_after(&self, changes: &[u8], cursor: u64) -> u64 {
@@ -205,7 +242,9 @@ impl Store for ShardStore<'_> {
     ) -> bool {
         let (key, expiry, now) = (self.key(range, key), self.expiry(ttl_ms), self.time);
         let is_stored = apply_effect(self.cache, &key, (changes, expiry), now);
-        self.end_write(&key, is_stored, (Some(stamp), Some(changes)));
+        // A snapshot has attributes only in whole records.
+        let effect = Some(changes).filter(|changes| !changes_attributes(changes));
+        self.end_write(&key, is_stored, (Some(stamp), effect));
         is_stored
     }
 
@@ -231,7 +270,7 @@ impl Store for ShardStore<'_> {
         visit: &mut dyn FnMut(ItemView<'_>),
     ) -> u64 {
         self.cache
-            .walk_range(range.index(), cursor, count, self.time, &mut |item| {
+            .walk_range_any(range.index(), cursor, count, self.time, &mut |item| {
                 self.view(&item, visit);
             })
     }
@@ -274,9 +313,16 @@ impl Store for ShardStore<'_> {
         }
     }
 
-    fn stage_end(&mut self, stage: StageId, range: Range, key: &[u8], head: ItemHead) -> bool {
+    fn stage_end(
+        &mut self,
+        stage: StageId,
+        range: Range,
+        key: &[u8],
+        head: ItemHead,
+        attributes: &[u8],
+    ) -> bool {
         let stage = self.stages[stage.0 as usize].take();
-        self.store(stage, range, key, head)
+        self.store(stage, range, key, head, attributes)
     }
 
     fn stage_abort(&mut self, stage: StageId) {

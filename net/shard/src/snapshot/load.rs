@@ -4,7 +4,7 @@
 
 use fulmar_cluster::replication::Replication;
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
-use fulmar_engine::{Cache, Chain, Database, Draft, Expiry, Key, Time};
+use fulmar_engine::{Attributes, Cache, Chain, Database, Draft, Expiry, Freshness, Key, Time};
 
 use super::record::{Kind, Record};
 use super::summary::{Stream, Summary};
@@ -109,6 +109,18 @@ impl Value {
     }
 }
 
+/// A record's attributes, with what is left of its grace time.
+fn attributes_of(record: &Record<'_>, now: Now) -> Attributes {
+    let mut attributes = (record.attributes.decode(now.time)).expect("it was read with its record");
+    if let (Freshness::Fresh { grace_ms }, Some(unix_ms)) =
+        (&mut attributes.freshness, record.deadline)
+    {
+        let late_ms = now.unix_ms.max(0).unsigned_abs().saturating_sub(unix_ms);
+        *grace_ms = grace_ms.saturating_sub(late_ms.try_into().unwrap_or(u32::MAX));
+    }
+    attributes
+}
+
 impl Shard {
     /// Prepares an empty shard for the records of a snapshot. In a cluster it then takes only those of whole copies.
     pub fn begin_loading(&mut self, summary: &Summary) {
@@ -152,10 +164,21 @@ impl Shard {
             Expiry::At(Time(time.0.saturating_add(left_ms)))
         });
         let value = match (record.kind, staged) {
-            (Kind::String, None) => return cache.set(key, record.body, expiry, time).is_ok(),
+            (Kind::String, None) if record.attributes.present == 0 => {
+                return cache.set(key, record.body, expiry, time).is_ok();
+            }
+            (Kind::String, None) => {
+                return cache
+                    .set_with(key, record.body, expiry, attributes_of(record, now), time)
+                    .is_ok();
+            }
+            (Kind::Edit, None) if cache.peek(key, time).is_some() => {
+                return apply_effect(cache, key, (record.body, Expiry::Keep), time);
+            }
+            // A hidden value would lack the change.
             (Kind::Edit, None) => {
-                let is_gone = cache.peek(key, time).is_none();
-                return is_gone || apply_effect(cache, key, (record.body, Expiry::Keep), time);
+                cache.delete(key, time);
+                return true;
             }
             (Kind::Delete, staged) => {
                 (staged.flatten().into_iter()).for_each(|value| value.free(cache));
@@ -173,7 +196,9 @@ impl Shard {
                 self.staged.push(Staged { key, value });
                 true
             }
-            (_, Some(Value::String(chain))) => cache.set_chain(key, chain, expiry, time).is_ok(),
+            (_, Some(Value::String(chain))) => cache
+                .set_chain_with(key, chain, expiry, attributes_of(record, now), time)
+                .is_ok(),
             (_, Some(Value::Collection(draft))) => {
                 cache.set_draft(key, draft, expiry, time).is_ok()
             }

@@ -19,3 +19,4 @@ pub use self::load::{Loaded, Placed};
 pub(crate) use self::save::Saver;
 pub use self::save::TooManyWrites;
 pub use self::summary::{Occasion, Stream, Summary};
+pub(crate) use record::{number, put_number};

@@ -1,15 +1,14 @@
 //! The records of a stream. Numbers are LEB128, and a text is its length and its bytes.
 //!
 //! ```text
-//! kind and flags u8 | label | key text | [deadline] | [client flags] | [version] | body text
+//! kind and flags u8 | label | key text | [deadline] | [attributes] | body text
 //! ```
 
 use fulmar_engine::KEY_BYTES_MAX;
 
+use crate::attributes::{Encoded, PRESENT};
+
 const HAS_DEADLINE: u8 = 0x10;
-/// These two are for memcached's items. Nothing writes them yet.
-const HAS_CLIENT_FLAGS: u8 = 0x20;
-const HAS_VERSION: u8 = 0x40;
 
 /// Stands for a database. A flush gives a database a new label and a swap exchanges two, so neither needs a record.
 pub(super) type Label = u64;
@@ -36,26 +35,33 @@ pub(super) struct Record<'a> {
     pub(super) key: &'a [u8],
     /// In Unix milliseconds.
     pub(super) deadline: Option<u64>,
+    pub(super) attributes: Encoded<'a>,
     pub(super) body: &'a [u8],
 }
 
 impl<'a> Record<'a> {
-    pub(super) const fn new(kind: Kind, label: Label, key: &'a [u8], body: &'a [u8]) -> Self {
+    pub(super) fn new(kind: Kind, label: Label, key: &'a [u8], body: &'a [u8]) -> Self {
         Self {
             kind,
             label,
             key,
             deadline: None,
+            attributes: Encoded::default(),
             body,
         }
     }
 
     #[inline]
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.push(self.kind as u8 | self.deadline.map_or(0, |_| HAS_DEADLINE));
+        out.push(
+            self.kind as u8 | self.deadline.map_or(0, |_| HAS_DEADLINE) | self.attributes.present,
+        );
         put_number(self.label, out);
         put_text(self.key, out);
         self.deadline.iter().for_each(|&ms| put_number(ms, out));
+        if self.attributes.present != 0 {
+            out.extend_from_slice(self.attributes.numbers);
+        }
         put_text(self.body, out);
     }
 
@@ -63,7 +69,7 @@ impl<'a> Record<'a> {
     #[inline]
     pub(super) fn decode(input: &mut &'a [u8]) -> Option<Self> {
         let first = *input.split_off_first()?;
-        let kind = match first & !(HAS_DEADLINE | HAS_CLIENT_FLAGS | HAS_VERSION) {
+        let kind = match first & !(HAS_DEADLINE | PRESENT) {
             1 => Kind::String,
             2 => Kind::Collection,
             3 => Kind::StringPart,
@@ -73,20 +79,22 @@ impl<'a> Record<'a> {
             _ => return None,
         };
         let (label, key) = (number(input)?, text(input)?);
-        let mut optional = |flag| match first & flag {
-            0 => Some(None),
-            _ => number(input).map(Some),
+        let deadline = match first & HAS_DEADLINE {
+            0 => None,
+            _ => Some(number(input)?),
         };
-        let deadline = optional(HAS_DEADLINE)?;
-        optional(HAS_CLIENT_FLAGS)?;
-        optional(HAS_VERSION)?;
+        let attributes = Encoded::take(first & PRESENT, input)?;
         let record = Self::new(kind, label, key, text(input)?);
-        (key.len() <= KEY_BYTES_MAX).then_some(Self { deadline, ..record })
+        (key.len() <= KEY_BYTES_MAX).then_some(Self {
+            deadline,
+            attributes,
+            ..record
+        })
     }
 }
 
 #[inline]
-pub(super) fn put_number(mut number: u64, out: &mut Vec<u8>) {
+pub(crate) fn put_number(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
         number >>= 7;
@@ -101,7 +109,7 @@ pub(super) fn put_text(text: &[u8], out: &mut Vec<u8>) {
 }
 
 #[inline]
-pub(super) fn number(input: &mut &[u8]) -> Option<u64> {
+pub(crate) fn number(input: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = *input.split_off_first()?;

@@ -11,6 +11,7 @@ use fulmar_engine::{Cache, CollectionType, Database, Item, Key, Time};
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
 use super::record::{Kind, Label, Record};
 use super::summary::Stream;
+use crate::attributes::{self, Encoded};
 use crate::replica::{Member, changes_deadline, cursor_after, encode_elements, encode_members};
 use crate::{Now, Shard};
 
@@ -111,7 +112,14 @@ impl Saver {
         };
         let record = Record::new(kinds[usize::from(next.is_some())], label, item.key(), body);
         let deadline = item.deadline().map(|at| unix_ms_of(at, now));
-        Record { deadline, ..record }.encode(&mut self.block);
+        let encoded = attributes::encode(item, now.time);
+        let attributes = Encoded::of(&encoded);
+        Record {
+            deadline,
+            attributes,
+            ..record
+        }
+        .encode(&mut self.block);
         next
     }
 
@@ -270,7 +278,8 @@ impl Shard {
             ..Stream::default()
         };
         for (label, bytes) in &saver.redated {
-            let item = (saver.key(*label, bytes, cache)).and_then(|key| cache.peek(&key, now.time));
+            let item =
+                (saver.key(*label, bytes, cache)).and_then(|key| cache.peek_any(&key, now.time));
             let unix_ms = item.map_or(1, |item| {
                 item.deadline().map_or(0, |at| unix_ms_of(at, now))
             });

@@ -13,7 +13,7 @@ use crate::world::REFERENCE;
 
 /// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
 const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause client|unblock cluster|adopt cluster|drain cluster|failover cluster|freeze save \
-    cluster|keyversion cluster|release cluster|reserve cluster|rebalance config|set debug discard exec flushall flushdb monitor multi psubscribe punsubscribe \
+    cluster|keyversion cluster|release cluster|reserve cluster|rebalance config|set debug discard exec flushall flushdb guard mcflush monitor multi psubscribe punsubscribe \
     quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
     subscribe swapdb unsubscribe wait watch";
 
@@ -97,10 +97,11 @@ pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
     Some(())
 }
 
-/// A cluster has no databases, and says so in its own words. Random choices and the ids of entries differ from node to node.
+/// A cluster has no databases, and says so in its own words. Random choices, versions and the ids of entries differ from node to node.
 fn is_compared(spec: &CommandSpec) -> bool {
     let is_random = spec.name == "spop" || spec.name.contains("rand") || spec.name.starts_with('x');
-    spec.scope == Scope::Keys && spec.id != CommandId::MOVE && !is_random
+    let has_version = spec.name.ends_with("item");
+    spec.scope == Scope::Keys && spec.id != CommandId::MOVE && !is_random && !has_version
 }
 
 /// A cluster refuses SORT with a pattern that may name keys of other nodes.

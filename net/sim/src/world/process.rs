@@ -96,11 +96,12 @@ impl<'n> Process<'n> {
         let ports = [
             Port::Resp,
             Port::Http,
+            Port::Memcached,
             Port::Replica,
             Port::ClusterClient,
             Port::Node,
         ];
-        let ports = &ports[..if setup.is_cluster { ports.len() } else { 2 }];
+        let ports = &ports[..if setup.is_cluster { ports.len() } else { 3 }];
         let cores = ids.iter().enumerate().map(|(index, &id)| {
             let listen = |&port| {
                 Listener::new(
@@ -193,6 +194,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         port: port_number(Port::Resp),
         unix_socket: None,
         http_port: Some(port_number(Port::Http)),
+        memcached: Default::default(),
         http_hosts: Vec::new(),
         password: None,
         users_file: None,

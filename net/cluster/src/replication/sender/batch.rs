@@ -25,6 +25,11 @@ impl SendContext<'_> {
     pub(super) fn has_effects(&self) -> bool {
         self.format_level >= FormatLevel::EFFECTS
     }
+
+    /// An item's attributes, if they do. Otherwise these are only the version of a watched key.
+    pub(super) fn understood<'v>(&self, attributes: &'v [u8]) -> &'v [u8] {
+        if self.has_effects() { attributes } else { &[] }
+    }
 }
 
 /// A batch under construction.

@@ -54,8 +54,15 @@ impl SendContext<'_> {
                 value: &parts,
                 ttl_ms,
                 stamp: stamp.filter(|_| self.has_effects()),
+                attributes: self.understood(item.attributes),
             };
-            batch.push(range, term, seq, kind, key.len() + value_bytes);
+            batch.push(
+                range,
+                term,
+                seq,
+                kind,
+                key.len() + value_bytes + item.attributes.len(),
+            );
         });
         if !is_there {
             batch.push(range, term, seq, EntryKind::Delete { key }, key.len());

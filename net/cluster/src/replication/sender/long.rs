@@ -154,7 +154,7 @@ impl SendContext<'_> {
         let pinned = progress.as_ref().and_then(|one| one.pinned.clone());
         let mut step = Step::Gone;
         let mut send = |item: ItemView<'_>| {
-            let head = item.head;
+            let (head, attributes) = (item.head, self.understood(item.attributes));
             let mut push = |kind: EntryKind<'_>, bytes| batch.push(range, term, seq, kind, bytes);
             let progress = progress.get_or_insert_with(|| {
                 push(EntryKind::ValueBegin { lane, key, head }, key.len());
@@ -172,7 +172,14 @@ impl SendContext<'_> {
                     push(EntryKind::ValuePart { lane, bytes }, cost);
                 }) {
                     let head = Some(head);
-                    push(EntryKind::ValueEnd { lane, head }, 0);
+                    push(
+                        EntryKind::ValueEnd {
+                            lane,
+                            head,
+                            attributes,
+                        },
+                        0,
+                    );
                     step = Step::Ended(0);
                 }
                 return;
@@ -194,7 +201,14 @@ impl SendContext<'_> {
             step = Step::Paused;
             if end == head.value_bytes {
                 let head = (lane != Lane::ONLY).then_some(head);
-                push(EntryKind::ValueEnd { lane, head }, 0);
+                push(
+                    EntryKind::ValueEnd {
+                        lane,
+                        head,
+                        attributes,
+                    },
+                    0,
+                );
                 step = Step::Ended(end);
             }
         };

@@ -143,8 +143,11 @@ impl Source {
                 value,
                 ttl_ms,
                 stamp,
+                attributes,
             } => {
-                let is_stored = context.store.set(range, key, value, ttl_ms, stamp);
+                let is_stored = context
+                    .store
+                    .set(range, key, value, ttl_ms, stamp, attributes);
                 let is_lost = !is_stored && !context.store.may_evict(ttl_ms);
                 self.note_replaced(entry, key, is_lost, context);
             }
@@ -176,8 +179,14 @@ impl Source {
                 let changes = self.join(changes)?;
                 self.stages.edit(lane, &changes, context.store)?;
             }
-            EntryKind::ValueEnd { lane, head } => {
-                let (key, is_lost) = self.stages.end(lane, range, head, context.store, now)?;
+            EntryKind::ValueEnd {
+                lane,
+                head,
+                attributes,
+            } => {
+                let (key, is_lost) =
+                    self.stages
+                        .end(lane, range, (head, attributes), context.store, now)?;
                 self.note_replaced(entry, &key, is_lost, context);
             }
             _ => {}

@@ -81,7 +81,7 @@ impl Stages {
         &mut self,
         lane: Lane,
         range: Range,
-        head: Option<ItemHead>,
+        (head, attributes): (Option<ItemHead>, &[u8]),
         store: &mut dyn Store,
         now: Time,
     ) -> Result<(Box<[u8]>, bool), NotBegun> {
@@ -97,7 +97,7 @@ impl Stages {
         let is_whole = head.elements_count > 0 || staged.pushed_bytes == head.value_bytes;
         let is_stored = match staged.place {
             Some(place) if is_whole && !is_expired => {
-                store.stage_end(place, range, &staged.key, head)
+                store.stage_end(place, range, &staged.key, head, attributes)
             }
             place => {
                 place.into_iter().for_each(|place| store.stage_abort(place));

@@ -5,7 +5,7 @@
 
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
-use fulmar_commands::table::{CommandId, Scope};
+use fulmar_commands::table::Scope;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
     AS_USER, AS_WAITER, AWAIT, BLOCKED, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye,
@@ -17,6 +17,7 @@ use super::deferred::{DeferredCommand, State, ranges_of};
 use super::{Context, InboundNodeSession, Phase, Stop};
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
+use crate::forward::hot_copies::may_be_copied;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::host::Bug;
 use crate::link::connection_generations::ConnectionGeneration;
@@ -443,7 +444,7 @@ impl InboundNodeSession {
             return Err(Halt::Return(ForwardStatus::Refused));
         }
         // Without a quorum the value could be outdated by any amount of time.
-        if spec.id == CommandId::GET
+        if may_be_copied(spec.id, args.len())
             && !options.may_read_replica
             && serving(context) == Serving::Everything
         {

@@ -4,7 +4,8 @@ use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Rooms, StoreError};
 use fulmar_shard::StagedChain;
 
-use super::{Attempt, Context, Event, Holding};
+use crate::request::{Attempt, Client, Context, Event};
+use crate::shards::dispatch::Holding;
 
 /// How long a part waits for memory that is leased or staged by others.
 const MEMORY_WAIT_MS: u64 = 2_000;
@@ -34,12 +35,27 @@ impl Streamed {
         self.last = (len, true);
     }
 
-    /// Takes the token of the value's shard, if there is a value, and stores what has waited.
-    pub(super) fn prepare(
+    /// Makes room for the next bytes of a command of which a decoder has `buffered_bytes`.
+    #[cold]
+    pub(super) fn prepare_part(
         &mut self,
-        holding: &mut Holding,
+        (buffered_bytes, input_bytes): (usize, usize),
+        client: &mut Client,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        if self.is_waiting() {
+            // Its bytes wait for room in their shard.
+        } else if buffered_bytes + self.bytes_count <= context.dispatcher.memory.free_bytes() {
+            client.holding.end_wait();
+        } else {
+            let is_streamed = self.bytes_count > buffered_bytes;
+            client.make_room(if is_streamed { 0 } else { input_bytes }, context)?;
+        }
+        self.prepare(&mut client.holding, context)
+    }
+
+    /// Takes the token of the value's shard, if there is a value, and stores what has waited.
+    fn prepare(&mut self, holding: &mut Holding, context: &mut Context<'_, '_>) -> Attempt {
         let Some(shard) = self.shard else {
             return Ok(());
         };
@@ -127,7 +143,7 @@ impl Streamed {
         std::mem::take(&mut self.chains)
     }
 
-    pub(super) fn is_waiting(&self) -> bool {
+    fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
