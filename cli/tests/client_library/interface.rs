@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use fulmar_client::{
     BatchOptions, Client, Command, ErrorKind, Options, ReadFrom, SetOptions, Ttl, Value, blocking,
 };
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, runtime};
@@ -27,6 +28,7 @@ fn a_cluster_serves_all_that_the_client_offers() {
         single_keys(&client).await;
         many_keys(&client).await;
         values_are_computed_once(&client).await;
+        processes_compute_once(&cluster).await;
         replicas(&cluster).await;
         hot_keys(&cluster, &client).await;
     });
@@ -126,6 +128,58 @@ async fn values_are_computed_once(client: &Client) {
     assert_eq!(computed.load(Ordering::SeqCst), 1);
     let ttl = client.ttl("computed").await.expect("answered");
     assert!(matches!(ttl, Ttl::Left(left) if left > MINUTE * 8 / 10 && left <= MINUTE * 11 / 10));
+}
+
+/// Each client stands for a process.
+async fn processes_compute_once(cluster: &Cluster) {
+    let options = Options::default()
+        .compute_grace(MINUTE)
+        .compute_wait(MINUTE);
+    let connect = || Client::connect_with(cluster.seeds(), options.clone());
+    let (one, other) = (
+        connect().await.expect("it answers"),
+        connect().await.expect("it answers"),
+    );
+    let never = || async { Err::<&str, _>("another computes it") };
+    for (new, meanwhile) in [("first", "first"), ("second", "first")] {
+        let (has_begun, has_read) = (Notify::new(), Notify::new());
+        let chosen = one.get_or_compute("guarded", MINUTE, || async {
+            has_begun.notify_one();
+            if new != meanwhile {
+                has_read.notified().await;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            Ok::<_, std::io::Error>(new)
+        });
+        let others = async {
+            has_begun.notified().await;
+            for client in [&other, &one] {
+                assert_eq!(
+                    client
+                        .get_or_compute("guarded", MINUTE, never)
+                        .await
+                        .expect("a value"),
+                    meanwhile
+                );
+            }
+            has_read.notify_one();
+        };
+        assert_eq!(tokio::join!(chosen, others).0.expect("computed"), new);
+        assert!(
+            one.expire("guarded", Duration::from_millis(1))
+                .await
+                .expect("answered")
+        );
+        while one.exists("guarded").await.expect("answered") {}
+    }
+    // A failure passes the turn on.
+    one.get_or_compute("failing", MINUTE, never)
+        .await
+        .expect_err("it fails");
+    let next = other.get_or_compute("failing", MINUTE, || async {
+        Ok::<_, std::io::Error>("next")
+    });
+    assert_eq!(next.await.expect("computed"), "next");
 }
 
 async fn replicas(cluster: &Cluster) {

@@ -50,7 +50,7 @@ pub struct Command {
 }
 
 /// Commands that would change, block or close a connection that other calls use, too.
-const REFUSED: [&str; 32] = [
+const REFUSED: [&str; 33] = [
     "ASKING",
     "AUTH",
     "BLMOVE",
@@ -64,6 +64,7 @@ const REFUSED: [&str; 32] = [
     "CLIENT",
     "DISCARD",
     "EXEC",
+    "GUARD",
     "HELLO",
     "MONITOR",
     "MULTI",

@@ -106,7 +106,7 @@ pub(crate) fn append(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Command 
 /// The longest TTL that is sent. Servers refuse a TTL that overflows when the present time is added.
 const TTL_MS_MAX: u64 = 1 << 52;
 
-fn milliseconds(ttl: Duration) -> i64 {
+pub(crate) fn milliseconds(ttl: Duration) -> i64 {
     let ms = u64::try_from(ttl.as_millis()).unwrap_or(TTL_MS_MAX);
     i64::try_from(ms.clamp(1, TTL_MS_MAX)).unwrap_or(i64::MAX)
 }

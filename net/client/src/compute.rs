@@ -6,8 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::client::Client;
-use crate::commands::{self, SetOptions};
+use crate::command::Command;
+use crate::commands::{self, SetOptions, milliseconds};
 use crate::error::{ComputeError, Error, ErrorKind};
+use crate::guard::Turn;
 use crate::single_flight::Computed;
 
 /// The TTL is random within this fraction below and above the given one, so that values that were stored
@@ -18,20 +20,21 @@ impl Client {
     /// Returns the value of a key. If there is none, computes it, stores it for `ttl`, give or take a tenth,
     /// and returns it to all callers that have requested the key meanwhile.
     ///
-    /// Only one caller of this client and its clones computes a key at a time. If it is cancelled, another
-    /// one that is waiting continues. Other processes compute for themselves. If the cache can't be reached,
-    /// this counts as a miss, and if the value can't be stored, it is returned all the same. So a failure of
-    /// the cache leads to one computation at a time for each key. A key with something else than a string,
+    /// Only one caller of all processes computes a key at a time. The others wait for its value, or get the
+    /// old one within the [grace time](crate::Options::compute_grace). If it fails, is cancelled or dies,
+    /// another one continues. If the cache can't be reached, this counts as a miss, and if the value can't be
+    /// stored, it is returned all the same. So a failure of the cache leads to one computation at a time for
+    /// each key and client, and so does a server without `GUARD`. A key with something else than a string,
     /// such as a list, is not overwritten.
     ///
-    /// `compute` may take as long as it needs, so limit its time yourself. Beside that, this waits at most
-    /// twice the [time-out](crate::Options::timeout), once to read and once to store. Callers that get the
-    /// value of another one do not wait until it is stored. If a future of this call is neither polled nor
-    /// dropped, it can block all others for the same key. A `compute` that requests the same key in this way
-    /// blocks itself.
+    /// `compute` may take as long as it needs, so limit its time yourself. Beside that, this waits for
+    /// [another process](crate::Options::compute_wait), and up to the [time-out](crate::Options::timeout) for
+    /// a read and for the write. Callers that get the value of another one of this client do not wait until
+    /// it is stored. If a future of this call is neither polled nor dropped, it can block all others for the
+    /// same key. A `compute` that requests the same key in this way blocks itself.
     ///
     /// # Errors
-    /// The error of `compute`, for all callers that have waited for it. Later callers try again.
+    /// The error of `compute`, for all callers of this client that have waited for it. Later callers try again.
     ///
     /// ```no_run
     /// # async fn read_user(_: u64) -> std::io::Result<Vec<u8>> { Ok(Vec::new()) }
@@ -56,34 +59,76 @@ impl Client {
         E: Into<Box<dyn StdError + Send + Sync>>,
     {
         let key = Bytes::copy_from_slice(key.as_ref());
-        let mut found = self.get(&key).await;
+        let found = self.get(&key).await;
         if let Ok(Some(value)) = found {
             return Ok(value);
+        }
+        let work = async { computed(compute().await) };
+        // With a stale value nobody is to wait, not even for a caller of this client.
+        if found.is_ok() && !self.shared.router.options.compute_grace.is_zero() {
+            match self.ask_guard(&key).await {
+                Ok(Turn::Value(value)) => return Ok(value),
+                Ok(Turn::Chosen(lock)) => {
+                    let value = lock.hold(work).await?;
+                    self.store(&key, &value, ttl, true).await;
+                    return Ok(value);
+                }
+                _ => {}
+            }
         }
         let participant = self.shared.single_flight.join(key.clone());
         let mut result = participant.flight.lock().await;
         if let Some(result) = &*result {
             return result.clone();
         }
-        if found.is_ok() {
-            // Another caller may have stored the value between this caller's first read and its turn.
-            let read = self.command(commands::get(&key).at_primary());
-            found = read.await.and_then(commands::optional_bytes);
-        }
-        let (computed, is_new) = match found {
-            Ok(Some(value)) => (Ok(value), false),
-            Ok(None) => (computed(compute().await), true),
-            Err(error) => (computed(compute().await), !is_of_other_type(&error)),
+        let turn = match found {
+            Ok(_) => self.turn_for(&key).await,
+            Err(error) => Err(error),
+        };
+        let is_guarded = matches!(turn, Ok(Turn::Chosen(_)));
+        let (computed, is_new) = match turn {
+            Ok(Turn::Value(value)) => (Ok(value), false),
+            Ok(Turn::Chosen(lock)) => (lock.hold(work).await, true),
+            Ok(Turn::Wait) => (work.await, true),
+            Err(error) => (work.await, !is_of_other_type(&error)),
         };
         *result = Some(computed.clone());
         drop(result);
         if let (Ok(value), true) = (&computed, is_new) {
-            let options = SetOptions::default().ttl(jittered(ttl));
-            // The caller gets its value whether it could be stored or not.
-            let _ = self.set_with(&key, value, options).await;
+            self.store(&key, value, ttl, is_guarded).await;
         }
         participant.close();
         computed
+    }
+
+    /// If the guard is unknown or forbidden, it reads again: another caller may have stored the value meanwhile.
+    async fn turn_for(&self, key: &Bytes) -> Result<Turn, Error> {
+        match self.wait_for_turn(key).await {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::Server(_) | ErrorKind::UnexpectedReply(_)
+                ) =>
+            {
+                let reply = self.command(commands::get(key).at_primary()).await?;
+                Ok(commands::optional_bytes(reply)?.map_or(Turn::Wait, Turn::Value))
+            }
+            turn => turn,
+        }
+    }
+
+    /// The caller gets its value whether it could be stored or not.
+    async fn store(&self, key: &[u8], value: &[u8], ttl: Duration, is_guarded: bool) {
+        let (ttl, grace) = (jittered(ttl), self.shared.router.options.compute_grace);
+        let command = match is_guarded && !grace.is_zero() {
+            true => (Command::idempotent_write("SETITEM").key(key).arg(value))
+                .arg("PX")
+                .integer(milliseconds(ttl))
+                .arg("GRACE")
+                .integer(milliseconds(grace)),
+            false => commands::set(key, value, SetOptions::default().ttl(ttl)),
+        };
+        let _ = self.command(command).await;
     }
 }
 
@@ -245,6 +290,7 @@ mod tests {
         let server = FakeServer::start(|command| match &command[..3] {
             "CLU" => Action::reply("-ERR This instance has cluster support disabled\r\n"),
             "GET" => Action::reply("$-1\r\n"),
+            "GUA" => Action::reply("-ERR unknown command\r\n"),
             _ => Action::Ignore,
         });
         let server = server.await;

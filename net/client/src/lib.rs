@@ -86,6 +86,7 @@ mod discovery;
 mod error;
 #[cfg(test)]
 mod fake;
+mod guard;
 mod hot;
 mod local_cache;
 mod lock;

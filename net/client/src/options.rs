@@ -49,6 +49,8 @@ pub struct Options {
     pub(crate) read_from: ReadFrom,
     pub(crate) hot_keys_interval: Option<Duration>,
     pub(crate) reply_bytes_max: usize,
+    pub(crate) compute_grace: Duration,
+    pub(crate) compute_wait: Duration,
     /// The limits of the local cache. Each client creates its own from them.
     pub(crate) local_cache: Option<Arc<LocalCache>>,
     pub(crate) login: Option<Login>,
@@ -86,6 +88,8 @@ impl Default for Options {
             read_from: ReadFrom::Primary,
             hot_keys_interval: Some(Duration::from_millis(500)),
             reply_bytes_max: REPLY_BYTES_MAX,
+            compute_grace: Duration::ZERO,
+            compute_wait: Duration::from_secs(10),
             local_cache: None,
             login: None,
             #[cfg(feature = "tls")]
@@ -245,6 +249,23 @@ impl Options {
     #[must_use]
     pub fn hot_keys_interval(mut self, interval: Option<Duration>) -> Self {
         self.hot_keys_interval = interval.map(bounded);
+        self
+    }
+
+    /// How long after its end a value of [`get_or_compute`](crate::Client::get_or_compute) is still returned
+    /// to all but the one caller that computes the next. Zero by default, so that they wait. Other reads never
+    /// see such a value.
+    #[must_use]
+    pub fn compute_grace(mut self, grace: Duration) -> Self {
+        self.compute_grace = grace.min(TIME_MAX);
+        self
+    }
+
+    /// How long [`get_or_compute`](crate::Client::get_or_compute) waits for another process's value before it
+    /// computes its own. 10 s by default.
+    #[must_use]
+    pub fn compute_wait(mut self, wait: Duration) -> Self {
+        self.compute_wait = wait.min(TIME_MAX);
         self
     }
 
