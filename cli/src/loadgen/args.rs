@@ -294,7 +294,7 @@ mod tests {
             (vec!["loadgen", "--rate", "fast"], "'fast' is not a rate"),
             (
                 vec!["loadgen", "--protocol", "ftp"],
-                "[possible values: resp, http]",
+                "[possible values: resp, http, memcached, meta]",
             ),
             (vec!["loadgen", "--pipeline", "0"], "--pipeline"),
             (

@@ -123,19 +123,26 @@ impl Config {
         if args.key_size > KEY_BYTES_MAX {
             return Err(format!("--key-size must be at most {KEY_BYTES_MAX} bytes"));
         }
-        if args.cluster && args.protocol == Protocol::Http {
+        if args.cluster && args.protocol != Protocol::Resp {
             return Err("--cluster speaks RESP".to_owned());
         }
         if !args.cluster && (args.batch.is_some() || args.counter_parts > 1) {
             return Err("--batch and --counter-parts need --cluster".to_owned());
         }
-        if (login.password.is_some() || login.tls) && args.protocol == Protocol::Http {
+        if (login.password.is_some() || login.tls) && args.protocol != Protocol::Resp {
             return Err("--password and --tls need --protocol resp".to_owned());
         }
-        if args.ratio.increments > 0 && args.protocol == Protocol::Http {
-            return Err(
-                "--protocol http does not support increments; remove them from --ratio".to_owned(),
-            );
+        if args.ratio.increments > 0 && args.protocol != Protocol::Resp {
+            let name = args.protocol.name();
+            return Err(format!(
+                "--protocol {name} does not support increments; remove them from --ratio"
+            ));
+        }
+        let is_memcached = matches!(args.protocol, Protocol::Memcached | Protocol::Meta);
+        if is_memcached
+            && (args.key_size > 250 || args.ttl > Some(Duration::from_secs(30 * 86_400)))
+        {
+            return Err("memcached's protocols need a --key-size of at most 250 and a --ttl of at most 30 days".to_owned());
         }
         let key_bytes = usize::try_from(args.key_size).expect("checked against KEY_BYTES_MAX");
         let key_format = KeyFormat::new(key_bytes, args.keys)?;
@@ -292,8 +299,8 @@ fn collections(args: &Args, key_bytes: usize) -> Result<Option<Collections>, Str
             false => Ok(None),
         };
     }
-    if args.protocol == Protocol::Http || args.ttl.is_some() || args.batch.is_some() {
-        return Err("--protocol http, --ttl and --batch need --type string".to_owned());
+    if args.protocol != Protocol::Resp || args.ttl.is_some() || args.batch.is_some() {
+        return Err("--ttl, --batch and other protocols than RESP need --type string".to_owned());
     }
     if args.verify && (args.kind != Type::Hash || args.ranges) {
         return Err("--verify checks strings, and hashes without --ranges".to_owned());

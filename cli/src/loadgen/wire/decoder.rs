@@ -1,6 +1,7 @@
-//! One connection's reply decoder, for either protocol.
+//! One connection's reply decoder, for any protocol.
 
 use super::http::ResponseParser;
+use super::memcached::MemcachedParser;
 use super::resp::ReplyParser;
 use super::{Operation, Protocol, Reply, WireError};
 
@@ -12,15 +13,17 @@ pub(crate) struct Decoder(Parser);
 enum Parser {
     Resp(Box<ReplyParser>),
     Http(Box<ResponseParser>),
+    Memcached(Box<MemcachedParser>),
 }
 
 impl Decoder {
-    /// A decoder at the start of a stream. `check_values`: values are handed to the sink (with
-    /// RESP they always are).
+    /// A decoder at the start of a stream. `check_values`: values are handed to the sink (only
+    /// HTTP would skip them).
     pub(crate) fn new(protocol: Protocol, check_values: bool) -> Self {
         match protocol {
             Protocol::Resp => Self(Parser::Resp(Box::new(ReplyParser::new()))),
             Protocol::Http => Self(Parser::Http(Box::new(ResponseParser::new(check_values)))),
+            Protocol::Memcached | Protocol::Meta => Self(Parser::Memcached(Box::default())),
         }
     }
 
@@ -37,6 +40,7 @@ impl Decoder {
         match &mut self.0 {
             Parser::Resp(parser) => parser.decode(input, sink),
             Parser::Http(parser) => parser.decode(input, operation, sink),
+            Parser::Memcached(parser) => parser.decode(input, sink),
         }
     }
 
@@ -45,6 +49,7 @@ impl Decoder {
         match &self.0 {
             Parser::Resp(parser) => parser.text(),
             Parser::Http(parser) => parser.text(),
+            Parser::Memcached(parser) => parser.text(),
         }
     }
 }

@@ -1,10 +1,11 @@
-//! The two protocols as bytes: requests out, replies in. Pure: no sockets, no clocks.
+//! The protocols as bytes: requests out, replies in. Pure: no sockets, no clocks.
 //!
 //! [`Requests`] appends encoded requests to a buffer; a [`Decoder`] per connection decodes replies from pieces of any
 //! size. Neither allocates per request.
 
 mod decoder;
 mod http;
+mod memcached;
 mod requests;
 mod resp;
 
@@ -23,6 +24,10 @@ pub(crate) enum Protocol {
     Resp,
     /// HTTP/1.1: `GET /KEY` and `POST /KEY` with a JSON body.
     Http,
+    /// memcached's text protocol: get and set.
+    Memcached,
+    /// memcached's meta protocol: mg and ms.
+    Meta,
 }
 
 impl Protocol {
@@ -31,6 +36,8 @@ impl Protocol {
         match self {
             Self::Resp => "resp",
             Self::Http => "http",
+            Self::Memcached => "memcached",
+            Self::Meta => "meta",
         }
     }
 }

@@ -71,6 +71,7 @@ impl Requests {
         match protocol {
             Protocol::Resp => Self::resp(keys, ttl),
             Protocol::Http => Self::http(host, keys, ttl),
+            Protocol::Memcached | Protocol::Meta => Self::memcached(protocol, keys, ttl),
         }
     }
 
@@ -108,6 +109,25 @@ impl Requests {
             set_before_value: format!("\r\n\r\n{body_start}").into_bytes(),
             body_frame_bytes: body_start.len() + body_end.len(),
             set_after_value: body_end.into_bytes(),
+        }
+    }
+
+    fn memcached(protocol: Protocol, keys: KeyFormat, ttl: Option<Ttl>) -> Self {
+        let seconds = ttl.map_or(0, |ttl| ttl.ms.div_ceil(1000));
+        let (get, flags, set, before_length, after_length) = match protocol {
+            Protocol::Meta => ("mg ", " v", "ms ", " ".to_owned(), format!(" T{seconds}")),
+            _ => ("get ", "", "set ", format!(" 0 {seconds} "), String::new()),
+        };
+        Self {
+            protocol,
+            keys,
+            get_before_key: get.into(),
+            get_after_key: format!("{flags}\r\n").into(),
+            set_before_key: set.into(),
+            set_after_key: before_length.into(),
+            set_before_value: format!("{after_length}\r\n").into(),
+            set_after_value: b"\r\n".to_vec(),
+            body_frame_bytes: 0,
         }
     }
 
