@@ -15,7 +15,7 @@ use super::loader::Loader;
 use super::pipeline::{Pipeline, is_passing};
 use super::progress::Progress;
 use super::replica::Replica;
-use super::{Done, Failure, info_field, scan};
+use super::{Done, Failure, info_field, memcached, scan};
 use crate::login::Login;
 use crate::node::{Node, NodeError, REPLY_MAX};
 use crate::size::Size;
@@ -26,7 +26,8 @@ pub(crate) struct Import {
     /// RDB file of Redis 6 to 8 or Valkey
     #[arg(value_name = "FILE", required_unless_present = "from")]
     file: Option<PathBuf>,
-    /// Running server, or any node of a cluster: redis://HOST:PORT, perhaps with USER:PASSWORD@, or rediss:// for TLS
+    /// Running server, or any node of a cluster: redis://HOST:PORT, perhaps with USER:PASSWORD@, or rediss:// for TLS;
+    /// or memcached://HOST:PORT,...
     #[arg(
         long,
         value_name = "URL",
@@ -64,6 +65,19 @@ impl Import {
             progress.watch(vec![move |progress: &Progress| {
                 (import.copy_file(&path, progress)).map_err(|failure| failure.about(path.display()))
             }])
+        } else if let Some(list) =
+            (import.from.as_deref()).and_then(|url| url.strip_prefix(memcached::SCHEME))
+        {
+            if import.follow {
+                return Err(Failure::Other(
+                    "memcached has no stream of writes to --follow".to_owned(),
+                ));
+            }
+            let job = |url: String| {
+                let import = Arc::clone(&import);
+                move |progress: &Progress| import.copy_memcached(&url, progress)
+            };
+            progress.watch(memcached::servers(list).into_iter().map(job).collect())
         } else {
             let (sources, is_cluster) = import.sources()?;
             let job = |url: String| {
@@ -126,6 +140,16 @@ impl Import {
             );
         }
         Ok(())
+    }
+
+    fn copy_memcached(&self, url: &str, progress: &Progress) -> Done {
+        let login = Login {
+            tls: self.from_ca_cert_file.is_some(),
+            tls_ca_cert_file: self.from_ca_cert_file.clone(),
+            ..Login::default()
+        };
+        memcached::Source::connect(url, login)?
+            .copy_to(Pipeline::new(self.target.connect()?)?, progress)
     }
 
     /// Connects to the source, or to another node of its cluster.

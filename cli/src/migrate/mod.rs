@@ -5,6 +5,7 @@
 //! PSYNC ---------+--> records --> loader --> RESTORE
 //! SCAN and DUMP -+                                        export: SCAN and DUMP --> RDB file
 //! PSYNC's commands ------------> follower --> the same commands
+//! memcached's items ------------------------> MCSET
 //! ```
 
 mod doubts;
@@ -13,6 +14,7 @@ mod follower;
 mod import;
 mod key_copy;
 mod loader;
+mod memcached;
 mod pipeline;
 mod progress;
 mod replica;
