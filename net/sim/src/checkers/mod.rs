@@ -3,6 +3,7 @@
 //! What is promised depends on what has gone wrong, which `timeline` records.
 
 pub(crate) mod counters;
+pub(crate) mod guard;
 pub(crate) mod history;
 pub(crate) mod memory;
 pub(crate) mod messages;
@@ -20,6 +21,7 @@ pub(crate) mod transactions;
 use std::fmt;
 
 use self::counters::Counters;
+use self::guard::Guard;
 use self::history::History;
 use self::messages::Messages;
 use self::queues::Queues;
@@ -54,6 +56,7 @@ pub(crate) struct Checkers {
     pub(crate) timeline: Timeline,
     pub(crate) history: History,
     pub(crate) counters: Counters,
+    pub(crate) guard: Guard,
     pub(crate) messages: Messages,
     pub(crate) queues: Queues,
     pub(crate) transactions: Transactions,
@@ -65,6 +68,7 @@ impl Checkers {
             timeline: Timeline::new(plan),
             history: History::default(),
             counters: Counters::default(),
+            guard: Guard::default(),
             messages: Messages::default(),
             queues: Queues::default(),
             transactions: Transactions::default(),

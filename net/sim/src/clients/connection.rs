@@ -9,7 +9,7 @@ use std::task::Poll;
 use fulmar_node::Port;
 
 use super::reply::shorten;
-use super::{Command, Reply, Scene, command, http, port_number};
+use super::{Command, Reply, Scene, command, http, memcached, port_number};
 use crate::checkers::replies::{self, Wait};
 use crate::kernel::{Due, MS, Received, StreamId};
 
@@ -77,12 +77,18 @@ impl Connection {
         state.after(us, Due::Client(self.client));
     }
 
+    /// Otherwise it has only GET, SET and DEL.
+    pub(super) fn speaks_resp(&self) -> bool {
+        !matches!(self.port, Port::Http | Port::Memcached)
+    }
+
     pub(super) fn send(&mut self, commands: &[Command]) {
         let (mut bytes, now) = (Vec::new(), self.scene.kernel.now());
         for command in commands {
             tracing::debug!("{} <- {}", self.machine, describe(command));
             match self.port {
                 Port::Http => http::encode(command, &mut bytes),
+                Port::Memcached => memcached::encode(command, &mut bytes),
                 _ => encode(command, &mut bytes),
             }
             self.unanswered.push_back(Unanswered {
@@ -199,10 +205,10 @@ impl Connection {
             .lock()
             .read(self.stream, usize::MAX, &mut self.input);
         let mut rest = &self.input[..];
-        let decode = if self.port == Port::Http {
-            http::decode
-        } else {
-            Reply::decode
+        let decode = match self.port {
+            Port::Http => http::decode,
+            Port::Memcached => memcached::decode,
+            _ => Reply::decode,
         };
         if let Some(reply) = decode(&mut rest) {
             tracing::debug!("{} -> {reply:?}", self.machine);

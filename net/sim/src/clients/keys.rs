@@ -1,7 +1,7 @@
 //! Clients whose writes and reads the checker `history` judges.
 //!
 //! Each key has one writer, which numbers its values. The same write or read is sent in many forms: alone, with other
-//! keys, in a transaction, in a script, over HTTP.
+//! keys, in a transaction, in a script, over HTTP, as memcached's.
 
 use fulmar_node::Port;
 
@@ -169,11 +169,7 @@ async fn round(
             connection.port == Port::ClusterClient && replies.iter().any(is_redirection);
         judge(client, step, replies.last()?, &mut written);
     }
-    if connection.port != Port::Http
-        && session.replicas > 0
-        && !written.is_empty()
-        && client.one_in(3)
-    {
+    if connection.speaks_resp() && session.replicas > 0 && !written.is_empty() && client.one_in(3) {
         let reply = connection
             .call(command!["WAIT", session.replicas.to_string(), "200"])
             .await?;
@@ -199,7 +195,7 @@ fn next_step(
         own,
         others,
     };
-    let forms_count = if connection.port == Port::Http { 8 } else { 20 };
+    let forms_count = if connection.speaks_resp() { 20 } else { 8 };
     match maker.client.rng.u8(..forms_count) {
         0..15 => {
             let (command, access) = maker.single();
@@ -256,8 +252,12 @@ impl StepMaker<'_> {
 
     fn single(&mut self) -> (Command, Access) {
         let key = self.own_key();
-        let is_http = self.connection.port == Port::Http;
-        match self.client.rng.u8(..if is_http { 15 } else { 20 }) {
+        let forms_count = if self.connection.speaks_resp() {
+            20
+        } else {
+            15
+        };
+        match self.client.rng.u8(..forms_count) {
             0..4 => self.get(&key),
             4..8 => {
                 let key = pick(&mut self.client.rng, self.others);

@@ -3,9 +3,11 @@
 mod caching;
 mod channels;
 mod connection;
+mod guard;
 mod http;
 mod keys;
 mod load;
+mod memcached;
 mod operator;
 mod queues;
 mod reply;
@@ -55,13 +57,17 @@ pub(crate) enum Workload {
     KeysByMap,
     /// The same over HTTP.
     KeysByHttp,
+    /// The same in memcached's protocol.
+    KeysByMemcached,
+    /// Computes a key when the guard says so.
+    Guard,
     /// Reads everybody's keys at the ports for replicas.
     ReplicaReads,
     /// Commands on keys from the command table, also sent to the reference.
     KeyCommands,
     /// The other commands of the table.
     OtherCommands,
-    /// Increments of a shared key, guarded by WATCH.
+    /// Increments of a shared key, guarded by WATCH or by its version.
     Transactions,
     Publisher,
     Subscriber,
@@ -87,10 +93,12 @@ pub(crate) enum Workload {
 
 impl Workload {
     /// Those that any run may have.
-    pub(crate) const USUAL: [Self; 14] = [
+    pub(crate) const USUAL: [Self; 16] = [
         Self::Keys,
         Self::KeysByMap,
         Self::KeysByHttp,
+        Self::KeysByMemcached,
+        Self::Guard,
         Self::ReplicaReads,
         Self::KeyCommands,
         Self::OtherCommands,
@@ -124,6 +132,8 @@ impl Workload {
         match self {
             Self::Keys => keys::through_any_node(client, Port::Resp).await,
             Self::KeysByHttp => keys::through_any_node(client, Port::Http).await,
+            Self::KeysByMemcached => keys::through_any_node(client, Port::Memcached).await,
+            Self::Guard => guard::read_or_compute(client).await,
             Self::KeysByMap => keys::by_map(client).await,
             Self::ReplicaReads => keys::at_replicas(client).await,
             Self::KeyCommands => table::key_commands(client).await,
@@ -149,6 +159,7 @@ pub(crate) fn port_number(port: Port) -> u16 {
         Port::Resp => 6_379,
         Port::Replica => 6_380,
         Port::Http => 8_379,
+        Port::Memcached => 11_211,
         Port::Node => 16_379,
         Port::ClusterClient => 16_380,
         Port::Core => 16_381,

@@ -1,16 +1,18 @@
-//! Clients that increment one key under WATCH.
+//! Clients that increment one key under WATCH, or by memcached's compare-and-set.
 
 use fulmar_node::Port;
 
 use super::slot_map::{SlotMap, is_redirection};
-use super::{Client, Reply, command};
+use super::{Client, Reply, command, memcached};
 use crate::checkers::transactions::Transactions;
 
 const KEY: &str = "guarded";
 
 pub(super) async fn increment(client: &mut Client) -> Option<()> {
-    if client.one_in(2) {
-        return increment_through_any_node(client).await;
+    match client.rng.u8(..3) {
+        0 => return increment_through_any_node(client).await,
+        1 => return increment_by_version(client).await,
+        _ => {}
     }
     let mut map = SlotMap::fetch(client).await?;
     while client.pause().await {
@@ -71,6 +73,34 @@ async fn increment_through_any_node(client: &mut Client) -> Option<()> {
             &connection.pipeline(&queue).await?[3],
             (value, since),
         );
+    }
+    Some(())
+}
+
+async fn increment_by_version(client: &mut Client) -> Option<()> {
+    let mut connection = client.connect(Port::Memcached)?;
+    while client.pause().await {
+        let (since, read) = (
+            client.now(),
+            connection.call(command!["mg", KEY, "v", "c"]).await?,
+        );
+        let (value, condition) = match read.items() {
+            [_, value] => (
+                value.number()?,
+                format!("C{}", memcached::flag(&read, 'c')?),
+            ),
+            _ if read == Reply::Null => (0, "ME".to_owned()),
+            _ => return None,
+        };
+        client.pause().await;
+        let stored = connection
+            .call(command!["ms", KEY, (value + 1).to_string(), condition])
+            .await?;
+        if stored.text() == b"HD" {
+            client.scene.judge("transactions", |checkers, _| {
+                (checkers.transactions).claim(value, since, &checkers.timeline)
+            });
+        }
     }
     Some(())
 }
