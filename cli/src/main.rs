@@ -55,7 +55,7 @@ enum Command {
     Serve(Box<Settings>),
     /// Inspect or manage a running cluster.
     Cluster(cluster::Arguments),
-    /// Copy an RDB file or a running Redis or Valkey into Fulmar; exit with 1 if keys were left out.
+    /// Copy an RDB file or a running Redis, Valkey or memcached into Fulmar; exit with 1 if keys were left out.
     Import(migrate::Import),
     /// Write all keys to an RDB file that Redis and Valkey load; exit with 1 if keys were left out.
     Export(migrate::Export),

@@ -23,7 +23,7 @@ const ROUNDS_MAX: i64 = 1_000;
 /// The maximum number of requests in flight on one connection.
 const PIPELINE_MAX: i64 = 4_096;
 
-/// Load generator for caches that speak RESP (Redis) or HTTP.
+/// Load generator for caches that speak RESP (Redis), memcached's protocols or HTTP.
 ///
 /// With --rate, runs an open loop: requests follow a fixed schedule, and latency is measured from the scheduled time,
 /// so server stalls count in full (no coordinated omission). Without --rate, runs a closed loop: each connection sends

@@ -51,7 +51,9 @@ impl Source {
         login.password = None;
         let mut source = Self(Node::connect(&address, &login)?);
         source.0.set_wait(REPLY_MAX)?;
-        if let Some(token) = token {
+        source.0.send(b"mn\r\n")?;
+        // Any other server would store the password as an item.
+        if let (true, Some(token)) = (source.line()?.ends_with("unauthenticated"), token) {
             (source.0).send(format!("set login 0 1 {}\r\n{token}\r\n", token.len()).as_bytes())?;
             let line = source.line()?;
             if line != "STORED" {

@@ -47,7 +47,13 @@ impl Cache {
         now: Time,
         act: impl FnOnce(&mut Editor<'_>) -> R,
     ) -> Result<R, StoreError> {
-        let (old, mut content) = self.open_collection(key, kind, now)?;
+        self.check_lengths(key, 0)?;
+        let (now, found) = (self.observe(now), self.find(key));
+        let old = found.filter(|&found| self.is_live_at(found, now));
+        if let (Some(found), None) = (found, old) {
+            self.expire_if_due(key, found);
+        }
+        let mut content = self.open_collection(old, kind)?;
         let deadline = old.and_then(|old| self.deadline(old));
         let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
         self.snapshots.watch(was_tree.then_some(key));
@@ -55,6 +61,10 @@ impl Cache {
         let result = act(&mut editor);
         let (has_changed, earliest) = (editor.has_changed, editor.earliest);
         self.snapshots.watch(None);
+        // A hidden item gives way only to a change.
+        if has_changed && found != old {
+            self.find_or_expire(key, now);
+        }
         match content {
             Content::Tree(item) if was_tree => self.close_tree(key, item, has_changed),
             Content::Packed(buffer) => {
@@ -72,26 +82,23 @@ impl Cache {
 
     fn open_collection(
         &mut self,
-        key: &Key<'_>,
+        old: Option<Handle>,
         kind: CollectionType,
-        now: Time,
-    ) -> Result<(Option<Handle>, Content), StoreError> {
-        self.check_lengths(key, 0)?;
-        let old = self.find_or_expire(key, now);
+    ) -> Result<Content, StoreError> {
         let old_kind = |old| self.item(old).collection().map(|one| one.kind());
         if old.is_some_and(|old| old_kind(old) != Some(kind)) {
             return Err(StoreError::WrongType);
         }
         if let Some(item) = old.filter(|&old| self.slab.meta(old).has(Meta::CHAIN)) {
             self.pin_chunk(item);
-            return Ok((old, Content::Tree(item)));
+            return Ok(Content::Tree(item));
         }
         let mut buffer = std::mem::take(&mut self.buffer);
         match old.and_then(|old| self.item(old).packed()) {
             Some(packed) => buffer.load(packed),
             None => buffer.begin(kind, self.stamps_collections),
         }
-        Ok((old, Content::Packed(buffer)))
+        Ok(Content::Packed(buffer))
     }
 
     fn close_tree(&mut self, key: &Key<'_>, item: Handle, has_changed: bool) {

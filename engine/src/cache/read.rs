@@ -215,7 +215,7 @@ impl Cache {
     }
 
     #[cold]
-    fn expire_if_due(&mut self, key: &Key<'_>, handle: Handle) {
+    pub(super) fn expire_if_due(&mut self, key: &Key<'_>, handle: Handle) {
         if self.deadline(handle).is_some_and(|at| at <= self.latest) {
             self.expire(key.range(), key.hash(), handle);
         }

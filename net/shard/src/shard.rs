@@ -529,7 +529,9 @@ impl Shard {
         }
         self.watches.bump(key);
         // A group's readers must not wake each other by what they note.
-        if event.is_some_and(|event| event != KeyEvent::XGroupCreateConsumer) {
+        let is_string =
+            || (self.cache.peek(key, now.time)).is_some_and(|item| item.string().is_some());
+        if event.map_or_else(is_string, |event| event != KeyEvent::XGroupCreateConsumer) {
             self.waiters.tell(key, &self.cache, now.time);
         }
         if is_new {

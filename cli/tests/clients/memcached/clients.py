@@ -97,7 +97,7 @@ def import_and_loadgen(context):
         target.text(b"flush_all\r\n")
         source.text(b"ms %s 1 b F4294967295\r\nx\r\nms long%% %d T%d\r\n%s\r\n" % (binary_key, len(long), time.time() + 5_000_000, long)
                     + b"ms stale 1\r\nx\r\nmd stale I\r\nmg pending N100\r\n")
-        report = run_tool(context.server, "import", "--from", f"memcached://127.0.0.1:{port}", "--node", f"127.0.0.1:{server.port}")
+        report = run_tool(context.server, "import", "--from", f"memcached://not:needed@127.0.0.1:{port}", "--node", f"127.0.0.1:{server.port}")
         require("2002 keys" in report, report)
         read = b"mg %s b v f t\r\nmg long%% v f\r\n" % binary_key
         target.expect(read + b"mg stale\r\nmg pending\r\n", source.text(read) + b"EN\r\nEN\r\n")

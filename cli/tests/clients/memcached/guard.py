@@ -112,3 +112,25 @@ def stale_values_and_dead_callers(context):
         equal(resp.call("GUARD", "page", "RENEW", 10), 1, "a shorter lock")
         wait_until(lambda: over_http() == (200, "compute", b"old"), 5, "the next caller is chosen")
         equal([resp.call("DEL", "page"), guard("LOCK", 50), guard()], [0, (b"compute", None), (b"compute", None)], "a waiter is chosen")
+
+
+@check(timeout=30, **ONCE)
+def other_commands_meet_the_lock(context):
+    with serve(context) as server, Connection(server.port) as resp, Connection(server.port) as waiter, Link(server.memcached_port) as link:
+        version = resp.call("GUARD", "page", "LOCK", 60_000)[1]
+        equal([resp.call("LPOP", "page"), resp.call("HDEL", "page", "a"), resp.call("GUARD", "page", "WAIT", 0)], [None, 0, None], "no change")
+        equal([resp.call("SETITEM", "page", "x", "IFVERSION", one) is None for one in ("*", 1, version, version)],
+              [True, True, False, True], "the chosen caller's version")
+        resp.call("SETITEM", "page", "old", "PX", 1, "GRACE", 60_000)
+        wait_until(lambda: not resp.call("EXISTS", "page"), 5, "it expires")
+        version = link.text(b"md page I\r\nmg page N30 c\r\n").split()[2][1:]
+        link.expect(b"ms page 1 F7 C%s\r\n1\r\n" % version, b"HD\r\n")
+        resp.call("INCRBYFLOAT", "page", 1)
+        link.expect(b"md page I\r\nmg page f\r\n", b"HD\r\nHD f7 X W\r\n")
+        wait_until(lambda: resp.call("GUARD", "page", "LOCK", 10)[0] == b"compute", 5, "memcached's client is given up")
+        resp.call("GUARD", "renamed", "LOCK", 60_000)
+        waiter.send(b"GUARD renamed WAIT 60000\r\n")
+        wait_until(lambda: b"blocked_clients:1" in resp.call("INFO", "clients"), 10, "it waits")
+        resp.call("SET", "new", "value")
+        resp.call("RENAME", "new", "renamed")
+        equal([waiter.reply()[-1], resp.call("LPUSH", "page", "a"), resp.call("TYPE", "page")], [b"value", 1, b"list"], "writes")

@@ -62,7 +62,7 @@ def kept_by_nodes(context):
             want = link.text(read)
             hot = cluster.key_of(second).encode()
             link.text(store(hot, b"hot"))
-            copies = lambda: sum(count for name, count in first.metrics().items() if "hot_copy_reads" in name)  # noqa: E731
+            copies = lambda: sum(count for name, count in first.metrics().items() if "hot_copy_reads" in name)
             wait_until(lambda: link.expect(b"get %s\r\n" % hot * 200, b"VALUE %s 7 3\r\nhot\r\nEND\r\n" % hot * 200) or copies(), 15, "a copy")
             link.expect(b"delete %s\r\nget %s\r\n" % (hot, hot), b"DELETED\r\nEND\r\n")
 
@@ -91,26 +91,26 @@ def kept_by_nodes(context):
 def users_tls_and_unix_sockets(context):
     path, tls_port = f"{tempfile.mkdtemp()}/memcached.sock", free_port()
     with Certificates() as made, serve(context, requirepass="secret", memcached_unix_socket=path, tls_memcached_port=tls_port,
-                                       tls_cert_file=made.server.certificate, tls_key_file=made.server.key, tls_auth_clients="no") as server:
-        with Connection(server.port) as admin:
-            admin.call("AUTH", "secret")
-            admin.call("ACL", "SETUSER", "reader", "on", ">word", "~open*", "+get")
-            admin.call("MSET", "open", "1", "closed", "2")
-            unix = socket.socket(socket.AF_UNIX)
-            unix.connect(path)
-            encrypted = trusting(made).wrap_socket(socket.create_connection(("127.0.0.1", tls_port)), server_hostname="localhost")
-            for link in map(Link, (server.memcached_port, unix, encrypted)):
-                equal(link.line(b"get open\r\n"), b"CLIENT_ERROR unauthenticated\r\n", "before a login")
-                equal(link.line(b"set x 0 0 12\r\nreader wrong\r\n"), b"CLIENT_ERROR authentication failure\r\n", "a wrong password")
-                equal(link.line(b"set x 0 0 11\r\nreader word\r\n"), b"STORED\r\n", "a login")
-                link.expect(b"get open closed\r\n", b"VALUE open 0 1\r\n1\r\nEND\r\n")
-                for request in (b"mg closed v", b"delete open", b"mg open T1", b"flush_all", b"stats", b"set open 0 0 1\r\nx"):
-                    require(b"_ERROR " in (reply := link.text(request + b"\r\n")), f"{request}: {reply}")
-            with Link(server.memcached_port) as binary:
-                replies = binary.binary(packet(0x20) + packet(0x21, b"PLAIN", value=b"\0default\0secret") + packet(0, b"closed"))
-                equal([(reply[1], reply[6]) for reply in replies], [(0, b"PLAIN"), (0, b"Authenticated"), (0, b"2")], "SASL")
-            admin.call("ACL", "DELUSER", "reader")
-            equal(link.file.read(), b"", "a deleted user's connection")
+                                       tls_cert_file=made.server.certificate, tls_key_file=made.server.key, tls_auth_clients="no") as server, \
+            Connection(server.port) as admin:
+        admin.call("AUTH", "secret")
+        admin.call("ACL", "SETUSER", "reader", "on", ">word", "~open*", "+get")
+        admin.call("MSET", "open", "1", "closed", "2")
+        unix = socket.socket(socket.AF_UNIX)
+        unix.connect(path)
+        encrypted = trusting(made).wrap_socket(socket.create_connection(("127.0.0.1", tls_port)), server_hostname="localhost")
+        for link in map(Link, (server.memcached_port, unix, encrypted)):
+            equal(link.line(b"get open\r\n"), b"CLIENT_ERROR unauthenticated\r\n", "before a login")
+            equal(link.line(b"set x 0 0 12\r\nreader wrong\r\n"), b"CLIENT_ERROR authentication failure\r\n", "a wrong password")
+            equal(link.line(b"set x 0 0 11\r\nreader word\r\n"), b"STORED\r\n", "a login")
+            link.expect(b"get open closed\r\n", b"VALUE open 0 1\r\n1\r\nEND\r\n")
+            for request in (b"mg closed v", b"delete open", b"mg open T1", b"flush_all", b"stats", b"set open 0 0 1\r\nx"):
+                require(b"_ERROR " in (reply := link.text(request + b"\r\n")), f"{request}: {reply}")
+        with Link(server.memcached_port) as binary:
+            replies = binary.binary(packet(0x20) + packet(0x21, b"PLAIN", value=b"\0default\0secret") + packet(0, b"closed"))
+            equal([(reply[1], reply[6]) for reply in replies], [(0, b"PLAIN"), (0, b"Authenticated"), (0, b"2")], "SASL")
+        admin.call("ACL", "DELUSER", "reader")
+        equal(link.file.read(), b"", "a deleted user's connection")
 
 
 @check(timeout=60, **ONCE)
@@ -129,3 +129,6 @@ def limits(context):
         replies = link.text(b"".join(store(b"%d" % n, bytes(900_000)) for n in range(59_970, 60_000)))
         require(replies.endswith(b"SERVER_ERROR out of memory storing object\r\n"), replies[-80:])
         link.expect(b"mg 59999\r\n", b"EN\r\n")
+    with serve(context, max_memory="16MiB") as server, Link(server.memcached_port) as link:
+        link.expect(store(b"a", bytes(20_000)) + store(b"b", bytes(17 << 20)) + b"mg a\r\n",
+                    b"STORED\r\nSERVER_ERROR out of memory storing object\r\nHD\r\n")

@@ -117,13 +117,18 @@ fn guard(call: &mut Call<'_>) -> Replied {
         }
         return call.reply_integer(held.is_some());
     }
+    let lock_ms = options.lock_ms.map_or(LOCK_MS, u64::from);
     let (state, head) = match entry.read_item(Head::of).transpose()? {
         Some(head) if !head.attributes.is_hidden() => (
             ItemState::Fresh,
             give_grace(&mut entry, head, options.grace_ms),
         ),
         Some(head) if head.is_locked(now) && has_stale_value(&head, now) => {
-            (ItemState::Stale, Some(head))
+            // The lock of memcached's client has no end.
+            if head.attributes.locked_until == Some(Time::NEVER) {
+                entry.annotate(head.expiry(), locked(head, lock_ms, now).attributes);
+            }
+            (ItemState::Stale, entry.head()?)
         }
         Some(head) if head.is_locked(now) => {
             let end = head
@@ -139,12 +144,7 @@ fn guard(call: &mut Call<'_>) -> Replied {
         }
         other => (
             ItemState::Compute,
-            Some(lock(
-                &mut entry,
-                other,
-                options.lock_ms.map_or(LOCK_MS, u64::from),
-                now,
-            )?),
+            Some(lock(&mut entry, other, lock_ms, now)?),
         ),
     };
     let Some(head) = head else {
@@ -179,11 +179,16 @@ fn give_grace(entry: &mut Entry<'_, '_>, head: Head, grace_ms: Option<u32>) -> O
 
 /// Locks a hidden item, or a new one.
 fn lock(entry: &mut Entry<'_, '_>, hidden: Option<Head>, ms: u64, now: Time) -> Parsed<Head> {
-    if let Some(head) = hidden.map(|head| locked(head, ms, now)) {
+    let version = hidden
+        .and_then(|head| head.attributes.version)
+        .or_else(|| Some(entry.new_version()));
+    if let Some(mut head) = hidden.map(|head| locked(head, ms, now)) {
+        head.attributes.version = version;
         entry.set_head(head.expiry(), head.attributes, None)?;
         return Ok(head);
     }
     let attributes = Attributes {
+        version,
         freshness: Freshness::Reserved,
         ..Attributes::NONE
     };

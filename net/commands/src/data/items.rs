@@ -183,7 +183,13 @@ fn set(call: &mut Call<'_>) -> Replied {
     let deadline = time.map(|time| time.deadline(call.name)).transpose()?;
     let expiry = deadline.map_or(Expiry::Never, |deadline| call.keys.expiry_at(deadline));
     let mut entry = call.keys.entry(call.args[1]);
-    if conditions.judge(attributes_of(&mut entry)) != ItemState::Fresh {
+    // The caller that GUARD has chosen stores its value with the version of the hidden item.
+    let is_by_version = conditions.one_of.is_some_and(|list| list != b"*");
+    let present = match entry.head() {
+        Ok(Some(head)) if is_by_version => Some(head.attributes),
+        _ => attributes_of(&mut entry),
+    };
+    if conditions.judge(present) != ItemState::Fresh {
         call.reply.null();
         return Ok(());
     }

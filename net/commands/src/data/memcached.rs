@@ -58,6 +58,14 @@ enum Found {
 impl Found {
     fn of(head: Parsed<Option<Head>>, request: &Request<'_>) -> Self {
         let is_seen = |head: &Head| match head.attributes.freshness {
+            // The chosen caller stores its value with the version that it was given.
+            _ if request.action == Action::Store(Mode::Set)
+                && request
+                    .version
+                    .is_some_and(|one| head.attributes.version == Some(Version(one))) =>
+            {
+                true
+            }
             Freshness::Expired { .. } => {
                 request.action == Action::Get && request.takes_part_in_refresh()
             }
@@ -527,7 +535,9 @@ fn delete(call: &mut Call<'_>) -> Replied {
     let outcome = match found {
         Found::Nothing => {
             // It may be in its grace time.
-            entry.delete();
+            if !request.invalidates {
+                entry.delete();
+            }
             Outcome::Missing
         }
         _ if request

@@ -2,7 +2,7 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_float;
-use fulmar_shard::{Content, Expiry, KeyEvent};
+use fulmar_shard::{Attributes, Content, Expiry, KeyEvent};
 
 use super::f80::{F80, NotFinite};
 use crate::arguments::integer;
@@ -57,9 +57,11 @@ fn incr_by_float(call: &mut Call<'_>) -> Replied {
     };
     let mut text = Vec::new();
     old.add(F80::parse(call.args[2])?)?.format(&mut text);
-    entry.store_string(
+    let head = entry.head()?.filter(|head| !head.attributes.is_hidden());
+    let attributes = Attributes::with_flags(head.map_or(0, |head| head.attributes.client_flags));
+    entry.store_item(
         Content::Bytes(&text),
-        Expiry::Keep,
+        (Expiry::Keep, attributes),
         Some(KeyEvent::IncrByFloat),
     )?;
     call.reply.bulk(&text);

@@ -62,13 +62,15 @@ impl Streamed {
         if !context.tokens.try_take(shard) {
             return Err(Event::Turn.into());
         }
-        if let (true, Some(place)) = (std::mem::take(&mut self.last.1), self.chains.last_mut()) {
+        let budget = &context.dispatcher.process().budget;
+        // One that can never fit would evict everything in vain.
+        let is_new = std::mem::take(&mut self.last.1) && self.last.0 < budget.limit();
+        if let (true, Some(place)) = (is_new, self.chains.last_mut()) {
             let chain = context.tokens.shard(shard).cache.chain_begin(self.last.0);
             *place = Some(StagedChain { shard, chain });
         }
-        let budget = &context.dispatcher.process().budget;
         budget.collect_unused(context.tokens);
-        if self.last.0 >= WIDE_BYTES_MIN
+        if (WIDE_BYTES_MIN..budget.limit()).contains(&self.last.0)
             && context.tokens.shards_count() > 1
             && !budget.has_reserve()
         {
