@@ -71,9 +71,14 @@ impl Cache {
         let items = Self::indexed(&self.config);
         let mut handles = Vec::new();
         let mut collect = |handle| handles.push(handle);
-        let next = self
-            .index
-            .scan(&self.slab, database, cursor, count, &items, &mut collect);
+        let next = self.index.scan(
+            &self.slab,
+            (database, 0..usize::MAX),
+            cursor,
+            count,
+            &items,
+            &mut collect,
+        );
         self.drop_all(database, handles);
         self.flushed_cursor = next;
         if next == 0 && self.database_len(database) == 0 {

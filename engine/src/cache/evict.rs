@@ -170,6 +170,7 @@ impl Cache {
         } else {
             self.report_end(range, handle, End::Evicted);
             self.stats.evicted += 1;
+            self.sample_evicted(handle, hash);
             self.remember(handle, hash);
         }
         self.remove_entry(range, hash, handle);

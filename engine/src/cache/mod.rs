@@ -46,6 +46,7 @@ mod parted;
 mod policy;
 mod read;
 mod s3_fifo;
+mod samples;
 mod snapshots;
 mod sweep;
 #[cfg(test)]
@@ -57,6 +58,7 @@ pub use chain::{Chain, Rooms};
 pub use collections::Draft;
 pub use editor::{Editor, Put};
 pub use lease::Lease;
+pub use samples::SAMPLED_STRING_BYTES_MAX;
 pub use snapshots::{Progress, SnapshotId};
 pub use sweep::SWEEP_MEMORY_DIVISOR;
 
@@ -131,6 +133,8 @@ pub struct Cache {
     is_untouched: bool,
     /// Notified of expired and evicted items.
     listener: Option<Listener>,
+    /// A sample, each behind its length.
+    evicted_keys: Vec<u8>,
     stats: Stats,
     config: Config,
 }
@@ -192,6 +196,7 @@ impl Cache {
             side_bytes: Self::side_bytes_for(&config),
             is_untouched: false,
             listener: None,
+            evicted_keys: Vec::new(),
             stats: Stats::default(),
             config,
         };

@@ -67,8 +67,43 @@ impl Cache {
     ) -> u64 {
         let items = Self::indexed(&self.config);
         let mut visit_live = self.visit_live(now, visit);
-        self.index
-            .scan(&self.slab, database, cursor, count, &items, &mut visit_live)
+        self.index.scan(
+            &self.slab,
+            (database, 0..usize::MAX),
+            cursor,
+            count,
+            &items,
+            &mut visit_live,
+        )
+    }
+
+    /// The same for a key's range, with hidden items and those that have expired.
+    pub fn scan_range_any(
+        &self,
+        key: &Key<'_>,
+        cursor: u64,
+        count: usize,
+        visit: &mut dyn FnMut(Item<'_>),
+    ) -> u64 {
+        let (database, range) = Database::of_range(key.range());
+        let (range, items) = (usize::from(range), Self::indexed(&self.config));
+        // First all handles, so that the items' cache misses overlap.
+        let mut handles = Vec::with_capacity(2 * count);
+        let next = (self.index).scan(
+            &self.slab,
+            (database, range..range + 1),
+            cursor,
+            count,
+            &items,
+            &mut |handle| {
+                self.slab.prefetch(handle);
+                handles.push(handle);
+            },
+        );
+        handles
+            .into_iter()
+            .for_each(|handle| visit(self.item(handle)));
+        next
     }
 
     /// As `scan`, but ends with an index table, so that each key that is there from the first call
@@ -249,12 +284,12 @@ impl Cache {
         Item::new(&self.slab, (handle, meta), wheel_ms, hasher)
     }
 
-    fn is_live(&self, handle: Handle, now: Time) -> bool {
+    pub(super) fn is_live(&self, handle: Handle, now: Time) -> bool {
         self.is_live_at(handle, now.max(self.latest))
     }
 
     #[inline(always)]
-    fn is_live_at(&self, handle: Handle, now: Time) -> bool {
+    pub(super) fn is_live_at(&self, handle: Handle, now: Time) -> bool {
         let (meta, wheel_ms) = (self.slab.meta(handle), self.wheel.time_ms());
         let deadline_ms = || Extensions::deadline_ms(&self.slab, handle, meta, wheel_ms);
         match meta.0 & Meta::TTL {

@@ -286,7 +286,7 @@ impl Index {
         self.databases.deadlines_count(database, of_all)
     }
 
-    /// Visits buckets of a database until at least `count` entries were seen, and returns where to go on.
+    /// Visits buckets of some ranges (clamped to the existing ones) until at least `count` entries were seen, and returns where to go on.
     ///
     /// 0 starts and ends. Entries are visited in the order of range and hash, which growth and
     /// moves don't change: an entry that is there from the first call to the last is visited, at
@@ -294,18 +294,18 @@ impl Index {
     pub(crate) fn scan(
         &self,
         slab: &Slab,
-        database: Database,
+        (database, part): (Database, Range<usize>),
         cursor: u64,
         count: usize,
         items: &impl Items,
         visit: &mut dyn FnMut(Handle),
     ) -> u64 {
         let ranges = self.databases.ranges_of(database);
-        let part = (cursor, 0..ranges.len());
+        let part = (cursor, part.start..part.end.min(ranges.len()));
         visit_ranges(ranges, slab, part, count, |_| true, items, visit)
     }
 
-    /// Like `scan`, for some ranges (clamped to the existing ones). A call continues to the end of a table, so no entry
+    /// Like `scan`, but a call continues to the end of a table, so no entry
     /// that stays is visited twice. Costs only these ranges.
     pub(crate) fn walk(
         &self,
@@ -503,8 +503,14 @@ mod tests {
 
         fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(u32)) -> u64 {
             let mut visit = |handle: Handle| visit(handle.0);
-            self.index
-                .scan(&self.slab, FIRST, cursor, count, &self.numbers, &mut visit)
+            self.index.scan(
+                &self.slab,
+                (FIRST, 0..usize::MAX),
+                cursor,
+                count,
+                &self.numbers,
+                &mut visit,
+            )
         }
 
         fn check_integrity(&self) {

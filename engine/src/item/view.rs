@@ -23,6 +23,10 @@ pub struct Item<'a> {
 }
 
 impl<'a> Item<'a> {
+    pub(crate) fn handle(&self) -> Handle {
+        self.handle
+    }
+
     #[inline]
     pub(crate) fn new(
         slab: &'a Slab,

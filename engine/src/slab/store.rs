@@ -285,6 +285,23 @@ impl Slab {
             .flat_map(|page| self.chunks_of_page(page))
     }
 
+    /// The number of pages that may have been in use.
+    pub(crate) fn touched_count(&self) -> usize {
+        self.pages.touched().len()
+    }
+
+    /// The chunk at a random byte of those, if it was ever handed out.
+    pub(crate) fn random_chunk(&self, random: u64) -> Option<Handle> {
+        let page = u32::try_from((random >> 32).checked_rem(self.touched_count() as u64)?).ok()?;
+        let (entry, at) = (
+            self.pages.get(page),
+            usize::try_from(random % PAGE_BYTES as u64).ok()?,
+        );
+        let size = entry.class?.chunk_bytes();
+        (at / size < entry.bumped.into())
+            .then(|| Handle::from_offset(page_offset(page) + at / size * size))
+    }
+
     /// Bytes of the page table so far.
     pub(crate) fn table_bytes(&self) -> usize {
         self.pages.untouched() * PAGE_TABLE_ENTRY_BYTES
