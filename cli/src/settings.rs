@@ -37,6 +37,7 @@ use reload::Tunable;
 const PORT: u16 = 6_379;
 const HTTP_PORT: u16 = 8_379;
 const SENTINEL_NAME: &str = "mymaster";
+const PREFIX_SEPARATORS: &str = ":/|{}";
 const HOT_KEY_RPS: u32 = 1_000;
 const HOT_COPY_MS: u16 = 250;
 /// In seconds.
@@ -210,6 +211,17 @@ pub(crate) struct Settings {
     /// later; 0 means never [default: 300 plus --snapshot-every]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
+    /// Sample keys and requests for PREFIXES and the live page [default: yes]
+    #[arg(long, value_name = "WHEN", env = "FULMAR_SAMPLING")]
+    sampling: Option<Switch>,
+    /// The characters that separate the parts of a key [default: :/|{}]
+    #[arg(
+        long,
+        value_name = "CHARACTERS",
+        env = "FULMAR_PREFIX_SEPARATORS",
+        allow_hyphen_values = true
+    )]
+    prefix_separators: Option<String>,
     /// Reads and writes per second at which a key counts as hot; 0 disables detection [default: 1000]
     #[arg(long, value_name = "N", env = "FULMAR_HOT_KEY_RPS")]
     hot_key_rps: Option<u32>,
@@ -467,6 +479,8 @@ pub(crate) enum SettingsError {
         value: String,
         reason: &'static str,
     },
+    #[error("--prefix-separators must be ASCII characters")]
+    Separators,
     #[error("--maxclients must be at least 1")]
     NoClients,
     /// The password is missing or invalid.
@@ -563,6 +577,7 @@ impl Settings {
                 Some(IoChoice::Uring) => Some(Io::Uring),
                 Some(IoChoice::Epoll) => Some(Io::Epoll),
             },
+            prefix_separators: settings.prefix_separators()?,
             hot_key_rps,
             hot_copy_ms,
             eviction,
@@ -654,6 +669,17 @@ impl Settings {
         })
     }
 
+    fn prefix_separators(&self) -> Result<Option<String>, SettingsError> {
+        let separators = self
+            .prefix_separators
+            .as_deref()
+            .unwrap_or(PREFIX_SEPARATORS);
+        match separators.is_ascii() {
+            true => Ok((self.sampling != Some(Switch::No)).then(|| separators.to_owned())),
+            false => Err(SettingsError::Separators),
+        }
+    }
+
     fn bind(&self) -> Bind {
         let bind = self.bind.clone();
         bind.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into())
@@ -711,6 +737,8 @@ impl Settings {
             snapshot_dir: self.snapshot_dir.or(file.snapshot_dir),
             snapshot_every: self.snapshot_every.or(file.snapshot_every),
             snapshot_max_age: self.snapshot_max_age.or(file.snapshot_max_age),
+            sampling: self.sampling.or(file.sampling),
+            prefix_separators: self.prefix_separators.or(file.prefix_separators),
             hot_key_rps: self.hot_key_rps.or(file.hot_key_rps),
             hot_copy_ms: self.hot_copy_ms.or(file.hot_copy_ms),
             timeout: self.timeout.or(file.timeout),

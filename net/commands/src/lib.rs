@@ -23,6 +23,7 @@ pub mod table;
 mod transaction;
 
 pub use call::{Call, execute};
+pub use data::matching::{Matching, STEP_KEYS};
 pub use data::{
     combine, dump_libraries, is_wrong_type, operand_command, rdb, restore_libraries, scan_cursor,
 };

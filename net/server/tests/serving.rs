@@ -43,6 +43,7 @@ impl Running {
             client_buffer_bytes_max: 16 << 20,
             return_after_ms: None,
             eviction: Eviction::Lru,
+            prefix_separators: Some(":".to_owned()),
             hot_key_rps: 1_000,
             hot_copy_ms: 250,
             clients_max: 256,

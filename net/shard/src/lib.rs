@@ -41,6 +41,7 @@ mod shard_mask;
 mod shard_set;
 pub mod snapshot;
 mod stats;
+pub mod survey;
 mod value_sink;
 mod waiters;
 mod watch;

@@ -15,6 +15,7 @@ use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
 use crate::snapshot::{Saver, Staged};
+use crate::survey::{Survey, Touch};
 use crate::waiters::Waiters;
 use crate::watch::{WatchToken, Watches, WatchesFull};
 use crate::{Budget, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats};
@@ -38,6 +39,7 @@ pub struct Shard {
     /// There is a listener, a watched key, a waiter or a saver. This is the only flag that a write has to check.
     pub(crate) is_observed: bool,
     hot_keys: HotKeys,
+    pub(crate) survey: Survey,
     pub(crate) copies: Copies,
     pub(crate) waiters: Waiters,
     pub(crate) replica: Option<Box<Replica>>,
@@ -110,6 +112,7 @@ impl Shard {
             changes: None,
             is_observed: false,
             hot_keys: HotKeys::new(0, seed),
+            survey: Survey::OFF,
             copies: Copies::default(),
             waiters: Waiters::default(),
             replica: None,
@@ -243,6 +246,7 @@ impl Shard {
     /// Resets the counts of events, but not those of items.
     pub fn reset_stats(&mut self) {
         self.cache.reset_stats();
+        self.survey.reset_curve(false);
         self.memcached_counts = MemcachedCounts::default();
     }
 
@@ -395,6 +399,7 @@ impl Shard {
         self.pin_if_sending(key, now);
         let was_there = self.cache.delete(key, now.time);
         self.hot_keys.note(Use::Write, key);
+        self.survey.note(Touch::Write, key, &self.cache, now.time);
         self.log_write(key, Logged::Deleted, now);
         if was_there {
             self.note_change(key);
@@ -433,6 +438,9 @@ impl Shard {
         }
         self.renew_label(database);
         self.cache.flush_database(database);
+        if self.cache.is_empty() {
+            self.survey.reset_curve(true);
+        }
         self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
     }
@@ -444,6 +452,7 @@ impl Shard {
         }
         (0..self.cache.databases_count()).for_each(|number| self.renew_label(Database(number)));
         self.cache.flush();
+        self.survey.reset_curve(true);
         self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
     }
@@ -513,6 +522,7 @@ impl Shard {
             self.tell_observers(key, (event, is_new), effect, now);
         }
         self.hot_keys.note(Use::Write, key);
+        self.survey.note(Touch::Write, key, &self.cache, now.time);
         self.log_write(key, logged, now);
     }
 

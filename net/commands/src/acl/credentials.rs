@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use fulmar_protocol::http::{Gate, RequestError};
 
 use super::{User, Users};
-use crate::table::lookup;
 
 /// The authentication of a connection's requests.
 #[derive(Debug, Default)]
@@ -39,9 +38,13 @@ impl Gate for Credentials {
 
     fn check(&self, header: Option<&[u8]>, args: &[&[u8]]) -> Result<(), RequestError> {
         let user = self.user(header).ok_or(RequestError::Unauthorized)?;
-        let is_allowed = user.may_do_everything()
-            || lookup(args).is_ok_and(|spec| user.check(spec, args).is_ok());
-        is_allowed.then_some(()).ok_or(RequestError::Forbidden)
+        user.may(args).then_some(()).ok_or(RequestError::Forbidden)
+    }
+
+    fn name(&self, header: Option<&[u8]>) -> Vec<u8> {
+        self.user(header)
+            .map(|user| user.name().to_vec())
+            .unwrap_or_default()
     }
 }
 

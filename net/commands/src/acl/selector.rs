@@ -2,7 +2,7 @@
 
 use super::commands::Commands;
 use super::user::RuleError;
-use crate::table::{CommandId, CommandSpec};
+use crate::table::{COMMANDS, CommandId, CommandSpec};
 use fulmar_protocol::command::{Denied, glob};
 
 /// How a command uses a key, and what a pattern allows, as bits.
@@ -106,6 +106,26 @@ impl Selector {
             }
         }
         Ok(())
+    }
+
+    /// Whether some command may read this key.
+    pub(super) fn allows_reading(&self, key: &[u8]) -> bool {
+        let reads = |spec: &CommandSpec| {
+            spec.has_keys() && !spec.is_write() && self.commands.allow(spec, &[])
+        };
+        self.keys.allow(key, READ) && COMMANDS.iter().filter(|spec| spec.is_on_data()).any(reads)
+    }
+
+    /// The patterns of the keys that may be deleted.
+    pub(super) fn deletable(&self) -> impl Iterator<Item = &[u8]> {
+        let listed = self
+            .keys
+            .list
+            .iter()
+            .filter(|(_, allows)| allows & WRITE != 0);
+        let all = self.keys.are_all.then_some(&b"*"[..]);
+        let may_delete = self.commands.allow(CommandId::DEL.spec(), &[]);
+        (listed.map(|(pattern, _)| &pattern[..]).chain(all)).filter(move |_| may_delete)
     }
 
     /// Whether a channel may be used. For a pattern this is so only if one of the rules is that pattern.

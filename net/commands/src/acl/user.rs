@@ -183,6 +183,26 @@ impl User {
         Err(furthest)
     }
 
+    /// Whether it may execute this command.
+    pub fn may(&self, args: &[&[u8]]) -> bool {
+        self.may_do_everything()
+            || crate::table::lookup(args).is_ok_and(|spec| self.check(spec, args).is_ok())
+    }
+
+    /// Whether it may read a key, with whichever command.
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        std::iter::once(&self.root)
+            .chain(&self.selectors)
+            .any(|selector| selector.allows_reading(key))
+    }
+
+    /// The patterns of the keys that it may delete.
+    pub fn deletable(&self) -> impl Iterator<Item = &[u8]> {
+        std::iter::once(&self.root)
+            .chain(&self.selectors)
+            .flat_map(Selector::deletable)
+    }
+
     /// Whether it may subscribe to a channel, or to a pattern of channels.
     pub fn may_hear(&self, name: &[u8], is_pattern: bool) -> bool {
         let mut selectors = std::iter::once(&self.root).chain(&self.selectors);

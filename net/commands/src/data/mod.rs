@@ -13,6 +13,7 @@ pub(crate) mod hyperloglog;
 pub(crate) mod items;
 pub(crate) mod keys;
 pub(crate) mod lcs;
+pub(crate) mod matching;
 pub(crate) mod memcached;
 pub(crate) mod numbers;
 pub(crate) mod set;

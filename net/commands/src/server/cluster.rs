@@ -53,6 +53,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("cluster|release", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::release)
         .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: end a reservation as its transaction is executed"),
+    write(("cluster|delstep", -7), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, crate::data::matching::step)
+        .ruled_like("cluster|reset")
+        .docs(FULMAR, "O(1)", "Between nodes: take a step of DELMATCH in a key's range"),
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
         .ruled_like("cluster|myid")
         .tips(&["nondeterministic_output"])

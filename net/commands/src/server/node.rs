@@ -7,9 +7,13 @@ use fulmar_protocol::command::number;
 
 use super::ConnectionCommand as Command;
 use super::{CommandCommand, CommandFilter, LatencyCommand, SlowlogCommand, help};
+use crate::Matching;
 use crate::arguments::is;
 use crate::data::keys::memory_usage;
 use crate::table::declare::*;
+
+/// It may wait for other nodes.
+const ALONE: Flags = Flags::NO_SCRIPT.and(Flags::NO_MULTI);
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -89,6 +93,20 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "O(1)", "Reset the stats returned by INFO"),
     server(("config|help", 2), Group::Server, ALWAYS, help)
         .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
+    server(("delmatch", -2), Group::Generic, ALONE.and(Flags::WRITE), |args| Matching::parse(args).map(Command::DelMatch))
+        .only_categories(&[Category::Keyspace, Category::Dangerous])
+        .ruled_like("flushdb")
+        .docs("7.4.0", "O(N) where N is the total number of keys", "Delete the keys of all nodes that match a pattern"),
+    server(("prefixes", -1), Group::Server, ALONE.and(ALWAYS), |args| survey(args, false))
+        .only_categories(&[Category::Dangerous])
+        .ruled_like("info")
+        .tips(&["nondeterministic_output"])
+        .docs("7.4.0", "O(N) where N is the number of nodes", "Estimate the memory and the traffic of each pattern of keys"),
+    server(("overview", -1), Group::Server, ALONE.and(ALWAYS), |args| survey(args, true))
+        .only_categories(&[Category::Dangerous])
+        .ruled_like("info")
+        .tips(&["nondeterministic_output"])
+        .docs("7.4.0", "O(N) where N is the number of nodes", "Return all that the live page shows, as JSON"),
     container("hotkeys", Group::Server)
         .ruled_like("latency")
         .docs("8.6.0", "Depends on subcommand.", "A container for commands on hot keys"),
@@ -284,5 +302,19 @@ fn shutdown<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
             saves,
             is_forced,
         })
+    }
+}
+
+fn survey<'a>(args: &[&[u8]], is_overview: bool) -> Parsed<Command<'a>> {
+    match args {
+        [_] => Ok(Command::Survey {
+            is_overview,
+            is_local: false,
+        }),
+        [_, scope] if is(scope, b"LOCAL") => Ok(Command::Survey {
+            is_overview,
+            is_local: true,
+        }),
+        _ => Err(CommandError::Syntax),
     }
 }

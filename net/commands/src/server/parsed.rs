@@ -47,6 +47,15 @@ pub enum ConnectionCommand<'a> {
     ConfigSet { pairs: &'a [&'a [u8]] },
     /// CONFIG RESETSTAT
     ConfigResetStat,
+    /// DELMATCH
+    DelMatch(crate::Matching<'a>),
+    /// PREFIXES or OVERVIEW
+    Survey {
+        /// The latter.
+        is_overview: bool,
+        /// Of this node alone.
+        is_local: bool,
+    },
     /// HOTKEYS GET
     HotKeysGet,
     /// MEMORY STATS

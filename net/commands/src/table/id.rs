@@ -17,6 +17,10 @@ impl CommandId {
     pub const CLIENT_CACHING: Self = Self::named("client|caching");
     pub const CLIENT_TRACKING: Self = Self::named("client|tracking");
     pub const CLUSTER_DIGEST: Self = Self::named("cluster|digest");
+    pub const CLUSTER_DELSTEP: Self = Self::named("cluster|delstep");
+    pub const DELMATCH: Self = Self::named("delmatch");
+    pub const OVERVIEW: Self = Self::named("overview");
+    pub const PREFIXES: Self = Self::named("prefixes");
     pub const CLUSTER_KEYVERSION: Self = Self::named("cluster|keyversion");
     pub const CLUSTER_RELEASE: Self = Self::named("cluster|release");
     pub const CLUSTER_RESERVE: Self = Self::named("cluster|reserve");

@@ -173,7 +173,7 @@ fn write_memory(snapshot: &Snapshot, out: &mut String) -> fmt::Result {
 
 /// The part of the engines' limit that is in use: pages with items, the index, and memory reserved for
 /// others.
-fn used_bytes(engine: &Stats) -> u64 {
+pub(crate) fn used_bytes(engine: &Stats) -> u64 {
     engine.pages_in_use * PAGE_BYTES as u64 + engine.index_bytes + engine.reserved_bytes
 }
 

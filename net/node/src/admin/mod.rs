@@ -33,6 +33,7 @@ use fulmar_shard::{Now, Outcome};
 
 use cluster::FirstRelease;
 
+pub(crate) use self::info::used_bytes;
 pub use acl::{authenticate_by_certificate, permit, refusal};
 pub use buffer_limit::BufferLimit;
 pub use client::{ClientAddress, ClientState, Subscriptions};
@@ -174,6 +175,9 @@ fn answer(
         ConnectionCommand::ConfigResetStat => {
             node.reset_stats();
             reply.ok();
+        }
+        ConnectionCommand::DelMatch(_) | ConnectionCommand::Survey { .. } => {
+            return Err(CommandError::Other("this command is only for clients"));
         }
         ConnectionCommand::HotKeysGet => hot_keys::get(node, reply),
         ConnectionCommand::MemoryStats => info::reply_memory_stats(node, reply),

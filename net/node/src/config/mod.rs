@@ -138,6 +138,8 @@ pub struct Config {
     pub value_bytes_max: usize,
     /// Which items are evicted.
     pub eviction: Eviction,
+    /// The characters at which keys are split into parts; `None`: no samples are taken for prefixes and the curve.
+    pub prefix_separators: Option<String>,
     /// The accesses per second that make a key hot; 0: no key is.
     pub hot_key_rps: u32,
     /// How long other nodes may answer reads of this node's hot keys, in milliseconds, at most

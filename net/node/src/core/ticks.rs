@@ -3,6 +3,7 @@
 use super::{Core, TICK_MS};
 use crate::host::{Backend, Operation};
 use crate::process::cluster::Serving;
+use crate::process::locks::lock;
 
 /// A tick comes at most this much earlier than usual.
 const TICK_SHIFT_MS_MAX: u64 = 10;
@@ -22,6 +23,7 @@ impl<B: Backend> Core<'_, B> {
         self.wake_due();
         if self.index == 0 {
             (self.process.snapshots).tick(&self.process.budget, self.dispatcher.now());
+            lock(&self.process.history).tick(self.process, self.dispatcher.now().unix_ms);
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);

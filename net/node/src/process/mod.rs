@@ -14,6 +14,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use fulmar_cluster::HomeTable;
 use fulmar_commands::table::{CommandId, CommandSpec};
 use fulmar_engine::KeyHasher;
+use fulmar_shard::survey::Findings;
 use fulmar_shard::{Budget, Outcome, Shard, ShardStats};
 
 use self::cluster::Shared;
@@ -33,6 +34,7 @@ use crate::shards::cells::Cells;
 use crate::shards::dispatch::Transit;
 use crate::shards::message::{BATCHES_IN_FLIGHT_MAX, Message};
 use crate::snapshots::{Found, Snapshots};
+use crate::stats::history::History;
 use crate::stats::latency_monitor::{LatencyMonitor, SAMPLED, is_sampled};
 use crate::users::access::Access;
 
@@ -69,6 +71,7 @@ pub(crate) struct Process {
     pub(crate) run_id: String,
     pub(crate) tuning: Tuning,
     pub(crate) latency_monitor: LatencyMonitor,
+    pub(crate) history: Mutex<History>,
     pub(crate) errors: crate::stats::errors::Errors,
     /// The shared state of the cluster, if this is a node of one.
     pub(crate) cluster: Option<Shared>,
@@ -99,6 +102,7 @@ pub(crate) struct CoreHandle {
     pub(crate) commands: CommandCounters,
     /// The last published statistics of its shard.
     shard_stats: Mutex<ShardStats>,
+    pub(crate) findings: Mutex<Findings>,
 }
 
 /// A value with cache lines of its own, because other cores write it.
@@ -227,6 +231,7 @@ impl Process {
             started: parts.started,
             tuning: Tuning::new(&parts.config, &*parts.host),
             latency_monitor: LatencyMonitor::default(),
+            history: Mutex::default(),
             errors: crate::stats::errors::Errors::default(),
             cluster: parts.cluster,
             serving: AtomicUsize::new(if serves_by_load(&parts.config) {
@@ -388,6 +393,7 @@ impl CoreHandle {
             counters: Counters::default(),
             commands: CommandCounters::default(),
             shard_stats: Mutex::new(shard_stats),
+            findings: Mutex::default(),
         }
     }
 

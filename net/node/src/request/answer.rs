@@ -68,6 +68,21 @@ impl Client {
                 self.begin(Work::Sleep(Pending::of(args), since_us, us), form);
                 return Ok(());
             }
+            ConnectionCommand::DelMatch(ref matching) => {
+                return self.begin_deletion(matching, form, context);
+            }
+            ConnectionCommand::Survey {
+                is_overview,
+                is_local,
+            } => {
+                self.begin_survey(
+                    (is_overview, is_local),
+                    self.state.user.clone(),
+                    form,
+                    context,
+                );
+                return Ok(());
+            }
             _ if self.begin_save(command, form, context)? => return Ok(()),
             _ => self.answer_other(command, form, context),
         };

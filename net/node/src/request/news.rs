@@ -139,7 +139,7 @@ pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
         .classes()
         .to_bits()
         .to_le_bytes();
-    send(
+    send_to_members(
         &[Pending::of(&[NAME, LISTENING, &classes])],
         |_| true,
         (ConnectionId::NOBODY, 0),
@@ -158,7 +158,7 @@ pub(crate) fn offer_libraries(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
 
 fn tell(to: &[NodeId], kind: &[u8], text: &[u8], dispatcher: &mut Dispatcher<'_>) {
     let news = [Pending::of(&[NAME, kind, text])];
-    send(
+    send_to_members(
         &news,
         |node| to.contains(&node),
         (ConnectionId::NOBODY, 0),
@@ -171,7 +171,7 @@ impl Client {
     pub(super) fn send_news(&mut self, context: &mut Context<'_, '_>) {
         if !self.news.is_empty() {
             self.parts_count += 1;
-            let count = send(
+            let count = send_to_members(
                 &std::mem::take(&mut self.news),
                 |_| true,
                 (context.id, self.parts_count),
@@ -184,7 +184,7 @@ impl Client {
 }
 
 /// Returns the number of answers that will come.
-fn send(
+pub(super) fn send_to_members(
     news: &[Pending],
     is_meant: impl Fn(NodeId) -> bool,
     (connection, part): (ConnectionId, usize),

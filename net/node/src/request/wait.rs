@@ -62,14 +62,8 @@ impl Client {
     ) -> Attempt {
         // All earlier writes must have been executed.
         context.require_no_pending()?;
-        let waiting = Acknowledged {
-            needed: usize::try_from(replicas).unwrap_or(0),
-            deadline: (timeout_ms > 0).then(|| Time(context.now().0.saturating_add(timeout_ms))),
-            epoch: None,
-            own: None,
-            others: Vec::new(),
-            has_asked: false,
-        };
+        let deadline = (timeout_ms > 0).then(|| Time(context.now().0.saturating_add(timeout_ms)));
+        let waiting = Acknowledged::new(usize::try_from(replicas).unwrap_or(0), deadline);
         self.begin(Work::Acknowledgements(Box::new(waiting)), form);
         Ok(())
     }
@@ -90,7 +84,7 @@ impl Client {
         Ok(())
     }
 
-    fn count_replicas(
+    pub(super) fn count_replicas(
         &mut self,
         waiting: &mut Acknowledged,
         context: &mut Context<'_, '_>,
@@ -207,6 +201,17 @@ fn note(
 }
 
 impl Acknowledged {
+    pub(super) fn new(needed: usize, deadline: Option<Time>) -> Self {
+        Self {
+            needed,
+            deadline,
+            epoch: None,
+            own: None,
+            others: Vec::new(),
+            has_asked: false,
+        }
+    }
+
     /// When it must be checked without an event.
     pub(super) fn wakes_at(&self) -> Time {
         match self.deadline {

@@ -9,7 +9,9 @@ use fulmar_shard::StagedChain;
 
 use super::blocking::Blocked;
 use super::long_reply::LongReply;
+use super::matching::Deletion;
 use super::pending::Pending;
+use super::survey::{self, Survey};
 use super::wait::Acknowledged;
 use super::watching::Sequel;
 use super::{Attempt, Client, Context, Event, Halt, Request};
@@ -42,6 +44,10 @@ pub(super) enum Work {
     Blocked(Box<Blocked>),
     /// WAIT.
     Acknowledgements(Box<Acknowledged>),
+    /// DELMATCH.
+    Deletion(Box<Deletion>),
+    /// PREFIXES, OVERVIEW or a page, which waits for other nodes.
+    Survey(Box<Survey>),
     /// DEBUG SLEEP: its arguments, and its start and length in microseconds.
     Sleep(Pending, u64, u64),
     /// SAVE: the ticket of its snapshot, and whether it is a SHUTDOWN.
@@ -61,7 +67,8 @@ impl Waiting {
             }
             Work::Acknowledgements(wait) => wait.heap_bytes(),
             Work::Blocked(blocked) => blocked.heap_bytes(),
-            Work::Save(..) | Work::News(_) => 0,
+            Work::Deletion(deletion) => deletion.heap_bytes(),
+            Work::Save(..) | Work::News(_) | Work::Survey(_) => 0,
         }
     }
 
@@ -215,6 +222,8 @@ impl Client {
             Work::Gather(gather, sequel) => self.run_parts((gather, sequel), form, context),
             Work::Blocked(blocked) => self.run_blocked(blocked, form, context),
             Work::Acknowledgements(wait) => self.run_wait(wait, form, context),
+            Work::Deletion(deletion) => self.run_deletion(deletion, form, context),
+            Work::Survey(asked) => survey::finish(asked, form, context),
             Work::Sleep(args, since_us, us) => self.sleep(args, (*since_us, *us), form, context),
             Work::Save(ticket, stops) => self.await_snapshot((*ticket, *stops), form, context),
             Work::News(0) => {
@@ -287,6 +296,8 @@ impl Client {
             Some(Work::Gather(gather, _)) => gather.fill(part, reply),
             Some(Work::Acknowledgements(wait)) => wait.answered(part, &reply),
             Some(Work::Blocked(blocked)) => blocked.answered(part, reply),
+            Some(Work::Deletion(deletion)) => deletion.answered(part, &reply),
+            Some(Work::Survey(survey)) => survey.answered(part, &reply),
             Some(Work::News(missing)) if part == self.parts_count => *missing -= 1,
             _ => {}
         }
@@ -301,6 +312,7 @@ impl Client {
     pub(crate) fn wakes_at(&self) -> Option<Time> {
         match self.work()? {
             Work::Acknowledgements(wait) => Some(wait.wakes_at()),
+            Work::Deletion(deletion) => deletion.acknowledged.as_ref().map(Acknowledged::wakes_at),
             _ => None,
         }
     }

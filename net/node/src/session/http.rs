@@ -4,19 +4,16 @@ use fulmar_cluster::FormatLevel;
 use fulmar_engine::Time;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::http::{
-    CONTINUE, ContentType, Decoded, Decoder, Encoder, OPENAPI, Page, ReplyForm, Request,
-    RequestError, Status,
+    CONTINUE, Decoded, Decoder, Encoder, ReplyForm, Request, RequestError, Status,
 };
 
+use super::pages;
 use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
 };
-use crate::process::Process;
-use crate::process::cluster::Serving;
 use crate::request::{Client, Context, Halt, Origin};
 use crate::shards::dispatch::{Dispatcher, Holding};
 use crate::shards::message;
-use crate::stats::metrics;
 
 pub(crate) struct HttpSession {
     decoder: Decoder,
@@ -139,16 +136,18 @@ impl HttpSession {
                 }
                 Decoded::Request {
                     request: Request::Page(page),
+                    options,
                     form,
                     consumed: used,
-                    ..
                 } => {
                     *consumed += used;
                     let form = form.at(unix_seconds);
                     self.unproven_since =
                         self.unproven_since.map(|_| context.dispatcher.now().time);
-                    answer_page(page, form, context);
-                    after(form)
+                    self.is_closing = !form.keep_alive() || self.is_for_pages;
+                    pages::answer((page, options), form, &mut self.client, context);
+                    (self.client.resume(context))
+                        .map_or_else(|event| Some(stop_for(event, context)), |()| after(form))
                 }
                 Decoded::Request {
                     form,
@@ -194,43 +193,4 @@ impl HttpSession {
 /// Whether to stop after a request that is done.
 fn after(form: ReplyForm) -> Option<Stop> {
     (!form.keep_alive()).then_some(Stop::Close)
-}
-
-/// Why a load balancer should not use this node, as JSON; `None` if it is ready.
-fn unready(process: &Process) -> Option<String> {
-    if process.is_draining() {
-        return Some(r#"{"status":"draining"}"#.to_owned());
-    }
-    if process.snapshots.is_loading() {
-        return Some(r#"{"status":"loading"}"#.to_owned());
-    }
-    let shared = process.cluster.as_ref()?;
-    let status = match shared.serving() {
-        Serving::Everything if shared.admin.is_synced() => return None,
-        Serving::Everything | Serving::Outside => "syncing",
-        Serving::Reads | Serving::Unconfirmed => "no quorum",
-    };
-    let waiting_for = shared.admin.status().waiting_for;
-    Some(serde_json::json!({"status": status, "waiting_for": waiting_for}).to_string())
-}
-
-fn answer_page(page: Page, form: ReplyForm, context: &mut Context<'_, '_>) {
-    let process = context.dispatcher.process();
-    let mut encoder = Encoder::new(form, context.output.writer());
-    match page {
-        Page::Healthz => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ok"}"#),
-        Page::Readyz => match unready(process) {
-            None => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ready"}"#),
-            Some(why) => encoder.page(
-                Status::ServiceUnavailable,
-                ContentType::Json,
-                why.as_bytes(),
-            ),
-        },
-        Page::OpenApi => encoder.page(Status::Ok, ContentType::Json, OPENAPI.as_bytes()),
-        Page::Metrics => {
-            let text = metrics::render(process);
-            encoder.page(Status::Ok, ContentType::OpenMetrics, text.as_bytes());
-        }
-    }
 }

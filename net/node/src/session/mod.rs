@@ -7,6 +7,7 @@ mod inbound_node;
 mod inbound_waits;
 mod memcached;
 mod outbound_node;
+mod pages;
 mod pipeline;
 mod relay;
 mod resp;

@@ -5,10 +5,12 @@
 
 mod cluster;
 mod durations;
+mod prefixes;
 mod snapshots;
 
 use std::sync::atomic::AtomicU64;
 
+use fulmar_commands::acl::User;
 use fulmar_commands::table::COMMANDS;
 use fulmar_engine::{Database, Stats};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -181,8 +183,8 @@ const LEVELS: [(&str, &str, Read); 11] = [
     ),
 ];
 
-/// The page's text.
-pub(crate) fn render(process: &Process) -> String {
+/// The page's text, for this user if there is one.
+pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
     let mut registry = Registry::with_prefix("fulmar");
     let cores = process
         .cores
@@ -218,7 +220,8 @@ pub(crate) fn render(process: &Process) -> String {
     }
     register_commands(process, &mut registry);
     durations::register(process, &mut registry);
-    register_hot_keys(process, &mut registry);
+    register_hot_keys(process, user, &mut registry);
+    prefixes::register(process, user, &mut registry);
     cluster::register(process, registry.sub_registry_with_prefix("cluster"));
     if process.config.snapshots.is_some() {
         snapshots::register(
@@ -270,14 +273,12 @@ fn register_commands(process: &Process, registry: &mut Registry) {
 }
 
 /// There are at most a few dozen such keys per core.
-fn register_hot_keys(process: &Process, registry: &mut Registry) {
+fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Registry) {
     let [reads, writes] = [(); 2].map(|()| Level::<HotKey>::default());
     for (core, handle) in process.cores.iter().enumerate() {
-        for hot in handle.shard_stats().hot_keys {
-            let mut label = vec![
-                ("core", core.to_string()),
-                ("key", hot.key.escape_ascii().to_string()),
-            ];
+        let hot_keys = handle.shard_stats().hot_keys.into_iter();
+        for hot in hot_keys.filter(|hot| user.is_none_or(|user| user.may_read(&hot.key))) {
+            let mut label = vec![("core", core.to_string()), ("key", label(&hot.key))];
             if hot.database != Database::FIRST {
                 label.push(("db", hot.database.0.to_string()));
             }
@@ -291,4 +292,11 @@ fn register_hot_keys(process: &Process, registry: &mut Registry) {
 
 fn count(handle: &CoreHandle, counter: fn(&Counters) -> &crate::process::Counter) -> u64 {
     counter(&handle.counters).get()
+}
+
+/// A key as a label's value, in which only `\\` and `\"` may be escaped.
+fn label(key: &[u8]) -> String {
+    super::overview::text(key)
+        .replace('\\', r"\\")
+        .replace('"', r#"\""#)
 }

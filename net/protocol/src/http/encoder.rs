@@ -28,25 +28,29 @@ pub enum ContentType {
     OpenMetrics,
     /// `application/octet-stream`
     OctetStream,
+    /// `text/html`, which may use only this server's scripts, styles and data
+    Html,
+    /// `text/javascript`
+    JavaScript,
+    /// `text/css`
+    Css,
 }
 
 impl ContentType {
-    /// The Content-Type header and those that go with every body: don't store it, don't guess that it is
-    /// HTML.
-    fn headers(self) -> &'static str {
+    /// Its header.
+    fn header(self) -> &'static str {
         match self {
-            Self::Json => {
-                "Content-Type: application/json\r\n\
-                 Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nContent-Length: "
-            }
-            Self::OctetStream => {
-                "Content-Type: application/octet-stream\r\n\
-                 Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nContent-Length: "
-            }
+            Self::Json => "Content-Type: application/json",
+            Self::OctetStream => "Content-Type: application/octet-stream",
             Self::OpenMetrics => {
-                "Content-Type: application/openmetrics-text; version=1.0.0; charset=utf-8\r\n\
-                 Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nContent-Length: "
+                "Content-Type: application/openmetrics-text; version=1.0.0; charset=utf-8"
             }
+            Self::Html => {
+                "Content-Type: text/html; charset=utf-8\r\n\
+                 Content-Security-Policy: default-src 'self'; img-src data:; base-uri 'none'; frame-ancestors 'none'"
+            }
+            Self::JavaScript => "Content-Type: text/javascript; charset=utf-8",
+            Self::Css => "Content-Type: text/css; charset=utf-8",
         }
     }
 }
@@ -181,7 +185,11 @@ impl<'a> Encoder<'a> {
             out.extend_from_slice(header.as_bytes());
             out.extend_from_slice(b"\r\n");
         }
-        out.extend_from_slice(content_type.headers().as_bytes());
+        out.extend_from_slice(content_type.header().as_bytes());
+        // Don't store it, and don't guess that it is HTML.
+        out.extend_from_slice(
+            b"\r\nCache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nContent-Length: ",
+        );
         out.extend_from_slice(itoa::Buffer::new().format(body_bytes).as_bytes());
         out.extend_from_slice(b"\r\n");
         self.finish_head();

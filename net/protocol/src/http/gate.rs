@@ -14,6 +14,11 @@ pub trait Gate: Debug + Send {
     /// # Errors
     /// The user is not known, or may not.
     fn check(&self, header: Option<&[u8]>, args: &[&[u8]]) -> Result<(), RequestError>;
+
+    /// The name of its user.
+    fn name(&self, _header: Option<&[u8]>) -> Vec<u8> {
+        Vec::new()
+    }
 }
 
 /// Everybody may do everything.

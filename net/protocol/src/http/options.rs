@@ -21,6 +21,10 @@ pub struct Options {
     if_none_match: Option<String>,
     /// The value is the body, and not in JSON.
     pub(super) is_raw: bool,
+    /// For a page that shows keys: the name of its user.
+    pub user: Vec<u8>,
+    /// `scope=node`.
+    pub is_local: bool,
 }
 
 /// The headers among a request's that may have options.

@@ -44,6 +44,16 @@ pub enum Page {
     Metrics,
     /// `/-/openapi.json`: the description of all this.
     OpenApi,
+    /// `/-/`: the live page.
+    Live,
+    /// `/-/page.js`: its script.
+    Script,
+    /// `/-/page.css`: its styles.
+    Styles,
+    /// `/-/overview`: its data.
+    Overview,
+    /// `/-/prefixes`: the patterns of the keys.
+    Prefixes,
 }
 
 /// What an [`Encoder`](super::Encoder) needs to know about the request.

@@ -56,6 +56,11 @@ impl<'a> Target<'a> {
                 b"readyz" => Ok(Route::Page(Page::Readyz)),
                 b"metrics" => Ok(Route::Page(Page::Metrics)),
                 b"openapi.json" => Ok(Route::Page(Page::OpenApi)),
+                b"" => Ok(Route::Page(Page::Live)),
+                b"page.js" => Ok(Route::Page(Page::Script)),
+                b"page.css" => Ok(Route::Page(Page::Styles)),
+                b"overview" => Ok(Route::Page(Page::Overview)),
+                b"prefixes" => Ok(Route::Page(Page::Prefixes)),
                 _ => Err(RequestError::NoSuchPage),
             };
         }

@@ -46,6 +46,14 @@ pub(super) fn validate<'a>(
         options.read(head.method, &head.options, query)?;
     }
     authorize(&route, (head, options), config, gate, decoded_key)?;
+    if matches!(
+        route,
+        Route::Page(Page::Overview | Page::Prefixes | Page::Metrics)
+    ) {
+        options.user = gate.name(head.authorization);
+        options.is_local =
+            query.is_some_and(|query| query.split('&').any(|one| one == "scope=node"));
+    }
     match (route, head.method) {
         (Route::Key(_), Method::Other) => return Err(RequestError::KeyMethod),
         (Route::Page(_), Method::Set | Method::Delete | Method::Other) => {
@@ -86,7 +94,7 @@ fn authorize(
     let is_open = match route {
         Route::Page(Page::Healthz | Page::Readyz | Page::OpenApi) => true,
         Route::Page(Page::Metrics) => config.are_metrics_open,
-        Route::Key(_) => false,
+        Route::Key(_) | Route::Page(_) => false,
     };
     if is_open {
         return Ok(());
@@ -97,7 +105,9 @@ fn authorize(
     };
     let args: &[&[u8]] = match (route, head.method) {
         // They show what INFO and HOTKEYS show.
-        (Route::Page(_), _) => &[b"INFO"],
+        (Route::Page(Page::Metrics), _) => &[b"INFO"],
+        (Route::Page(Page::Prefixes), _) => &[b"PREFIXES"],
+        (Route::Page(_), _) => &[b"OVERVIEW"],
         (_, Method::Set) => &[b"SET", key, b""],
         (_, Method::Delete) => &[b"DEL", key],
         _ if options.grace_ms.is_some() => &[b"GUARD", key],

@@ -10,8 +10,9 @@ use std::ops::Range;
 use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
-use super::failure;
 use super::reserve;
+use super::{KeyList, failure};
+use crate::survey::Touch;
 use crate::value_sink::{LONG_REPLY_BYTES, SHORT_VALUE_BYTES};
 use crate::{
     Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now,
@@ -38,7 +39,7 @@ pub enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    pub(super) fn of(item: &Item<'a>) -> Self {
+    pub(crate) fn of(item: &Item<'a>) -> Self {
         (item.collection()).map_or_else(|| Self::String(item.value()), Self::Collection)
     }
 
@@ -160,6 +161,30 @@ impl<'s, 'k> Entry<'s, 'k> {
     /// True if it existed.
     pub fn delete(&mut self) -> bool {
         self.shard.delete(&self.key, self.now)
+    }
+
+    /// Looks at about `count` keys of its range from `cursor` on, and deletes those that are wanted, if `deletes`.
+    /// Returns the next cursor, which is 0 at the end, and the number of wanted keys that existed.
+    pub fn delete_in_range(
+        &mut self,
+        (cursor, count): (u64, usize),
+        deletes: bool,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> (u64, usize) {
+        let (database, mut found) = (self.key.database(), KeyList::default());
+        let next = (self.shard.cache).scan_range_any(&self.key, cursor, count, &mut |item| {
+            if is_wanted(item.key()) {
+                found.push(item.key());
+            }
+        });
+        let existed = found.iter().filter(|bytes| {
+            let key = self.shard.cache.key(bytes).in_database(database);
+            match deletes {
+                true => self.shard.delete(&key, self.now),
+                false => self.shard.cache.peek(&key, self.now.time).is_some(),
+            }
+        });
+        (next, existed.count())
     }
 
     /// Tells the subscribers of keyspace events.
@@ -366,6 +391,8 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     #[inline]
     pub(super) fn end_read(&mut self, exists: bool) -> bool {
+        let touch = if exists { Touch::Hit } else { Touch::Miss };
+        (self.shard.survey).note(touch, &self.key, &self.shard.cache, self.now.time);
         match exists {
             true => self.shard.note_read(&self.key),
             false => self.report(KeyEvent::KeyMiss),

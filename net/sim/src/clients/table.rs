@@ -13,7 +13,7 @@ use crate::world::REFERENCE;
 
 /// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
 const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause client|unblock cluster|adopt cluster|drain cluster|failover cluster|freeze save \
-    cluster|keyversion cluster|release cluster|reserve cluster|rebalance config|set debug discard exec flushall flushdb guard mcflush monitor multi psubscribe punsubscribe \
+    cluster|keyversion cluster|release cluster|reserve cluster|rebalance cluster|delstep config|set debug delmatch discard exec flushall flushdb guard mcflush monitor multi psubscribe punsubscribe \
     quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
     subscribe swapdb unsubscribe wait watch";
 

@@ -209,6 +209,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         return_after_ms: Some(1_000),
         value_bytes_max: 1 << 20,
         eviction: setup.full_memory.unwrap_or(Eviction::Lru),
+        prefix_separators: Some(":".to_owned()),
         hot_key_rps: 10,
         hot_copy_ms: setup.hot_copy_ms,
         client_buffer_bytes_max: 16 << 20,

@@ -192,7 +192,7 @@ impl ClusterView {
     }
 
     /// The text of CLUSTER STATUS.
-    pub(super) fn status_text(&self, progress: &Progress) -> String {
+    pub(crate) fn status_text(&self, progress: &Progress) -> String {
         let work = self.work();
         let shortage = Shortage::of(&self.topology);
         let members = self.topology.members().iter().zip(&self.members);

@@ -22,9 +22,11 @@ use crate::forward::transaction_codec::decode_transaction;
 use crate::host::Bug;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::process::cluster::Serving;
+use crate::request::survey;
 use crate::request::{Attempt, Client, Event, Halt, Origin, Request, news};
 use crate::shards::dispatch::with_sink;
 use crate::shards::message::{self, Keep};
+use crate::stats::overview::Overview;
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
@@ -364,6 +366,14 @@ impl InboundNodeSession {
             ([news::NAME, args @ ..], Phase::Open(proven)) => {
                 news::apply(args, proven.node, context);
                 with_sink(forwarded.form(), context.output.replies(), |sink| sink.ok());
+                Ok(())
+            }
+            ([survey::NAME], _) => {
+                let text = serde_json::to_vec(&Overview::of(context.dispatcher.process()))
+                    .expect("plain data");
+                with_sink(forwarded.form(), context.output.replies(), |sink| {
+                    sink.bulk(&text);
+                });
                 Ok(())
             }
             ([b"WAIT", args @ ..], _) => match serving(context) {

@@ -6,6 +6,7 @@ use fulmar_engine::Time;
 use super::Dispatcher;
 use crate::config::Config;
 use crate::process::Process;
+use crate::process::locks::lock;
 use crate::shards::token::Tokens;
 
 /// The node's settings as this core has last applied them.
@@ -63,6 +64,11 @@ impl<'n> Dispatcher<'n> {
             tokens.shard(self.own).tick(self.now());
             if tokens.shard(self.own).cache.may_have_large_tree() {
                 self.process.note_large_collections();
+            }
+            if let Some(findings) =
+                (tokens.shard(self.own)).continue_survey(shard_bytes(self.process), self.now())
+            {
+                *lock(&self.handle.findings) = findings;
             }
             self.publish(self.own, &mut tokens);
         }

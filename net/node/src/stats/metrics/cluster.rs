@@ -142,6 +142,11 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
             u64::from(status.is_provisional),
         ),
         (
+            "refuses_writes",
+            "1 if this node has no quorum and refuses writes",
+            u64::from(status.refuses_writes),
+        ),
+        (
             "ready",
             "1 if this node is a member and its copies are complete",
             u64::from(status.is_ready),

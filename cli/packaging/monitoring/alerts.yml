@@ -1,0 +1,61 @@
+# Prometheus rules for the alerts in docs/operations.md. The scrape job must be named "fulmar".
+groups:
+  - name: fulmar
+    rules:
+      - alert: FulmarDown
+        expr: up{job="fulmar"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} does not answer"}
+      - alert: FulmarMemberSilent
+        expr: fulmar_cluster_members_heard < fulmar_cluster_members
+        for: 10s
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not hear a member: a node or its network is gone"}
+      - alert: FulmarCopiesMissing
+        expr: fulmar_cluster_shortage_copies > 0
+        # Longer than --rebuild-delay and a rebuild.
+        for: 10m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} copies are missing: another loss would cost data"}
+      - alert: FulmarZoneAtRisk
+        expr: fulmar_cluster_shortage_zones > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The loss of a zone would cost data"}
+      - alert: FulmarDataLost
+        expr: increase(fulmar_cluster_lost_ranges_total[10m]) > 0 or increase(fulmar_cluster_writes_behind_total[10m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "A failover has lost data at {{ $labels.instance }}"}
+      - alert: FulmarSnapshotFailed
+        expr: increase(fulmar_snapshot_failures_total[1h]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} could not save: a restart would lose data"}
+      - alert: FulmarNoQuorum
+        expr: fulmar_cluster_provisional == 1 or fulmar_cluster_refuses_writes == 1
+        for: 10s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} hears no majority"}
+      - alert: FulmarDetour
+        expr: fulmar_cluster_detour > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} reaches {{ $labels.node }} only through another node"}
+      - alert: FulmarReplicasBehind
+        expr: fulmar_cluster_replication_lag_milliseconds > 1000
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "A failover of {{ $labels.instance }} would lose {{ $value }} ms of writes"}
+      - alert: FulmarManyFailovers
+        expr: increase(fulmar_cluster_elections_total[30m]) > 2
+        labels: {severity: warning}
+        annotations: {summary: "Many failovers: unless machines have failed, CPUs or the network are overloaded"}
+      - alert: FulmarHandOversAborted
+        expr: increase(fulmar_cluster_aborted_hand_overs_total[30m]) > 2
+        labels: {severity: warning}
+        annotations: {summary: "Lagging replicas delay the moves of {{ $labels.instance }}"}
+      - alert: FulmarNotReady
+        expr: fulmar_cluster_ready == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has not finished syncing"}

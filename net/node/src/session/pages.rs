@@ -1,0 +1,80 @@
+//! The pages under `/-/`.
+
+use fulmar_protocol::http::{ContentType, Encoder, OPENAPI, Options, Page, ReplyForm, Status};
+
+use crate::process::Process;
+use crate::process::cluster::Serving;
+use crate::request::{Client, Context};
+use crate::shards::message;
+use crate::stats::metrics;
+
+const SCRIPT: &str = concat!(
+    include_str!("page/uplot.min.js"),
+    include_str!("page/page.js")
+);
+const STYLES: &str = concat!(
+    include_str!("page/uplot.min.css"),
+    include_str!("page/page.css")
+);
+
+/// Why a load balancer should not use this node, as JSON; `None` if it is ready.
+fn unready(process: &Process) -> Option<String> {
+    if process.is_draining() {
+        return Some(r#"{"status":"draining"}"#.to_owned());
+    }
+    if process.snapshots.is_loading() {
+        return Some(r#"{"status":"loading"}"#.to_owned());
+    }
+    let shared = process.cluster.as_ref()?;
+    let status = match shared.serving() {
+        Serving::Everything if shared.admin.is_synced() => return None,
+        Serving::Everything | Serving::Outside => "syncing",
+        Serving::Reads | Serving::Unconfirmed => "no quorum",
+    };
+    let waiting_for = shared.admin.status().waiting_for;
+    Some(serde_json::json!({"status": status, "waiting_for": waiting_for}).to_string())
+}
+
+/// One that asks other nodes is answered when `client` is resumed.
+pub(super) fn answer(
+    (page, options): (Page, &Options),
+    form: ReplyForm,
+    client: &mut Client,
+    context: &mut Context<'_, '_>,
+) {
+    let process = context.dispatcher.process();
+    let user = || process.access.users().get(&options.user).cloned();
+    let mut encoder = Encoder::new(form, context.output.writer());
+    match page {
+        Page::Healthz => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ok"}"#),
+        Page::Readyz => match unready(process) {
+            None => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ready"}"#),
+            Some(why) => encoder.page(
+                Status::ServiceUnavailable,
+                ContentType::Json,
+                why.as_bytes(),
+            ),
+        },
+        Page::OpenApi => encoder.page(Status::Ok, ContentType::Json, OPENAPI.as_bytes()),
+        Page::Live => encoder.page(
+            Status::Ok,
+            ContentType::Html,
+            include_bytes!("page/index.html"),
+        ),
+        Page::Script => encoder.page(Status::Ok, ContentType::JavaScript, SCRIPT.as_bytes()),
+        Page::Styles => encoder.page(Status::Ok, ContentType::Css, STYLES.as_bytes()),
+        Page::Overview | Page::Prefixes => match user() {
+            Some(user) => client.begin_survey(
+                (page == Page::Overview, options.is_local),
+                user,
+                message::ReplyForm::Http(form),
+                context,
+            ),
+            None => encoder.refuse(Status::Forbidden, "the user was deleted"),
+        },
+        Page::Metrics => {
+            let text = metrics::render(process, user().as_deref());
+            encoder.page(Status::Ok, ContentType::OpenMetrics, text.as_bytes());
+        }
+    }
+}
