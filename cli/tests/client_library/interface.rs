@@ -172,6 +172,15 @@ async fn processes_compute_once(cluster: &Cluster) {
         );
         while one.exists("guarded").await.expect("answered") {}
     }
+    for number in 0..100 {
+        one.set(format!("dropped:{number}"), "")
+            .await
+            .expect("stored");
+    }
+    assert_eq!(
+        other.delete_matching("dropped:?").await.expect("deleted"),
+        10
+    );
     // A failure passes the turn on.
     one.get_or_compute("failing", MINUTE, never)
         .await

@@ -90,6 +90,7 @@ mod guard;
 mod hot;
 mod local_cache;
 mod lock;
+mod matching;
 mod name;
 mod nodes;
 mod options;

@@ -142,6 +142,11 @@ impl Client {
         self.runtime.run(self.client.delete_many(keys))
     }
 
+    /// Deletes the keys of all nodes that match a pattern, and returns their number.
+    pub fn delete_matching(&self, pattern: impl AsRef<[u8]>) -> Result<u64> {
+        self.runtime.run(self.client.delete_matching(pattern))
+    }
+
     /// Whether a key exists.
     pub fn exists(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         self.runtime.run(self.client.exists(key))
