@@ -12,6 +12,24 @@ use crate::node::NodeError;
 
 const LOOK: Duration = Duration::from_millis(200);
 
+const BAR_WIDTH: u64 = 20;
+
+/// A bar with a percentage.
+pub(crate) fn bar(done: u64, total: u64) -> String {
+    let mark = |place| {
+        if place < BAR_WIDTH * done / total {
+            '#'
+        } else {
+            '.'
+        }
+    };
+    format!(
+        "[{}] {:3} %",
+        (0..BAR_WIDTH).map(mark).collect::<String>(),
+        100 * done / total
+    )
+}
+
 /// A progress line that is overwritten in place, and the Ctrl-C flag.
 pub(crate) struct Line {
     pub(crate) is_terminal: bool,

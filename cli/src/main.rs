@@ -1,6 +1,7 @@
 //! `fulmar`: the server's command line.
 
 mod cluster;
+mod drop;
 mod hidden;
 mod line;
 mod log;
@@ -14,6 +15,7 @@ mod plan;
 mod settings;
 mod size;
 mod tool;
+mod top;
 
 use std::env;
 use std::error::Error;
@@ -59,6 +61,10 @@ enum Command {
     Import(migrate::Import),
     /// Write all keys to an RDB file that Redis and Valkey load; exit with 1 if keys were left out.
     Export(migrate::Export),
+    /// Delete the keys of all nodes that match a pattern.
+    Drop(drop::Arguments),
+    /// Show traffic, memory, prefixes and nodes live.
+    Top(top::Arguments),
     /// Estimate how many nodes a workload needs.
     Plan(plan::Arguments),
     /// Check whether a server responds; exit with 0 if it does, 3 if not.
@@ -116,6 +122,8 @@ fn main() -> ExitCode {
         Some(Command::Cluster(arguments)) => return tool::exit_code(cluster::run(&arguments)),
         Some(Command::Import(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Export(arguments)) => return tool::exit_code(arguments.run()),
+        Some(Command::Drop(arguments)) => return tool::exit_code(arguments.run()),
+        Some(Command::Top(arguments)) => return tool::exit_code(arguments.run()),
         Some(Command::Plan(arguments)) => return plan::run(&arguments),
         Some(Command::Ping(arguments)) => return ping::run(&arguments, environment),
         Some(Command::Completions { shell }) => {
@@ -291,6 +299,7 @@ fn greeting(server: &Server) -> String {
     ));
     if let Some(http) = http {
         text.push_str(&format!("try: curl http://{http}/greeting\n"));
+        text.push_str(&format!("live page: http://{http}/-/\n"));
     }
     text
 }

@@ -80,9 +80,9 @@ impl NodeError {
     }
 }
 
-trait Stream: Read + Write {}
+trait Stream: Read + Write + Send {}
 
-impl<T: Read + Write> Stream for T {}
+impl<T: Read + Write + Send> Stream for T {}
 
 /// A connection to one node.
 pub(crate) struct Node {
@@ -150,8 +150,16 @@ impl Node {
         words: &[&str],
         wait: Duration,
     ) -> Result<T, NodeError> {
+        self.execute(redis::Cmd::new().arg(words), wait)
+    }
+
+    pub(crate) fn execute<T: FromRedisValue>(
+        &mut self,
+        command: &redis::Cmd,
+        wait: Duration,
+    ) -> Result<T, NodeError> {
         self.set_wait(wait)?;
-        self.send(&redis::Cmd::new().arg(words).get_packed_command())?;
+        self.send(&command.get_packed_command())?;
         // The parser would hide the cause of an error.
         let filled = self.stream.fill_buf().map(drop);
         filled.map_err(|error| self.failure(error))?;

@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 use signal_hook::consts::SIGTERM;
 
 use super::{Done, Failure};
-use crate::line::Line;
+use crate::line::{Line, bar};
 use crate::size::Size;
 use crate::tool::Ending;
 
-const BAR_WIDTH: u64 = 20;
 /// Where a line can't be overwritten, a new one follows after this time.
 const LOG_GAP: Duration = Duration::from_secs(1);
 /// How long an interrupted copy may take to delete its unfinished key.
@@ -102,16 +101,7 @@ impl Progress {
         }
         let read = self.read_count.load(Relaxed);
         let total = self.total_count.load(Relaxed).max(read).max(1);
-        let bar: String = (0..BAR_WIDTH)
-            .map(|place| {
-                if place < BAR_WIDTH * read / total {
-                    '#'
-                } else {
-                    '.'
-                }
-            })
-            .collect();
-        format!("[{bar}] {:3} %, {read} keys", 100 * read / total)
+        format!("{}, {read} keys", bar(read, total))
     }
 
     /// Runs each job in a thread, and shows the progress until all are done or one fails. A signal lets followers catch

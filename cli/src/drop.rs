@@ -1,0 +1,72 @@
+//! `fulmar drop`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::line::{Line, bar};
+use crate::node::NodeError;
+use crate::tool::{Ending, Target};
+
+/// One for each percent.
+const PARTS_COUNT: u64 = 100;
+/// A part ends by itself if it makes no progress.
+const PART_MAX: Duration = Duration::from_secs(3_600);
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Pattern as for KEYS, such as 'user:*:cart'; a prefix needs a * behind it
+    pattern: OsString,
+    /// Only count the keys
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Arguments {
+    pub(crate) fn run(&self) -> Result<Ending, NodeError> {
+        let (mut node, mut line, mut count) = (self.target.connect()?, Line::new()?, 0);
+        let mut ending = Ok(Ending::Well);
+        for part in 0..PARTS_COUNT {
+            if line.is_terminal {
+                line.show(format!("{}, {count} keys", bar(part, PARTS_COUNT)));
+            }
+            let mut command = redis::cmd("DELMATCH");
+            command
+                .arg(self.pattern.as_bytes())
+                .arg("PART")
+                .arg(part)
+                .arg(PARTS_COUNT)
+                .arg(self.dry_run.then_some("DRYRUN"));
+            match node.execute::<u64>(&command, PART_MAX) {
+                Ok(more) => count += more,
+                Err(error) => ending = Err(error),
+            }
+            if line.interrupted.load(Ordering::Relaxed) {
+                ending = Ok(Ending::Interrupted);
+            }
+            if !matches!(ending, Ok(Ending::Well)) {
+                break;
+            }
+        }
+        let is_whole = matches!(ending, Ok(Ending::Well));
+        if is_whole && line.is_terminal {
+            line.show(bar(1, 1));
+        }
+        line.end();
+        let verb = if self.dry_run {
+            "would drop"
+        } else {
+            "dropped"
+        };
+        println!(
+            "{verb} {count} keys{}",
+            if is_whole { "" } else { " so far" }
+        );
+        ending
+    }
+}
