@@ -268,6 +268,14 @@ impl Timeline {
         !self.may_evict && !self.periods.iter().any(loses)
     }
 
+    /// Whether keys may be back that were deleted since then on all their replicas. One kill or stall does not excuse that.
+    pub(crate) fn may_bring_back(&self, since: u64) -> bool {
+        let is_hard = |period: &Period| !period.keeps_replicas() || period.has_two_sides();
+        (self.periods.iter()).any(|period| {
+            period.span.end >= since && !period.failed_over.is_empty() && is_hard(period)
+        })
+    }
+
     fn failovers(&self, range: Range) -> impl Iterator<Item = &Period> {
         self.periods
             .iter()

@@ -7,6 +7,7 @@ mod guard;
 mod http;
 mod keys;
 mod load;
+mod matching;
 mod memcached;
 mod operator;
 mod queues;
@@ -61,6 +62,8 @@ pub(crate) enum Workload {
     KeysByMemcached,
     /// Computes a key when the guard says so.
     Guard,
+    /// Deletes its keys by a pattern.
+    Matching,
     /// Reads everybody's keys at the ports for replicas.
     ReplicaReads,
     /// Commands on keys from the command table, also sent to the reference.
@@ -93,12 +96,13 @@ pub(crate) enum Workload {
 
 impl Workload {
     /// Those that any run may have.
-    pub(crate) const USUAL: [Self; 16] = [
+    pub(crate) const USUAL: [Self; 17] = [
         Self::Keys,
         Self::KeysByMap,
         Self::KeysByHttp,
         Self::KeysByMemcached,
         Self::Guard,
+        Self::Matching,
         Self::ReplicaReads,
         Self::KeyCommands,
         Self::OtherCommands,
@@ -133,6 +137,7 @@ impl Workload {
             Self::Keys => keys::through_any_node(client, Port::Resp).await,
             Self::KeysByHttp => keys::through_any_node(client, Port::Http).await,
             Self::KeysByMemcached => keys::through_any_node(client, Port::Memcached).await,
+            Self::Matching => matching::write_and_delete(client).await,
             Self::Guard => guard::read_or_compute(client).await,
             Self::KeysByMap => keys::by_map(client).await,
             Self::ReplicaReads => keys::at_replicas(client).await,
