@@ -1,5 +1,6 @@
 //! `fulmar drop`.
 
+use std::error::Error;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::Ordering;
@@ -8,7 +9,6 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::line::{Line, bar};
-use crate::node::NodeError;
 use crate::tool::{Ending, Target};
 
 /// One for each percent.
@@ -23,12 +23,18 @@ pub(crate) struct Arguments {
     /// Only count the keys
     #[arg(long)]
     dry_run: bool,
+    /// Allow a pattern that begins with *, and so may match all keys
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     target: Target,
 }
 
 impl Arguments {
-    pub(crate) fn run(&self) -> Result<Ending, NodeError> {
+    pub(crate) fn run(&self) -> Result<Ending, Box<dyn Error>> {
+        if self.pattern.as_bytes().starts_with(b"*") && !self.dry_run && !self.force {
+            return Err("a pattern that begins with * matches keys of any prefix; count them by --dry-run, then use --force".into());
+        }
         let (mut node, mut line, mut count) = (self.target.connect()?, Line::new()?, 0);
         let mut ending = Ok(Ending::Well);
         for part in 0..PARTS_COUNT {
@@ -67,6 +73,6 @@ impl Arguments {
             "{verb} {count} keys{}",
             if is_whole { "" } else { " so far" }
         );
-        ending
+        Ok(ending?)
     }
 }

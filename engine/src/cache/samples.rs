@@ -18,22 +18,19 @@ const EVICTED_BYTES_MAX: usize = 8 << 10;
 const EVICTED_KEY_BYTES_MAX: usize = 255;
 
 impl Cache {
-    /// The bytes that an item of this cache takes, with its share of the index; estimated for long values. O(1).
+    /// The bytes that an item of this cache takes; estimated for long values. O(1).
     pub fn bytes_of(&self, item: &Item<'_>) -> usize {
         let outside = match item.collection() {
             Some(collection) => Self::tree_bytes(&collection),
             None if item.value().as_slice().is_none() => item.value().len(),
             None => 0,
         };
-        self.slab.class_of(item.handle()).chunk_bytes()
-            + outside
-            + self.slab.index_count() * PAGE_BYTES / self.len().max(1)
+        self.slab.class_of(item.handle()).chunk_bytes() + outside
     }
 
-    /// The memory from which [`sample_memory`](Self::sample_memory) chooses, with that of the index.
+    /// The memory from which [`sample_memory`](Self::sample_memory) chooses.
     pub fn sampled_bytes(&self) -> usize {
-        let (all, index) = (self.slab.touched_count(), self.slab.index_count());
-        all * PAGE_BYTES * (self.slab.in_use_count() + index) / self.slab.in_use_count().max(1)
+        self.slab.touched_count() * PAGE_BYTES
     }
 
     /// The live item that a random byte belongs to, if any.

@@ -246,7 +246,7 @@ impl Shard {
     /// Resets the counts of events, but not those of items.
     pub fn reset_stats(&mut self) {
         self.cache.reset_stats();
-        self.survey.reset_curve(false);
+        self.survey.reset(false);
         self.memcached_counts = MemcachedCounts::default();
     }
 
@@ -439,7 +439,7 @@ impl Shard {
         self.renew_label(database);
         self.cache.flush_database(database);
         if self.cache.is_empty() {
-            self.survey.reset_curve(true);
+            self.survey.reset(true);
         }
         self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
@@ -452,7 +452,7 @@ impl Shard {
         }
         (0..self.cache.databases_count()).for_each(|number| self.renew_label(Database(number)));
         self.cache.flush();
-        self.survey.reset_curve(true);
+        self.survey.reset(true);
         self.waiters.tell_all(&self.cache, now.time);
         self.budget.iter().for_each(|budget| budget.note_unused());
     }

@@ -4,6 +4,7 @@ import concurrent.futures
 import json
 import os
 import signal
+import subprocess
 import tempfile
 import time
 
@@ -28,6 +29,7 @@ def one_server(context):
         link.call("GUARD", "a:locked", "LOCK", 60_000)
         other.call("WATCH", "a:7")
         drop = [context.server, "drop", "--node", f"127.0.0.1:{server.port}"]
+        equal(subprocess.run([*drop, "*:*"], capture_output=True, check=False).returncode, 3, "without --force")
         equal([run_tool(*drop, "a:*", "--dry-run"), run_tool(*drop, "a:*"), link.call("DBSIZE")],
               ["would drop 1001 keys\n", "dropped 1001 keys\n", 2_000])
         equal([other.call("MULTI"), other.call("EXEC"), link.call("GUARD", "a:locked", "WAIT", 0)[0]], [b"OK", None, b"compute"])

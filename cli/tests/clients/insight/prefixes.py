@@ -49,8 +49,7 @@ def twenty_patterns(context):
         sizes = {}
         for index, (form, count) in enumerate(counts.items()):
             fill(link, form, range(count), bytes(200_000 if form == PATTERNS[-1] else 10 + index % 7 * 30))
-            # Each key has about 7 bytes of the index.
-            sizes[form] = count * (7 + sum(link.call("MEMORY", "USAGE", form % random.randrange(count)) for _ in range(50)) / 50)
+            sizes[form] = count * sum(link.call("MEMORY", "USAGE", form % random.randrange(count)) for _ in range(50)) / 50
         since, ratios = time.monotonic(), {form: (index + 1) / 21 for index, form in enumerate(PATTERNS)}
         reads = [form % (random.randrange(counts[form]) + total * (turn % 21 > index))
                  for turn in range(21 * 50) for index, form in enumerate(PATTERNS)]

@@ -16,6 +16,8 @@ const PRESENT: usize = CURVE_POINTS / 2;
 /// Each use takes the next slot.
 const SLOTS_COUNT: usize = 1 << 14;
 const KEYS_MAX: usize = SLOTS_COUNT / 4 * 3;
+/// What a key takes in the engine's index.
+const INDEX_BYTES: u64 = 7;
 const FIRST_THRESHOLD: u32 = u32::MAX / 64;
 /// Reads of so many seconds ago count 1/e.
 const MEMORY_SECONDS: f64 = 600.0;
@@ -106,7 +108,7 @@ impl Curve {
             Some((slot, _)) if touch != Touch::Write => Some(slot),
             _ => cache.peek(key, now).map(|item| Slot {
                 hash,
-                bytes: cache.bytes_of(&item) as u64,
+                bytes: cache.bytes_of(&item) as u64 + INDEX_BYTES,
                 deadline: item.deadline().unwrap_or(Time::NEVER),
             }),
         };

@@ -126,11 +126,15 @@ impl Survey {
         state.gaps = (gap, gap);
     }
 
-    /// Forgets the reads that the curve has seen, and perhaps its keys.
-    pub(crate) fn reset_curve(&mut self, has_flushed: bool) {
-        self.state
-            .iter_mut()
-            .for_each(|state| state.curve.reset(has_flushed));
+    /// Forgets the reads that the curve has seen, and after a flush all else.
+    pub(crate) fn reset(&mut self, has_flushed: bool) {
+        if let Some(state) = &mut self.state {
+            state.curve.reset(has_flushed);
+            if has_flushed {
+                state.patterns.clear();
+                state.census = Census::default();
+            }
+        }
     }
 }
 

@@ -60,6 +60,7 @@ pub(super) struct Node {
     glob: Box<[u8]>,
     hashes: Vec<u32>,
     children: Vec<Self>,
+    is_repeated: bool,
     /// If it varies: hashes of parts, and their leads. None if it takes no more.
     candidates: Option<Vec<(u32, u32)>>,
     pub(super) traffic: [f64; Figure::Keys as usize],
@@ -78,31 +79,61 @@ struct Part<'k> {
 }
 
 impl<'k> Part<'k> {
+    /// It is cut at the first word that looks like an id: `task-meta-9f3a77c1` becomes `task-meta-*`.
     fn new(text: &'k [u8], separator: Option<u8>) -> Self {
-        let digits_count = text
-            .iter()
-            .rev()
-            .take_while(|byte| byte.is_ascii_digit())
-            .count();
-        let stem = &text[..text.len() - digits_count];
-        let is_id = text.len() > PART_BYTES_MAX
-            || stem.is_empty() && digits_count > 0
-            || stem.len() >= 6
-                && stem.iter().any(u8::is_ascii_digit)
-                && (text.len() >= 24
-                    || stem
-                        .iter()
-                        .all(|&byte| byte.is_ascii_hexdigit() || byte == b'-'));
-        // `v2` is a name, and `user123` is not.
-        let text = match (is_id, digits_count) {
-            (true, _) => &[],
-            (false, 3..) => stem,
-            _ => text,
-        };
+        let (mut kept, mut named) = (0, 0);
+        for word in text.split_inclusive(|byte| b"-_.".contains(byte)) {
+            let letters_count = word
+                .iter()
+                .take_while(|byte| !byte.is_ascii_digit())
+                .count();
+            let (letters, rest) = word.split_at(letters_count);
+            let digits_count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+            // Letters that are hexadecimal digits may begin an id.
+            let is_name = letters
+                .iter()
+                .any(|byte| byte.is_ascii_alphabetic() && !byte.is_ascii_hexdigit());
+            // `v2` is a name, and `user123` is not.
+            let is_id = digits_count >= 3
+                || digits_count > 0
+                    && (letters_count == 0 || rest.len() > 4 || !is_name && word.len() > 3);
+            if is_id || kept + word.len() > PART_BYTES_MAX {
+                let is_numbered = is_id
+                    && digits_count == rest.len()
+                    && (is_name || letters_count == 1)
+                    && kept + letters_count <= PART_BYTES_MAX;
+                let end = if is_numbered {
+                    kept + letters_count
+                } else {
+                    named
+                };
+                return Self {
+                    text: &text[..end],
+                    has_star: true,
+                    separator,
+                };
+            }
+            kept += word.len();
+            named = if is_name { kept } else { named };
+        }
         Self {
             text,
-            has_star: is_id || digits_count >= 3,
+            has_star: false,
             separator,
+        }
+    }
+
+    /// `u7` as `u*`.
+    fn without_number(self) -> Self {
+        let end = self
+            .text
+            .iter()
+            .rposition(|byte| !byte.is_ascii_digit())
+            .map_or(0, |last| last + 1);
+        Self {
+            text: &self.text[..end],
+            has_star: self.has_star || end < self.text.len(),
+            ..self
         }
     }
 
@@ -168,11 +199,21 @@ impl Patterns {
                 _ => Part::new(&[], None).any(),
             };
             let hash = part.hash();
-            let place = node.place_of(hash).or_else(|| {
-                let children_max = CHILDREN_MAX[depth.min(1)];
+            let known = node.place_of(hash);
+            let place = known.or_else(|| {
+                let (children_max, numbered) = (
+                    CHILDREN_MAX[depth.min(1)],
+                    node.place_of(part.without_number().hash()),
+                );
+                if numbered.is_some() {
+                    return numbered;
+                }
                 if node.children.len() >= children_max && (depth > 0 || node.candidates.is_none()) {
                     self.has_changed_shape = true;
-                    node.vary(node.candidates.is_none());
+                    // At the root, parts that were seen again are likely to be names.
+                    node.vary(node.candidates.is_none(), |child| {
+                        depth == 0 && child.is_repeated
+                    });
                 }
                 let is_kept = node.children.len() < children_max && node.admits(hash, teaches);
                 self.has_changed_shape |= is_kept && node.candidates.is_some();
@@ -191,12 +232,18 @@ impl Patterns {
             // A node that is no leaf stands for the keys that found no room below it.
             let Some(place) = place else { break };
             node = &mut node.children[place];
+            node.is_repeated = known.is_some() || node.is_repeated;
             if part.separator.is_none() {
                 break;
             }
             rest = &rest[end.map_or(0, |end| end + 1)..];
         }
         node
+    }
+
+    /// Forgets all patterns.
+    pub(super) fn clear(&mut self) {
+        (self.root, self.nodes_count, self.has_changed_shape) = (Node::default(), 0, true);
     }
 
     pub(super) fn begin_census(&mut self) {
@@ -226,7 +273,7 @@ impl Patterns {
             for top in &mut self.root.children {
                 top.visit(&mut |node| {
                     if node.children.len() >= widest {
-                        node.vary(false);
+                        node.vary(false, |_| false);
                     }
                 });
             }
@@ -243,8 +290,11 @@ impl Node {
         self.hashes.iter().position(|&other| other == hash)
     }
 
-    fn vary(&mut self, may_learn: bool) {
-        (self.hashes, self.children) = (Vec::new(), Vec::new());
+    fn vary(&mut self, may_learn: bool, stays: impl Fn(&Self) -> bool) {
+        let all = std::mem::take(&mut self.hashes)
+            .into_iter()
+            .zip(std::mem::take(&mut self.children));
+        (self.hashes, self.children) = all.filter(|(_, child)| stays(child)).unzip();
         self.candidates = Some(vec![(0, 0); usize::from(may_learn) * CANDIDATES_COUNT]);
     }
 

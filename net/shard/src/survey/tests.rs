@@ -124,6 +124,55 @@ fn parts_that_vary_are_collapsed_and_few_keys_are_counted_exactly() {
 }
 
 #[test]
+fn ids_within_parts_are_cut_off() {
+    let (mut surveyed, mut random) = (Surveyed::new(16 << 20), Random(1));
+    for number in 0..500 {
+        let [one, two] = [random.next(), random.next()];
+        let uuid = format!("{:08x}-{:04x}-4{two:016x}", one >> 32, one & 0xffff);
+        for key in [
+            format!("celery-task-meta-{uuid}"),
+            format!(":1:views.cache_page..GET.{one:016x}{two:016x}.en-us"),
+            format!("product.{number}.price"),
+            format!("session:{uuid}"),
+            format!("{{u{number}}}:cart"),
+        ] {
+            surveyed.set(&key, 1);
+        }
+    }
+    surveyed.wait(8);
+    let globs: Vec<_> = surveyed
+        .figures(Figure::Keys)
+        .into_iter()
+        .filter(|one| one.1 > 490.0)
+        .map(|one| one.0)
+        .collect();
+    assert_eq!(
+        globs,
+        [
+            ":*:views.cache_page..GET.*",
+            "celery-task-meta-*",
+            "product.*",
+            "session:*",
+            "{u*}:cart"
+        ]
+    );
+}
+
+#[test]
+fn very_many_names_leave_most_and_a_flush_forgets_them() {
+    let (mut surveyed, mut random) = (Surveyed::new(16 << 20), Random(1));
+    for name in [(); 300].map(|()| name(&mut random)) {
+        (0..10).for_each(|number| surveyed.set(&format!("{name}:{number}"), 1));
+    }
+    surveyed.wait(8);
+    assert!(surveyed.figures(Figure::Keys).len() > 50);
+    surveyed.shard.flush(surveyed.now);
+    surveyed.set("shop:1", 1);
+    surveyed.wait(2);
+    assert_eq!(surveyed.figures(Figure::Keys), [("shop:*".to_owned(), 1.0)]);
+}
+
+#[test]
 fn a_few_large_values_and_many_small_ones_get_their_shares() {
     let mut surveyed = Surveyed::new(128 << 20);
     // A walk begins.
