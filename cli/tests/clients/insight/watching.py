@@ -94,6 +94,8 @@ def three_nodes_through_a_kill(context):
         metrics = page(first, "metrics")
         kinds = {"counter": ["_total"], "histogram": ["_bucket"], "gauge": [""], "info": []}
         known = {name + end for name, kind in re.findall(r"(?m)^# TYPE (\S+) (\S+)", metrics) for end in kinds[kind]}
+        # It exists only during a detour.
+        known.add("fulmar_cluster_detour")
         for file in MONITORING.iterdir():
             equal(set(re.findall(r"fulmar_\w+", file.read_text())) - known, set(), f"unknown metrics in {file.name}")
 
