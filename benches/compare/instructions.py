@@ -110,7 +110,7 @@ class Subject:
     def fill(self) -> None:
         self.run(b"SET", 16, len(self.keys) // (16 * CONNECTIONS_COUNT) + 1)
         # The census of the new keys goes by the clock, and would weigh fifty times too much under valgrind.
-        time.sleep(5)
+        time.sleep(7)
 
     def count(self, name: bytes, depth: int, rounds: int, *others: "Subject") -> int:
         """Instructions per command, with those of other nodes."""

@@ -11,6 +11,8 @@ use super::BigKey;
 use super::patterns::{Figure, Patterns, TYPES};
 use crate::{Random, Shard, Value};
 
+/// A little less than the time between two ticks.
+const TICK_MS: u64 = 90;
 const PAIRS_PER_TICK: usize = 96;
 const PAIRS_COUNT: usize = 30 * PAIRS_PER_TICK;
 const WALKED_ITEMS_MAX: usize = 4_096;
@@ -26,6 +28,7 @@ const KEY_BYTES_MAX: usize = 1_024;
 #[derive(Default)]
 pub(super) struct Census {
     stage: Stage,
+    stepped_ms: u64,
     /// When the last one began, and what the shard was like.
     seen: Option<(Time, Stats, f64)>,
     biggest: Vec<BigKey>,
@@ -55,7 +58,11 @@ impl Census {
         (stats, own_share): (&Stats, f64),
         now: Time,
     ) {
-        let cache = &shard.cache;
+        let (cache, ms) = (
+            &shard.cache,
+            now.0
+                .saturating_sub(std::mem::replace(&mut self.stepped_ms, now.0)),
+        );
         match self.stage {
             Stage::Done
                 if patterns.has_changed_shape || self.is_outdated(stats, own_share, now) =>
@@ -84,10 +91,13 @@ impl Census {
                 }
             }
             Stage::Samples(count) => {
-                self.draw(shard, (patterns, random), now);
-                self.stage = Stage::Samples(count + PAIRS_PER_TICK);
-                if count + PAIRS_PER_TICK == PAIRS_COUNT {
-                    patterns.end_census(1.0 / PAIRS_COUNT as f64);
+                // A shard that is lent to another core misses its tick.
+                let more = PAIRS_PER_TICK
+                    * usize::try_from(ms / TICK_MS).map_or(1, |ticks| ticks.clamp(1, 4));
+                self.draw(shard, more, (patterns, random), now);
+                self.stage = Stage::Samples(count + more);
+                if count + more >= PAIRS_COUNT {
+                    patterns.end_census(1.0 / (count + more) as f64);
                     self.stage = Stage::Done;
                 }
             }
@@ -148,14 +158,20 @@ impl Census {
         };
     }
 
-    fn draw(&mut self, shard: &Shard, (patterns, random): (&mut Patterns, &mut Random), now: Time) {
+    fn draw(
+        &mut self,
+        shard: &Shard,
+        pairs_count: usize,
+        (patterns, random): (&mut Patterns, &mut Random),
+        now: Time,
+    ) {
         let cache = &shard.cache;
         let lengths: Vec<usize> = (0..cache.databases_count())
             .map(|number| cache.database_len(Database(number)))
             .collect();
         let (keys_count, bytes_count) =
             (lengths.iter().sum::<usize>(), cache.sampled_bytes() as f64);
-        for _ in (0..PAIRS_PER_TICK).take_while(|_| keys_count > 0) {
+        for _ in (0..pairs_count).take_while(|_| keys_count > 0) {
             let (mut nth, mut database) = (random.below(keys_count), Database::FIRST);
             while let Some(rest) = nth.checked_sub(lengths[usize::from(database.0)]) {
                 (nth, database.0) = (rest, database.0 + 1);

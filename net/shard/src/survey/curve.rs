@@ -18,7 +18,7 @@ const SLOTS_COUNT: usize = 1 << 14;
 const KEYS_MAX: usize = SLOTS_COUNT / 4 * 3;
 /// What a key takes in the engine's index.
 const INDEX_BYTES: u64 = 7;
-const FIRST_THRESHOLD: u32 = u32::MAX / 64;
+const FIRST_THRESHOLD: u32 = u32::MAX / 128;
 /// Reads of so many seconds ago count 1/e.
 const MEMORY_SECONDS: f64 = 600.0;
 

@@ -24,7 +24,7 @@ pub use self::patterns::{Figure, Figures, Prefix, TYPES, add_figures, keep_large
 use crate::{Now, Random, Shard};
 
 /// Under load, one of so many accesses is a sample.
-const GAP_MAX: u32 = 64;
+const GAP_MAX: u32 = 96;
 /// The gap doubles after so many samples in a tick, and halves after a quarter of them.
 const SAMPLES_PER_TICK: u32 = 64;
 const STEP_MS: u64 = 1_000;
