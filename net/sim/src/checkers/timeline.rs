@@ -102,6 +102,7 @@ impl Period {
 impl Timeline {
     /// The first period is that in which the cluster forms.
     pub(super) fn new(plan: &Plan) -> Self {
+        let has = |workload| (plan.clients.iter()).any(|client| client.workload == workload);
         let mut timeline = Self {
             periods: Vec::new(),
             faults_count: 0,
@@ -111,15 +112,13 @@ impl Timeline {
             names: [None; MACHINES_MAX],
             stalls: Vec::new(),
             stopped_at: [None; MACHINES_MAX],
-            has_long_scripts: plan
-                .clients
-                .iter()
-                .any(|client| client.workload == Workload::LongScripts),
+            has_long_scripts: has(Workload::LongScripts),
             is_memory_full: plan.setup.full_memory.is_some(),
             may_evict: plan
                 .setup
                 .full_memory
-                .is_some_and(|policy| policy != Eviction::Never),
+                // As in memcached, a store that finds no memory removes the old value.
+                .is_some_and(|policy| policy != Eviction::Never || has(Workload::KeysByMemcached)),
         };
         timeline.current_period(0);
         timeline
