@@ -4,6 +4,7 @@ import concurrent.futures
 import json
 import os
 import signal
+import statistics
 import subprocess
 import tempfile
 import time
@@ -91,8 +92,13 @@ def a_million_of_ten(context):
             equal(link.call("DELMATCH", f"p{digit}:*"), 1_000_000)
             return time.monotonic() - since
 
-        alone = drop(9)
+        alone, rounds = drop(9), []
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            calm, dropping = p99_us(), pool.submit(drop, 8)
-            context.note(f"{alone:.2f} s alone; p99 {calm} us before and {p99_us()} us meanwhile, in {dropping.result():.2f} s")
+            for digit in range(5):
+                calm, dropping = p99_us(), pool.submit(drop, digit)
+                rounds.append((calm, p99_us(), dropping.result()))
+                fill(link, f"p{digit}:%d", range(1_000_000), bytes(32))
+                time.sleep(3)
+        calm, meanwhile, seconds = map(statistics.median, zip(*rounds, strict=True))
+        context.note(f"{alone:.2f} s alone; medians: p99 {calm} us before and {meanwhile} us meanwhile, in {seconds:.2f} s")
         context.target(alone <= 3, "3 s")

@@ -200,6 +200,12 @@ impl Client {
         if std::mem::take(&mut deletion.has_advanced) {
             deletion.deadline = context.now().plus_ms(PATIENCE_MS);
         }
+        if context.dispatcher.process().is_stopping() {
+            return Err(CommandError::Other(
+                "DELMATCH is incomplete: this node stops; send it again",
+            )
+            .into());
+        }
         if self.is_restricted {
             self.admit(
                 CommandId::DELMATCH.spec(),

@@ -222,6 +222,8 @@ impl Patterns {
                     (self.nodes_count < NODES_MAX).then_some(())?;
                     self.nodes_count += 1;
                     node.hashes.push(part.hash());
+                    // Most nodes have one child.
+                    node.children.reserve_exact(1);
                     node.children.push(Node {
                         glob: part.glob(),
                         ..Node::default()

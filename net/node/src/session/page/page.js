@@ -55,7 +55,8 @@ function timeChart(title, lines, y, remark) {
     const row = rows?.[index] ?? data?.now;
     if (row) figure.replaceChildren(y.format(row[lines[0]]), " ", element("small", {}, index == null ? remark(data) : clock(row.time)));
   };
-  const x = { field: "time", scale: { time: true }, format: (time) => clock(time).slice(0, rows.length > 40 ? 5 : 8) };
+  const splits = (_, __, from, to) => [0.15, 0.85].map((share) => from + share * (to - from));
+  const x = { field: "time", scale: { time: true }, splits, format: (time) => clock(time).slice(0, rows.length > 40 ? 5 : 8) };
   const draw = chart(area, { height: 120, lines, x, y, point: (at) => { index = at; label(); } });
   return (overview) => {
     data = overview;
