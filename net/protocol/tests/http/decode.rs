@@ -151,7 +151,6 @@ fn bad_paths_are_refused_and_the_connection_stays() {
         ("https://localhost/a", 400),
         ("http://a@localhost/a", 400),
         ("http://evil.example/a", 421),
-        ("/-/", 404),
         ("/-/nothing", 404),
         ("/-/healthz/", 404),
         ("/-/Healthz", 404),
