@@ -7,7 +7,8 @@
     instructions.py --record BINARY                  writes that file
 
 The counts repeat to a fraction of a percent on any machine, so they show changes that no timing does. The recorded ones
-are those of the build that .ci/run makes, and hold for one compiler and architecture.
+are those of the build that .ci/run makes, and hold for one compiler and architecture. They are without
+samples, whose number depends on the clock.
 """
 
 import argparse
@@ -110,7 +111,7 @@ class Subject:
     def fill(self) -> None:
         self.run(b"SET", 16, len(self.keys) // (16 * CONNECTIONS_COUNT) + 1)
         # The census of the new keys goes by the clock, and would weigh fifty times too much under valgrind.
-        time.sleep(7)
+        time.sleep(0 if os.environ.get("FULMAR_SAMPLING") == "no" else 7)
 
     def count(self, name: bytes, depth: int, rounds: int, *others: "Subject") -> int:
         """Instructions per command, with those of other nodes."""
@@ -171,6 +172,8 @@ def main() -> int:
     for mode in ("--cluster", "--check", "--record"):
         modes.add_argument(mode, action="store_true")
     options = parser.parse_args()
+    if options.check or options.record:
+        os.environ["FULMAR_SAMPLING"] = "no"
     folder = Path(tempfile.mkdtemp(prefix="fulmar-instructions-"))
     counts = (measure_cluster if options.cluster else measure)(options.binary, folder)
     print(*(f"{load}: {count}" for load, count in counts.items()), f"profiles: {folder}", sep="\n")

@@ -25,6 +25,7 @@ import sys
 import tempfile
 import threading
 import time
+import zlib
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
@@ -87,7 +88,8 @@ def configurations(options):
 def selected(options, module):
     """The (check, configuration) pairs to run, in order.
 
-    In the short form, unrestricted checks skip two shards in borrow mode: four shards cover that mode.
+    In the short form, unrestricted checks skip two shards in borrow mode: four shards cover that mode. They also
+    skip one of the other three configurations, which depends on their name and the seed.
     """
     redis = is_redis(options.server)
     wanted = [Configuration(1, "none")] if redis else list(configurations(options))
@@ -101,6 +103,8 @@ def selected(options, module):
             continue
         is_unrestricted = check.shards is None and check.dispatch is None
         chosen = [one for one in wanted if check.wants(one, redis) and not (is_unrestricted and one == spared)]
+        if is_unrestricted and spared and check.timeout < SLOW_SECONDS:
+            del chosen[(zlib.crc32(check.name.encode()) + options.seed) % len(chosen)]
         is_slow = check.timeout >= SLOW_SECONDS and not options.long
         yield from ((check, configuration) for configuration in (chosen[-1:] if is_slow else chosen))
 
