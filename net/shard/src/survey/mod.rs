@@ -26,7 +26,7 @@ use crate::{Now, Random, Shard};
 /// Under load, one of so many accesses is a sample.
 const GAP_MAX: u32 = 96;
 /// The gap doubles after so many samples in a tick, and halves after a quarter of them.
-const SAMPLES_PER_TICK: u32 = 64;
+const SAMPLES_PER_TICK: u32 = 16;
 const STEP_MS: u64 = 1_000;
 
 /// What a command has done to a key.

@@ -124,17 +124,13 @@ impl<'k> Part<'k> {
     }
 
     /// `u7` as `u*`.
-    fn without_number(self) -> Self {
-        let end = self
-            .text
-            .iter()
-            .rposition(|byte| !byte.is_ascii_digit())
-            .map_or(0, |last| last + 1);
-        Self {
+    fn without_number(self) -> Option<Self> {
+        let end = self.text.iter().rposition(|byte| !byte.is_ascii_digit())? + 1;
+        (end < self.text.len()).then(|| Self {
             text: &self.text[..end],
-            has_star: self.has_star || end < self.text.len(),
+            has_star: true,
             ..self
-        }
+        })
     }
 
     fn any(self) -> Self {
@@ -199,15 +195,12 @@ impl Patterns {
                 _ => Part::new(&[], None).any(),
             };
             let hash = part.hash();
-            let known = node.place_of(hash);
+            let numbered = part
+                .without_number()
+                .and_then(|any| node.place_of(any.hash()));
+            let known = numbered.or_else(|| node.place_of(hash));
             let place = known.or_else(|| {
-                let (children_max, numbered) = (
-                    CHILDREN_MAX[depth.min(1)],
-                    node.place_of(part.without_number().hash()),
-                );
-                if numbered.is_some() {
-                    return numbered;
-                }
+                let children_max = CHILDREN_MAX[depth.min(1)];
                 if node.children.len() >= children_max && (depth > 0 || node.candidates.is_none()) {
                     self.has_changed_shape = true;
                     // At the root, parts that were seen again are likely to be names.
