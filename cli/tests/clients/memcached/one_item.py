@@ -25,6 +25,9 @@ def store(key, value, flags=7):
 def through_all_protocols(writer, reader):
     with Link(writer.memcached_port) as link, Link(reader.memcached_port) as binary, Connection(reader.port) as resp:
         for key, value in ((b"item%d" % number, os.urandom(length)) for number, length in enumerate(LENGTHS * 2)):
+            # With nothing behind it.
+            binary.socket.sendall(packet(0x01, key, bytes(8), value))
+            equal([binary.response()[1], resp.call("GET", key) == value], [0, True], "a binary store")
             link.expect(store(key, value), b"STORED\r\n")
             version, (status, headers, body) = link.version_of(key), ask(reader, "GET", key)
             equal([status, headers["ETag"], int(headers["TTL"]) > 900, body == value], [200, f'"{version}"', True, True], "HTTP")

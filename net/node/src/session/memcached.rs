@@ -64,9 +64,11 @@ impl MemcachedSession {
         self.value().map_or(0, |value| value.bytes_count) + self.client.arriving_bytes()
     }
 
-    /// The missing bytes of a long value.
+    /// The missing bytes of a long value but the last, which must come as input: nothing follows a binary value that would
+    /// have its command executed.
     pub(crate) fn value_bytes_left(&self) -> usize {
-        self.value().map_or(0, |_| self.decoder.value_bytes_left())
+        self.value()
+            .map_or(0, |_| self.decoder.value_bytes_left().saturating_sub(1))
     }
 
     /// Calls `fill` to write its next part directly into the engine's memory, if that is possible now.
@@ -75,6 +77,7 @@ impl MemcachedSession {
         context: &mut Context<'_, '_>,
         fill: impl FnOnce(Rooms<'_>) -> usize,
     ) {
+        let bytes_left = self.value_bytes_left();
         if let Some(value) = self
             .arriving
             .as_mut()
@@ -83,7 +86,7 @@ impl MemcachedSession {
                 .prepare_part((0, 0), &mut self.client, context)
                 .is_ok()
         {
-            let count = value.fill(self.decoder.value_bytes_left(), context, fill);
+            let count = value.fill(bytes_left, context, fill);
             self.decoder.skip_value(count);
         }
     }
