@@ -1,6 +1,7 @@
 """A cluster's snapshots, and its answers to clients of Sentinel."""
 
 import os
+import shutil
 import signal
 import time
 
@@ -20,6 +21,10 @@ def start_with_snapshots(cluster):
     for node in cluster.nodes:
         node.flags["snapshot_dir"] = f"{node.directory}/snapshots"
     cluster.start()
+
+
+def master_of(node):
+    return node.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
 
 
 @check(timeout=100, **ONCE)
@@ -79,6 +84,25 @@ def a_lone_node_waits_for_the_other_snapshots(context):
             node.start()
         cluster.wait_ready()
         require_same(want, state(cluster.nodes[1].port), "after the power cut")
+
+
+@check(timeout=100, **ONCE)
+def a_node_without_its_snapshot_waits(context):
+    """The senior of two nodes is a quorum by itself. It would otherwise go on after 10 s, and empty all ranges."""
+    with Cluster(context, 2, start=False) as cluster:
+        start_with_snapshots(cluster)
+        senior, junior = sorted(cluster.nodes, key=lambda node: node.port != int(master_of(node)[1]))
+        with senior.connect() as link:
+            send_all(link, (("SET", number, number) for number in range(300)))
+        want = state(senior.port)
+        cluster.operator("stop")
+        require([node.server.wait(30) for node in cluster.nodes] == [0, 0], "a node has failed")
+        shutil.rmtree(senior.flags["snapshot_dir"])
+        senior.start()
+        time.sleep(12)
+        junior.start()
+        cluster.wait_ready()
+        require_same(want, state(senior.port), "after the stop")
 
 
 @check(timeout=100, **ONCE)

@@ -14,6 +14,8 @@ pub(super) struct Restart {
     pub(super) has_restored: bool,
     /// That was when the whole cluster stopped.
     pub(super) is_after_stop: bool,
+    /// The member that this node still is stopped with all others, even if its own snapshot is lost.
+    knows_of_stop: bool,
     /// An operator is about to stop all members.
     is_frozen: bool,
     /// All members are leaving, and keep their ranges.
@@ -30,7 +32,7 @@ impl Restart {
             .member(me)
             .is_none_or(|member| member.incarnation == incarnation)
         {
-            (self.has_restored, self.is_after_stop) = (false, false);
+            (self.has_restored, self.is_after_stop, self.knows_of_stop) = (false, false, false);
         }
     }
 }
@@ -39,6 +41,12 @@ impl Coordinator {
     /// This node writes a snapshot when it stops.
     pub fn note_snapshots(&mut self) {
         self.restart.has_snapshots = true;
+    }
+
+    /// This earlier start of the node stopped together with all other members.
+    pub fn note_stop_of(&mut self, start: Incarnation) {
+        let member = (self.decided.as_ref()).and_then(|topology| topology.member(self.me));
+        self.restart.knows_of_stop = member.is_some_and(|member| member.incarnation <= start);
     }
 
     /// This node has loaded these ranges from a snapshot, and only now takes part. `is_after_stop`: the other members
@@ -77,7 +85,7 @@ impl Coordinator {
 
     /// How long after its start this node waits at most for the other members.
     pub fn restart_wait_ms(&self) -> u64 {
-        if !self.stopped().is_empty() {
+        if self.were_all_stopped() {
             STOPPED_WAIT_MS
         } else if self.restart.has_restored && !self.hears_earlier_process() {
             LOADING_WAIT_MS
@@ -107,7 +115,7 @@ impl Coordinator {
         };
         let have_all_ranges = || {
             let (mut restored, stopped) = (self.restored_by(topology.members()), self.stopped());
-            restored.retain(|node, _| stopped.is_empty() || stopped.contains(node));
+            restored.retain(|node, _| !self.were_all_stopped() || stopped.contains(node));
             topology.ranges().all(|(range, copies)| {
                 let mut holders = [&copies.primary].into_iter().chain(&copies.replicas);
                 holders.any(|node| restored.get(node).is_some_and(|all| all.contains(range)))
@@ -118,7 +126,7 @@ impl Coordinator {
                 || self.now.ms_since(self.started) >= RESTART_WAIT_MS && have_all_ranges()
         };
         // After a stop such a process is still writing its snapshot. If it goes on instead, it proposes by itself.
-        let is_still_stopping = || !self.stopped().is_empty() && self.hears_earlier_process();
+        let is_still_stopping = || self.were_all_stopped() && self.hears_earlier_process();
         // However long this node has waited, one that has just started may have the snapshots that count.
         let is_greeting_due = || {
             let is_due = |one: &Member| self.is_heard(one.id) && !is_back(one);
@@ -138,6 +146,10 @@ impl Coordinator {
             Some((member.id, ranges.clone()))
         };
         members.iter().filter_map(of).collect()
+    }
+
+    fn were_all_stopped(&self) -> bool {
+        self.restart.knows_of_stop || !self.stopped().is_empty()
     }
 
     /// The members whose snapshots are from the stop of the whole cluster.

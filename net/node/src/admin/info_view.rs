@@ -91,7 +91,7 @@ impl Node for InfoView<'_, '_> {
             && process.is_frozen(self.dispatcher.now())
         {
             shared.admin.freeze(fulmar_cluster::Time(u64::MAX));
-            process.snapshots.note_cluster_stop();
+            process.note_cluster_stop();
             return process.stop();
         }
         match is_now {

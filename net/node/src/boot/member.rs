@@ -17,6 +17,7 @@ use crate::control::Parts as ControlParts;
 use crate::control::discovery::Discovery;
 use crate::control::remembered::Remembered;
 use crate::control::state::State;
+use crate::control::stop_mark;
 use crate::host::{DatagramSocket, Disk, Host};
 use crate::process::cluster::Shared;
 
@@ -173,5 +174,9 @@ fn coordinator(
         Minority::Serve => CoordinatorMinority::Serve,
         Minority::Refuse => CoordinatorMinority::Refuse,
     };
-    Coordinator::new(coordinator, Time(host.boot_ms()))
+    let mut coordinator = Coordinator::new(coordinator, Time(host.boot_ms()));
+    if let Some(start) = stop_mark::read(cluster, host) {
+        coordinator.note_stop_of(start);
+    }
+    coordinator
 }

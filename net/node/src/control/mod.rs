@@ -15,6 +15,7 @@ mod readiness;
 pub(crate) mod remembered;
 pub(crate) mod seeds;
 pub(crate) mod state;
+pub(crate) mod stop_mark;
 mod tasks;
 
 use std::collections::VecDeque;
@@ -468,7 +469,7 @@ impl<'n> Control<'n> {
                 CoordinatorEvent::Left => {
                     self.has_left = true;
                     if self.coordinator.stops_with_all() {
-                        self.process.snapshots.note_cluster_stop();
+                        self.process.note_cluster_stop();
                     }
                 }
             }

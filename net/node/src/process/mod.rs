@@ -23,6 +23,7 @@ use crate::config::tuning::Tuning;
 use crate::config::{Config, Dispatch, Io};
 use crate::connection::tls::TlsSettings;
 use crate::control::operator_requests::AdminRequest;
+use crate::control::stop_mark;
 use crate::host::{Descriptor, Host, Sabotage};
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
@@ -317,6 +318,15 @@ impl Process {
                 self.host.note_stopping();
             }
             None => self.stop(),
+        }
+    }
+
+    /// Notes that all other members stop at the same point of their logs.
+    pub(crate) fn note_cluster_stop(&self) {
+        if let Some(shared) = &self.cluster
+            && self.snapshots.note_cluster_stop()
+        {
+            stop_mark::write(shared.incarnation, &shared.config, &*self.host);
         }
     }
 

@@ -187,10 +187,12 @@ impl Snapshots {
         now.time.0 <= self.contended_ms.load(Relaxed) + 1
     }
 
-    /// The other members stop at the same point of their logs.
-    pub(crate) fn note_cluster_stop(&self) {
+    /// The other members stop at the same point of their logs. False if that was known.
+    pub(crate) fn note_cluster_stop(&self) -> bool {
         let mut state = lock(&self.state);
+        let is_new = !state.is_cluster_stop;
         state.is_cluster_stop |= state.last == Last::Planned;
+        is_new
     }
 
     pub(crate) fn is_cluster_stop(&self) -> bool {

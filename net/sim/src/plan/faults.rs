@@ -1,7 +1,6 @@
 //! What goes wrong in a run, and what operators do.
 
 use fastrand::Rng;
-use fulmar_node::Minority;
 
 use super::{Setup, pick};
 use crate::kernel::CLIENTS;
@@ -214,12 +213,7 @@ impl Chooser<'_> {
                     && self.nodes_count > 1,
             };
             let most_ms = pick(self.rng, &[500, 500, 3_000, 16_000]);
-            // A node without its snapshot knows of no stop, and would serve an empty branch.
-            let may_branch = damaged < self.nodes_count && setup.minority == Minority::Serve;
-            let for_ms = self
-                .rng
-                .u64(..most_ms)
-                .min(if may_branch { 6_000 } else { most_ms });
+            let for_ms = self.rng.u64(..most_ms);
             self.faults.push(Fault {
                 at_ms,
                 for_ms,

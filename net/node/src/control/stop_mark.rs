@@ -1,0 +1,26 @@
+//! A file in the node directory that names the last start which stopped together with the whole cluster.
+//!
+//! A snapshot says so, too, but may be lost. The node must then still wait for the members that have theirs.
+
+use std::path::PathBuf;
+
+use fulmar_cluster::Incarnation;
+
+use crate::config::cluster::ClusterConfig;
+use crate::host::Host;
+
+fn path(config: &ClusterConfig) -> PathBuf {
+    config.directory.join("stopped")
+}
+
+pub(crate) fn write(start: Incarnation, config: &ClusterConfig, host: &dyn Host) {
+    let path = path(config);
+    if let Err(error) = host.replace(&path, format!("{}\n", start.0).as_bytes()) {
+        tracing::error!("cannot write {}: {error}", path.display());
+    }
+}
+
+pub(crate) fn read(config: &ClusterConfig, host: &dyn Host) -> Option<Incarnation> {
+    let text = String::from_utf8(host.read(&path(config)).ok()?).ok()?;
+    text.trim().parse().ok().map(Incarnation)
+}
