@@ -17,6 +17,10 @@ pub(crate) struct Guard(Vec<Span<u64>>);
 
 impl Guard {
     pub(crate) fn choose(&mut self, span: Span<u64>, timeline: &Timeline) -> Verdict {
+        // A store that finds no memory takes the lock with it.
+        if timeline.is_memory_full {
+            return Ok(());
+        }
         let is_too_close = |other: &Span<u64>| {
             let start = other.start.min(span.start);
             span.end - start < (PERIOD_MS - SLACK_MS) * MS && timeline.keeps_all_since(start)
