@@ -105,7 +105,8 @@ impl Store {
             Ok(())
         };
         let loaded = load();
-        self.shard.end_loading(loaded.is_ok());
+        self.shard
+            .end_loading(loaded.is_ok().then_some(summary), self.now);
         loaded
     }
 

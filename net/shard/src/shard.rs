@@ -445,6 +445,17 @@ impl Shard {
         self.budget.iter().for_each(|budget| budget.note_unused());
     }
 
+    /// The milliseconds until a delayed flush, if one is to come.
+    pub fn ms_until_flush(&self, now: Now) -> Option<u64> {
+        self.flush_at?.0.checked_sub(now.time.0)
+    }
+
+    /// Takes over another node's delayed flush, unless it knows of one.
+    pub fn expect_flush(&mut self, ms: u64, now: Now) {
+        let time = Time(now.time.0.saturating_add(ms));
+        self.flush_at.get_or_insert(time);
+    }
+
     /// Deletes all keys.
     pub(crate) fn flush(&mut self, now: Now) {
         if let Some(replica) = &mut self.replica {

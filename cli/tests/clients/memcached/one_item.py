@@ -10,6 +10,7 @@ from certificates import Certificates
 from checks import check
 from harness import free_port, require, rss_bytes, wait_until
 from http_values.requests import ask
+from keeping.data import loaded
 from memcached.wire import ONCE, Link, packet, serve, three_nodes
 from redis_py import equal
 from resp import Connection
@@ -88,6 +89,39 @@ def kept_by_nodes(context):
         equal([node.server.wait(30) for node in cluster.nodes], [0, 0, 0], "exit codes")
         cluster.start()
         is_kept("snapshots")
+
+
+@check(timeout=60, **ONCE)
+def a_delayed_flush_is_not_forgotten(context):
+    """By a server that restarts before or after its time, and by a node that joins meanwhile."""
+
+    def fill_and_flush(server, seconds):
+        with Link(server.memcached_port) as link:
+            link.text(b"".join(store(b"key%d" % number, b"old") for number in range(100)))
+            link.expect(b"flush_all %d\r\n" % seconds, b"OK\r\n")
+
+    def count(server):
+        with loaded(server.port) as link:
+            return link.call("DBSIZE")
+
+    folder = tempfile.mkdtemp()
+    with serve(context, snapshot_dir=folder) as server:
+        fill_and_flush(server, 1)
+    time.sleep(1)
+    with serve(context, snapshot_dir=folder) as server:
+        equal(count(server), 0, "keys after the time")
+        fill_and_flush(server, 4)
+    with serve(context, snapshot_dir=folder) as server:
+        equal(count(server), 100, "keys before the time")
+        wait_until(lambda: count(server) == 0, 10, "the flush after a restart")
+
+    with three_nodes(context) as cluster:
+        first, second, third = cluster.nodes
+        third.terminate()
+        fill_and_flush(first, 8)
+        third.start()
+        cluster.wait_ready()
+        wait_until(lambda: count(second) == 0, 15, "the flush after a join")
 
 
 @check(timeout=30, **ONCE)

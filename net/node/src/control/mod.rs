@@ -43,7 +43,7 @@ use crate::link::links::Remote;
 use crate::process::Process;
 use crate::process::cluster::{Serving, Shared};
 use crate::process::view::View;
-use crate::request::news::offer_libraries;
+use crate::request::news::offer_news;
 use crate::shards::dispatch::Dispatcher;
 use crate::users::exchange::UsersExchange;
 use publish::INFORM_MS_MAX;
@@ -266,11 +266,8 @@ impl<'n> Control<'n> {
         self.follow_coordinator(dispatcher);
         self.publish_state(now);
         self.publish_status(now);
-        if let Some(topology) = &self.installed {
-            let who = (&**topology, self.shared.own, &*self.silent);
-            let told = (self.users_exchange).turn(who, &self.process.access, now, dispatcher);
-            offer_libraries(&told, dispatcher);
-        }
+        let told = (self.users_exchange).turn(&self.process.access, now, dispatcher);
+        offer_news(&told, dispatcher);
         self.stop_if_left(now);
         Wanted {
             timer: self.next_timer(now),

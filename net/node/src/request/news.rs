@@ -23,6 +23,7 @@ use crate::push::pubsub::names_key_events;
 use crate::session::clients::Registration;
 use crate::shards::dispatch::Dispatcher;
 use crate::shards::message::ReplyForm;
+use crate::shards::token::Tokens;
 
 pub(crate) const NAME: &[u8] = b"NEWS";
 
@@ -39,6 +40,8 @@ const LIBRARIES_WANTED: &[u8] = b"libraries-wanted";
 const EVENTS: &[u8] = b"events";
 /// The sender has plain subscribers to keyspace events of these classes.
 const LISTENING: &[u8] = b"listening";
+/// The milliseconds until a delayed flush, for members that came after it was asked for.
+const FLUSH: &[u8] = b"flush";
 
 /// The longest text with records.
 const USERS_BYTES_MAX: usize = 1 << 20;
@@ -121,6 +124,14 @@ pub(crate) fn apply(args: &[&[u8]], from: NodeId, context: &mut Context<'_, '_>)
             let records = context.dispatcher.scripts.library_records();
             return tell(&[from], LIBRARIES, &records, context.dispatcher);
         }
+        [FLUSH, text] => {
+            if let Ok(ms) = text.try_into().map(u64::from_le_bytes) {
+                let now = context.dispatcher.now();
+                InfoView::new(context.dispatcher, Some(context.tokens))
+                    .change_shards(|shard| shard.expect_flush(ms, now));
+            }
+            return;
+        }
         [EVENTS, &[low, high]] => process.key_events.set_classes(classes(low, high)),
         [LISTENING, &[low, high]] => process
             .key_events
@@ -147,12 +158,22 @@ pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
     );
 }
 
-/// Lets these members compare their libraries with this node's.
-pub(crate) fn offer_libraries(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
-    if !to.is_empty()
-        && let Some(summary) = dispatcher.scripts.library_summary()
-    {
+/// Tells these members what they may have missed: the summary of the libraries, and a delayed flush.
+pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
+    if to.is_empty() {
+        return;
+    }
+    if let Some(summary) = dispatcher.scripts.library_summary() {
         tell(to, LIBRARIES_OFFERED, summary.as_bytes(), dispatcher);
+    }
+    let (own, mut tokens) = (
+        dispatcher.own_shard(),
+        Tokens::new(&dispatcher.process().shards),
+    );
+    if tokens.take_soon(own)
+        && let Some(ms) = tokens.shard(own).ms_until_flush(dispatcher.now())
+    {
+        tell(to, FLUSH, &ms.to_le_bytes(), dispatcher);
     }
 }
 

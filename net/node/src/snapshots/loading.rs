@@ -141,9 +141,10 @@ impl Reader {
             return;
         };
         let damage = lock(&self.load.damage).take();
+        let whole = damage.is_none().then_some(summary);
         let (mut items, mut dropped, mut ranges) = (0, 0, RangeSet::EMPTY);
         for index in (0..process.config.shards).map(ShardIndex) {
-            let loaded = tokens.shard(index).end_loading(damage.is_none());
+            let loaded = tokens.shard(index).end_loading(whole, dispatcher.now());
             (items, dropped) = (items + loaded.items_count, dropped + loaded.dropped_count);
             ranges.insert_all(&loaded.ranges);
             if tokens.shard(index).cache.may_have_large_tree() {

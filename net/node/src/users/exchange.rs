@@ -1,7 +1,7 @@
 //! Sends the records of users to other nodes: to all after a change here, to each node that joins or returns,
 //! and now and then to a random one, since messages may be lost.
 
-use fulmar_cluster::{Member, NodeId, Time, Topology};
+use fulmar_cluster::{Member, NodeId, Time};
 use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
 
 use super::access::Access;
@@ -21,19 +21,21 @@ pub(crate) struct UsersExchange {
 }
 
 impl UsersExchange {
-    /// Sends the records that are due. `silent` members get them when they are heard again. Returns to whom.
+    /// Sends the records that are due. Silent members get them when they are heard again. Returns to whom.
     pub(crate) fn turn(
         &mut self,
-        (topology, own, silent): (&Topology, NodeId, &[NodeId]),
         access: &Access,
         now: Time,
         dispatcher: &mut Dispatcher<'_>,
     ) -> Vec<NodeId> {
+        // Control may have a newer topology, but nothing can be forwarded to members that this core has yet to see.
+        let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view()).cloned() else {
+            return Vec::new();
+        };
         let changes = access.own_changes();
         let is_changed = std::mem::replace(&mut self.told_changes, changes) != changes;
-        let others = topology.members().iter().filter(|member| member.id != own);
-        let heard: Vec<&Member> = others
-            .filter(|member| !silent.contains(&member.id))
+        let heard: Vec<&Member> = (view.topology().members().iter())
+            .filter(|member| member.id != view.own() && view.is_heard(member.id))
             .collect();
         let is_due = now >= self.repeat_at;
         let is_told = |member: &Member| {

@@ -109,6 +109,12 @@ impl Value {
     }
 }
 
+/// A Unix time on the monotonic clock; the present if it is past.
+fn time_of(unix_ms: u64, now: Now) -> Time {
+    let left_ms = unix_ms.saturating_add_signed(now.unix_ms.saturating_neg());
+    Time(now.time.0.saturating_add(left_ms))
+}
+
 /// A record's attributes, with what is left of its grace time.
 fn attributes_of(record: &Record<'_>, now: Now) -> Attributes {
     let mut attributes = (record.attributes.decode(now.time)).expect("it was read with its record");
@@ -159,10 +165,7 @@ impl Shard {
         let is_of = |one: &Staged| one.key.0 == key.database() && *one.key.1 == *key.bytes();
         let place = self.staged.iter().position(is_of);
         let staged = place.map(|place| self.staged.swap_remove(place).value);
-        let expiry = record.deadline.map_or(Expiry::Never, |unix_ms| {
-            let left_ms = unix_ms.saturating_add_signed(now.unix_ms.saturating_neg());
-            Expiry::At(Time(time.0.saturating_add(left_ms)))
-        });
+        let expiry = (record.deadline).map_or(Expiry::Never, |at| Expiry::At(time_of(at, now)));
         let value = match (record.kind, staged) {
             (Kind::String, None) if record.attributes.present == 0 => {
                 return cache.set(key, record.body, expiry, time).is_ok();
@@ -206,14 +209,19 @@ impl Shard {
         }
     }
 
-    /// Ends the loading. Unless `is_whole`, nothing of it stays.
-    pub fn end_loading(&mut self, is_whole: bool) -> Loaded {
+    /// Ends the loading of the snapshot with this summary. `None`: it is damaged, so nothing of it stays.
+    pub fn end_loading(&mut self, summary: Option<&Summary>, now: Now) -> Loaded {
         for value in self.staged.drain(..).filter_map(|staged| staged.value) {
             value.free(&mut self.cache);
         }
         let dropped_count = std::mem::take(&mut self.dropped_count);
+        self.flush_at = (summary.and_then(Summary::flush_unix_ms)).map(|at| time_of(at, now));
+        let is_flushed = self.flush_at.take_if(|at| *at <= now.time).is_some();
+        if is_flushed {
+            self.cache.flush_database(Database::FIRST);
+        }
         // A copy may lack only what can be evicted.
-        if !is_whole || self.lacks_protected && self.replica.is_some() {
+        if summary.is_none() || (is_flushed || self.lacks_protected) && self.replica.is_some() {
             self.cache.flush();
             (self.replica.iter_mut()).for_each(|replica| replica.replication.forget_restored());
         }

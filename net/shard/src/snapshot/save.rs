@@ -285,6 +285,9 @@ impl Shard {
             });
             (stream.deadlines.entry(*label).or_default()).insert(bytes.clone(), unix_ms);
         }
+        if let Some(time) = self.flush_at {
+            stream.set_flush_unix_ms(unix_ms_of(time, now));
+        }
         if let Some(replication) = self.replication() {
             replication.encode_copies(&mut stream.copies);
         }

@@ -7,6 +7,9 @@ use fulmar_cluster::NodeId;
 use super::record::{Label, number, put_number, put_text, text};
 use crate::SHARDS_COUNT_MAX;
 
+/// The time of a delayed flush is stored as a later deadline with this label, which no database has.
+const FLUSH_LABEL: Label = Label::MAX;
+
 /// When a snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occasion {
@@ -61,6 +64,12 @@ impl Summary {
         highest.map_or(0, |number| number + 1)
     }
 
+    /// The time of a delayed flush that was still to come.
+    pub(super) fn flush_unix_ms(&self) -> Option<u64> {
+        let of = |stream: &Stream| stream.deadlines.get(&FLUSH_LABEL)?.values().copied().next();
+        self.streams.iter().find_map(of)
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let node = [self.node.is_some().into(), self.node.map_or(0, |id| id.0)];
         for number in [[self.unix_ms, self.occasion as u64], node].concat() {
@@ -91,6 +100,10 @@ impl Summary {
 }
 
 impl Stream {
+    pub(super) fn set_flush_unix_ms(&mut self, unix_ms: u64) {
+        (self.deadlines).insert(FLUSH_LABEL, [(Vec::new(), unix_ms)].into());
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         put_number(self.blocks_count, out);
         put_number(self.databases.len() as u64, out);
