@@ -125,6 +125,10 @@ pub enum SentinelCommand {
     Replicas,
     /// SENTINEL SENTINELS
     Sentinels,
+    /// SENTINEL CKQUORUM
+    CheckQuorum,
+    /// SENTINEL MYID
+    OwnId,
 }
 
 /// LATENCY subcommands.

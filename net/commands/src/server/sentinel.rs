@@ -31,6 +31,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("sentinel|sentinels", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::Sentinels, Some(args[2]))))
         .ruled_like(RULE)
         .docs("2.8.4", "O(N) where N is the number of nodes", "Describe the other nodes that answer these commands"),
+    server(("sentinel|ckquorum", 3), Group::Cluster, ALWAYS, |args| Ok(Command::Sentinel(SentinelCommand::CheckQuorum, Some(args[2]))))
+        .ruled_like(RULE)
+        .docs("2.8.4", "O(N) where N is the number of nodes", "Tell whether enough nodes are alive for a failover"),
+    server(("sentinel|myid", 2), Group::Cluster, ALWAYS, |_| Ok(Command::Sentinel(SentinelCommand::OwnId, None)))
+        .ruled_like(RULE)
+        .docs("6.2.0", "O(N) where N is the number of nodes", "Get the id of this node"),
     server(("sentinel|help", 2), Group::Cluster, ALWAYS, help)
         .ruled_like(RULE)
         .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),

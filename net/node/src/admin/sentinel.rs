@@ -83,6 +83,11 @@ impl Instance {
     }
 }
 
+fn hears_quorum(view: &ClusterView) -> bool {
+    let topology = view.topology();
+    topology.is_quorum(|id| (topology.rank(id)).is_some_and(|rank| view.members()[rank].is_heard()))
+}
+
 pub(super) fn answer(
     (command, name): (SentinelCommand, Option<&[u8]>),
     client: &ClientState,
@@ -92,7 +97,7 @@ pub(super) fn answer(
     let config = node.config();
     // StackExchange.Redis sends SENTINEL MASTERS to each server, and gives no keys to one that answers.
     let is_at_sentinel = matches!(client.address, ClientAddress::Tcp { local, .. } if Some(local.port()) == config.sentinel_port);
-    if name.is_none() && !is_at_sentinel {
+    if (command, name) == (SentinelCommand::Master, None) && !is_at_sentinel {
         return Err(CommandError::unknown_command(&[b"SENTINEL", b"MASTERS"]));
     }
     let all: Vec<Instance> = match node.cluster() {
@@ -149,6 +154,20 @@ pub(super) fn answer(
             let others = all.iter().filter(|one| !one.is_own);
             reply.array(others.clone().count());
             others.for_each(|one| one.describe(("sentinel", one.port), &[], reply));
+        }
+        SentinelCommand::CheckQuorum => {
+            let usable = format!("{} usable Sentinels.", all.len());
+            if node.cluster().is_some_and(|view| !hears_quorum(&view)) {
+                let text = format!("NOQUORUM {usable} Not enough nodes are alive for a failover");
+                return Err(CommandError::script(&text));
+            }
+            reply.status(&format!(
+                "OK {usable} Quorum and failover authorization can be reached"
+            ));
+        }
+        SentinelCommand::OwnId => {
+            let own = all.iter().find(|one| one.is_own);
+            reply.bulk(own.ok_or(CommandError::ClusterDown)?.id.as_bytes());
         }
     }
     Ok(())
