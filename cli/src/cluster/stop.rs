@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::status::Member;
-use crate::node::{Node, NodeError};
+use crate::node::{Node, NodeError, PONG_MAX};
 use crate::tool::Ending;
 
 const ROUND_GAP: Duration = Duration::from_millis(20);
@@ -20,6 +20,16 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
         .map(connect)
         .collect::<Result<_, _>>()?;
     nodes.iter_mut().try_for_each(Node::ping)?;
+    // FREEZE would say so, too, but only after the nodes before have paused their writes.
+    for node in &mut nodes {
+        let info = node.query::<String>(&["INFO", "persistence"], PONG_MAX);
+        if info.is_ok_and(|info| info.contains("snapshots_enabled:0")) {
+            return Err(NodeError::Refused {
+                address: node.address().to_owned(),
+                text: "snapshots are off: start it with --snapshot-dir".to_owned(),
+            });
+        }
+    }
     let (started, mut quiet_count) = (Instant::now(), 0);
     // In the first quiet round a node may have got a write after it was asked. Nodes go on by themselves if this fails.
     while quiet_count < 2 && started.elapsed() < REPLICAS_WAIT {

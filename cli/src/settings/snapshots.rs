@@ -22,7 +22,8 @@ impl Settings {
             Duration::from_secs(count.into())
         });
         Ok((!directory.as_os_str().is_empty()).then(|| SnapshotConfig {
-            directory: directory.clone(),
+            // Backup scripts ask for it by CONFIG GET, from another working directory.
+            directory: std::path::absolute(directory).unwrap_or_else(|_| directory.clone()),
             every: (every > 0).then(|| seconds(every)),
             age_max: seconds(
                 (self.snapshot_max_age).unwrap_or_else(|| every.saturating_add(GRACE_SECONDS)),

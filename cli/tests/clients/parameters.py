@@ -49,7 +49,7 @@ def all_parameters(context: Context) -> None:
             expected = {
                 "aclfile": "", "appendonly": "no", "bind": "127.0.0.1", "busy-reply-threshold": "5000",
                 "client-output-buffer-limit": f"normal {7 << 20} 0 0 pubsub 33554432 8388608 60",
-                "cluster-enabled": "no", "databases": "5", "latency-monitor-threshold": "0", "loglevel": "notice",
+                "cluster-enabled": "no", "databases": "5", "dbfilename": "cache.snapshot", "dir": "", "latency-monitor-threshold": "0", "loglevel": "notice",
                 "lua-time-limit": "5000", "script-time-limit": "30000",
                 "maxclients": "200", "maxmemory": str(128 << 20), "maxmemory-policy": "allkeys-s3-fifo",
                 "notify-keyspace-events": "", "port": str(server.port), "protected-mode": "no", "proto-max-bulk-len": str(5 << 20), "requirepass": "", "save": "",
@@ -65,7 +65,8 @@ def all_parameters(context: Context) -> None:
                 if name in CHANGED:
                     require(reply == b"OK", f"{name}: {reply}")
                 else:
-                    require(isinstance(reply, ErrorReply) and "can't set immutable config" in reply, f"{name}: {reply}")
+                    cause = "Invalid save" if name == "save" else "can't set immutable config"
+                    require(isinstance(reply, ErrorReply) and cause in reply, f"{name}: {reply}")
             require(parameters(link) == {**expected, **CHANGED}, f"{parameters(link)}")
 
 

@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import subprocess
 import time
 
 import redis
@@ -105,6 +106,18 @@ def a_node_without_its_snapshot_waits(context):
         require_same(want, state(senior.port), "after the stop")
 
 
+@check(timeout=60, **ONCE)
+def a_refused_stop_pauses_nothing(context):
+    """One node has no snapshots."""
+    with Cluster(context, 2, start=False) as cluster:
+        first, second = cluster.nodes
+        first.flags["snapshot_dir"] = f"{first.directory}/snapshots"
+        cluster.start()
+        done = subprocess.run([context.server, "cluster", "stop", "--node", f"{first.host}:{first.port}"], capture_output=True, text=True, timeout=30)
+        require(done.returncode != 0 and "snapshots are off" in done.stderr, done.stderr)
+        require("cmdstat_cluster|freeze" not in str(first.call("INFO", "commandstats")), "writes were paused")
+
+
 @check(timeout=100, **ONCE)
 def sentinel_clients_outlive_their_master(context):
     """redis-py and ioredis write through a kill of the node that they were sent to."""
@@ -122,6 +135,9 @@ def sentinel_clients_outlive_their_master(context):
             listener.ok("SUBSCRIBE", "+switch-master")
             require(master.set("before", 1) and sentinel.discover_slaves("mymaster"), "no replicas")
             wait_until(lambda: f"wrote at {victim.port}" in ioredis.output("stdout"), 30, "ioredis writes")
+            require(other.call("SENTINEL", "CKQUORUM", "mymaster").startswith(b"OK 3 usable"), "no quorum")
+            ids = [one["runid"] for one in sentinel.sentinels[cluster.nodes.index(victim)].sentinel_sentinels("mymaster")]
+            require(other.call("SENTINEL", "MYID").decode() in ids, "another id than the others tell")
             master.wait(1, 5_000)
             victim.kill()
             while not listener.reply()[2].decode().startswith(f"mymaster {victim.host} {victim.port} "):

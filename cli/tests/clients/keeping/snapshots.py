@@ -14,8 +14,9 @@ import urllib.error
 import urllib.request
 
 from checks import check
-from harness import Server, require
+from harness import Server, require, wait_until
 from keeping.data import fill, frames, loaded, require_same, send_all, state
+from redis_py import equal
 from resp import Connection, encode
 
 HERE = pathlib.Path(__file__).parent
@@ -50,6 +51,27 @@ def a_restart_keeps_all(context):
     with context.serve(snapshot_dir=folder, shards=1) as server, loaded(server.port) as link:
         require_same(want, state(server.port), "with one shard")
         require(link.call("FCALL", "answer", 0) == 42, "the library is gone")
+
+
+@check(timeout=30, **ONCE)
+def a_backup_script_finds_the_file(context):
+    """By the parameters of Redis."""
+    with context.serve() as server, loaded(server.port) as link:
+        link.ok("CONFIG", "SET", "save", "")
+        require("--snapshot-dir" in str(link.call("CONFIG", "SET", "save", "60 1")), "an OK without effect")
+    with context.serve(snapshot_dir=tempfile.mkdtemp()) as server, loaded(server.port) as link:
+        path = os.path.join(*(link.call("CONFIG", "GET", name)[1] for name in ("dir", "dbfilename")))
+        for wrong in ("60", "0 1", "60 x"):
+            require("Invalid save" in str(link.call("CONFIG", "SET", "save", wrong)), wrong)
+        link.ok("CONFIG", "SET", "save", "3600 1 1 100")
+        equal(link.call("CONFIG", "GET", "save"), [b"save", b"1 0"], "the period")
+        wait_until(lambda: os.path.exists(path), 10, "a regular snapshot")
+        link.ok("CONFIG", "SET", "save", "")
+        link.ok("SAVE")
+        equal(link.call("EVAL", "return redis.call('lastsave')", 0), link.call("LASTSAVE"), "LASTSAVE in a script")
+        os.remove(path)
+        time.sleep(1.5)
+        require(not os.path.exists(path), "the regular snapshots go on")
 
 
 @check(timeout=30, **ONCE)

@@ -8,6 +8,7 @@ use fulmar_shard::KeyEventClasses;
 
 use super::buffer_limit::BufferLimit;
 use super::{LogLevel, Node, NodeConfig, buffer_limit};
+use crate::config::snapshots::SNAPSHOT_FILE;
 
 /// A valid change by CONFIG SET.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +43,8 @@ pub enum ConfigChange {
     ProtectedMode(bool),
     /// `requirepass`; `None`: no password.
     Password(Option<Password>),
+    /// `save`: the seconds between snapshots; 0: there are no regular ones.
+    SnapshotSeconds(u32),
     /// The path of one of the files for TLS.
     TlsFile(TlsFile, String),
 }
@@ -107,6 +110,8 @@ enum Parameter {
     ClientOutputBufferLimit,
     ClusterEnabled,
     Databases,
+    Dbfilename,
+    Dir,
     LatencyMonitorThreshold,
     Loglevel,
     Maxclients,
@@ -136,7 +141,7 @@ enum Parameter {
 }
 
 /// All parameters, sorted by name.
-const PARAMETERS: [(&str, Parameter); 34] = [
+const PARAMETERS: [(&str, Parameter); 36] = [
     ("aclfile", Parameter::Aclfile),
     ("appendonly", Parameter::Appendonly),
     ("bind", Parameter::Bind),
@@ -148,6 +153,8 @@ const PARAMETERS: [(&str, Parameter); 34] = [
     ),
     ("cluster-enabled", Parameter::ClusterEnabled),
     ("databases", Parameter::Databases),
+    ("dbfilename", Parameter::Dbfilename),
+    ("dir", Parameter::Dir),
     (
         "latency-monitor-threshold",
         Parameter::LatencyMonitorThreshold,
@@ -242,6 +249,8 @@ impl Parameter {
             Self::BusyReplyThreshold => config.busy_ms.to_string(),
             Self::ScriptTimeLimit => config.script_ms_max.to_string(),
             Self::Databases => config.databases.count.to_string(),
+            Self::Dbfilename => SNAPSHOT_FILE.into(),
+            Self::Dir => config.snapshot_directory.clone(),
             Self::LatencyMonitorThreshold => config.latency_ms.to_string(),
             Self::Loglevel => config.log_level.name().into(),
             Self::Maxclients => config.clients_max.to_string(),
@@ -311,6 +320,14 @@ pub(super) fn memory_bytes(text: &[u8]) -> Option<u64> {
     number.checked_mul(unit)
 }
 
+/// The shortest period in Redis's pairs of seconds and changes; 0 if there is none.
+fn save_seconds(text: &[u8]) -> Option<u32> {
+    let words = std::str::from_utf8(text).ok()?.split_ascii_whitespace();
+    let numbers: Vec<u32> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
+    let shortest = numbers.iter().step_by(2).min();
+    (numbers.len().is_multiple_of(2) && shortest != Some(&0)).then(|| *shortest.unwrap_or(&0))
+}
+
 /// Replies with the parameters that match any pattern, each once.
 pub(super) fn get(patterns: &[&[u8]], node: &dyn Node, reply: &mut dyn ReplySink) {
     let config = node.config();
@@ -337,7 +354,7 @@ pub(super) fn get(patterns: &[&[u8]], node: &dyn Node, reply: &mut dyn ReplySink
 }
 
 /// Makes all changes or none. Setting a parameter to its present value is always allowed, so that for example
-/// `save ""` succeeds.
+/// `appendonly no` succeeds.
 pub(super) fn set(pairs: &[&[u8]], node: &mut dyn Node) -> Result<(), CommandError> {
     let config = node.config();
     let mut seen = Vec::new();
@@ -454,6 +471,12 @@ fn change(
             let limit = buffer_limit::parse(value, normal, config.subscriber_limit)?;
             Ok(Some(ConfigChange::SubscriberLimit(limit)))
         }
+        Parameter::Save => match save_seconds(value).ok_or("Invalid save parameters")? {
+            1.. if config.snapshot_directory.is_empty() => {
+                Err("snapshots are off: start the server with --snapshot-dir")
+            }
+            seconds => Ok(Some(ConfigChange::SnapshotSeconds(seconds))),
+        },
         // Without TLS these can't be changed.
         Parameter::TlsCertFile | Parameter::TlsKeyFile | Parameter::TlsCaCertFile
             if !config.tls.certificate.is_empty() =>

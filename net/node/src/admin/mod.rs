@@ -234,9 +234,7 @@ fn answer(
         ConnectionCommand::BackgroundSave { may_wait } => {
             persistence::save_in_background(may_wait, node, reply)?;
         }
-        ConnectionCommand::LastSave => {
-            reply.integer((node.persistence().saved_unix_ms / 1_000).cast_signed());
-        }
+        ConnectionCommand::LastSave => reply.integer(node.persistence().saved_unix_seconds()),
         ConnectionCommand::Time => reply_time(now, reply),
         // The connection has already slept if it could. Inside MULTI a pause would delay other clients.
         ConnectionCommand::Sleep { .. } => reply.ok(),

@@ -10,6 +10,8 @@ use super::info::field;
 /// The state of a node's snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Persistence {
+    /// Whether it has a directory for them.
+    pub is_on: bool,
     /// While one is loaded: the bytes so far, and those of the file.
     pub loading: Option<(u64, u64)>,
     /// The items that were loaded at the start.
@@ -31,6 +33,11 @@ pub struct Persistence {
 }
 
 impl Persistence {
+    /// LASTSAVE.
+    pub(crate) fn saved_unix_seconds(&self) -> i64 {
+        (self.saved_unix_ms / 1_000).cast_signed()
+    }
+
     /// The section of INFO.
     pub(super) fn write(&self, out: &mut String) -> fmt::Result {
         field(out, "loading", u8::from(self.loading.is_some()))?;
@@ -41,13 +48,14 @@ impl Persistence {
             field(out, "loading_loaded_perc", format_args!("{percent:.2}"))?;
         }
         field(out, "rdb_bgsave_in_progress", u8::from(self.is_saving))?;
-        field(out, "rdb_last_save_time", self.saved_unix_ms / 1_000)?;
+        field(out, "rdb_last_save_time", self.saved_unix_seconds())?;
         let status = if self.failure.is_some() { "err" } else { "ok" };
         field(out, "rdb_last_bgsave_status", status)?;
         let seconds = (self.saves_count > 0).then(|| (self.saving_ms / 1_000).cast_signed());
         field(out, "rdb_last_bgsave_time_sec", seconds.unwrap_or(-1))?;
         field(out, "rdb_saves", self.saves_count)?;
         field(out, "rdb_last_load_keys_loaded", self.loaded_items)?;
+        field(out, "snapshots_enabled", u8::from(self.is_on))?;
         field(out, "snapshot_bytes", self.saved_bytes)?;
         field(out, "aof_enabled", 0)
     }

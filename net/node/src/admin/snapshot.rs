@@ -52,9 +52,7 @@ pub(crate) fn node_config(process: &Process) -> NodeConfig {
         sentinel_port: process.config.sentinel_port,
         sentinel_names: process.config.sentinel_names.clone(),
         snapshot_directory: path_text(snapshots.map(|one| &*one.directory)),
-        snapshot_every_seconds: snapshots
-            .and_then(|one| one.every)
-            .map_or(0, |every| every.as_secs()),
+        snapshot_every_seconds: process.snapshots.every_seconds(),
         bind: process.config.bind.to_string(),
         port: process.port,
         unix_socket: path_text(unix.map(|unix| unix.path.as_path())),

@@ -123,6 +123,7 @@ impl Process {
             }
             ConfigChange::MemoryMax(bytes) => self.set_memory_bytes_max(bytes),
             ConfigChange::Eviction(eviction) => self.set_eviction(eviction),
+            ConfigChange::SnapshotSeconds(seconds) => self.snapshots.set_every_seconds(seconds),
             ConfigChange::TlsFile(..) => {}
         }
     }

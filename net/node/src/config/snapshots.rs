@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The name of the snapshot in its directory.
+pub(crate) const SNAPSHOT_FILE: &str = "cache.snapshot";
+
 /// Where and when snapshots are written, and which are loaded.
 #[derive(Clone, Debug)]
 pub struct SnapshotConfig {
@@ -17,7 +20,7 @@ pub struct SnapshotConfig {
 impl SnapshotConfig {
     /// The snapshot.
     pub fn file(&self) -> PathBuf {
-        self.directory.join("cache.snapshot")
+        self.directory.join(SNAPSHOT_FILE)
     }
 
     /// Where a snapshot that could not be loaded is kept, once there is a new one.

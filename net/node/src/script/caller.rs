@@ -212,6 +212,10 @@ impl Caller<'_, '_, '_> {
                 reply.verbatim(&render_info(sections, &snapshot(process, self.now)));
                 Ok(())
             }
+            ConnectionCommand::LastSave => {
+                reply.integer(process.snapshots.stats().saved_unix_seconds());
+                Ok(())
+            }
             command => Ok(answer(&command, &*process.host, reply)?),
         }
     }

@@ -12,6 +12,7 @@ mod work;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use fulmar_cluster::RangeSet;
 use fulmar_engine::{SWEEP_MEMORY_DIVISOR, Time};
@@ -50,6 +51,8 @@ struct State {
     keeps_old: bool,
     attempt: Option<Arc<Attempt>>,
     is_wanted: bool,
+    /// The present value of [`SnapshotConfig::every`].
+    every: Option<Duration>,
     last: Last,
     /// All other members stop as well.
     is_cluster_stop: bool,
@@ -95,6 +98,7 @@ impl Snapshots {
                 keeps_old: found.is_refused,
                 attempt: None,
                 is_wanted: false,
+                every: config.as_ref().and_then(|config| config.every),
                 last: match config {
                     Some(_) => Last::Planned,
                     None => Last::Over { has_failed: false },
@@ -133,20 +137,29 @@ impl Snapshots {
 
     /// To be called at each tick of the first core.
     pub(crate) fn tick(&self, budget: &Budget, now: Now) {
-        let Some(config) = &self.config else {
+        if self.config.is_none() {
             return;
-        };
+        }
         let mut state = lock(&self.state);
         state.sweeps.set(budget.limit() / SWEEP_MEMORY_DIVISOR);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && state.load.is_none();
         if is_idle
-            && config
+            && state
                 .every
                 .is_some_and(|every| idle_ms >= every.as_millis())
         {
             self.want(&mut state);
         }
+    }
+
+    /// The seconds between snapshots; 0: there are no regular ones.
+    pub(crate) fn every_seconds(&self) -> u64 {
+        lock(&self.state).every.map_or(0, |every| every.as_secs())
+    }
+
+    pub(crate) fn set_every_seconds(&self, seconds: u32) {
+        lock(&self.state).every = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
     }
 
     fn want(&self, state: &mut State) {
@@ -240,6 +253,7 @@ impl Snapshots {
     pub(crate) fn stats(&self) -> Persistence {
         let state = lock(&self.state);
         Persistence {
+            is_on: self.config.is_some(),
             loading: state.load.as_ref().map(|load| load.progress()),
             is_saving: state.attempt.is_some() || state.is_wanted,
             failure: state.failure.clone(),
