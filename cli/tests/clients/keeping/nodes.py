@@ -1,6 +1,7 @@
 """A cluster's snapshots, and its answers to clients of Sentinel."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -66,6 +67,42 @@ def stopped_and_started(context):
         require([node.server.wait(30) for node in cluster.nodes] == [0, 0, 0], "a node has failed")
         cluster.start()
         require_same(want, state(first.port), "after the signals")
+
+
+def received_bytes(node):
+    """What the node's open TCP connections have received."""
+    sockets = subprocess.run(["ss", "-HOtinp"], capture_output=True, text=True, check=True, timeout=10).stdout
+    own = "".join(line for line in sockets.splitlines() if f"pid={node.pid}," in line)
+    return sum(map(int, re.findall(r"bytes_received:(\d+)", own)))
+
+
+@check(timeout=100, **ONCE)
+def a_returning_node_fetches_what_has_changed(context):
+    """After a kill and after a drain, beside a return without the snapshot."""
+    with Cluster(context, 3, start=False, rebuild_delay=600) as cluster:
+        start_with_snapshots(cluster)
+        first, _, third = cluster.nodes
+        with first.connect() as link:
+            send_all(link, (("SET", number, os.urandom(1_000)) for number in range(40_000)))
+
+        def returns_after(stop):
+            cluster.wait_still(first)
+            third.call("SAVE", timeout=30)
+            stop()
+            cluster.wait_ready(owners=2, copies=0)
+            with first.connect() as link:
+                send_all(link, (("SET", number, os.urandom(1_000)) for number in range(400)))
+            third.start()
+            cluster.wait_ready()
+            cluster.wait_still(first)
+            fetched = received_bytes(third)
+            cluster.verify()
+            return fetched
+
+        killed, drained = returns_after(third.kill), returns_after(third.terminate)
+        whole = returns_after(lambda: (third.kill(), shutil.rmtree(third.flags["snapshot_dir"])))
+        context.note(f"with 1 % changed it received {killed >> 10} KiB after a kill, {drained >> 10} KiB after a drain, {whole >> 10} KiB without a snapshot")
+        require(max(killed, drained) < whole / 4, f"{killed} and {drained} of {whole} bytes")
 
 
 @check(timeout=100, **ONCE)
