@@ -7,9 +7,8 @@
 use std::hash::{BuildHasher, RandomState};
 
 use fulmar_server::machine::Granted;
-use fulmar_server::{ARENA_BYTES_MAX, base_bytes_max};
+use fulmar_server::{ARENA_BYTES_MAX, SHARD_BYTES_MIN, base_bytes_max};
 
-use super::SHARD_BYTES_MIN;
 use crate::size::Size;
 
 pub(super) const SHARDS_MAX: u16 = 1_024;

@@ -1,0 +1,89 @@
+//! Settings whose value is one of a few words.
+
+use clap::ValueEnum;
+use fulmar_server::Eviction;
+use serde::{Deserialize, Serialize};
+
+/// See [`fulmar_server::Minority`].
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum MinorityMode {
+    /// Keep serving, and take over the ranges of unreachable nodes
+    Serve,
+    /// Serve reads of local data, and refuse writes
+    Refuse,
+}
+
+/// See [`fulmar_server::ClusterConfig::repeats_writes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum UnansweredWrites {
+    /// Tell the client that the outcome is unknown, so that nothing is executed twice
+    Error,
+    /// Send it to the new owner, as a client library does after it has reconnected
+    Repeat,
+}
+
+/// A boolean setting, spelled `yes` or `no` as in Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Switch {
+    No,
+    Yes,
+}
+
+/// See [`fulmar_server::Dispatch`].
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum DispatchMode {
+    /// Borrow the shard and run the command on the current core
+    Borrow,
+    /// Send the command to the shard's home core
+    Message,
+}
+
+/// See [`fulmar_server::Io`].
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum IoChoice {
+    /// Use io_uring if all required features are available and permitted, otherwise epoll
+    Auto,
+    /// Use io_uring; fail to start if it is unavailable
+    Uring,
+    /// Use epoll
+    Epoll,
+}
+
+/// See [`Eviction`].
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum EvictionPolicy {
+    /// Evict the least recently used key of a size class (exact LRU)
+    #[serde(alias = "allkeys-lru", alias = "allkeys-random")]
+    #[value(aliases = ["allkeys-lru", "allkeys-random"])]
+    Lru,
+    /// Evict keys that are not reused soon after insertion; popular keys survive scans
+    #[serde(rename = "s3-fifo", alias = "allkeys-s3-fifo", alias = "allkeys-lfu")]
+    #[value(name = "s3-fifo", aliases = ["allkeys-s3-fifo", "allkeys-lfu"])]
+    S3Fifo,
+    /// Like lru, but evict only keys with a TTL
+    #[serde(alias = "volatile-lfu", alias = "volatile-random")]
+    #[value(aliases = ["volatile-lfu", "volatile-random"])]
+    VolatileLru,
+    /// Evict only keys with a TTL, those closest to expiry first
+    VolatileTtl,
+    /// Never evict; refuse writes that do not fit
+    Noeviction,
+}
+
+impl From<EvictionPolicy> for Eviction {
+    fn from(policy: EvictionPolicy) -> Self {
+        match policy {
+            EvictionPolicy::Lru => Self::Lru,
+            EvictionPolicy::S3Fifo => Self::S3Fifo,
+            EvictionPolicy::VolatileLru => Self::VolatileLru,
+            EvictionPolicy::VolatileTtl => Self::VolatileTtl,
+            EvictionPolicy::Noeviction => Self::Never,
+        }
+    }
+}
