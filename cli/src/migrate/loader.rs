@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_commands::rdb::{Entry, Record};
 
-use super::pipeline::{Pipeline, error_in, is_passing, is_passing_or_unknown};
+use super::pipeline::{Pipeline, error_in, is_passing};
 use super::progress::Progress;
 use super::{Done, Failure, unix_ms};
 
@@ -174,11 +174,8 @@ impl<'p> Loader<'p> {
         );
         self.pace(bytes_count);
         (queue.iter()).try_for_each(|one| restore(one, |args| self.target.push(args)))?;
-        for (one, mut reply) in queue.iter().zip(self.target.finish()?) {
-            if error_in(&reply).is_some_and(|error| is_passing_or_unknown(&error)) {
-                reply = restore(one, |args| self.target.call(args, is_passing_or_unknown))?;
-            }
-            match error_in(&reply) {
+        for (one, reply) in queue.iter().zip(self.target.finish()?) {
+            match restore(one, |args| self.target.lasting_error(args, &reply))? {
                 Some(error) if one.0 == self.entry => self.leave_out(&error),
                 Some(error) => self.progress.leave_out(&one.0.key, &error),
                 None => _ = self.progress.copied_count.fetch_add(self.count(), Relaxed),

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
+use super::pipeline::Pipeline;
 use super::progress::Progress;
 use super::{Done, Failure, unix_ms};
 use crate::login::Login;
@@ -209,11 +209,8 @@ fn store(items: &[Item], target: &mut Pipeline, progress: &Progress) -> Done {
         ]
     }
     items.iter().try_for_each(|item| target.push(&args(item)))?;
-    for (item, mut reply) in items.iter().zip(target.finish()?) {
-        if error_in(&reply).is_some_and(|error| is_passing_or_unknown(&error)) {
-            reply = target.call(&args(item), is_passing_or_unknown)?;
-        }
-        match error_in(&reply) {
+    for (item, reply) in items.iter().zip(target.finish()?) {
+        match target.lasting_error(&args(item), &reply)? {
             Some(error) => progress.leave_out(&item.key, &error),
             None => _ = progress.copied_count.fetch_add(1, Relaxed),
         }

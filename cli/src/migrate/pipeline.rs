@@ -134,6 +134,16 @@ impl Pipeline {
         Ok(std::mem::take(&mut self.replies))
     }
 
+    /// The error of a command that may be repeated, given its reply in a batch. One that passes is waited out.
+    pub(super) fn lasting_error(&mut self, args: &[&[u8]], reply: &Value) -> Done<Option<String>> {
+        match error_in(reply) {
+            Some(error) if is_passing_or_unknown(&error) => {
+                Ok(error_in(&self.call(args, is_passing_or_unknown)?))
+            }
+            error => Ok(error),
+        }
+    }
+
     /// Sends one command, and again for a while if its error `is_retried`. No reply may be outstanding.
     pub(super) fn call(&mut self, args: &[&[u8]], is_retried: fn(&str) -> bool) -> Done<Value> {
         let started = Instant::now();

@@ -392,13 +392,7 @@ fn store(call: &mut Call<'_>) -> Replied {
         entry.delete();
         return Err(error);
     }
-    let bytes_count = call.values.argv.bytes_count(ItemCommand::VALUE);
-    reply(
-        call,
-        request,
-        Outcome::Done,
-        &written(expiry, &attributes, bytes_count, now),
-    )
+    reply_stored(call, request, (expiry, &attributes))
 }
 
 #[inline(never)]
@@ -462,13 +456,18 @@ fn store_if(
         (expiry, attributes),
         event,
     )?;
+    reply_stored(call, request, (expiry, &attributes))
+}
+
+#[inline]
+fn reply_stored(
+    call: &mut Call<'_>,
+    request: &Request<'_>,
+    (expiry, attributes): (Expiry, &Attributes),
+) -> Replied {
     let bytes_count = call.values.argv.bytes_count(ItemCommand::VALUE);
-    reply(
-        call,
-        request,
-        Outcome::Done,
-        &written(expiry, &attributes, bytes_count, now),
-    )
+    let facts = written(expiry, attributes, bytes_count, call.keys.now());
+    reply(call, request, Outcome::Done, &facts)
 }
 
 /// Appends or prepends. The item keeps its flags and its deadline, and is fresh afterwards.

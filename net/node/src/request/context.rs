@@ -24,7 +24,24 @@ pub(crate) struct Context<'c, 'n> {
     pub(crate) aside: Option<Target>,
 }
 
-impl<'n> Context<'_, 'n> {
+impl<'c, 'n> Context<'c, 'n> {
+    /// For a connection with its own output.
+    #[inline]
+    pub(crate) fn new(
+        id: ConnectionId,
+        tokens: &'c mut Tokens<'n>,
+        output: &'c mut Output,
+        dispatcher: &'c mut Dispatcher<'n>,
+    ) -> Self {
+        Self {
+            id,
+            tokens,
+            output,
+            dispatcher,
+            aside: None,
+        }
+    }
+
     pub(crate) fn now(&self) -> Time {
         self.dispatcher.now().cluster_time()
     }

@@ -171,13 +171,8 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         target,
         form,
     } = forward.destination;
-    let mut context = Context {
-        id: connection,
-        tokens: &mut Tokens::new(&dispatcher.process().shards),
-        output: &mut Output::default(),
-        dispatcher,
-        aside: None,
-    };
+    let (mut tokens, mut output) = (Tokens::new(&dispatcher.process().shards), Output::default());
+    let mut context = Context::new(connection, &mut tokens, &mut output, dispatcher);
     let attempt = forward.args.with_argv(|&argv| {
         // EVALSHA was spelled out, so the id is not its own.
         let chains = &mut Vec::new();

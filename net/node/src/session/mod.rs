@@ -87,13 +87,7 @@ impl Session {
         dispatcher: &mut Dispatcher<'_>,
     ) -> Served {
         let mut tokens = Tokens::new(&dispatcher.process().shards);
-        let context = &mut Context {
-            id,
-            tokens: &mut tokens,
-            output,
-            dispatcher,
-            aside: None,
-        };
+        let context = &mut Context::new(id, &mut tokens, output, dispatcher);
         match self {
             Self::Resp(session) => session.serve(input, context),
             Self::Memcached(session) => session.serve(input, context),
@@ -123,13 +117,8 @@ impl Session {
         output: &mut Output,
         dispatcher: &mut Dispatcher<'_>,
     ) -> Stop {
-        let context = &mut Context {
-            id,
-            tokens: &mut Tokens::new(&dispatcher.process().shards),
-            output,
-            dispatcher,
-            aside: None,
-        };
+        let mut tokens = Tokens::new(&dispatcher.process().shards);
+        let context = &mut Context::new(id, &mut tokens, output, dispatcher);
         match self.client_mut().map(|client| client.resume(context)) {
             Some(Err(event)) => stop::stop_for(event, context),
             _ => Stop::Close,
@@ -154,13 +143,8 @@ impl Session {
         dispatcher: &mut Dispatcher<'_>,
         fill: impl FnOnce(Rooms<'_>) -> usize,
     ) {
-        let context = &mut Context {
-            id,
-            tokens: &mut Tokens::new(&dispatcher.process().shards),
-            output,
-            dispatcher,
-            aside: None,
-        };
+        let mut tokens = Tokens::new(&dispatcher.process().shards);
+        let context = &mut Context::new(id, &mut tokens, output, dispatcher);
         match self {
             Self::Resp(session) => session.fill_value(context, fill),
             Self::Memcached(session) => session.fill_value(context, fill),
