@@ -715,6 +715,28 @@ impl Forwards {
         again
     }
 
+    /// Tells whether a command is behind one of its client that is on its way to the same node by a topology before
+    /// `epoch`. That one may yet be refused, and must be sent again first.
+    pub(crate) fn behind_older(&self, epoch: Epoch) -> impl Fn(&Forward) -> bool + use<> {
+        let place_of = |one: &Forward| {
+            let destination = one.destination;
+            (destination.connection, one.node, destination.target)
+        };
+        let sent = self
+            .places
+            .iter()
+            .filter_map(|place| place.forward.as_deref());
+        let older: BTreeSet<_> = sent
+            .filter(|one| one.epoch_sent < epoch)
+            .map(place_of)
+            .collect();
+        move |forward| {
+            let place = place_of(forward);
+            let before = older.range(..place).next_back();
+            before.is_some_and(|&(connection, node, _)| (connection, node) == (place.0, place.1))
+        }
+    }
+
     /// Answers a command with an error instead of sending it.
     pub(crate) fn refuse(&mut self, forward: &Forward, error: &CommandError) {
         let mut reply = Vec::new();
@@ -1143,6 +1165,23 @@ mod tests {
         let again = forwards.take_waiting();
         let order = again.iter().map(|one| one.destination.target);
         assert!(order.eq([3, 4, 5].map(Target::Part)));
+    }
+
+    #[test]
+    fn none_overtakes_one_that_is_on_its_way_by_an_older_topology() {
+        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let id = insert(&mut forwards, forward(2, true));
+        let is_behind = |forwards: &Forwards, part, epoch| {
+            forwards.behind_older(Epoch(epoch))(&forward(part, true))
+        };
+        assert!(is_behind(&forwards, 3, 6));
+        assert!(!is_behind(&forwards, 1, 6) && !is_behind(&forwards, 3, 5));
+        forwards.handle_status(
+            &status(id, ForwardStatus::OtherIncarnation, 5),
+            Epoch(6),
+            Time(0),
+        );
+        assert!(!is_behind(&forwards, 3, 6));
     }
 
     #[test]

@@ -468,12 +468,18 @@ impl<'n> RemoteNodes<'n> {
         let epoch = self.epoch();
         // Commands of one connection follow each other.
         let mut waiting = None;
+        let is_behind_older = self.forwards.behind_older(epoch);
         for mut forward in self.forwards.take_waiting() {
             let connection = Some(forward.destination.connection);
             let is_due = forward.is_due(self.now, epoch, self.has_changed);
             if !is_due || waiting == connection {
                 waiting = connection;
                 self.forwards.keep_waiting(forward);
+                continue;
+            }
+            if is_behind_older(&forward) {
+                waiting = connection;
+                self.forwards.retry_later(forward, self.now);
                 continue;
             }
             let view = self.view.get();
