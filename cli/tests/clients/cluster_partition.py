@@ -124,6 +124,11 @@ def minority_acts(few, base, fresh, mode):
             with node.connect() as link:
                 link.ok("SET", fresh[0], "divergent")
                 require(link.call("WAIT", 1, 300) == 0, "WAIT of a minority promises something")
+                keys, count, (cursor, scanned) = link.ok("KEYS", "*"), link.ok("DBSIZE"), link.ok("SCAN", 0)
+                while cursor != b"0":
+                    cursor, more = link.ok("SCAN", cursor, "COUNT", 1_000)
+                    scanned += more
+                require(len(keys) == count >= len(fresh) and set(scanned) == set(keys), f"{node} lists other keys than it has")
         else:
             require(old > 0, f"{node} reads nothing of what it holds: {reads[:2]}")
             taken = [reply for reply in writes if not is_error(reply, "CLUSTERDOWN")]

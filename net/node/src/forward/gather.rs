@@ -497,8 +497,7 @@ impl Piece {
 
     /// A node that is no member has no keys, but its own piece still comes last.
     fn for_each_member(&self, view: &View) -> Vec<Self> {
-        let members = view.topology().members().iter().map(|member| member.id);
-        let owners = members
+        let owners = (view.key_holders.iter().copied())
             .filter(|&node| node != view.own())
             .map(Owner::Node)
             .chain([Owner::Own]);

@@ -35,6 +35,9 @@ pub(crate) struct View {
     encrypted: OnceLock<ClusterView>,
     with_resp_ports: OnceLock<ClusterView>,
     owners: Box<[Owner]>,
+    /// The members that execute a command on all keys, by seniority. A branch names those of the other side as
+    /// well, but gives them no ranges.
+    pub(crate) key_holders: Box<[NodeId]>,
     /// By the members' index: the newest epoch that they are known to have applied; 0: none.
     informed: Box<[AtomicU64]>,
     /// The members had enough time to confirm that they have applied the topology, so the others are not
@@ -64,6 +67,7 @@ impl View {
             encrypted: OnceLock::new(),
             with_resp_ports: OnceLock::new(),
             owners,
+            key_holders: key_holders(&topology),
             informed: informed(&topology, before),
             is_late: AtomicBool::new(false),
             is_superseded: AtomicBool::new(false),
@@ -154,6 +158,12 @@ impl View {
     pub(crate) fn is_replica(&self, range: Range) -> bool {
         self.topology().copies(range).replicas.contains(&self.own())
     }
+}
+
+fn key_holders(topology: &Topology) -> Box<[NodeId]> {
+    let is_primary = |id| topology.ranges().any(|(_, copies)| copies.primary == id);
+    let members = topology.members().iter().map(|member| member.id);
+    (members.filter(|&id| topology.branch().is_none() || is_primary(id))).collect()
 }
 
 /// The epochs that the members are known to have applied when a topology is new. A branch continues the epoch

@@ -315,21 +315,16 @@ impl Client {
 /// A SCAN of the whole cluster visits the members by seniority, and its cursor has the current one. A new member is
 /// the last, so it disturbs nothing. When one leaves, those behind it move up.
 fn place_cursor(args: &[&[u8]], view: &View) -> Place {
-    let member = scan_cursor(args)
-        .and_then(|cursor| view.topology().members().get(ScanPart::member_of(cursor)));
-    match member {
-        Some(member) if member.id != view.own() => Place::Node(member.id),
+    match scan_cursor(args).and_then(|cursor| view.key_holders.get(ScanPart::member_of(cursor))) {
+        Some(&node) if node != view.own() => Place::Node(node),
         _ => Place::Here,
     }
 }
 
 /// This node's part of such a SCAN.
 pub(super) fn scan_part(view: &View) -> ScanPart {
-    let count = view.topology().members().len();
-    ScanPart::of_member(
-        view.topology().rank(view.own()).unwrap_or(usize::MAX),
-        count,
-    )
+    let own = view.key_holders.iter().position(|&node| node == view.own());
+    ScanPart::of_member(own.unwrap_or(usize::MAX), view.key_holders.len())
 }
 
 #[cold]

@@ -54,8 +54,7 @@ pub(crate) fn route_in_cluster(
 
 /// Whether this node is the whole cluster. A node that has not joined yet is not, since it has no ranges.
 fn is_alone(view: &View) -> bool {
-    let mut members = view.topology().members().iter();
-    members.all(|member| member.id == view.own())
+    *view.key_holders == [view.own()]
 }
 
 fn route_keys_in_cluster(
