@@ -35,6 +35,12 @@ impl Control<'_> {
             ..self.admin_status
         };
         self.wait_log.note(status.waiting_for.as_deref(), now);
+        if let ranges @ 1.. = status.counters.lost_ranges - self.admin_status.counters.lost_ranges {
+            tracing::error!(
+                ranges,
+                "keys are lost: no member had a whole copy of their ranges"
+            );
+        }
         if status != self.admin_status {
             self.shared.admin.publish_status(status.clone());
             self.admin_status = status;

@@ -179,6 +179,11 @@ impl Control<'_> {
                 "the format level is now {level}; nodes of older releases can no longer join"
             );
         }
+        if before.branch().is_none() && topology.branch().is_some() {
+            tracing::warn!(
+                "serving without a quorum: ranges with no copy on this side start empty, and writes may be discarded later"
+            );
+        }
         for member in topology.members() {
             match before.member(member.id) {
                 None => tracing::info!("node {} has joined", name(member.id)),
