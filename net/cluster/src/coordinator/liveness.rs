@@ -19,6 +19,8 @@ const NON_MEMBERS_MAX: usize = 64;
 pub(super) struct Contact {
     /// The newest start that was heard of.
     pub(super) incarnation: Incarnation,
+    /// When that was first heard of.
+    known_since: Time,
     /// Its last sign of life.
     pub(super) heard: Option<Time>,
     /// It does not count as dead until `SILENT_MS` after this time.
@@ -112,6 +114,7 @@ impl Liveness {
         if incarnation > contact.incarnation {
             *contact = Contact {
                 incarnation,
+                known_since: now,
                 grace: now,
                 ..Contact::default()
             };
@@ -162,6 +165,11 @@ impl Liveness {
     pub(super) fn takes_no_relayed(&self, id: NodeId) -> bool {
         let contact = self.contacts.get(&id);
         contact.is_some_and(|one| one.nonce > 0 && !one.takes_relayed)
+    }
+
+    /// For how long its newest start has been known.
+    pub(super) fn known_ms(&self, id: NodeId, now: Time) -> u64 {
+        (self.contacts.get(&id)).map_or(0, |contact| now.ms_since(contact.known_since))
     }
 
     /// Whether it gave a sign of life lately.

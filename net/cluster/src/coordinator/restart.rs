@@ -129,9 +129,9 @@ impl Coordinator {
         let is_still_stopping = || self.were_all_stopped() && self.hears_earlier_process();
         // However long this node has waited, one that has just started may have the snapshots that count.
         let is_greeting_due = || {
-            let is_due = |one: &Member| self.is_heard(one.id) && !is_back(one);
-            self.now.ms_since(self.started) < STOPPED_WAIT_MS
-                && topology.members().iter().any(is_due)
+            let is_new = |id| self.liveness.known_ms(id, self.now) < STOPPED_WAIT_MS;
+            let is_due = |one: &Member| self.is_heard(one.id) && !is_back(one) && is_new(one.id);
+            topology.members().iter().any(is_due)
         };
         self.is_current()
             || self.has_waited_for_restarts() && !is_greeting_due()
