@@ -22,6 +22,7 @@ mod changes;
 mod collection_edit;
 mod copies;
 mod databases;
+mod delayed_flush;
 mod digests;
 mod edit;
 mod field_expiry;
@@ -51,6 +52,7 @@ pub use budget::{Budget, Charge, Claim, Engines, Held, OVERDRAFT_BYTES_MAX, Shor
 pub use changes::{Change, ChangeListener};
 pub use collection_edit::CollectionEdit;
 pub use databases::Databases;
+pub use delayed_flush::DelayedFlush;
 pub use digests::{Digests, parse_ranges};
 pub use edit::{Edit, Extent};
 pub use fulmar_cluster::ShardIndex;

@@ -11,6 +11,7 @@ use fulmar_engine::{
 
 use crate::changes::{Change, ChangeListener};
 use crate::copies::Copies;
+use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
@@ -57,8 +58,8 @@ pub struct Shard {
     paused_reads: RangeSet,
     /// Ranges whose writes wait for a transaction.
     pub reservations: Reservations,
-    /// When the first database is to be flushed.
-    pub(crate) flush_at: Option<Time>,
+    /// The last `flush_all` of memcached.
+    pub delayed_flush: DelayedFlush,
     pub(crate) memcached_counts: MemcachedCounts,
     /// When the pause began.
     writes_paused_since: Time,
@@ -124,7 +125,7 @@ impl Shard {
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,
             reservations: Reservations::default(),
-            flush_at: None,
+            delayed_flush: DelayedFlush::default(),
             memcached_counts: MemcachedCounts::default(),
             writes_paused_since: Time(0),
             index,
@@ -445,17 +446,6 @@ impl Shard {
         self.budget.iter().for_each(|budget| budget.note_unused());
     }
 
-    /// The milliseconds until a delayed flush, if one is to come.
-    pub fn ms_until_flush(&self, now: Now) -> Option<u64> {
-        self.flush_at?.0.checked_sub(now.time.0)
-    }
-
-    /// Takes over another node's delayed flush, unless it knows of one.
-    pub fn expect_flush(&mut self, ms: u64, now: Now) {
-        let time = Time(now.time.0.saturating_add(ms));
-        self.flush_at.get_or_insert(time);
-    }
-
     /// Deletes all keys.
     pub(crate) fn flush(&mut self, now: Now) {
         if let Some(replica) = &mut self.replica {
@@ -491,11 +481,7 @@ impl Shard {
     /// Measures the hot keys and flushes if the time has come, and drops abandoned work. To be called at every tick.
     pub fn tick(&mut self, now: Now) {
         let may_write = self.can_write_all() && self.reservations.is_empty();
-        if self
-            .flush_at
-            .take_if(|at| may_write && *at <= now.time)
-            .is_some()
-        {
+        if may_write && self.delayed_flush.take_due(now) {
             self.begin_command();
             self.flush_database(Database::FIRST, now);
             self.note_all_changed();

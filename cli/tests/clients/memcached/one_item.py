@@ -91,14 +91,15 @@ def kept_by_nodes(context):
         is_kept("snapshots")
 
 
-@check(timeout=60, **ONCE)
+@check(timeout=100, **ONCE)
 def a_delayed_flush_is_not_forgotten(context):
-    """By a server that restarts before or after its time, and by a node that joins meanwhile."""
+    """By a server that restarts before or after its time, and by a node that was away. That must not keep one that was replaced."""
 
     def fill_and_flush(server, seconds):
         with Link(server.memcached_port) as link:
             link.text(b"".join(store(b"key%d" % number, b"old") for number in range(100)))
-            link.expect(b"flush_all %d\r\n" % seconds, b"OK\r\n")
+            if seconds is not None:
+                link.expect(b"flush_all %d\r\n" % seconds, b"OK\r\n")
 
     def count(server):
         with loaded(server.port) as link:
@@ -115,13 +116,24 @@ def a_delayed_flush_is_not_forgotten(context):
         equal(count(server), 100, "keys before the time")
         wait_until(lambda: count(server) == 0, 10, "the flush after a restart")
 
-    with three_nodes(context) as cluster:
+    with three_nodes(context, with_snapshots=True) as cluster:
         first, second, third = cluster.nodes
+        fill_and_flush(first, 1_000)
         third.terminate()
         fill_and_flush(first, 8)
         third.start()
         cluster.wait_ready()
         wait_until(lambda: count(second) == 0, 15, "the flush after a join")
+
+        fill_and_flush(first, 8)
+        due = time.monotonic() + 8
+        third.terminate()
+        fill_and_flush(first, 0)
+        fill_and_flush(first, None)
+        third.start()
+        time.sleep(max(0, due + 0.5 - time.monotonic()))
+        cluster.wait_ready()
+        equal(count(second), 100, "keys after a flush that was replaced")
 
 
 @check(timeout=30, **ONCE)

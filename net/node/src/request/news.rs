@@ -11,7 +11,7 @@ use fulmar_commands::server::{
 };
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::resp::{Encoder, RespVersion};
-use fulmar_shard::KeyEventClasses;
+use fulmar_shard::{DelayedFlush, KeyEventClasses};
 
 use super::pending::Pending;
 use super::waiting::Work;
@@ -40,7 +40,7 @@ const LIBRARIES_WANTED: &[u8] = b"libraries-wanted";
 const EVENTS: &[u8] = b"events";
 /// The sender has plain subscribers to keyspace events of these classes.
 const LISTENING: &[u8] = b"listening";
-/// The milliseconds until a delayed flush, for members that came after it was asked for.
+/// The last `flush_all`, for members that have missed it.
 const FLUSH: &[u8] = b"flush";
 
 /// The longest text with records.
@@ -125,10 +125,10 @@ pub(crate) fn apply(args: &[&[u8]], from: NodeId, context: &mut Context<'_, '_>)
             return tell(&[from], LIBRARIES, &records, context.dispatcher);
         }
         [FLUSH, text] => {
-            if let Ok(ms) = text.try_into().map(u64::from_le_bytes) {
-                let now = context.dispatcher.now();
+            let now = context.dispatcher.now();
+            if let Some(flush) = DelayedFlush::decode(text, now) {
                 InfoView::new(context.dispatcher, Some(context.tokens))
-                    .change_shards(|shard| shard.expect_flush(ms, now));
+                    .change_shards(|shard| shard.delayed_flush.merge(flush, now));
             }
             return;
         }
@@ -158,7 +158,7 @@ pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
     );
 }
 
-/// Tells these members what they may have missed: the summary of the libraries, and a delayed flush.
+/// Tells these members what they may have missed: the summary of the libraries, and the last `flush_all`.
 pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
     if to.is_empty() {
         return;
@@ -170,10 +170,9 @@ pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
         dispatcher.own_shard(),
         Tokens::new(&dispatcher.process().shards),
     );
-    if tokens.take_soon(own)
-        && let Some(ms) = tokens.shard(own).ms_until_flush(dispatcher.now())
-    {
-        tell(to, FLUSH, &ms.to_le_bytes(), dispatcher);
+    let flush = (tokens.take_soon(own)).then(|| tokens.shard(own).delayed_flush);
+    if let Some(flush) = flush.filter(|flush| flush.asked_unix_ms > 0) {
+        tell(to, FLUSH, &flush.encode(dispatcher.now()), dispatcher);
     }
 }
 

@@ -247,7 +247,7 @@ impl Keyspace<'_> {
             .add(MemcachedCounter::CmdFlush);
         for index in 0..self.shards.count() {
             let shard = self.shards.at(index);
-            shard.flush_at = (!is_now).then_some(time);
+            shard.delayed_flush.ask((!is_now).then_some(time), now);
             if is_now {
                 shard.flush_database(Database::FIRST, now);
             }

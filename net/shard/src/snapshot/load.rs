@@ -9,7 +9,7 @@ use fulmar_engine::{Attributes, Cache, Chain, Database, Draft, Expiry, Freshness
 use super::record::{Kind, Record};
 use super::summary::{Stream, Summary};
 use crate::replica::{ElementChanges, apply_effect, overwrite_chain};
-use crate::{Now, PREFETCH_KEYS_MAX, Placement, Shard};
+use crate::{DelayedFlush, Now, PREFETCH_KEYS_MAX, Placement, Shard};
 
 /// A record with its shard, and its key there.
 pub struct Placed<'a> {
@@ -215,23 +215,34 @@ impl Shard {
             value.free(&mut self.cache);
         }
         let dropped_count = std::mem::take(&mut self.dropped_count);
-        self.flush_at = (summary.and_then(Summary::flush_unix_ms)).map(|at| time_of(at, now));
-        let is_flushed = self.flush_at.take_if(|at| *at <= now.time).is_some();
-        if is_flushed {
-            self.cache.flush_database(Database::FIRST);
-        }
         // A copy may lack only what can be evicted.
-        if summary.is_none() || (is_flushed || self.lacks_protected) && self.replica.is_some() {
-            self.cache.flush();
-            (self.replica.iter_mut()).for_each(|replica| replica.replication.forget_restored());
+        if summary.is_none() || self.lacks_protected && self.replica.is_some() {
+            self.forget_loaded();
         }
-        self.cache.reset_stats();
         let is_restored =
             |&range: &Range| self.replication().is_some_and(|one| one.is_restored(range));
+        let ranges = Range::all().filter(is_restored).collect();
+        let [asked, due] = summary.map(Summary::flush_unix_ms).unwrap_or_default();
+        self.delayed_flush = DelayedFlush {
+            asked_unix_ms: asked.unwrap_or(0),
+            at: due.map(|unix_ms| time_of(unix_ms, now)),
+        };
+        match (self.delayed_flush.take_due(now), &self.replica) {
+            (false, _) => {}
+            (true, None) => self.cache.flush_database(Database::FIRST),
+            // Its ranges still count as restored: no other snapshot has more to keep.
+            (true, Some(_)) => self.forget_loaded(),
+        }
+        self.cache.reset_stats();
         Loaded {
             items_count: self.cache.len() as u64,
             dropped_count,
-            ranges: Range::all().filter(is_restored).collect(),
+            ranges,
         }
+    }
+
+    fn forget_loaded(&mut self) {
+        self.cache.flush();
+        (self.replica.iter_mut()).for_each(|replica| replica.replication.forget_restored());
     }
 }

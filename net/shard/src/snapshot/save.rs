@@ -10,10 +10,10 @@ use fulmar_engine::{Cache, CollectionType, Database, Item, Key, Time};
 
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
 use super::record::{Kind, Label, Record};
-use super::summary::Stream;
+use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
 use crate::attributes::{self, Encoded};
 use crate::replica::{Member, changes_deadline, cursor_after, encode_elements, encode_members};
-use crate::{Now, Shard};
+use crate::{DelayedFlush, Now, Shard};
 
 /// A block is handed out when it has this much.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -285,8 +285,13 @@ impl Shard {
             });
             (stream.deadlines.entry(*label).or_default()).insert(bytes.clone(), unix_ms);
         }
-        if let Some(time) = self.flush_at {
-            stream.set_flush_unix_ms(unix_ms_of(time, now));
+        let DelayedFlush { asked_unix_ms, at } = self.delayed_flush;
+        if asked_unix_ms > 0 {
+            let times = [asked_unix_ms]
+                .into_iter()
+                .chain(at.map(|at| unix_ms_of(at, now)));
+            let keys = FLUSH_KEYS.map(Vec::from).into_iter();
+            (stream.deadlines).insert(FLUSH_LABEL, keys.zip(times).collect());
         }
         if let Some(replication) = self.replication() {
             replication.encode_copies(&mut stream.copies);

@@ -7,8 +7,10 @@ use fulmar_cluster::NodeId;
 use super::record::{Label, number, put_number, put_text, text};
 use crate::SHARDS_COUNT_MAX;
 
-/// The time of a delayed flush is stored as a later deadline with this label, which no database has.
-const FLUSH_LABEL: Label = Label::MAX;
+/// The times of a `flush_all` are stored as later deadlines with this label, which no database has.
+pub(super) const FLUSH_LABEL: Label = Label::MAX;
+/// Their keys.
+pub(super) const FLUSH_KEYS: [&[u8]; 2] = [b"asked", b"due"];
 
 /// When a snapshot was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,10 +66,10 @@ impl Summary {
         highest.map_or(0, |number| number + 1)
     }
 
-    /// The time of a delayed flush that was still to come.
-    pub(super) fn flush_unix_ms(&self) -> Option<u64> {
-        let of = |stream: &Stream| stream.deadlines.get(&FLUSH_LABEL)?.values().copied().next();
-        self.streams.iter().find_map(of)
+    /// When the last `flush_all` was asked for, and when it was to take effect.
+    pub(super) fn flush_unix_ms(&self) -> [Option<u64>; 2] {
+        let times = (self.streams.iter()).find_map(|stream| stream.deadlines.get(&FLUSH_LABEL));
+        FLUSH_KEYS.map(|key| times?.get(key).copied())
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -100,10 +102,6 @@ impl Summary {
 }
 
 impl Stream {
-    pub(super) fn set_flush_unix_ms(&mut self, unix_ms: u64) {
-        (self.deadlines).insert(FLUSH_LABEL, [(Vec::new(), unix_ms)].into());
-    }
-
     fn encode(&self, out: &mut Vec<u8>) {
         put_number(self.blocks_count, out);
         put_number(self.databases.len() as u64, out);

@@ -1,0 +1,91 @@
+//! memcached's `flush_all` with a delay. Each `flush_all` replaces the one before, also on a node that was away.
+
+use fulmar_engine::Time;
+
+use crate::Now;
+
+/// Nodes flush at slightly different times, so one that has may tell one that is about to.
+const IMMINENT_MS: u64 = 1_000;
+
+/// What is known of the last `flush_all`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DelayedFlush {
+    /// When it was asked for; 0 if there has been none.
+    pub asked_unix_ms: u64,
+    /// When it takes effect, unless it has.
+    pub at: Option<Time>,
+}
+
+impl DelayedFlush {
+    /// Replaces it by a client's.
+    pub(crate) fn ask(&mut self, at: Option<Time>, now: Now) {
+        let asked_unix_ms = self
+            .asked_unix_ms
+            .saturating_add(1)
+            .max(now.unix_ms.max(0).cast_unsigned());
+        *self = Self { asked_unix_ms, at };
+    }
+
+    /// Replaces it by another node's, if that is newer.
+    pub fn merge(&mut self, other: Self, now: Now) {
+        if other.asked_unix_ms > self.asked_unix_ms {
+            let imminent = self.at.filter(|at| at.0 <= now.time.0 + IMMINENT_MS);
+            (self.asked_unix_ms, self.at) = (other.asked_unix_ms, other.at.or(imminent));
+        }
+    }
+
+    /// True once, when its time has come.
+    pub(crate) fn take_due(&mut self, now: Now) -> bool {
+        self.at.take_if(|at| *at <= now.time).is_some()
+    }
+
+    /// For another node, whose clocks differ: when it was asked for, and perhaps the milliseconds that are left.
+    pub fn encode(self, now: Now) -> Vec<u8> {
+        let left_ms = self.at.map(|at| at.0.saturating_sub(now.time.0));
+        let numbers = [self.asked_unix_ms].into_iter().chain(left_ms);
+        numbers.flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// See [`encode`](Self::encode).
+    pub fn decode(bytes: &[u8], now: Now) -> Option<Self> {
+        let mut numbers = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes);
+        Some(Self {
+            asked_unix_ms: numbers.next()?,
+            at: numbers.next().map(|ms| Time(now.time.0.saturating_add(ms))),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DelayedFlush, Now, Time};
+
+    fn now(ms: u64) -> Now {
+        let (time, unix_ms) = (Time(ms), 1_000_000 + ms.cast_signed());
+        Now { time, unix_ms }
+    }
+
+    fn asked(ms: u64, at: Option<u64>) -> DelayedFlush {
+        let mut flush = DelayedFlush::default();
+        flush.ask(at.map(Time), now(ms));
+        flush
+    }
+
+    #[test]
+    fn the_newer_one_wins_but_does_not_cancel_one_that_is_imminent() {
+        for (own, other, expected) in [
+            (DelayedFlush::default(), asked(1, Some(9_000)), Some(9_000)),
+            (asked(1, Some(9_000)), asked(2, Some(8_000)), Some(8_000)),
+            (asked(1, Some(9_000)), asked(2, None), None),
+            (asked(2, None), asked(1, Some(9_000)), None),
+            (asked(1, Some(5_050)), asked(2, None), Some(5_050)),
+        ] {
+            let (mut merged, now) = (own, now(5_000));
+            merged.merge(
+                DelayedFlush::decode(&other.encode(now), now).expect("whole"),
+                now,
+            );
+            assert_eq!(merged.at, expected.map(Time), "{own:?} and {other:?}");
+        }
+    }
+}
