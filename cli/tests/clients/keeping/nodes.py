@@ -136,11 +136,25 @@ def a_node_without_its_snapshot_waits(context):
         cluster.operator("stop")
         require([node.server.wait(30) for node in cluster.nodes] == [0, 0], "a node has failed")
         shutil.rmtree(senior.flags["snapshot_dir"])
+        # The other has not served with its snapshot, so that still counts at any age.
+        junior.flags["snapshot_max_age"] = 0
+        junior.start()
+        wait_until(lambda: junior.log_lines("loaded"), 10, "the junior loads its snapshot")
+        junior.kill()
         senior.start()
         time.sleep(12)
         junior.start()
         cluster.wait_ready()
         require_same(want, state(senior.port), "after the stop")
+        require(not any(node.log_lines("keys are lost") for node in cluster.nodes), "a false alarm")
+
+        cluster.wait_still(senior)
+        cluster.operator("stop")
+        for node in cluster.nodes:
+            node.server.wait(30)
+            shutil.rmtree(node.flags["snapshot_dir"])
+        cluster.start()
+        require(any(node.log_lines("keys are lost") for node in cluster.nodes), "the loss is not logged")
 
 
 @check(timeout=60, **ONCE)

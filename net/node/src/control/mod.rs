@@ -439,6 +439,9 @@ impl<'n> Control<'n> {
                     if let Some((_, view)) = &self.published {
                         view.mark_superseded();
                     }
+                    if topology.is_life_of(self.shared.own, self.shared.incarnation) {
+                        self.process.snapshots.note_serving(&*self.process.host);
+                    }
                     if self.is_restart_of_all(&topology) {
                         self.begin(Work::TrustRestored);
                     }

@@ -8,7 +8,7 @@ use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Blocks, Contents, Damage};
 use fulmar_shard::{Charge, Now, ShardMask};
 
-use super::found::{mark_used, report_refusal};
+use super::found::report_refusal;
 use super::work::{Pace, take_all};
 use crate::process::locks::lock;
 use crate::shards::dispatch::Dispatcher;
@@ -156,7 +156,6 @@ impl Reader {
             report_refusal(config, &damage.to_string(), host);
         } else {
             dispatcher.scripts.restore_libraries(&summary.libraries);
-            mark_used(config, host);
             tracing::info!(
                 ms,
                 "loaded {items} of the snapshot's {} items",
@@ -176,7 +175,11 @@ impl Reader {
         state.stats.loaded_items = items;
         if damage.is_none() {
             state.stats.saved_unix_ms = summary.unix_ms;
-            state.restored = Some((ranges, summary.occasion));
+            (state.restored, state.is_unused) = (Some((ranges, summary.occasion)), true);
+        }
+        drop(state);
+        if process.cluster.is_none() {
+            snapshots.note_serving(host);
         }
         snapshots.is_loading.store(false, Ordering::Relaxed);
     }

@@ -26,6 +26,7 @@ use self::saving::Attempt;
 pub(crate) use self::work::{Pace, SnapshotWork};
 use crate::admin::Persistence;
 use crate::config::snapshots::SnapshotConfig;
+use crate::host::Host;
 use crate::process::locks::lock;
 
 const NO_DIRECTORY: CommandError =
@@ -47,6 +48,8 @@ struct State {
     load: Option<Arc<Load>>,
     /// The ranges that were loaded and the occasion of their snapshot, until the cluster's control takes them.
     restored: Option<(RangeSet, Occasion)>,
+    /// The file was loaded, but the node has not served yet. Until then no write can have followed it.
+    is_unused: bool,
     /// The file that is there was not loaded whole, so the next one must not replace it.
     keeps_old: bool,
     attempt: Option<Arc<Attempt>>,
@@ -95,6 +98,7 @@ impl Snapshots {
             state: Mutex::new(State {
                 load,
                 restored: None,
+                is_unused: false,
                 keeps_old: found.is_refused,
                 attempt: None,
                 is_wanted: false,
@@ -159,6 +163,12 @@ impl Snapshots {
     }
 
     pub(crate) fn set_every_seconds(&self, seconds: u32) {
+        let age_max = self.config.as_ref().map(|config| config.age_max.as_secs());
+        if let Some(age_max) = age_max.filter(|&most| most < seconds.into()) {
+            tracing::warn!(
+                "snapshots are {seconds} s apart now, but after a crash only one of the last {age_max} s is loaded; raise --snapshot-max-age"
+            );
+        }
         lock(&self.state).every = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
     }
 
@@ -243,6 +253,14 @@ impl Snapshots {
     /// Whether the last snapshot was wanted, and could not be written.
     pub(crate) fn has_last_failed(&self) -> bool {
         lock(&self.state).last == Last::Over { has_failed: true }
+    }
+
+    /// To be called before the node serves.
+    pub(crate) fn note_serving(&self, host: &dyn Host) {
+        let is_unused = std::mem::take(&mut lock(&self.state).is_unused);
+        if let Some(config) = self.config.as_ref().filter(|_| is_unused) {
+            found::mark_used(config, host);
+        }
     }
 
     pub(crate) fn take_restored(&self) -> Option<(RangeSet, Occasion)> {
