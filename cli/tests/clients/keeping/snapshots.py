@@ -8,6 +8,7 @@ import random
 import resource
 import shutil
 import signal
+import subprocess
 import tempfile
 import time
 import urllib.error
@@ -162,6 +163,8 @@ def a_failing_disk_stops_nothing(context):
         with crashing(context, **options) as server, loaded(server.port) as link:
             send_all(link, (("SET", number, "x" * 1_000) for number in range(3_000)))
             require(all(one.startswith(b"-ERR") for one in frames(link, [("SAVE",), ("SHUTDOWN",)])), "they succeeded")
+            held = subprocess.run(["ls", "-l", f"/proc/{server.pid}/fd"], capture_output=True, text=True, check=False).stdout
+            require("cache.snapshot.new" not in held, "the failed file is still open, and keeps the disk full")
             require(b"rdb_last_bgsave_status:err" in link.ok("INFO", "persistence"), "INFO hides it")
             require(link.ok("STRLEN", 7) == 1_000 and "cannot save a snapshot" in server.log_tail(), server.log_tail())
             link.close()

@@ -15,8 +15,8 @@ use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use fulmar_node::host::{NewSnapshot, ReadAt, SnapshotFiles};
-use glommio::LocalExecutor;
 use glommio::io::{DmaBuffer, DmaFile};
+use glommio::{GlommioError, LocalExecutor};
 use rustix::fs::{Advice, FlockOperation, fadvise, flock};
 
 use super::files::{beside, sync_directory_of};
@@ -171,20 +171,26 @@ impl Job {
             .mode(0o600)
             .open(aside)?;
         match self.is_direct.then(|| open_direct(aside)).flatten() {
-            Some((executor, direct)) => file.set_len(executor.run(self.write_direct(direct))?)?,
+            Some((executor, direct)) => {
+                let written = executor.run(self.write_direct(&direct));
+                // Dropping it would not close it, and a failed file would keep the disk full.
+                executor.run(direct.close()).map_err(plain)?;
+                file.set_len(written?)?;
+            }
             None => self.write_ordinary(&mut file)?,
         }
         file.sync_all()
     }
 
     /// Returns the length. The file is longer, since only whole sectors can be written.
-    async fn write_direct(&mut self, file: DmaFile) -> io::Result<u64> {
+    async fn write_direct(&mut self, file: &DmaFile) -> io::Result<u64> {
         // One buffer serves all writes: a new one would take a page fault for each page.
         let mut buffer = Rc::new(file.alloc_dma_buffer(DIRECT_WRITE_BYTES));
         let (mut filled, mut offset) = (0, 0);
         let write = async |buffer: &Rc<DmaBuffer>, offset| match file
             .write_rc_at(Rc::clone(buffer), offset)
-            .await?
+            .await
+            .map_err(plain)?
             == buffer.len()
         {
             true => Ok(()),
@@ -195,7 +201,7 @@ impl Job {
             while !rest.is_empty() {
                 filled += io::Read::read(
                     &mut rest,
-                    &mut exclusive(&mut buffer, &file).as_bytes_mut()[filled..],
+                    &mut exclusive(&mut buffer, file).as_bytes_mut()[filled..],
                 )?;
                 if filled == DIRECT_WRITE_BYTES {
                     write(&buffer, offset).await?;
@@ -204,11 +210,10 @@ impl Job {
             }
         }
         if filled > 0 {
-            exclusive(&mut buffer, &file)
+            exclusive(&mut buffer, file)
                 .trim_to_size(file.align_up(filled as u64).try_into().unwrap_or(filled));
             write(&buffer, offset).await?;
         }
-        file.close().await?;
         Ok(offset + filled as u64)
     }
 
@@ -237,6 +242,11 @@ impl Job {
         }
         sync_directory_of(&self.path)
     }
+}
+
+/// The error without glommio's details.
+fn plain(error: GlommioError<()>) -> io::Error {
+    (error.raw_os_error()).map_or_else(|| error.into(), io::Error::from_raw_os_error)
 }
 
 /// The buffer, or a new one if glommio has not let go of it after a write.
