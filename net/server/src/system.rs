@@ -6,6 +6,7 @@ use std::thread;
 
 use fulmar_node::host::{Host, Machine, ProcessFacts};
 
+use crate::disk::snapshots::SnapshotThread;
 use crate::machine;
 
 /// The operating system. Its clocks are in `machine`, its files in `disk`, and its addresses in `io`.
@@ -13,6 +14,7 @@ use crate::machine;
 pub struct System {
     /// Whether io_uring may be used.
     pub(crate) has_rings: bool,
+    pub(crate) snapshot_thread: SnapshotThread,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
 }

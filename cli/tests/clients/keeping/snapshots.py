@@ -55,6 +55,14 @@ def a_restart_keeps_all(context):
 
 
 @check(timeout=30, **ONCE)
+def many_snapshots_leave_nothing_open(context):
+    """A server with --snapshot-every writes thousands."""
+    with context.serve(snapshot_dir=tempfile.mkdtemp()) as server, loaded(server.port) as link:
+        counts = [link.ok("SAVE") and len(os.listdir(f"/proc/{server.pid}/fd")) for _ in range(30)]
+        require(counts[-1] < counts[0] + 10, f"descriptors: {counts}")
+
+
+@check(timeout=30, **ONCE)
 def a_backup_script_finds_the_file(context):
     """By the parameters of Redis."""
     with context.serve() as server, loaded(server.port) as link:

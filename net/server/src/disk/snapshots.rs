@@ -6,11 +6,11 @@
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
@@ -64,8 +64,7 @@ impl SnapshotFiles for System {
             backlog_bytes: Arc::clone(&backlog_bytes),
             is_whole: false,
         };
-        let thread = thread::Builder::new().name("snapshot".into());
-        thread.spawn(move || drop(done.send(job.run())))?;
+        self.snapshot_thread.run(job, done)?;
         Ok(Box::new(Handle {
             requests,
             backlog_bytes,
@@ -77,6 +76,36 @@ impl SnapshotFiles for System {
         let file = File::open(path)?;
         let _ = fadvise(&file, 0, None, Advice::Sequential);
         Ok(Box::new(Opened(file.metadata()?.len(), file)))
+    }
+}
+
+/// One thread writes all snapshots, since glommio leaks a descriptor with each executor.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotThread(Mutex<Option<Sender<(Job, Outcome)>>>);
+
+type Outcome = Sender<io::Result<()>>;
+
+impl SnapshotThread {
+    /// Starts the thread if there is none, or if it has failed.
+    fn run(&self, job: Job, done: Outcome) -> io::Result<()> {
+        let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = match jobs.as_ref() {
+            None => (job, done),
+            Some(jobs) => match jobs.send((job, done)) {
+                Ok(()) => return Ok(()),
+                Err(unsent) => unsent.into_inner(),
+            },
+        };
+        let (sender, later) = bounded(1);
+        let work = move || {
+            let mut executor = None;
+            for (job, done) in std::iter::once(first).chain(later) {
+                let _ = done.send(job.run(&mut executor));
+            }
+        };
+        thread::Builder::new().name("snapshot".into()).spawn(work)?;
+        *jobs = Some(sender);
+        Ok(())
     }
 }
 
@@ -139,12 +168,14 @@ struct Job {
 }
 
 impl Job {
-    fn run(mut self) -> io::Result<()> {
+    fn run(mut self, executor: &mut Option<LocalExecutor>) -> io::Result<()> {
         let aside = beside(&self.path);
-        let written = self.write(&aside).and_then(|()| match self.is_whole {
-            true => self.put_in_place(&aside),
-            false => Ok(()),
-        });
+        let written = self
+            .write(&aside, executor)
+            .and_then(|()| match self.is_whole {
+                true => self.put_in_place(&aside),
+                false => Ok(()),
+            });
         let _ = fs::remove_file(&aside);
         written
     }
@@ -163,14 +194,15 @@ impl Job {
         }
     }
 
-    fn write(&mut self, aside: &Path) -> io::Result<()> {
+    fn write(&mut self, aside: &Path, executor: &mut Option<LocalExecutor>) -> io::Result<()> {
         let _ = fs::remove_file(aside);
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(0o600)
             .open(aside)?;
-        match self.is_direct.then(|| open_direct(aside)).flatten() {
+        let direct = (self.is_direct).then(|| open_direct(aside, executor));
+        match executor.as_ref().zip(direct.flatten()) {
             Some((executor, direct)) => {
                 let written = executor.run(self.write_direct(&direct));
                 // Dropping it would not close it, and a failed file would keep the disk full.
@@ -258,11 +290,12 @@ fn exclusive<'b>(buffer: &'b mut Rc<DmaBuffer>, file: &DmaFile) -> &'b mut DmaBu
 }
 
 /// glommio panics if it runs out of descriptors, or can't make sense of a device.
-fn open_direct(path: &Path) -> Option<(LocalExecutor, DmaFile)> {
+fn open_direct(path: &Path, kept: &mut Option<LocalExecutor>) -> Option<DmaFile> {
     let open = || {
-        let executor = executor().ok()?;
+        let executor = kept.take().or_else(|| executor().ok())?;
         let file = executor.run(glommio::io::OpenOptions::new().write(true).dma_open(path));
-        Some((executor, file.ok()?))
+        *kept = Some(executor);
+        file.ok()
     };
-    catch_unwind(open).ok().flatten()
+    catch_unwind(AssertUnwindSafe(open)).ok().flatten()
 }
