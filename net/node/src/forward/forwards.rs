@@ -715,26 +715,16 @@ impl Forwards {
         again
     }
 
-    /// Tells whether a command is behind one of its client that is on its way to the same node by a topology before
-    /// `epoch`. That one may yet be refused, and must be sent again first.
-    pub(crate) fn behind_older(&self, epoch: Epoch) -> impl Fn(&Forward) -> bool + use<> {
-        let place_of = |one: &Forward| {
-            let destination = one.destination;
-            (destination.connection, one.node, destination.target)
-        };
-        let sent = self
-            .places
-            .iter()
-            .filter_map(|place| place.forward.as_deref());
-        let older: BTreeSet<_> = sent
-            .filter(|one| one.epoch_sent < epoch)
-            .map(place_of)
-            .collect();
-        move |forward| {
-            let place = place_of(forward);
-            let before = older.range(..place).next_back();
-            before.is_some_and(|&(connection, node, _)| (connection, node) == (place.0, place.1))
+    /// Each client's first command that was sent before `epoch` and has no answer yet. It may still be refused, so
+    /// the client's later commands must not be resent meanwhile.
+    pub(crate) fn first_sent_before(&self, epoch: Epoch) -> BTreeMap<ConnectionId, Target> {
+        let mut firsts = BTreeMap::new();
+        let sent = (self.places.iter()).filter_map(|place| place.forward.as_deref());
+        for Forward { destination, .. } in sent.filter(|one| one.epoch_sent < epoch) {
+            let first = (firsts.entry(destination.connection)).or_insert(destination.target);
+            *first = destination.target.min(*first);
         }
+        firsts
     }
 
     /// Answers a command with an error instead of sending it.
@@ -1168,20 +1158,25 @@ mod tests {
     }
 
     #[test]
-    fn none_overtakes_one_that_is_on_its_way_by_an_older_topology() {
+    fn a_command_of_an_older_topology_counts_until_it_is_answered() {
         let mut forwards = Forwards::new(1_000, 1_000_000);
-        let id = insert(&mut forwards, forward(2, true));
-        let is_behind = |forwards: &Forwards, part, epoch| {
-            forwards.behind_older(Epoch(epoch))(&forward(part, true))
+        let [_, id] = [3, 2].map(|part| insert(&mut forwards, forward(part, true)));
+        let first = |forwards: &Forwards, epoch| {
+            forwards
+                .first_sent_before(Epoch(epoch))
+                .into_values()
+                .next()
         };
-        assert!(is_behind(&forwards, 3, 6));
-        assert!(!is_behind(&forwards, 1, 6) && !is_behind(&forwards, 3, 5));
+        assert_eq!(
+            (first(&forwards, 5), first(&forwards, 6)),
+            (None, Some(Target::Part(2)))
+        );
         forwards.handle_status(
             &status(id, ForwardStatus::OtherIncarnation, 5),
             Epoch(6),
             Time(0),
         );
-        assert!(!is_behind(&forwards, 3, 6));
+        assert_eq!(first(&forwards, 6), Some(Target::Part(3)));
     }
 
     #[test]

@@ -468,7 +468,7 @@ impl<'n> RemoteNodes<'n> {
         let epoch = self.epoch();
         // Commands of one connection follow each other.
         let mut waiting = None;
-        let is_behind_older = self.forwards.behind_older(epoch);
+        let unanswered = self.forwards.first_sent_before(epoch);
         for mut forward in self.forwards.take_waiting() {
             let connection = Some(forward.destination.connection);
             let is_due = forward.is_due(self.now, epoch, self.has_changed);
@@ -477,7 +477,8 @@ impl<'n> RemoteNodes<'n> {
                 self.forwards.keep_waiting(forward);
                 continue;
             }
-            if is_behind_older(&forward) {
+            let first = unanswered.get(&forward.destination.connection);
+            if first.is_some_and(|&first| first < forward.destination.target) {
                 waiting = connection;
                 self.forwards.retry_later(forward, self.now);
                 continue;
