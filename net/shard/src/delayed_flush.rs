@@ -4,8 +4,8 @@ use fulmar_engine::Time;
 
 use crate::Now;
 
-/// Nodes flush at slightly different times, so one that has may tell one that is about to.
-const IMMINENT_MS: u64 = 1_000;
+/// Nodes execute one command, and later its flush, at most this far apart.
+const SPREAD_MS: u64 = 1_000;
 
 /// What is known of the last `flush_all`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,10 +28,17 @@ impl DelayedFlush {
 
     /// Replaces it by another node's, if that is newer.
     pub fn merge(&mut self, other: Self, now: Now) {
-        if other.asked_unix_ms > self.asked_unix_ms {
-            let imminent = self.at.filter(|at| at.0 <= now.time.0 + IMMINENT_MS);
-            (self.asked_unix_ms, self.at) = (other.asked_unix_ms, other.at.or(imminent));
-        }
+        let Some(newer_ms @ 1..) = other.asked_unix_ms.checked_sub(self.asked_unix_ms) else {
+            return;
+        };
+        let is_imminent = |at: Time| at.0 <= now.time.0 + SPREAD_MS;
+        self.asked_unix_ms = other.asked_unix_ms;
+        self.at = match (self.at, other.at) {
+            // The same flush, which only one of the two has done so far.
+            (Some(own), None) if is_imminent(own) => Some(own),
+            (None, Some(at)) if is_imminent(at) && newer_ms < SPREAD_MS => None,
+            (_, at) => at,
+        };
     }
 
     /// True once, when its time has come.
@@ -72,13 +79,15 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_one_wins_but_does_not_cancel_one_that_is_imminent() {
+    fn the_newer_one_wins_and_each_takes_effect_once() {
         for (own, other, expected) in [
             (DelayedFlush::default(), asked(1, Some(9_000)), Some(9_000)),
             (asked(1, Some(9_000)), asked(2, Some(8_000)), Some(8_000)),
             (asked(1, Some(9_000)), asked(2, None), None),
             (asked(2, None), asked(1, Some(9_000)), None),
             (asked(1, Some(5_050)), asked(2, None), Some(5_050)),
+            (asked(1, None), asked(2, Some(5_050)), None),
+            (asked(1, None), asked(3_000, Some(5_050)), Some(5_050)),
         ] {
             let (mut merged, now) = (own, now(5_000));
             merged.merge(

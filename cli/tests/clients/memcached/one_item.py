@@ -93,7 +93,7 @@ def kept_by_nodes(context):
 
 @check(timeout=100, **ONCE)
 def a_delayed_flush_is_not_forgotten(context):
-    """By a server that restarts before or after its time, and by a node that was away. That must not keep one that was replaced."""
+    """By a server that restarts before or after its time, and by a node that was away. A cancelled flush stays cancelled."""
 
     def fill_and_flush(server, seconds):
         with Link(server.memcached_port) as link:

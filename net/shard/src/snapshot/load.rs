@@ -230,7 +230,7 @@ impl Shard {
         match (self.delayed_flush.take_due(now), &self.replica) {
             (false, _) => {}
             (true, None) => self.cache.flush_database(Database::FIRST),
-            // Its ranges still count as restored: no other snapshot has more to keep.
+            // Its ranges still count as restored, so that nobody waits for keys that are flushed anyway.
             (true, Some(_)) => self.forget_loaded(),
         }
         self.cache.reset_stats();
