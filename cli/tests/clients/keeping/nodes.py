@@ -137,10 +137,13 @@ def a_node_without_its_snapshot_waits(context):
         require([node.server.wait(30) for node in cluster.nodes] == [0, 0], "a node has failed")
         shutil.rmtree(senior.flags["snapshot_dir"])
         # The other has not served with its snapshot, so that still counts at any age.
-        junior.flags["snapshot_max_age"] = 0
-        junior.start()
-        wait_until(lambda: junior.log_lines("loaded"), 10, "the junior loads its snapshot")
-        junior.kill()
+        junior.flags |= {"snapshot_max_age": 0, "snapshot_every": 1}
+        for stop in (junior.kill, junior.terminate):
+            junior.start()
+            wait_until(lambda: junior.log_lines("loaded 300"), 10, "the junior loads its snapshot")
+            time.sleep(1.5)
+            stop()
+            require(not junior.log_lines("saved a snapshot"), "the stop's snapshot was replaced")
         senior.start()
         time.sleep(12)
         junior.start()

@@ -14,7 +14,7 @@ pub(super) struct Restart {
     pub(super) has_restored: bool,
     /// That was when the whole cluster stopped.
     pub(super) is_after_stop: bool,
-    /// The member that this node still is stopped with all others, even if its own snapshot is lost.
+    /// This node stopped together with all others. It knows that even if its snapshot is lost.
     knows_of_stop: bool,
     /// An operator is about to stop all members.
     is_frozen: bool,

@@ -175,7 +175,7 @@ fn coordinator(
         Minority::Refuse => CoordinatorMinority::Refuse,
     };
     let mut coordinator = Coordinator::new(coordinator, Time(host.boot_ms()));
-    if let Some(start) = stop_mark::read(cluster, host) {
+    if let Some(start) = stop_mark::read(state.node, cluster, host) {
         coordinator.note_stop_of(start);
     }
     coordinator

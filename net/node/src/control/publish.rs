@@ -103,7 +103,7 @@ impl Control<'_> {
     /// Publishes the state of this node and a new view, if these have changed.
     pub(super) fn publish_state(&mut self, now: Time) {
         (self.shared.overload_ms).store(self.coordinator.overload_ms(), Ordering::Relaxed);
-        // The decision that admits a restarted node may be waiting for a shard. The older one names it, too.
+        // The decision that admits a restarted node may still be waiting for a shard.
         let (own, incarnation) = (self.shared.own, self.shared.incarnation);
         let mut serving_state = match &self.installed {
             Some(topology) if topology.is_life_of(own, incarnation) => self.coordinator.serves(now),

@@ -326,7 +326,7 @@ impl Process {
         if let Some(shared) = &self.cluster
             && self.snapshots.note_cluster_stop()
         {
-            stop_mark::write(shared.incarnation, &shared.config, &*self.host);
+            stop_mark::write(shared.own, shared.incarnation, &shared.config, &*self.host);
         }
     }
 

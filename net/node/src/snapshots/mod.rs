@@ -48,7 +48,7 @@ struct State {
     load: Option<Arc<Load>>,
     /// The ranges that were loaded and the occasion of their snapshot, until the cluster's control takes them.
     restored: Option<(RangeSet, Occasion)>,
-    /// The file was loaded, but the node has not served yet. Until then no write can have followed it.
+    /// The file was loaded, but the node has not served yet.
     is_unused: bool,
     /// The file that is there was not loaded whole, so the next one must not replace it.
     keeps_old: bool,
@@ -66,6 +66,13 @@ struct State {
     /// The memory of the sweeps. It is kept at all times, since a full node might find no room when it needs it.
     sweeps: Charge,
     stats: Persistence,
+}
+
+impl State {
+    /// Whether no write has followed the file of the start. A new one would no longer tell of a cluster's stop.
+    fn is_file_current(&self) -> bool {
+        self.load.is_some() || self.is_unused
+    }
 }
 
 /// The snapshot at the node's stop.
@@ -147,7 +154,7 @@ impl Snapshots {
         let mut state = lock(&self.state);
         state.sweeps.set(budget.limit() / SWEEP_MEMORY_DIVISOR);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
-        let is_idle = state.attempt.is_none() && state.load.is_none();
+        let is_idle = state.attempt.is_none() && !state.is_file_current();
         if is_idle
             && state
                 .every
@@ -239,8 +246,9 @@ impl Snapshots {
     pub(crate) fn save_last(&self) -> bool {
         let mut state = lock(&self.state);
         match state.last {
-            // The file is still as good as it was.
-            Last::Planned if state.load.is_some() => state.last = Last::Over { has_failed: false },
+            Last::Planned if state.is_file_current() => {
+                state.last = Last::Over { has_failed: false }
+            }
             Last::Planned => {
                 state.last = Last::Due;
                 self.want(&mut state);

@@ -189,7 +189,10 @@ fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatc
     (state.attempt, state.ended_at) = (None, dispatcher.now().time);
     state.ended_count += 1;
     match &result {
-        Ok(_) => (state.keeps_old, state.stats.saves_count) = (false, state.stats.saves_count + 1),
+        Ok(_) => {
+            (state.keeps_old, state.is_unused) = (false, false);
+            state.stats.saves_count += 1;
+        }
         Err(failure) => {
             tracing::error!("cannot save a snapshot: {failure}");
             state.stats.failures_count += 1;
