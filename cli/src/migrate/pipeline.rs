@@ -134,7 +134,7 @@ impl Pipeline {
         Ok(std::mem::take(&mut self.replies))
     }
 
-    /// The error of a command that may be repeated, given its reply in a batch. One that passes is waited out.
+    /// The error in a command's reply. After a temporary error the command is sent again, so that must be safe.
     pub(super) fn lasting_error(&mut self, args: &[&[u8]], reply: &Value) -> Done<Option<String>> {
         match error_in(reply) {
             Some(error) if is_passing_or_unknown(&error) => {
