@@ -194,14 +194,16 @@ impl Requests {
         self.stale_copies = stale_copies;
     }
 
+    /// Whether there is room for the greeting of a node that is no member.
+    fn make_room_for(&mut self, id: NodeId, now: Time) -> bool {
+        if self.joiners.len() >= JOINERS_MAX {
+            self.joiners.retain(|_, joiner| joiner.is_fresh(now));
+        }
+        self.joiners.len() < JOINERS_MAX || self.joiners.contains_key(&id)
+    }
+
     fn join(&mut self, member: Member, (stale_copies, is_after_stop): (RangeSet, bool), now: Time) {
         let id = member.id;
-        if self.joiners.len() >= JOINERS_MAX && !self.joiners.contains_key(&id) {
-            self.joiners.retain(|_, joiner| joiner.is_fresh(now));
-            if self.joiners.len() >= JOINERS_MAX {
-                return;
-            }
-        }
         let joiner = Joiner {
             member,
             stale_copies,
@@ -252,7 +254,12 @@ impl Coordinator {
             return;
         };
         let known = topology.member(from).map(|member| member.incarnation);
-        if known.is_none_or(|known| known < member.incarnation) {
+        // All members may have restarted, and only their greetings say what they have restored.
+        let is_kept = match known {
+            Some(known) => known < member.incarnation,
+            None => self.requests.make_room_for(from, self.now),
+        };
+        if is_kept {
             self.requests.join(member, stale_copies, self.now);
         }
     }

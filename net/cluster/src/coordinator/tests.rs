@@ -172,7 +172,7 @@ fn a_node_that_has_waited_for_long_still_waits_for_a_new_greeting() {
         START.plus_ms(3_600_000),
     );
     coordinator.config.member.incarnation = Incarnation(2);
-    coordinator.handle_restored(START, RangeSet::ALL, true);
+    coordinator.handle_restored(START, RangeSet::EMPTY, true);
     let mut bytes = Vec::new();
     Envelope {
         from_incarnation: Incarnation(2),
@@ -187,6 +187,23 @@ fn a_node_that_has_waited_for_long_still_waits_for_a_new_greeting() {
     restarted.incarnation = Incarnation(2);
     coordinator.receive_hello((NodeId(3), Epoch(5)), restarted, (RangeSet::ALL, true));
     assert!(coordinator.may_propose(&topology));
+}
+
+#[test]
+fn the_greetings_of_all_members_of_a_large_cluster_are_kept() {
+    let ids: Vec<u64> = (1..=200).collect();
+    let mut coordinator = member_of(
+        topology_of(5, &ids, copies(1, &[2], &[], 4)),
+        Minority::Refuse,
+    );
+    for id in 3..=400 {
+        let mut restarted = member(id);
+        restarted.incarnation = Incarnation(2);
+        coordinator.receive_hello((NodeId(id), Epoch(5)), restarted, (RangeSet::ALL, true));
+    }
+    let stopped = coordinator.stopped();
+    assert!((3..=200).all(|id| stopped.contains(&NodeId(id))));
+    assert!(!stopped.contains(&NodeId(400)), "others are bounded");
 }
 
 #[test]

@@ -87,7 +87,7 @@ pub const OPERATOR_REQUEST_MS: u64 = 10_000;
 
 /// Reports go to this many of the most senior members that are heard.
 pub const REPORT_FANOUT: usize = 3;
-/// Most joiners that are remembered.
+/// Most joiners that are remembered. Members that have restarted always are.
 pub const JOINERS_MAX: usize = 64;
 /// Most messages that wait for the disk. More are dropped; those that need them ask again.
 pub const WAITING_MAX: usize = 64;
