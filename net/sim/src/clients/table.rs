@@ -217,6 +217,7 @@ fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Co
         .get(fixed.len())
         .filter(|_| spec.scope == Scope::Keys);
     for position in first..count {
+        let follows_unit = matches!(&command[position - 1][..], b"EX" | b"PX");
         let word = match client.rng.u8(..3) {
             _ if first_counted == Some(&(position + 1)) => keys_count,
             _ if key_positions.contains(&position) && first_counted.is_some()
@@ -224,7 +225,8 @@ fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Co
             {
                 &keys[client.rng.usize(..keys.len())]
             }
-            _ if spec.values.positions(count).any(|other| other == position) => {
+            // The table takes the time of MSETEX for another value.
+            _ if !follows_unit && spec.values.positions(count).any(|other| other == position) => {
                 pick(&mut client.rng, &VALUES)
             }
             0 if !has_times => pick(&mut client.rng, &SMALL_NUMBERS),
