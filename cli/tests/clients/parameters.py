@@ -28,7 +28,7 @@ SET = {**CHANGED, "loglevel": "debug"}
 RENAMED = {
     "client-output-buffer-limit": ("pubsub_output_buffer_limit", "1mb 0 5"), "loglevel": ("log_level", "debug"),
     "lua-time-limit": ("busy_reply_threshold", "9"), "maxmemory": ("max_memory", "64MiB"),
-    "maxmemory-policy": ("eviction", "volatile-lru"),
+    "maxmemory-policy": ("eviction", "volatile-lru"), "save": ("snapshot_every", "600"),
 }
 
 
@@ -84,10 +84,10 @@ def toml(settings: dict[str, str]) -> str:
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def all_are_settings(context: Context) -> None:
     """Whatever CONFIG SET can change has a flag, a variable and a key in the file."""
-    with Certificates() as made:
-        want = {**SET, "requirepass": "sesame", "tls-cert-file": made.server.certificate,
+    with Certificates() as made, tempfile.TemporaryDirectory() as snapshots:
+        want = {**SET, "requirepass": "sesame", "save": "600 0", "tls-cert-file": made.server.certificate,
                 "tls-key-file": made.server.key, "tls-ca-cert-file": made.authority}
-        settings = settings_for(want)
+        settings = {**settings_for(want), "snapshot_dir": snapshots}
         variables = [f"FULMAR_{key.upper()}={value}" for key, value in settings.items()]
         for way, options in (("flags", settings), ("variables", {"wrapper": ["env", *variables]}),
                              ("file", {"config": made.file("fulmar.toml", toml(settings))})):
