@@ -164,10 +164,11 @@ def a_node_without_its_snapshot_waits(context):
 def a_refused_stop_pauses_nothing(context):
     """One node has no snapshots."""
     with Cluster(context, 2, start=False) as cluster:
-        first, second = cluster.nodes
+        first = cluster.nodes[0]
         first.flags["snapshot_dir"] = f"{first.directory}/snapshots"
         cluster.start()
-        done = subprocess.run([context.server, "cluster", "stop", "--node", f"{first.host}:{first.port}"], capture_output=True, text=True, timeout=30)
+        done = subprocess.run([context.server, "cluster", "stop", "--node", f"{first.host}:{first.port}"],
+                              capture_output=True, text=True, timeout=30, check=False)
         require(done.returncode != 0 and "snapshots are off" in done.stderr, done.stderr)
         require("cmdstat_cluster|freeze" not in str(first.call("INFO", "commandstats")), "writes were paused")
 
