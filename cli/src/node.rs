@@ -200,6 +200,12 @@ impl Node {
         NodeError::of(&self.address, error)
     }
 
+    /// For a reply that is an error with this text.
+    pub(crate) fn refused(&self, text: String) -> NodeError {
+        let address = self.address.clone();
+        NodeError::Refused { address, text }
+    }
+
     pub(crate) fn unknown(&self) -> NodeError {
         NodeError::Unknown(self.address.clone())
     }
@@ -207,10 +213,7 @@ impl Node {
     fn refusal(&self, error: RedisError) -> NodeError {
         let address = self.address.clone();
         match (error.code(), error.detail()) {
-            (Some(code), detail) => NodeError::Refused {
-                address,
-                text: format!("{code} {}", detail.unwrap_or_default()),
-            },
+            (Some(code), detail) => self.refused(format!("{code} {}", detail.unwrap_or_default())),
             _ if error.is_timeout() => NodeError::Silent(address),
             _ if error.is_io_error() || error.is_connection_dropped() => {
                 NodeError::Connection { address, error }

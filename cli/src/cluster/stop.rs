@@ -24,10 +24,7 @@ pub(super) fn run(mut first: Node) -> Result<Ending, NodeError> {
     for node in &mut nodes {
         let info = node.query::<String>(&["INFO", "persistence"], PONG_MAX);
         if info.is_ok_and(|info| info.contains("snapshots_enabled:0")) {
-            return Err(NodeError::Refused {
-                address: node.address().to_owned(),
-                text: "snapshots are off: start it with --snapshot-dir".to_owned(),
-            });
+            return Err(node.refused("snapshots are off: start it with --snapshot-dir".to_owned()));
         }
     }
     let (started, mut quiet_count) = (Instant::now(), 0);

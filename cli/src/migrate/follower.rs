@@ -13,9 +13,9 @@ use super::doubts::{Doubts, Name, Write};
 use super::key_copy::{KeyCopy, offset_in};
 use super::loader::Loader;
 use super::pipeline::{Pipeline, error_in, is_passing};
-use super::progress::Progress;
+use super::progress::{Lag, Progress};
 use super::replica::Replica;
-use super::{Done, Failure, scan, unix_ms};
+use super::{Done, Failure, PATIENCE, scan, unix_ms};
 use crate::node::NodeError;
 
 /// Writes wait for a batch until there are so many or so long ones, or none arrives for this time.
@@ -27,8 +27,6 @@ const UPKEEP_GAP: Duration = Duration::from_millis(100);
 const DOUBTS_MAX: usize = 10_000_000;
 const COPIES_MAX: usize = 10_000;
 const COPIES_PER_STEP: usize = 200;
-/// How long it tries to reach a lost source, and to settle all doubts at the end.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) struct Follower<'p> {
     replica: Replica,
@@ -177,10 +175,11 @@ impl<'p> Follower<'p> {
             }
             other => other?,
         };
-        let lag = (
-            offset.saturating_sub(self.replica.offset),
-            self.doubts.count(),
-        );
+        let lag = Lag {
+            bytes: Some(offset.saturating_sub(self.replica.offset)),
+            since: None,
+            keys_count: self.doubts.count(),
+        };
         self.progress.set_lag(self.replica.node.address(), lag);
         Ok(offset)
     }
@@ -264,7 +263,7 @@ impl<'p> Follower<'p> {
             args,
         ) {
             (Some(text), "swapdb" | "flushdb" | "flushall", _) => {
-                return Err(self.loader.target.refusal(text).into());
+                return Err(self.loader.target.node.refused(text).into());
             }
             (Some(error), ..) => self.progress.leave_out(args[0], &error),
             (None, "flushdb" | "flushall", _) => self
@@ -340,9 +339,8 @@ impl<'p> Follower<'p> {
 
     fn store(&mut self, KeyCopy { entry, payload, .. }: KeyCopy) -> Done {
         self.apply()?;
-        if self.loader.target.select(entry.database)? {
-            (self.loader.target).call(&[b"UNLINK", &entry.key], is_passing)?;
-        }
+        self.loader
+            .delete(entry.database, std::slice::from_ref(&entry.key))?;
         if let Some(payload) = &payload {
             (self.loader).load(|take| rdb::read_payload((&entry, payload), take))?;
         }

@@ -12,9 +12,11 @@ use redis::Value;
 
 use super::follower::Follower;
 use super::loader::Loader;
-use super::pipeline::{Pipeline, is_passing};
+use super::mirror::Mirror;
+use super::pipeline::Pipeline;
 use super::progress::Progress;
 use super::replica::Replica;
+use super::tracking::Tracking;
 use super::{Done, Failure, info_field, memcached, scan};
 use crate::login::Login;
 use crate::node::{Node, NodeError, REPLY_MAX};
@@ -40,12 +42,12 @@ pub(crate) struct Import {
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
     from_ca_cert_file: Option<PathBuf>,
     /// Keep applying the source's writes until Ctrl-C or SIGTERM
-    #[arg(long, conflicts_with_all = ["file", "scan"])]
+    #[arg(long, conflicts_with = "file")]
     follow: bool,
     /// Read the source by SCAN and DUMP even if it allows PSYNC, so that it does not fork
     #[arg(long, conflicts_with = "file")]
     scan: bool,
-    /// Maximum number of bytes to copy a second; 0 for no limit. Followed writes never wait
+    /// Maximum number of bytes to copy a second; 0 for no limit. Writes that are followed by PSYNC never wait
     #[arg(long, value_name = "SIZE", default_value = "100MiB")]
     rate: Size,
     #[command(flatten)]
@@ -176,9 +178,15 @@ impl Import {
             scan::ask(&mut first, &[b"INFO"])?,
             first.node.address().to_owned(),
         );
-        if info_field(&info, "cluster_enabled") != Some("1")
-            || info_field(&info, "fulmar_version").is_some()
-        {
+        let is_cluster = info_field(&info, "cluster_enabled") == Some("1");
+        let is_fulmar = info_field(&info, "fulmar_version").is_some();
+        // A node reports the changes to its own keys only.
+        if is_fulmar && is_cluster && self.follow {
+            return Err(Failure::Other(
+                "a cluster of Fulmar can't be followed; let the new nodes join it, and the old ones leave".to_owned(),
+            ));
+        }
+        if is_fulmar || !is_cluster {
             return Ok((vec![address], false));
         }
         let primary = |range: Vec<Value>| match range.get(2)?.as_sequence()? {
@@ -215,25 +223,27 @@ impl Import {
                 Follower::new(replica, loader, is_cluster, progress).run()
             }
             Some(Ok(mut replica)) => loader.load(|take| replica.read_data(take)),
-            Some(Err(Failure::Node(refusal @ NodeError::Refused { .. }))) if self.follow => {
-                Err(Failure::Other(format!(
-                    "--follow needs PSYNC, but {refusal}; without --follow the keys are copied once"
-                )))
-            }
-            None | Some(Err(Failure::Node(NodeError::Refused { .. }))) => {
-                copy_by_scan(source, loader, progress)
-            }
+            None | Some(Err(Failure::Node(NodeError::Refused { .. }))) => match self.follow {
+                true => follow_by_scan(source, loader, progress),
+                false => copy_by_scan(source, loader, progress),
+            },
             Some(Err(failure)) => Err(failure),
         };
         copied.map_err(|failure| failure.about(format!("the data of {address}")))
     }
 }
 
-fn copy_by_scan(mut source: Pipeline, mut loader: Loader<'_>, progress: &Progress) -> Done {
-    // Redis 6 has no functions.
-    if let Value::BulkString(payload) = source.call(&[b"FUNCTION", b"DUMP"], is_passing)? {
-        loader.load(|take| rdb::read_libraries(&payload, take))?;
+fn follow_by_scan(source: Pipeline, loader: Loader<'_>, progress: &Progress) -> Done {
+    match Tracking::begin(source.another()?.node) {
+        Err(Failure::Node(refusal @ NodeError::Refused { .. })) => Err(Failure::Other(format!(
+            "--follow needs PSYNC or CLIENT TRACKING, but {refusal}; without --follow the keys are copied once"
+        ))),
+        tracking => Mirror::new(source, tracking?, loader, progress).run(),
     }
+}
+
+fn copy_by_scan(mut source: Pipeline, mut loader: Loader<'_>, progress: &Progress) -> Done {
+    scan::copy_libraries(&mut source, &mut loader)?;
     loader.load(|take| {
         scan::scan(&mut source, progress, &mut |entry, payload| {
             rdb::read_payload((entry, payload), take)

@@ -53,7 +53,7 @@ impl KeyCopy {
             for ((database, key), replies) in names.iter().cloned().zip(source.finish()?.chunks(6))
             {
                 if let Some(text) = replies.iter().find_map(error_in) {
-                    return Err(source.refusal(text).into());
+                    return Err(source.node.refused(text).into());
                 }
                 let reply = FromRedisValue::from_redis_value_ref(&replies[5])
                     .map_err(|_| source.node.unknown())?;

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_commands::rdb::{Entry, Record};
 
-use super::pipeline::{Pipeline, error_in, is_passing};
+use super::pipeline::{Pipeline, error_in, is_passing, is_passing_or_unknown};
 use super::progress::Progress;
 use super::{Done, Failure, unix_ms};
 
@@ -71,6 +71,20 @@ impl<'p> Loader<'p> {
             self.take_back()?;
         }
         result.and(flushed)
+    }
+
+    /// Deletes keys, if the target has their database.
+    pub(super) fn delete(&mut self, database: u64, keys: &[Vec<u8>]) -> Done {
+        if keys.is_empty() || !self.target.select(database)? {
+            return Ok(());
+        }
+        let mut args: Vec<&[u8]> = vec![b"UNLINK"];
+        args.extend(keys.iter().map(Vec::as_slice));
+        if let Some(error) = error_in(&self.target.call(&args, is_passing_or_unknown)?) {
+            keys.iter()
+                .for_each(|key| self.progress.leave_out(key, &error));
+        }
+        Ok(())
     }
 
     fn take_back(&mut self) -> Done {

@@ -5,6 +5,7 @@
 //! PSYNC ---------+--> records --> loader --> RESTORE
 //! SCAN and DUMP -+                                        export: SCAN and DUMP --> RDB file
 //! PSYNC's commands ------------> follower --> the same commands
+//! tracking's changed keys -----> mirror --> DUMP and RESTORE again
 //! memcached's items ------------------------> MCSET
 //! ```
 
@@ -15,18 +16,24 @@ mod import;
 mod key_copy;
 mod loader;
 mod memcached;
+mod mirror;
 mod pipeline;
 mod progress;
 mod replica;
 mod scan;
+mod tracking;
 
 use std::io;
+use std::time::Duration;
 
 use fulmar_commands::rdb::Damage;
 
 pub(crate) use self::export::Export;
 pub(crate) use self::import::Import;
 use crate::node::NodeError;
+
+/// How long an import tries to reach a lost source, and to settle all doubts at the end.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Why a migration has stopped.
 #[derive(Debug, thiserror::Error)]

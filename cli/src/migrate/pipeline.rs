@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use redis::Value;
 
 use super::Done;
-use crate::node::{Node, NodeError, REPLY_MAX};
+use crate::node::{Node, REPLY_MAX};
 
 /// A batch fits the sockets' buffers unless it is one command. So it is sent even if the server stops reading until
 /// its replies are taken.
@@ -73,6 +73,11 @@ impl Pipeline {
         })
     }
 
+    /// A new connection to the same server.
+    pub(super) fn another(&self) -> Done<Self> {
+        Self::new(self.node.another(self.node.address())?)
+    }
+
     pub(super) fn database(&self) -> u64 {
         self.database
     }
@@ -111,21 +116,16 @@ impl Pipeline {
             let reply = self.node.receive()?;
             // These would be the replies to all other commands, too.
             let is_fatal = |text: &String| {
-                ["NOAUTH ", "MOVED ", "READONLY "]
+                ["NOAUTH ", "MOVED ", "ASK ", "READONLY "]
                     .iter()
                     .any(|code| text.starts_with(code))
             };
             if let Some(text) = error_in(&reply).filter(is_fatal) {
-                return Err(self.refusal(text).into());
+                return Err(self.node.refused(text).into());
             }
             self.replies.push(reply);
         }
         Ok(())
-    }
-
-    pub(super) fn refusal(&self, text: String) -> NodeError {
-        let address = self.node.address().to_owned();
-        NodeError::Refused { address, text }
     }
 
     /// The replies to all commands since the last call.
@@ -152,7 +152,7 @@ impl Pipeline {
             let reply = self.finish()?.pop().expect("one was sent");
             match error_in(&reply).filter(|error| is_retried(error)) {
                 Some(text) if started.elapsed() > RETRY_MAX => {
-                    return Err(self.refusal(text).into());
+                    return Err(self.node.refused(text).into());
                 }
                 Some(_) => sleep(RETRY_GAP),
                 None => return Ok(reply),

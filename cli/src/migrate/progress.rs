@@ -1,6 +1,7 @@
 //! What the threads of a migration share: counts, the rate, and the line that shows them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::{sleep, spawn};
@@ -41,10 +42,20 @@ pub(super) struct Progress {
 struct State {
     /// When the bytes so far may have been sent.
     paced_until: Option<Instant>,
-    /// By server: the bytes and the doubtful keys that its follower is behind.
-    lags: BTreeMap<String, (u64, usize)>,
-    /// By reason: a count, and some names.
-    left_out: BTreeMap<String, (u64, Vec<String>)>,
+    /// By server.
+    lags: BTreeMap<String, Lag>,
+    /// By reason: the hashes of all names, since a key can be read many times, and some of the names.
+    left_out: BTreeMap<String, (HashSet<u64>, Vec<String>)>,
+}
+
+/// How far the target is behind a source.
+pub(super) struct Lag {
+    /// With PSYNC: the length of the writes that it lacks.
+    pub(super) bytes: Option<u64>,
+    /// Without: it may lack those after this.
+    pub(super) since: Option<Instant>,
+    /// The keys that wait for another copy.
+    pub(super) keys_count: usize,
 }
 
 impl Progress {
@@ -74,11 +85,10 @@ impl Progress {
     pub(super) fn leave_out(&self, name: &[u8], reason: &str) {
         let all = &mut self.state().left_out;
         let has_room = all.len() < REASONS_MAX || all.contains_key(reason);
-        let (count, names) = all
+        let (hashes, names) = all
             .entry(if has_room { reason } else { "other reasons" }.to_owned())
             .or_default();
-        *count += 1;
-        if names.len() < EXAMPLES_MAX {
+        if hashes.insert(hashes.hasher().hash_one(name)) && names.len() < EXAMPLES_MAX {
             names.push(format!(
                 "\"{}\"",
                 name[..name.len().min(EXAMPLE_BYTES_MAX)].escape_ascii()
@@ -86,18 +96,23 @@ impl Progress {
         }
     }
 
-    pub(super) fn set_lag(&self, server: &str, lag: (u64, usize)) {
+    pub(super) fn set_lag(&self, server: &str, lag: Lag) {
         self.state().lags.insert(server.to_owned(), lag);
     }
 
     fn text(&self, is_following: bool) -> String {
         if is_following {
-            let add = |sum: (u64, usize), lag: &(u64, usize)| (sum.0 + lag.0, sum.1 + lag.1);
-            let (bytes, keys) = self.state().lags.values().fold((0, 0), add);
+            let lags = &self.state().lags;
+            let lag = match lags.values().filter_map(|lag| lag.since).min() {
+                Some(since) => format!("{:.1} s", since.elapsed().as_secs_f64()),
+                None => format!(
+                    "{} bytes",
+                    lags.values().filter_map(|lag| lag.bytes).sum::<u64>()
+                ),
+            };
+            let keys: usize = lags.values().map(|lag| lag.keys_count).sum();
             let count = self.followed_count.load(Relaxed);
-            return format!(
-                "following: {count} writes, lag {bytes} bytes, {keys} keys to copy again"
-            );
+            return format!("following: {count} writes, lag {lag}, {keys} keys to copy again");
         }
         let read = self.read_count.load(Relaxed);
         let total = self.total_count.load(Relaxed).max(read).max(1);
@@ -169,12 +184,9 @@ impl Progress {
             println!("{text}");
         }
         let left_out = &self.state().left_out;
-        for (reason, (count, names)) in left_out {
-            let more = if *count > names.len() as u64 {
-                ", ..."
-            } else {
-                ""
-            };
+        for (reason, (hashes, names)) in left_out {
+            let count = hashes.len();
+            let more = if count > names.len() { ", ..." } else { "" };
             println!(
                 "left out: {count} ({}{more}): {}",
                 names.join(", "),

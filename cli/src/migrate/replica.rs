@@ -38,8 +38,7 @@ fn next_line(node: &mut Node) -> Done<String> {
     loop {
         let (line, _) = read_line(node.input()).map_err(|error| node.failure(error))?;
         if let Some(text) = line.strip_prefix('-') {
-            let (address, text) = (node.address().to_owned(), text.to_owned());
-            return Err(NodeError::Refused { address, text }.into());
+            return Err(node.refused(text.to_owned()).into());
         } else if !line.is_empty() {
             return Ok(line);
         }

@@ -1,21 +1,22 @@
 //! Reads all keys of a server by SCAN and DUMP. Each key is whole, but they are not of one moment.
 
-use fulmar_commands::rdb::Entry;
+use fulmar_commands::rdb::{self, Entry};
 use redis::{FromRedisValue, Value};
 
+use super::loader::Loader;
 use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
 use super::progress::Progress;
 use super::{Done, unix_ms};
 
 /// So many values are in memory at a time.
-const KEYS_PER_STEP: &[u8] = b"100";
+pub(super) const KEYS_PER_STEP: usize = 100;
 const DATABASES_MAX: u64 = 1_024;
 
 /// Sends a command that must succeed.
 pub(super) fn ask<T: FromRedisValue>(server: &mut Pipeline, args: &[&[u8]]) -> Done<T> {
     let reply = server.call(args, is_passing_or_unknown)?;
     match error_in(&reply) {
-        Some(text) => Err(server.refusal(text).into()),
+        Some(text) => Err(server.node.refused(text).into()),
         None => T::from_redis_value(reply).map_err(|_| server.node.unknown().into()),
     }
 }
@@ -43,8 +44,20 @@ fn next_with_keys(server: &mut Pipeline, first: u64) -> Done<Option<u64>> {
     let Ok(info) = String::from_redis_value(reply) else {
         return Ok(Some(first));
     };
-    let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
-    Ok(info.lines().filter_map(number).find(|&one| one >= first))
+    Ok(databases_in(&info).find(|&one| one >= first))
+}
+
+/// The databases with keys, from the reply to INFO.
+pub(super) fn databases_in(info: &str) -> impl Iterator<Item = u64> {
+    (info.lines()).filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok())
+}
+
+pub(super) fn copy_libraries(source: &mut Pipeline, loader: &mut Loader<'_>) -> Done {
+    match source.call(&[b"FUNCTION", b"DUMP"], is_passing_or_unknown)? {
+        Value::BulkString(payload) => loader.load(|take| rdb::read_libraries(&payload, take)),
+        // Redis 6 has no functions.
+        _ => Ok(()),
+    }
 }
 
 /// The number of its keys; less if it does not tell.
@@ -64,12 +77,25 @@ pub(super) fn scan(
     progress: &Progress,
     take: &mut dyn FnMut(&Entry, &[u8]) -> Done,
 ) -> Done {
+    list(server, progress, |server, keys| {
+        let values = dump(server, &keys, progress)?;
+        (values.iter()).try_for_each(|(entry, payload)| take(entry, payload))
+    })
+}
+
+/// Calls `take` with all keys, some at a time, while their database is selected.
+pub(super) fn list(
+    server: &mut Pipeline,
+    progress: &Progress,
+    mut take: impl FnMut(&mut Pipeline, Vec<Vec<u8>>) -> Done,
+) -> Done {
+    let count = KEYS_PER_STEP.to_string();
     let refused = for_each_database(server, |server| {
         let mut cursor = b"0".to_vec();
         loop {
             let keys: Vec<Vec<u8>>;
-            (cursor, keys) = ask(server, &[b"SCAN", &cursor, b"COUNT", KEYS_PER_STEP])?;
-            dump(server, keys, progress, take)?;
+            (cursor, keys) = ask(server, &[b"SCAN", &cursor, b"COUNT", count.as_bytes()])?;
+            take(server, keys)?;
             if cursor == b"0" {
                 return Ok(());
             }
@@ -82,20 +108,20 @@ pub(super) fn scan(
     Ok(())
 }
 
-fn dump(
+/// Those of the keys that exist, with their payloads.
+pub(super) fn dump(
     server: &mut Pipeline,
-    keys: Vec<Vec<u8>>,
+    keys: &[Vec<u8>],
     progress: &Progress,
-    take: &mut dyn FnMut(&Entry, &[u8]) -> Done,
-) -> Done {
+) -> Done<Vec<(Entry, Vec<u8>)>> {
     const NAMES: [&[u8]; 2] = [b"PTTL", b"DUMP"];
     let asked_ms = unix_ms();
-    for key in &keys {
+    for key in keys {
         NAMES
             .iter()
             .try_for_each(|name| server.push(&[name, key]))?;
     }
-    let mut replies = server.finish()?.into_iter();
+    let (mut replies, mut values) = (server.finish()?.into_iter(), Vec::new());
     for key in keys {
         let mut both = [(); 2].map(|()| replies.next().expect("two were sent"));
         let mut asked_ms = asked_ms;
@@ -104,25 +130,25 @@ fn dump(
             .filter_map(error_in)
             .any(|error| is_passing_or_unknown(&error))
         {
-            both[1] = server.call(&[NAMES[1], &key], is_passing_or_unknown)?;
-            both[0] = server.call(&[NAMES[0], &key], is_passing_or_unknown)?;
+            both[1] = server.call(&[NAMES[1], key], is_passing_or_unknown)?;
+            both[0] = server.call(&[NAMES[0], key], is_passing_or_unknown)?;
             asked_ms = unix_ms();
         }
         match both {
             [Value::Int(ttl @ -1..), Value::BulkString(payload)] => {
                 let entry = Entry {
                     database: server.database(),
-                    key,
+                    key: key.clone(),
                     deadline: (ttl >= 0).then(|| asked_ms.saturating_add(ttl)),
                 };
-                take(&entry, &payload)?;
+                values.push((entry, payload));
             }
             _ => both
                 .iter()
                 .find_map(error_in)
                 .into_iter()
-                .for_each(|error| progress.leave_out(&key, &error)),
+                .for_each(|error| progress.leave_out(key, &error)),
         }
     }
-    Ok(())
+    Ok(values)
 }

@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import gzip
+import itertools
 import os
 import pathlib
 import random
@@ -16,7 +17,7 @@ from cluster import Cluster, slot_of
 from data_types.commands import Commands
 from data_types.more_commands import MoreCommands
 from harness import Server, free_port, require, wait_until
-from keeping.data import fill, frames, loaded, require_same, send_all, state
+from keeping.data import LIBRARY, fill, frames, loaded, require_same, send_all, state
 from resp import Connection, ErrorReply
 
 ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
@@ -154,10 +155,11 @@ def followed_under_load(context):
     """Random commands, and sessions that are prolonged just in time while the copy is behind. A million keys in the
     long form."""
     count, rng = 1_000_000 if context.long else 3_000, random.Random(context.seed)
-    for binary in referees(context) if context.long else [context.referee]:
+    for binary, right in itertools.product(referees(context) if context.long else [context.referee], ("+psync", "-psync")):
         generators = [Commands(context.seed), MoreCommands(context.seed)]
         with peer(binary, tempfile.mkdtemp()) as source, context.serve(max_memory="1GiB") as server:
             fill(source.link, count)
+            source.link.ok("ACL", "SETUSER", "default", right)
 
             def load(link=source.link, generators=generators):
                 commands = [one.next() for one in generators for _ in range(20)]
@@ -183,8 +185,34 @@ def followed_under_load(context):
                     with Connection(server.port) as link:
                         link.ok("DEL", "scripted")
             send_all(source.link, (("PERSIST", key) for key in sessions))
-            context.note(f"{source.name}: {switch(follower)}")
+            context.note(f"{source.name}, {right}: {switch(follower)}")
             require_same(state(source.port, source.has_field_ttls), state(server.port, source.has_field_ttls), source.name)
+
+
+@check(timeout=60, **ONCE)
+def followed_without_psync(context):
+    """Also through the changes for which tracking names no key. The target's own keys stay."""
+    for start_source in (context.serve_referee, context.serve):
+        with start_source() as source, context.serve() as server, Connection(source.port) as link, Connection(server.port) as target:
+            send_all(link, [("MSET", "a", 1, "b", 1), ("SELECT", 1), ("SET", "c", 1), ("SELECT", 0)])
+            target.ok("SET", "own", 1)
+            follower = following(context, source.port, server.port, "--scan")
+            for commands, want in (
+                ([], "a b own"),
+                ([("RENAME", "a", "d"), ("SELECT", 2), ("SET", "own", 2), ("SELECT", 0)], "b d own"),
+                ([("SWAPDB", 0, 1)], "c own"),
+                ([("CLIENT", "KILL", "TYPE", "normal"), ("RENAME", "c", "e")], "e own"),
+                ([("FLUSHDB",)], "own"),
+                ([("XADD", "jobs", "*", "f", "v"), ("SET", "large", os.urandom(2 << 20))], "jobs large own"),
+            ):
+                send_all(link, commands)
+                wait_until(lambda want=want, follower=follower: is_following(follower)
+                           and sorted(target.ok("KEYS", "*")) == want.encode().split(), 15, f"the target has {want}")
+            send_all(link, [("XGROUP", "CREATE", "jobs", "g", 0), ("XREADGROUP", "GROUP", "g", "ann", "STREAMS", "jobs", ">"),
+                            ("APPEND", "large", "x"), ("FUNCTION", "LOAD", LIBRARY)])
+            switch(follower)
+            require(target.ok("GETDEL", "own") == b"1" and target.ok("FCALL", "answer", 0) == 42, "a key or the library")
+            require_same(state(source.port, False), state(server.port, False), "after the switch")
 
 
 @check(timeout=100, **ONCE)
@@ -202,11 +230,12 @@ def from_a_cluster_to_a_cluster(context):
                     send_all(link, ((name, key, *rest) for key in map(str, range(900)) if owners[slot_of(key)] is node))
 
         write("RPUSH", "a", "b")
-        follower = following(context, source.nodes[1].port, target.nodes[0].port)
-        wait_until(lambda: is_following(follower), 30, "it follows")
-        write("LPUSH", "c")
-        switch(follower)
-        want = {name: value for node in source.nodes for name, value in state(node.port, False).items()}
-        require_same(want, state(target.nodes[2].port, False), "the clusters")
+        for flags in ([], ["--scan"]):
+            follower = following(context, source.nodes[1].port, target.nodes[0].port, *flags)
+            wait_until(lambda follower=follower: is_following(follower), 30, "it follows")
+            write("LPUSH", "c")
+            switch(follower)
+            want = {name: value for node in source.nodes for name, value in state(node.port, False).items()}
+            require_same(want, state(target.nodes[2].port, False), f"the clusters, {flags}")
         report = tool(context, target.nodes[1].port, "export", f"{target.directory}/dump.rdb")
         require("exported 900 keys" in report, report)

@@ -14,6 +14,7 @@ mod writer;
 use std::io;
 
 pub use self::reader::{read, read_libraries, read_payload};
+pub use self::values::is_stream;
 pub use self::writer::{Dialect, Writer, Written};
 
 const DEADLINE_MS: u8 = 252;

@@ -30,6 +30,11 @@ pub(super) struct Values<'i> {
     templates: BTreeMap<u64, Texts>,
 }
 
+/// Whether a payload of DUMP is that of a stream.
+pub fn is_stream(payload: &[u8]) -> bool {
+    payload.first().is_some_and(|form| STREAMS.contains(form))
+}
+
 fn emit<E>(mut payload: Vec<u8>, rest: &[u8], take: Take<'_, E>) -> Result<(), E> {
     payload.extend_from_slice(rest);
     payload.extend(seal([&payload[..]].into_iter()));

@@ -1,0 +1,215 @@
+//! Follows a source without PSYNC: copies its keys by SCAN and DUMP, and each again when it has changed.
+//!
+//! A key leaves the changed ones before it is read, so a write is either in its copy or reported afterwards.
+
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use fulmar_commands::rdb;
+
+use super::loader::Loader;
+use super::pipeline::Pipeline;
+use super::progress::{Lag, Progress};
+use super::scan::{self, KEYS_PER_STEP};
+use super::tracking::{POLL_GAP, Tracking};
+use super::{Done, Failure, PATIENCE};
+use crate::node::NodeError;
+
+/// DUMP blocks the source, so keys with such long payloads are copied again only at this interval.
+const LARGE_BYTES: usize = 1 << 20;
+const LARGE_GAP: Duration = Duration::from_secs(30);
+
+pub(super) struct Mirror<'p> {
+    source: Pipeline,
+    tracking: Tracking,
+    loader: Loader<'p>,
+    progress: &'p Progress,
+    hasher: RandomState,
+    /// The hashes of the databases and keys that came from this source. No others are deleted in the target.
+    copied: HashSet<u64>,
+    /// Those in which the source has or had keys.
+    databases: BTreeSet<u64>,
+    large: HashSet<Vec<u8>>,
+    large_copied_at: Instant,
+    /// Changes to their consumer groups are not reported, so they are copied again at the end.
+    streams: HashSet<Vec<u8>>,
+}
+
+impl<'p> Mirror<'p> {
+    pub(super) fn new(
+        source: Pipeline,
+        tracking: Tracking,
+        loader: Loader<'p>,
+        progress: &'p Progress,
+    ) -> Self {
+        Self {
+            source,
+            tracking,
+            loader,
+            progress,
+            hasher: RandomState::new(),
+            copied: HashSet::new(),
+            databases: BTreeSet::new(),
+            large: HashSet::new(),
+            large_copied_at: Instant::now(),
+            streams: HashSet::new(),
+        }
+    }
+
+    pub(super) fn run(mut self) -> Done {
+        loop {
+            let is_last = self.progress.is_ending.load(Relaxed);
+            match self.catch_up(is_last) {
+                Ok(()) if is_last => return Ok(()),
+                Ok(()) => sleep(POLL_GAP),
+                Err(Failure::Node(
+                    NodeError::Connection { address, .. } | NodeError::Silent(address),
+                )) if address == self.source.node.address() => self.reconnect()?,
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// A source that has restarted may be empty, and would empty the target.
+    fn reconnect(&mut self) -> Done {
+        let started = Instant::now();
+        while started.elapsed() < PATIENCE {
+            sleep(POLL_GAP);
+            let connect = || -> Done<_> {
+                Ok((
+                    self.source.another()?,
+                    Tracking::begin(self.source.another()?.node)?,
+                ))
+            };
+            match connect() {
+                Ok((_, tracking)) if tracking.run_id != self.tracking.run_id => break,
+                Ok(both) => {
+                    (self.source, self.tracking) = both;
+                    return Ok(());
+                }
+                Err(_) => {}
+            }
+        }
+        Err(Failure::Other(format!(
+            "lost {}: it is unreachable, or has restarted",
+            self.source.node.address()
+        )))
+    }
+
+    /// Copies what has changed until now.
+    fn catch_up(&mut self, is_last: bool) -> Done {
+        self.tracking.poll()?;
+        let since = self.tracking.polled_at;
+        let copies_all = std::mem::take(&mut self.tracking.has_all_changed);
+        if copies_all || is_last {
+            scan::copy_libraries(&mut self.source, &mut self.loader)?;
+        }
+        match copies_all {
+            true => self.copy_all()?,
+            false => self.copy_changed(is_last)?,
+        }
+        self.loader.is_repairing = true;
+        let lag = Lag {
+            bytes: None,
+            since: Some(since),
+            keys_count: self.tracking.changed.len(),
+        };
+        self.progress.set_lag(self.source.node.address(), lag);
+        Ok(())
+    }
+
+    /// First the keys that the target has, since some may be gone, and then the others.
+    fn copy_all(&mut self) -> Done {
+        self.tracking.changed.clear();
+        let mut before = std::mem::take(&mut self.copied);
+        let copied = self.copy_all_after(&mut before);
+        if copied.is_err() {
+            self.copied.extend(before);
+        }
+        copied
+    }
+
+    fn copy_all_after(&mut self, before: &mut HashSet<u64>) -> Done {
+        if !before.is_empty() {
+            scan::list(
+                &mut self.loader.target.another()?,
+                self.progress,
+                |target, mut keys| {
+                    keys.retain(|key| {
+                        let hash = self.hash(target.database(), key);
+                        before.remove(&hash) && self.copied.insert(hash)
+                    });
+                    self.copy(target.database(), &keys)
+                },
+            )?;
+        }
+        scan::list(
+            &mut self.source.another()?,
+            self.progress,
+            |source, mut keys| {
+                keys.retain(|key| !self.copied.contains(&self.hash(source.database(), key)));
+                self.copy(source.database(), &keys)
+            },
+        )
+    }
+
+    fn copy_changed(&mut self, is_last: bool) -> Done {
+        let takes_large = is_last || self.large_copied_at.elapsed() >= LARGE_GAP;
+        let is_due = |key: &Vec<u8>| takes_large || !self.large.contains(key);
+        let mut keys: Vec<_> = self.tracking.changed.extract_if(is_due).collect();
+        self.progress
+            .followed_count
+            .fetch_add(keys.len() as u64, Relaxed);
+        if is_last {
+            keys.extend(self.streams.drain());
+        }
+        let info = self.tracking.info("keyspace")?;
+        self.databases.extend(scan::databases_in(&info));
+        for database in self.databases.clone() {
+            (keys.chunks(KEYS_PER_STEP)).try_for_each(|keys| self.copy(database, keys))?;
+        }
+        if takes_large {
+            self.large_copied_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    fn hash(&self, database: u64, key: &[u8]) -> u64 {
+        self.hasher.hash_one((database, key))
+    }
+
+    /// Makes some keys in the target what they are in the source.
+    fn copy(&mut self, database: u64, keys: &[Vec<u8>]) -> Done {
+        self.tracking.poll_if_due()?;
+        if keys.is_empty() {
+            return Ok(());
+        }
+        if let Some(text) = self.source.try_select(database)? {
+            return Err(self.source.node.refused(text).into());
+        }
+        self.databases.insert(database);
+        let values = scan::dump(&mut self.source, keys, self.progress)?;
+        // Not only those that are gone: an old value must not stay if the target refuses the new one.
+        let mut old = keys.to_vec();
+        old.retain(|key| self.copied.remove(&self.hash(database, key)));
+        self.loader.delete(database, &old)?;
+        for (entry, payload) in &values {
+            self.copied.insert(self.hash(database, &entry.key));
+            self.large
+                .extend((payload.len() >= LARGE_BYTES).then(|| entry.key.clone()));
+            self.streams
+                .extend(rdb::is_stream(payload).then(|| entry.key.clone()));
+        }
+        if self.loader.is_repairing && !self.progress.is_ending.load(Relaxed) {
+            self.progress
+                .pace(values.iter().map(|(_, payload)| payload.len()).sum());
+        }
+        self.loader.load(|take| {
+            (values.iter())
+                .try_for_each(|(entry, payload)| rdb::read_payload((entry, payload), take))
+        })
+    }
+}
