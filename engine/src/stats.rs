@@ -27,6 +27,8 @@ pub struct Stats {
     pub flushed: u64,
     /// Pages that were emptied, for another class or for reserved bytes.
     pub pages_given_up: u64,
+    /// Allocations that failed, since nothing could be evicted.
+    pub out_of_memory: u64,
     /// Items held, including expired ones that aren't reclaimed yet.
     pub items: u64,
     /// Items held that have a deadline.
@@ -69,6 +71,7 @@ impl Stats {
             replaced: 0,
             flushed: 0,
             pages_given_up: 0,
+            out_of_memory: 0,
             ..*self
         };
     }

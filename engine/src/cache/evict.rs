@@ -86,6 +86,7 @@ impl Cache {
                 return Ok(handle);
             }
             if !self.give_up_page() && !self.drop_flushed() && !self.grow_limit(Need::LastResort) {
+                self.stats.out_of_memory += 1;
                 return Err(StoreError::OutOfMemory);
             }
         }

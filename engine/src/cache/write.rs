@@ -324,6 +324,7 @@ impl Cache {
         self.unpin_item(handle);
         entered.map_err(|Full| {
             self.free_item(handle, self.slab.meta(handle));
+            self.stats.out_of_memory += 1;
             StoreError::OutOfMemory
         })
     }

@@ -91,18 +91,22 @@ impl Store {
 
     pub(crate) fn load(&mut self, file: Vec<u8>) -> Result<(), Damage> {
         let contents = Contents::open(Box::new(file))?;
-        let (summary, mut blocks) = (&contents.summary, contents.blocks(|_| true));
+        let (summary, mut block) = (&contents.summary, Vec::new());
         if summary.databases_count() > 2 {
             return Err(Damage::Foreign);
         }
         self.shard.begin_loading(summary);
-        let mut load = || {
-            while let Some(stream) = blocks.next(&contents)? {
-                let records =
-                    summary.streams[stream].place(&blocks.records, &placement(&self.homes));
-                self.shard.load(&records.ok_or(Damage::At(0))?, self.now);
+        let mut load = || loop {
+            for (mut blocks, stream) in contents.streams().zip(&summary.streams) {
+                while blocks.next(&contents, &mut block)? {
+                    let records = stream.place(&block, &placement(&self.homes));
+                    self.shard.load(&records.ok_or(Damage::At(0))?, self.now);
+                }
             }
-            Ok(())
+            match self.shard.wanted_pass() {
+                Some(pass) => self.shard.begin_pass(pass),
+                None => return Ok(()),
+            }
         };
         let loaded = load();
         self.shard

@@ -15,7 +15,7 @@ use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
 use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
-use crate::snapshot::{Saver, Staged};
+use crate::snapshot::{Fit, Saver, Staged};
 use crate::survey::{Survey, Touch};
 use crate::waiters::Waiters;
 use crate::watch::{WatchToken, Watches, WatchesFull};
@@ -45,11 +45,10 @@ pub struct Shard {
     pub(crate) waiters: Waiters,
     pub(crate) replica: Option<Box<Replica>>,
     pub(crate) saver: Option<Box<Saver>>,
-    /// While a snapshot is loaded: the values of which parts have come, and the protected items that found no room.
+    /// While a snapshot is loaded: the values of which parts have come.
     pub(crate) staged: Vec<Staged>,
-    pub(crate) dropped_count: u64,
-    /// The policy may not evict one of those.
-    pub(crate) lacks_protected: bool,
+    /// What of that snapshot has found no room.
+    pub(crate) fit: Fit,
     /// All writes are paused, since the cluster is about to stop.
     is_frozen: bool,
     /// Ranges whose writes are paused until they are handed over.
@@ -119,8 +118,7 @@ impl Shard {
             replica: None,
             saver: None,
             staged: Vec::new(),
-            dropped_count: 0,
-            lacks_protected: false,
+            fit: Fit::default(),
             is_frozen: false,
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,

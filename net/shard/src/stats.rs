@@ -68,6 +68,7 @@ fn add_engine(sum: &mut Stats, other: &Stats) {
         replaced,
         flushed,
         pages_given_up,
+        out_of_memory,
         items,
         items_with_ttl,
         key_bytes,
@@ -92,6 +93,7 @@ fn add_engine(sum: &mut Stats, other: &Stats) {
     sum.replaced += replaced;
     sum.flushed += flushed;
     sum.pages_given_up += pages_given_up;
+    sum.out_of_memory += out_of_memory;
     sum.items += items;
     sum.items_with_ttl += items_with_ttl;
     sum.key_bytes += key_bytes;

@@ -1,12 +1,15 @@
 //! Loads a snapshot. Each core reads some of its streams, a block in each turn, while clients get LOADING.
+//!
+//! When memory is short, the streams advance together. Otherwise the old items of a fast one would take the room of
+//! the others' new items.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::{RangeSet, ShardIndex};
 use fulmar_engine::Time;
-use fulmar_shard::snapshot::{Blocks, Contents, Damage};
-use fulmar_shard::{Charge, Now, ShardMask};
+use fulmar_shard::snapshot::{Blocks, Contents, Damage, Pass, Placed};
+use fulmar_shard::{Budget, Charge, Now, Shard, ShardMask};
 
 use super::found::report_refusal;
 use super::work::{Pace, take_all};
@@ -15,129 +18,233 @@ use crate::shards::dispatch::Dispatcher;
 use crate::shards::token::Tokens;
 
 const LOG_MS: u64 = 2_000;
+/// What the other streams need to catch up with one is at most this share of the free memory, or this of the limit.
+const LEAD_FREE_DIVISOR: usize = 4;
+const LEAD_LIMIT_DIVISOR: usize = 64;
 
-/// What the cores share.
+/// What the cores share of one pass over the file.
 pub(super) struct Load {
-    pub(super) contents: Contents,
+    contents: Arc<Contents>,
     began: Time,
-    /// How far each core has come in the file.
-    offsets: Box<[AtomicU64]>,
+    read_bytes: AtomicU64,
+    /// For each stream, the share of its items that is loaded, times the file's bytes. Keys are hashed, so items at
+    /// equal positions are about equally old.
+    positions: Box<[AtomicU64]>,
+    /// The clock by which the shards compare the ages of their items.
+    used_bytes: AtomicU64,
     reading_count: AtomicUsize,
+    /// The rest of this pass would be in vain.
+    is_abandoned: AtomicBool,
     damage: Mutex<Option<Damage>>,
 }
 
 /// A core's part.
 pub(super) struct Reader {
     load: Arc<Load>,
-    /// `None` once it has read all.
-    blocks: Option<Blocks>,
-    /// The stream of the last block, and the shards that have yet to get their records of it.
-    unapplied: Option<(usize, ShardMask)>,
+    /// Its unfinished streams with their items so far; the last is being read. `None` once it has reported its end.
+    streams: Option<Vec<(Blocks, u64)>>,
+    block: Vec<u8>,
+    /// The shards that have yet to get their records of that.
+    unapplied: Option<ShardMask>,
     memory: Charge,
     logged: Time,
 }
 
 impl Load {
-    pub(super) fn new(contents: Contents, cores_count: usize, now: Now) -> Self {
+    pub(super) fn new(contents: Arc<Contents>, cores_count: usize, began: Time) -> Self {
         let (items, bytes) = (contents.summary.items_count(), contents.bytes_count());
         tracing::info!(items, bytes, "loading the snapshot");
         Self {
+            positions: contents.streams().map(|_| AtomicU64::new(0)).collect(),
             contents,
-            began: now.time,
-            offsets: (0..cores_count).map(|_| AtomicU64::new(0)).collect(),
+            began,
+            read_bytes: AtomicU64::new(0),
+            used_bytes: AtomicU64::new(0),
             reading_count: AtomicUsize::new(cores_count),
+            is_abandoned: AtomicBool::new(false),
             damage: Mutex::new(None),
         }
     }
 
-    /// The bytes that all cores have passed, and those of the file.
+    /// The bytes that were read, and those of the file.
     pub(super) fn progress(&self) -> (u64, u64) {
-        let offsets = self.offsets.iter().map(|one| one.load(Ordering::Relaxed));
-        (offsets.min().unwrap_or(0), self.contents.bytes_count())
+        (
+            self.read_bytes.load(Ordering::Relaxed),
+            self.contents.bytes_count(),
+        )
+    }
+
+    fn position(&self, stream: usize) -> u64 {
+        self.positions[stream].load(Ordering::Relaxed)
+    }
+
+    fn set_position(&self, stream: usize, items_count: u64) {
+        let all = self.contents.summary.streams[stream].items_count().max(1);
+        let position = u128::from(items_count.min(all)) * u128::from(self.contents.bytes_count())
+            / u128::from(all);
+        self.positions[stream].store(position.try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    fn is_ahead(&self, stream: usize, budget: &Budget) -> bool {
+        let slowest = (0..self.positions.len())
+            .map(|one| self.position(one))
+            .min();
+        let free_bytes = budget.available().max(0).unsigned_abs();
+        let lead_max = (free_bytes / LEAD_FREE_DIVISOR).max(budget.limit() / LEAD_LIMIT_DIVISOR);
+        self.position(stream) > slowest.unwrap_or(0) + lead_max as u64
+    }
+
+    fn apply(&self, records: &[Placed<'_>], shard: &mut Shard, now: Now) {
+        (shard.cache).observe_used_in_all(self.used_bytes.load(Ordering::Relaxed));
+        let before = shard.cache.used_bytes_ever();
+        shard.load(records, now);
+        (self.used_bytes).fetch_add(shard.cache.used_bytes_ever() - before, Ordering::Relaxed);
+        if shard.wanted_pass() == Some(Pass::Protected) {
+            self.is_abandoned.store(true, Ordering::Relaxed);
+        }
     }
 }
 
 impl Reader {
     pub(super) fn new(load: Arc<Load>, dispatcher: &Dispatcher<'_>) -> Self {
-        let (core, count) = (dispatcher.core(), load.offsets.len());
+        let (core, count) = (dispatcher.core(), dispatcher.process().cores.len());
+        let own = load.contents.streams().skip(core).step_by(count);
         Self {
-            blocks: Some(load.contents.blocks(|stream| stream % count == core)),
+            streams: Some(own.map(|blocks| (blocks, 0)).collect()),
+            block: Vec::new(),
             unapplied: None,
             memory: dispatcher.process().budget.charge(0),
-            logged: load.began,
+            logged: dispatcher.now().time,
             load,
         }
     }
 
+    pub(super) fn is_of(&self, load: &Arc<Load>) -> bool {
+        Arc::ptr_eq(&self.load, load)
+    }
+
     pub(super) fn turn(&mut self, dispatcher: &Dispatcher<'_>) -> Pace {
-        let (process, now) = (dispatcher.process(), dispatcher.now());
-        if self.blocks.is_some() && !process.snapshots.is_contended(now) {
-            let goes_on = lock(&self.load.damage).is_none()
-                && self.step(dispatcher).unwrap_or_else(|damage| {
-                    lock(&self.load.damage).get_or_insert(damage);
-                    false
-                });
-            let end = self.load.contents.bytes_count();
-            let offset = (self.blocks.as_ref().filter(|_| goes_on)).map_or(end, Blocks::offset);
-            self.load.offsets[dispatcher.core()].store(offset, Ordering::Relaxed);
-            if !goes_on {
-                self.blocks = None;
-                self.load.reading_count.fetch_sub(1, Ordering::Release);
-            }
+        let now = dispatcher.now();
+        let pace = self.step(dispatcher).unwrap_or_else(|damage| {
+            lock(&self.load.damage).get_or_insert(damage);
+            self.load.is_abandoned.store(true, Ordering::Relaxed);
+            Pace::Now
+        });
+        let is_abandoned = self.load.is_abandoned.load(Ordering::Relaxed);
+        if self
+            .streams
+            .take_if(|all| all.is_empty() || is_abandoned)
+            .is_some()
+        {
+            self.load.reading_count.fetch_sub(1, Ordering::Release);
         }
         if dispatcher.core() == 0 {
             if self.load.reading_count.load(Ordering::Acquire) == 0 {
-                self.finish(dispatcher);
+                self.end_pass(dispatcher);
             } else if now.time.0 >= self.logged.0 + LOG_MS {
                 let (bytes, all) = self.load.progress();
                 tracing::info!("loading the snapshot: {} %", 100 * bytes / all);
                 self.logged = now.time;
             }
         }
-        if self.blocks.is_some() {
-            Pace::Now
-        } else {
-            Pace::Soon
-        }
+        pace
     }
 
-    /// Applies a block, as far as its shards are free. False at the end.
-    fn step(&mut self, dispatcher: &Dispatcher<'_>) -> Result<bool, Damage> {
-        let (process, contents) = (dispatcher.process(), &self.load.contents);
-        let Some(blocks) = &mut self.blocks else {
-            return Ok(false);
+    /// Applies a block of its slowest stream, as far as the shards are free.
+    fn step(&mut self, dispatcher: &Dispatcher<'_>) -> Result<Pace, Damage> {
+        let (process, load, now) = (dispatcher.process(), &*self.load, dispatcher.now());
+        let Some(streams) = &mut self.streams else {
+            return Ok(Pace::Soon);
         };
-        let (stream, unapplied) = match self.unapplied.take() {
-            Some((stream, shards)) => (stream, Some(shards)),
-            None => match blocks.next(contents)? {
-                Some(stream) => (stream, None),
-                None => return Ok(false),
-            },
+        if self.unapplied.is_none() {
+            streams.sort_by_key(|(blocks, _)| std::cmp::Reverse(load.position(blocks.stream())));
+        }
+        let Some((blocks, items_count)) = streams
+            .last_mut()
+            .filter(|_| !process.snapshots.is_contended(now))
+        else {
+            return Ok(Pace::Now);
         };
-        self.memory.set(blocks.records.capacity());
+        let stream = blocks.stream();
+        if self.unapplied.is_none() {
+            if load.is_ahead(stream, &process.budget) {
+                return Ok(Pace::Soon);
+            } else if !blocks.next(&load.contents, &mut self.block)? {
+                load.set_position(stream, u64::MAX);
+                streams.pop();
+                return Ok(Pace::Now);
+            }
+            self.memory.set(self.block.capacity());
+        }
         let records =
-            contents.summary.streams[stream].place(&blocks.records, dispatcher.placement());
+            load.contents.summary.streams[stream].place(&self.block, dispatcher.placement());
         let records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
-        let shards = unapplied.unwrap_or_else(|| records.iter().map(|one| one.shard).collect());
+        let shards =
+            (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
+        if !(process.budget).make_room_for(&records, load.used_bytes.load(Ordering::Relaxed)) {
+            return Ok(Pace::Soon);
+        }
         let is_busy = |&index: &ShardIndex| {
             let mut tokens = Tokens::new(&process.shards);
             if tokens.try_take(index) {
                 // What was in memory before may include the reserve.
                 let _reserve = process.budget.claim_rest(0, tokens.shard(index));
-                tokens.shard(index).load(&records, dispatcher.now());
+                load.apply(&records, tokens.shard(index), now);
             }
             !tokens.holds(index)
         };
-        let left: ShardMask = shards.iter().filter(is_busy).collect();
-        self.unapplied = (!left.is_empty()).then_some((stream, left));
-        Ok(true)
+        *shards = shards.iter().filter(is_busy).collect();
+        if self.unapplied.take_if(|left| left.is_empty()).is_some() {
+            *items_count =
+                items_count.saturating_add_signed(records.iter().map(Placed::items_count).sum());
+            load.set_position(stream, *items_count);
+            load.read_bytes
+                .fetch_add(self.block.len() as u64, Ordering::Relaxed);
+        }
+        Ok(Pace::Now)
+    }
+
+    /// Starts over if a shard wants that, and otherwise finishes.
+    fn end_pass(&self, dispatcher: &Dispatcher<'_>) {
+        let (process, load) = (dispatcher.process(), &*self.load);
+        let Some(mut tokens) = take_all(dispatcher) else {
+            return;
+        };
+        let indices = || (0..process.config.shards).map(ShardIndex);
+        if load.is_abandoned.load(Ordering::Relaxed) {
+            indices().for_each(|index| tokens.shard(index).abandon_pass());
+        }
+        let wanted = indices()
+            .filter_map(|index| tokens.shard(index).wanted_pass())
+            .max();
+        let Some(pass) = wanted.filter(|_| lock(&load.damage).is_none()) else {
+            return self.finish(tokens, dispatcher);
+        };
+        match pass {
+            Pass::All => {
+                tracing::warn!("a value is too large for --max-memory; starting over without it");
+            }
+            Pass::Protected => tracing::warn!(
+                "the keys that may not be evicted don't fit --max-memory; starting over to keep the most recently used"
+            ),
+        }
+        indices().for_each(|index| tokens.shard(index).begin_pass(pass));
+        // One shard may have taken all memory.
+        let _ = (process.budget).make_room(
+            process.budget.limit().cast_signed(),
+            usize::MAX,
+            &mut tokens,
+        );
+        let mut next = Load::new(Arc::clone(&load.contents), process.cores.len(), load.began);
+        *next.used_bytes.get_mut() = load.used_bytes.load(Ordering::Relaxed);
+        lock(&process.snapshots.state).load = Some(Arc::new(next));
     }
 
     /// Lets the node serve, with all of the snapshot or none of it.
-    fn finish(&self, dispatcher: &Dispatcher<'_>) {
+    fn finish(&self, mut tokens: Tokens<'_>, dispatcher: &Dispatcher<'_>) {
         let (process, summary) = (dispatcher.process(), &self.load.contents.summary);
         let (snapshots, host) = (&process.snapshots, &*process.host);
-        let (Some(config), Some(mut tokens)) = (&snapshots.config, take_all(dispatcher)) else {
+        let Some(config) = &snapshots.config else {
             return;
         };
         let damage = lock(&self.load.damage).take();

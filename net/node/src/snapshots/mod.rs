@@ -94,9 +94,13 @@ impl Snapshots {
         budget: &Arc<Budget>,
         now: Now,
     ) -> Self {
-        let load = found
-            .contents
-            .map(|contents| Arc::new(Load::new(contents, budget.shards_count(), now)));
+        let load = found.contents.map(|contents| {
+            Arc::new(Load::new(
+                Arc::new(contents),
+                budget.shards_count(),
+                now.time,
+            ))
+        });
         let snapshots = Self {
             seeds: found.seeds,
             is_active: AtomicBool::new(load.is_some()),

@@ -34,6 +34,7 @@ impl SnapshotWork {
             .is_loading()
             .then(|| lock(&snapshots.state).load.clone());
         if let Some(load) = load.flatten() {
+            self.reader.take_if(|reader| !reader.is_of(&load));
             let reader = (self.reader).get_or_insert_with(|| Reader::new(load, dispatcher));
             self.pace = reader.turn(dispatcher);
             return false;

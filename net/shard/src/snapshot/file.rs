@@ -142,13 +142,10 @@ pub struct Contents {
     pub summary: Summary,
 }
 
-/// Reads the blocks of some streams, in the order of the file.
+/// Reads the blocks of one stream.
 pub struct Blocks {
     offset: u64,
-    /// The number of each stream's next block; `None` for the streams that are skipped.
-    numbers: Vec<Option<u64>>,
-    /// The records of the last block.
-    pub records: Vec<u8>,
+    next: BlockId,
 }
 
 /// The stream, the length and the checksum of the block at `offset`, which must end by `end`.
@@ -212,14 +209,18 @@ impl Contents {
         self.file.bytes_count()
     }
 
-    /// A reader of the streams with these numbers.
-    pub fn blocks(&self, is_meant: impl Fn(usize) -> bool) -> Blocks {
-        let streams = 0..self.summary.streams.len();
-        Blocks {
-            offset: HEADER_BYTES,
-            numbers: streams.map(|one| is_meant(one).then_some(0)).collect(),
-            records: Vec::new(),
-        }
+    /// A reader for each stream.
+    pub fn streams(&self) -> impl Iterator<Item = Blocks> {
+        (0..SUMMARY_STREAM)
+            .take(self.summary.streams.len())
+            .map(|stream| Blocks {
+                offset: HEADER_BYTES,
+                next: BlockId {
+                    file: self.id,
+                    stream,
+                    number: 0,
+                },
+            })
     }
 }
 
@@ -229,37 +230,31 @@ impl Blocks {
         self.offset
     }
 
-    /// Reads the next block into `records`, and returns its stream; `None` at the end. After many blocks of other
-    /// streams it returns one without records.
+    /// The number of its stream.
+    pub fn stream(&self) -> usize {
+        self.next.stream.into()
+    }
+
+    /// Reads the next block into `records`; false at the end. After many blocks of other streams it gives no records.
     ///
     /// # Errors
     /// A block is damaged or missing.
-    pub fn next(&mut self, contents: &Contents) -> Result<Option<usize>, Damage> {
-        let (file, streams) = (&*contents.file, &contents.summary.streams);
+    pub fn next(&mut self, contents: &Contents, records: &mut Vec<u8>) -> Result<bool, Damage> {
+        if self.next.number == contents.summary.streams[self.stream()].blocks_count {
+            return Ok(false);
+        }
         for _ in 0..SKIPPED_MAX {
-            let at = self.offset;
-            if at == contents.end {
-                let mut counts = self.numbers.iter().zip(streams);
-                let is_whole = counts.all(|(read, one)| read.is_none_or(|n| n == one.blocks_count));
-                return is_whole.then_some(None).ok_or(Damage::At(at));
-            }
+            let (file, at) = (&*contents.file, self.offset);
             let (stream, len, checksum) = read_block_header(file, at, contents.end)?;
             self.offset += BLOCK_HEADER_BYTES as u64 + u64::from(len);
-            let next = self.numbers.get_mut(usize::from(stream));
-            if let Some(number) = next.ok_or(Damage::At(at))? {
-                read_payload(file, at, len, &mut self.records)?;
-                let id = BlockId {
-                    file: contents.id,
-                    stream,
-                    number: *number,
-                };
-                *number += 1;
-                return (id.checksum(&self.records) == checksum)
-                    .then_some(Some(stream.into()))
-                    .ok_or(Damage::At(at));
+            if stream == self.next.stream {
+                read_payload(file, at, len, records)?;
+                let is_whole = self.next.checksum(records) == checksum;
+                self.next.number += 1;
+                return is_whole.then_some(true).ok_or(Damage::At(at));
             }
         }
-        self.records.clear();
-        Ok(Some(0))
+        records.clear();
+        Ok(true)
     }
 }

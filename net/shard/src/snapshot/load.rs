@@ -1,6 +1,4 @@
 //! Applies the records of streams to shards, which need not be those that wrote them.
-//!
-//! Items come in their order of use, so an engine with less memory evicts the oldest by itself.
 
 use fulmar_cluster::replication::Replication;
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
@@ -16,12 +14,26 @@ pub struct Placed<'a> {
     /// The shard.
     pub shard: ShardIndex,
     key: Key<'a>,
-    record: Record<'a>,
+    pub(super) record: Record<'a>,
 }
+
+impl Placed<'_> {
+    /// How it changes the number of items.
+    pub fn items_count(&self) -> i64 {
+        match self.record.kind {
+            Kind::String | Kind::Collection => 1,
+            Kind::Delete => -1,
+            Kind::StringPart | Kind::CollectionPart | Kind::Edit => 0,
+        }
+    }
+}
+
+pub(super) type Name = (Database, Box<[u8]>);
 
 /// A value whose parts are being loaded.
 pub(crate) struct Staged {
-    key: (Database, Box<[u8]>),
+    pub(super) key: Name,
+    pub(super) has_deadline: bool,
     /// `None` if it did not fit.
     value: Option<Value>,
 }
@@ -36,7 +48,7 @@ enum Value {
 pub struct Loaded {
     /// Its items.
     pub items_count: u64,
-    /// Items that found no room or are too long. Those that were evicted don't count.
+    /// Items that found no room or are too long. Those that the policy has evicted don't count.
     pub dropped_count: u64,
     /// The ranges of which it has a copy, in a cluster.
     pub ranges: RangeSet,
@@ -109,6 +121,10 @@ impl Value {
     }
 }
 
+pub(super) fn is_name_of((database, bytes): &Name, key: &Key<'_>) -> bool {
+    *database == key.database() && **bytes == *key.bytes()
+}
+
 /// A Unix time on the monotonic clock; the present if it is past.
 fn time_of(unix_ms: u64, now: Now) -> Time {
     let left_ms = unix_ms.saturating_add_signed(now.unix_ms.saturating_neg());
@@ -143,28 +159,45 @@ impl Shard {
             let is_restored = |one: &Replication| {
                 Range::from_index(placed.key.range()).is_some_and(|range| one.is_restored(range))
             };
-            placed.shard == self.index() && self.replication().is_none_or(is_restored)
+            placed.shard == self.index()
+                && !self.fit.ignores(&placed.record)
+                && self.replication().is_none_or(is_restored)
         };
         let own: Vec<_> = records.iter().filter(is_wanted).collect();
         for some in own.chunks(PREFETCH_KEYS_MAX) {
             self.cache.prefetch(some.iter().map(|placed| &placed.key));
             for Placed { key, record, .. } in some {
-                if !self.load_one(key, record, now) {
+                let has_deadline = self.has_deadline(key, record, now);
+                if !self.load_one((key, has_deadline), record, now) {
+                    self.note_misfit(has_deadline, None);
                     self.cache.delete(key, now.time);
-                    let is_protected = !self.cache.eviction().may_lose(record.deadline.is_some());
-                    self.dropped_count += 1;
-                    self.lacks_protected |= is_protected;
+                    self.fit.dropped_count += 1;
+                    self.fit.lacks_protected |= !self.cache.eviction().may_lose(has_deadline);
                 }
             }
         }
     }
 
+    /// Of a record's item. An effect does not tell.
+    fn has_deadline(&self, key: &Key<'_>, record: &Record<'_>, now: Now) -> bool {
+        if record.kind != Kind::Edit {
+            return record.deadline.is_some();
+        }
+        (self.staged.iter()).any(|one| one.has_deadline && is_name_of(&one.key, key))
+            || (self.cache.peek(key, now.time)).is_some_and(|item| item.deadline().is_some())
+    }
+
     /// False if the key's value did not fit.
-    fn load_one(&mut self, key: &Key<'_>, record: &Record<'_>, now: Now) -> bool {
+    fn load_one(
+        &mut self,
+        (key, has_deadline): (&Key<'_>, bool),
+        record: &Record<'_>,
+        now: Now,
+    ) -> bool {
         let (cache, time) = (&mut self.cache, now.time);
-        let is_of = |one: &Staged| one.key.0 == key.database() && *one.key.1 == *key.bytes();
-        let place = self.staged.iter().position(is_of);
+        let place = (self.staged.iter()).position(|one| is_name_of(&one.key, key));
         let staged = place.map(|place| self.staged.swap_remove(place).value);
+        let is_in_parts = staged.is_some();
         let expiry = (record.deadline).map_or(Expiry::Never, |at| Expiry::At(time_of(at, now)));
         let value = match (record.kind, staged) {
             (Kind::String, None) if record.attributes.present == 0 => {
@@ -188,15 +221,22 @@ impl Shard {
                 cache.delete(key, time);
                 return true;
             }
+            (Kind::StringPart | Kind::CollectionPart, None) if self.fit.is_oversized(key) => None,
             (_, staged) => staged.unwrap_or_else(|| Value::begin(record, cache)),
         };
-        match (
-            record.kind,
-            value.and_then(|value| value.apply(record, cache)),
-        ) {
+        let name = || (key.database(), key.bytes().into());
+        let applied = value.map(|value| value.apply(record, cache));
+        if matches!(applied, Some(None)) {
+            self.note_misfit(has_deadline, is_in_parts.then(name));
+        }
+        let cache = &mut self.cache;
+        match (record.kind, applied.flatten()) {
             (Kind::StringPart | Kind::CollectionPart | Kind::Edit, value) => {
-                let key = (key.database(), key.bytes().into());
-                self.staged.push(Staged { key, value });
+                self.staged.push(Staged {
+                    key: name(),
+                    has_deadline,
+                    value,
+                });
                 true
             }
             (_, Some(Value::String(chain))) => cache
@@ -211,12 +251,11 @@ impl Shard {
 
     /// Ends the loading of the snapshot with this summary. `None`: it is damaged, so nothing of it stays.
     pub fn end_loading(&mut self, summary: Option<&Summary>, now: Now) -> Loaded {
-        for value in self.staged.drain(..).filter_map(|staged| staged.value) {
-            value.free(&mut self.cache);
-        }
-        let dropped_count = std::mem::take(&mut self.dropped_count);
+        self.free_unfinished();
+        let mut fit = std::mem::take(&mut self.fit);
+        fit.end_pass(&mut self.cache);
         // A copy may lack only what can be evicted.
-        if summary.is_none() || self.lacks_protected && self.replica.is_some() {
+        if summary.is_none() || fit.lacks_protected && self.replica.is_some() {
             self.forget_loaded();
         }
         let is_restored =
@@ -236,8 +275,14 @@ impl Shard {
         self.cache.reset_stats();
         Loaded {
             items_count: self.cache.len() as u64,
-            dropped_count,
+            dropped_count: fit.dropped_count,
             ranges,
+        }
+    }
+
+    pub(super) fn free_unfinished(&mut self) {
+        for value in self.staged.drain(..).filter_map(|staged| staged.value) {
+            value.free(&mut self.cache);
         }
     }
 

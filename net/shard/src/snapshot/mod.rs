@@ -8,12 +8,15 @@
 //! docs/snapshots.md has the format.
 
 mod file;
+mod fit;
 mod load;
 mod record;
 mod save;
 mod summary;
 
 pub use self::file::{Blocks, Contents, Damage, ReadAt, encode_header, read_id};
+pub(crate) use self::fit::Fit;
+pub use self::fit::Pass;
 pub(crate) use self::load::Staged;
 pub use self::load::{Loaded, Placed};
 pub(crate) use self::save::Saver;

@@ -52,11 +52,17 @@ pub struct Stream {
     pub(super) copies: Vec<u8>,
 }
 
+impl Stream {
+    /// Its part of [`Summary::items_count`].
+    pub fn items_count(&self) -> u64 {
+        (self.databases.iter()).fold(0, |sum, &(_, count)| sum.saturating_add(count))
+    }
+}
+
 impl Summary {
     /// The number of items, including some that had expired.
     pub fn items_count(&self) -> u64 {
-        let databases = self.streams.iter().flat_map(|stream| &stream.databases);
-        databases.fold(0, |sum, &(_, count)| sum.saturating_add(count))
+        (self.streams.iter().map(Stream::items_count)).fold(0, u64::saturating_add)
     }
 
     /// The number of databases up to the last one with items.

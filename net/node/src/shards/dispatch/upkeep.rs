@@ -55,8 +55,11 @@ impl<'n> Dispatcher<'n> {
             }
             self.process.key_events.listen(tokens.shard(self.own));
             self.process.tracking.tick(tokens.shard(self.own));
-            let eviction = self.process.tuning.eviction();
-            tokens.shard(self.own).cache.set_eviction(eviction);
+            // Loading may evict by another policy.
+            if !self.process.snapshots.is_loading() {
+                let eviction = self.process.tuning.eviction();
+                tokens.shard(self.own).cache.set_eviction(eviction);
+            }
             if self.nodes.is_some() {
                 let is_frozen = self.process.is_frozen(self.now());
                 tokens.shard(self.own).set_frozen(is_frozen, self.now());

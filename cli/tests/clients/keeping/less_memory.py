@@ -1,0 +1,79 @@
+"""Snapshots that are larger than the memory of the server that loads them."""
+
+import contextlib
+import tempfile
+
+from checks import check
+from harness import require
+from keeping.data import loaded, send_all
+from keeping.snapshots import ONCE, crashing
+from redis_py import equal
+
+COUNT = 80_000
+
+
+def strings(numbers, *options):
+    return [("SET", f"{number:05}", "x" * 900, *options) for number in numbers]
+
+
+def large_list(mib):
+    return [("RPUSH", "large", *["y" * 200] * 50)] * (100 * mib)
+
+
+def saved(context, commands):
+    folder = tempfile.mkdtemp()
+    with context.serve(snapshot_dir=folder) as server, loaded(server.port) as link:
+        send_all(link, commands)
+    return folder
+
+
+@contextlib.contextmanager
+def smaller(context, folder, **options):
+    with crashing(context, snapshot_dir=folder, max_memory="32MiB", **options) as server, loaded(server.port) as link:
+        yield server, link
+
+
+def kept(link, numbers):
+    return link.ok("EXISTS", *(f"{number:05}" for number in numbers))
+
+
+def require_newest(link, numbers, least, what):
+    count = kept(link, numbers)
+    newest = kept(link, numbers[-count:])
+    require(count >= least and newest >= 0.85 * count, f"{what}: {count} were kept, {newest} of them among as many newest")
+
+
+@check(timeout=60, **ONCE)
+def the_most_recently_used_stay(context):
+    """With any number of shards, also if none may be evicted, and beside a large value that is newer."""
+    for mib, least in ((0, 28_000), (12, 12_000)):
+        folder = saved(context, strings(range(COUNT)) + large_list(mib))
+        for shards, policy in ((2, "lru"), (3, "lru"), (1, "noeviction"), (2, "noeviction")):
+            with smaller(context, folder, shards=shards, eviction=policy) as (server, link):
+                require_newest(link, range(COUNT), least, f"{shards} shards, {policy}, a list of {mib} MiB")
+                equal(link.ok("LLEN", "large"), 5_000 * mib, "the list")
+                equal("did not fit" in server.log_tail(), policy == "noeviction", "the error in the log")
+                equal("OOM" in str(link.call("SET", "more", "x" * 4_000_000)), policy == "noeviction", "a refusal")
+
+
+@check(timeout=60, **ONCE)
+def protected_keys_come_first(context):
+    """They are the older ones."""
+    for count, least in ((20_000, 20_000), (60_000, 28_000)):
+        folder = saved(context, strings(range(count)) + strings(range(count, COUNT), "EX", 3_600))
+        with smaller(context, folder, eviction="volatile-lru") as (_, link):
+            require_newest(link, range(count), least, "without a TTL")
+            require(link.ok("DBSIZE") >= 28_000, "memory is left")
+
+
+@check(timeout=60, **ONCE)
+def a_value_that_is_too_large_displaces_nothing(context):
+    for ttl, policies in (([], ("lru", "noeviction")), ([("EXPIRE", "large", 3_600)], ("volatile-lru",))):
+        folder = saved(context, strings(range(5_000)) + strings(range(5_000, 10_000), "EX", 3_600) + large_list(40) + ttl)
+        for policy in policies:
+            with smaller(context, folder, eviction=policy) as (server, link):
+                equal(link.ok("DBSIZE"), 10_000, f"the keys with {policy}")
+                require("1 items did not fit" in server.log_tail(), server.log_tail())
+    folder = saved(context, [*strings(range(100), "EX", 3_600), ("SET", "long", "x" * 2_000_000)])
+    with smaller(context, folder, eviction="volatile-lru", max_value_size="1MiB") as (_, link):
+        equal(link.ok("DBSIZE"), 100, "the keys beside one above --max-value-size")

@@ -1,0 +1,141 @@
+//! Decides what is loaded when a snapshot is larger than the memory.
+//!
+//! Items come in their order of use, so the engines evict the oldest by themselves. That fails in two cases, which show
+//! only while loading, so it then starts over:
+//!
+//! 1. A value evicts all others, and still doesn't fit. The next pass skips it.
+//! 2. The protected items alone don't fit. The next pass takes only them, and evicts the oldest.
+
+use fulmar_engine::{Cache, Eviction, Key};
+
+use super::load::{Name, Placed, is_name_of};
+use super::record::{Kind, Record};
+use crate::{Budget, Shard, Shortage};
+
+/// Bounds on the first case.
+const OVERSIZED_MAX: usize = 64;
+const PASSES_MAX: usize = 5;
+/// More than the parts in an ordinary block take in memory.
+const PARTS_BYTES: isize = 512 << 10;
+
+/// What another pass over a snapshot takes. Where shards differ, the greater one is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pass {
+    /// The items that the policy may not evict.
+    Protected,
+    /// All but the values that have proved too large.
+    All,
+}
+
+/// What has not fitted into a shard.
+#[derive(Default)]
+pub(crate) struct Fit {
+    passes_count: usize,
+    oversized: Vec<Name>,
+    /// The shard's own policy, while a pass evicts protected items.
+    suspended: Option<Eviction>,
+    wanted: Option<Pass>,
+    /// The engine's count at the last failure. If it is the same at the next, that has another cause.
+    out_of_memory: u64,
+    pub(super) dropped_count: u64,
+    /// The policy may not evict one of those.
+    pub(super) lacks_protected: bool,
+}
+
+impl Fit {
+    /// Whether this pass ignores a record.
+    #[inline]
+    pub(super) fn ignores(&self, record: &Record<'_>) -> bool {
+        (self.suspended).is_some_and(|policy| policy.may_lose(record.deadline.is_some()))
+    }
+
+    pub(super) fn is_oversized(&self, key: &Key<'_>) -> bool {
+        self.oversized.iter().any(|name| is_name_of(name, key))
+    }
+
+    fn add_oversized(&mut self, name: Name) {
+        let has_room = self.oversized.len() < OVERSIZED_MAX && self.passes_count < PASSES_MAX;
+        if has_room && !self.oversized.contains(&name) {
+            self.oversized.push(name);
+            self.wanted = Some(Pass::All);
+        }
+    }
+
+    /// Gives the engine its policy back.
+    pub(super) fn end_pass(&mut self, cache: &mut Cache) {
+        if let Some(policy) = self.suspended.take() {
+            self.dropped_count += cache.stats().evicted;
+            cache.set_eviction(policy);
+        }
+    }
+}
+
+impl Shard {
+    /// Notes that a record could not be applied. A value that came in parts is named.
+    #[cold]
+    pub(super) fn note_misfit(&mut self, has_deadline: bool, large: Option<Name>) {
+        let (fit, count) = (&mut self.fit, self.cache.stats().out_of_memory);
+        if std::mem::replace(&mut fit.out_of_memory, count) == count {
+            return;
+        }
+        match (self.cache.eviction().may_lose(has_deadline), large) {
+            (true, Some(name)) => fit.add_oversized(name),
+            // In a cluster, a copy that lacks protected items is of no use.
+            (false, _) if self.replica.is_none() => {
+                fit.wanted = fit.wanted.max(Some(Pass::Protected));
+            }
+            _ => {}
+        }
+    }
+
+    /// To be called if a pass ends early for a protected item. An unfinished value can't be evicted, so it may have
+    /// taken that item's room.
+    pub fn abandon_pass(&mut self) {
+        for staged in &self.staged {
+            if self.cache.eviction().may_lose(staged.has_deadline) {
+                self.fit.add_oversized(staged.key.clone());
+            }
+        }
+    }
+
+    /// The pass that should follow this one, if any.
+    pub fn wanted_pass(&self) -> Option<Pass> {
+        self.fit.wanted
+    }
+
+    /// Forgets what it has loaded, for another pass.
+    pub fn begin_pass(&mut self, pass: Pass) {
+        self.free_unfinished();
+        self.cache.flush();
+        self.fit.end_pass(&mut self.cache);
+        self.cache.reset_stats();
+        self.fit = Fit {
+            passes_count: self.fit.passes_count + 1,
+            oversized: std::mem::take(&mut self.fit.oversized),
+            ..Fit::default()
+        };
+        if pass == Pass::Protected {
+            self.fit.suspended = Some(self.cache.eviction());
+            self.cache.set_eviction(Eviction::Lru);
+        }
+    }
+}
+
+impl Budget {
+    /// Evicts the oldest items of all shards for a block's large values, and to refill the reserve. A shard would evict
+    /// all its own first, and fail if the others are in use then. False if they are in use now.
+    pub fn make_room_for(&self, records: &[Placed<'_>], used_bytes_in_all: u64) -> bool {
+        let has_parts = (records.iter())
+            .any(|one| matches!(one.record.kind, Kind::StringPart | Kind::CollectionPart));
+        let wanted = if has_parts { PARTS_BYTES } else { 0 };
+        if self.available() >= wanted {
+            return true;
+        }
+        for place in 0..self.shards_count() {
+            self.with(place, &mut (), |cache| {
+                cache.observe_used_in_all(used_bytes_in_all);
+            });
+        }
+        self.make_room(wanted, usize::MAX, &mut ()) != Err(Shortage::Busy)
+    }
+}
