@@ -15,6 +15,7 @@ import urllib.error
 import urllib.request
 
 from checks import check
+from granted import mocking
 from harness import Server, require, wait_until
 from keeping.data import fill, frames, loaded, require_same, send_all, state
 from redis_py import equal
@@ -183,24 +184,53 @@ def a_failing_disk_stops_nothing(context):
         require(link.ok("KEYS", "*") == [b"kept"], "the previous snapshot is gone")
 
 
+def delayed(folder, call, micros, when="1+"):
+    path = f"{folder}/cache.snapshot" + ("" if call == "pread64" else ".new")
+    return ["strace", "-D", "-f", "-o", "/dev/null", "--seccomp-bpf", "-P", path, "-e", f"trace={call}", "-e",
+            f"inject={call}:delay_enter={micros}:when={when}"]
+
+
+@check(timeout=30, **ONCE)
+def a_full_or_read_only_file_system_is_named(context):
+    folder = tempfile.mkdtemp()
+    for option, cause in (("size=1m", "No space left"), ("ro", "Read-only file system")):
+        wrapper = mocking(f"mount -o remount,{option} {folder}", folder)
+        with crashing(context, snapshot_dir=folder, wrapper=wrapper) as server, loaded(server.port) as link:
+            send_all(link, (("SET", number, "x" * 1_000) for number in range(3_000)))
+            require(cause in str(link.call("SAVE")) and cause in server.log_tail(), server.log_tail())
+            link.ok("FLUSHALL")
+            equal(link.call("SAVE") == b"OK", option != "ro", "a snapshot without keys")
+
+
+@check(timeout=60, **ONCE)
+def a_disk_that_hangs_fails_the_save(context):
+    """The first fsync takes 35 s: of one server at a SAVE, and of another at its stop."""
+    def hanging():
+        folder = tempfile.mkdtemp()
+        return crashing(context, snapshot_dir=folder, wrapper=delayed(folder, "fsync", 35_000_000, when="1"))
+
+    with hanging() as server, hanging() as stopped, loaded(server.port) as link:
+        loaded(stopped.port).close()
+        stopped.signal(signal.SIGTERM)
+        for _ in range(4):
+            require("the disk has not answered" in str(link.call("SAVE")), server.log_tail())
+        require("has waited 10 s for the disk" in server.log_tail(), server.log_tail())
+        wait_until(lambda: link.call("SAVE") == b"OK", 20, "it saves again")
+        equal(stopped.wait(20), NOT_SAVED, "the exit code")
+
+
 @check(timeout=60, **ONCE)
 def a_slow_disk_holds_up_no_client(context):
     """strace delays each read of the snapshot, and each fsync."""
     folder = tempfile.mkdtemp()
-
-    def delayed(call, micros):
-        path = f"{folder}/cache.snapshot" + ("" if call == "pread64" else ".new")
-        return ["strace", "-D", "-f", "-o", "/dev/null", "--seccomp-bpf", "-P", path, "-e", f"trace={call}", "-e",
-                f"inject={call}:delay_enter={micros}"]
-
-    with crashing(context, snapshot_dir=folder, wrapper=delayed("fsync", 2_000_000)) as server, loaded(server.port) as link:
+    with crashing(context, snapshot_dir=folder, wrapper=delayed(folder, "fsync", 2_000_000)) as server, loaded(server.port) as link:
         send_all(link, (("SET", number, "x" * 1_000) for number in range(3_000)))
         link.ok("BGSAVE")
         count = 0
         while b"rdb_bgsave_in_progress:1" in link.ok("INFO", "persistence"):
             count = link.ok("INCR", "served")
         require(count > 20 and b"rdb_saves:1" in link.ok("INFO", "persistence"), f"{count} calls\n{server.log_tail()}")
-    with crashing(context, snapshot_dir=folder, wrapper=delayed("pread64", 100_000)) as server:
+    with crashing(context, snapshot_dir=folder, wrapper=delayed(folder, "pread64", 100_000)) as server:
         with Connection(server.port) as link:
             require(str(link.call("GET", 1)).startswith("LOADING"), "it does not say LOADING")
         try:

@@ -8,6 +8,7 @@
 mod found;
 mod loading;
 mod saving;
+mod watchdog;
 mod work;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -53,6 +54,8 @@ struct State {
     /// The file that is there was not loaded whole, so the next one must not replace it.
     keeps_old: bool,
     attempt: Option<Arc<Attempt>>,
+    /// One that was given up, but still waits for the disk. All others fail until it has ended.
+    stalled: Option<Arc<Attempt>>,
     is_wanted: bool,
     /// The present value of [`SnapshotConfig::every`].
     every: Option<Duration>,
@@ -112,6 +115,7 @@ impl Snapshots {
                 is_unused: false,
                 keeps_old: found.is_refused,
                 attempt: None,
+                stalled: None,
                 is_wanted: false,
                 every: config.as_ref().and_then(|config| config.every),
                 last: match config {
@@ -157,6 +161,7 @@ impl Snapshots {
         }
         let mut state = lock(&self.state);
         state.sweeps.set(budget.limit() / SWEEP_MEMORY_DIVISOR);
+        saving::release_stalled(&mut state);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && !state.is_file_current();
         if is_idle

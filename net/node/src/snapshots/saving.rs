@@ -9,6 +9,7 @@ use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Occasion, Summary, TooManyWrites, encode_header};
 use fulmar_shard::{Charge, Shard};
 
+use super::watchdog::{STALLED, Watchdog};
 use super::work::{Pace, take_all};
 use super::{Last, State};
 use crate::host::NewSnapshot;
@@ -43,6 +44,7 @@ pub(super) struct Attempt {
     is_closed: AtomicBool,
     ending: Mutex<Option<Ending>>,
     memory: Mutex<Charge>,
+    watchdog: Mutex<Watchdog>,
 }
 
 /// A core's part.
@@ -68,6 +70,14 @@ impl Attempt {
             *lock(&self.ending) = Some(ending);
             self.file.close(ending.is_ok());
         }
+    }
+
+    fn is_stalled(&self, now: Time) -> bool {
+        let appended_bytes = self.bytes_count.load(Relaxed);
+        let backlog_bytes = self.file.backlog_bytes();
+        let is_waiting = backlog_bytes >= BACKLOG_BYTES || self.is_closed();
+        let written_bytes = appended_bytes.saturating_sub(backlog_bytes as u64);
+        lock(&self.watchdog).look(written_bytes, is_waiting, now)
     }
 
     /// Ends the file if all streams can catch up in one step.
@@ -138,12 +148,29 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
         end(&mut state, result, dispatcher);
         return true;
     }
+    if attempt.is_stalled(dispatcher.now().time) {
+        attempt.close(Err(STALLED));
+        state.stalled = Some(attempt);
+        end(&mut state, Err(STALLED.to_owned()), dispatcher);
+        return true;
+    }
     drop(state);
     lock(&attempt.memory).set(attempt.file.backlog_bytes());
     if !attempt.is_closed() && attempt.are_caught_up.iter().all(|one| one.load(Relaxed)) {
         attempt.finish(dispatcher);
     }
     false
+}
+
+/// Allows new attempts once the disk has answered. A file that was whole has then taken the old one's place after all.
+pub(super) fn release_stalled(state: &mut State) {
+    if let Some(attempt) = &state.stalled
+        && let Some(outcome) = attempt.file.take_outcome()
+    {
+        tracing::info!("the disk of the snapshots answers again");
+        state.keeps_old &= !(outcome.is_ok() && matches!(*lock(&attempt.ending), Some(Ok(_))));
+        state.stalled = None;
+    }
 }
 
 fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
@@ -155,6 +182,9 @@ fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
 }
 
 fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
+    if state.stalled.is_some() {
+        return Err(STALLED.to_owned());
+    }
     let process = dispatcher.process();
     let config = process
         .snapshots
@@ -179,6 +209,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         is_closed: AtomicBool::new(false),
         ending: Mutex::new(None),
         memory: Mutex::new(process.budget.charge(0)),
+        watchdog: Mutex::new(Watchdog::new(dispatcher.now().time)),
     };
     attempt.append(encode_header(attempt.id));
     state.attempt = Some(Arc::new(attempt));
