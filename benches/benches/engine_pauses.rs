@@ -1,138 +1,29 @@
 //! Measures the longest calls of the engine with ten million items: growth, eviction, pages that move to
 //! another class, expiry, long values, collections, flush.
 //!
-//! `cargo bench -p fulmar-benches --bench engine_pauses`; it takes 1.5 GiB. CPU time is that of the thread,
-//! but in a virtual machine it includes time that the hypervisor used. Wall time also includes other work of
-//! the machine. So the same calls are made twice. What a call takes both times is due to the engine, and the
-//! longest such time is in the column "recurring". "Faulted" is the longest CPU time of a call in which the
-//! system made memory resident. The first row shows the machine without the engine: as many calls as there
+//! `cargo bench -p fulmar-benches --bench engine_pauses`; it takes 1.5 GiB. `pauses` explains the columns.
+//! The first row shows the machine without the engine: as many calls as there
 //! are items, each as long as one of the engine. Run as a test, it uses a thousand items.
 
-use std::collections::HashMap;
 use std::hint::black_box;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Instant;
 
 use fulmar_benches::{HASHER, VALUE, empty, items_count, key_bytes, key_of, with_key};
 use fulmar_engine::{
     Cache, CollectionType, Config, Direction, Expiry, Key, Populate, Progress, Time,
     VALUE_BYTES_MAX,
 };
-use hdrhistogram::Histogram;
-use nix::sys::resource::{UsageWho, getrusage};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use rustix::time::{ClockId, clock_gettime};
 
-/// The limit for the CPU time of a call.
-const CPU_NS_MAX: u64 = 1_000_000;
-/// How often the whole series of calls is repeated.
-const ROUNDS: usize = 2;
+use crate::pauses::{Calls, Rounds};
+
+mod pauses;
+
 const LONG_BYTES: usize = 500 << 20;
 /// The number of bytes that the server appends at a time.
 const PIECE_BYTES: usize = 16 << 10;
-
-/// Times of one kind of call.
-struct Calls {
-    name: &'static str,
-    cpu_ns: Histogram<u64>,
-    wall_ns: Histogram<u64>,
-    /// The CPU time of calls that used memory which was not resident.
-    faulted_ns: Histogram<u64>,
-    /// For each call: its shortest CPU time of all rounds so far.
-    least_ns: Vec<u32>,
-    /// The number of calls in this round so far.
-    count: usize,
-}
-
-/// The calls of all kinds, over all rounds.
-struct Rounds {
-    calls: HashMap<&'static str, Calls>,
-    is_last: bool,
-}
-
-impl Rounds {
-    fn begin(&mut self, name: &'static str) -> Calls {
-        self.calls.remove(name).unwrap_or_else(|| Calls::new(name))
-    }
-
-    fn end(&mut self, mut calls: Calls) {
-        if self.is_last {
-            return calls.print();
-        }
-        calls.count = 0;
-        self.calls.insert(calls.name, calls);
-    }
-}
-
-impl Calls {
-    fn new(name: &'static str) -> Self {
-        let histogram = || Histogram::new(3).expect("3 digits");
-        Self {
-            name,
-            cpu_ns: histogram(),
-            wall_ns: histogram(),
-            faulted_ns: histogram(),
-            least_ns: Vec::new(),
-            count: 0,
-        }
-    }
-
-    fn time<R>(&mut self, call: impl FnOnce() -> R) -> R {
-        let faults = faults_count();
-        let (cpu, wall) = (cpu_ns(), Instant::now());
-        let result = call();
-        let (wall, cpu) = (wall.elapsed(), cpu_ns() - cpu);
-        self.cpu_ns.record(cpu).expect("it resizes");
-        let least = u32::try_from(cpu).unwrap_or(u32::MAX);
-        match self.least_ns.get_mut(self.count) {
-            Some(before) => *before = least.min(*before),
-            None => self.least_ns.push(least),
-        }
-        self.count += 1;
-        if faults_count() > faults {
-            self.faulted_ns.record(cpu).expect("it resizes");
-        }
-        let wall_ns = u64::try_from(wall.as_nanos()).expect("not centuries");
-        self.wall_ns.record(wall_ns).expect("it resizes");
-        result
-    }
-
-    fn print(&self) {
-        let micros = |histogram: &Histogram<u64>, quantile| {
-            histogram.value_at_quantile(quantile) as f64 / 1000.0
-        };
-        println!(
-            "| {} | {} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {} | {:.1} |{}",
-            self.name,
-            self.cpu_ns.len(),
-            micros(&self.cpu_ns, 0.5),
-            micros(&self.cpu_ns, 0.999),
-            micros(&self.cpu_ns, 1.0),
-            f64::from(self.least_ns.iter().copied().max().unwrap_or(0)) / 1000.0,
-            micros(&self.wall_ns, 0.999),
-            micros(&self.wall_ns, 1.0),
-            self.faulted_ns.len(),
-            micros(&self.faulted_ns, 1.0),
-            match self.cpu_ns.len() - self.cpu_ns.count_between(0, CPU_NS_MAX) {
-                0 => String::new(),
-                count => format!(" {count} above 1 ms"),
-            }
-        );
-    }
-}
-
-fn cpu_ns() -> u64 {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).expect("time is positive")
-}
-
-/// The number of page faults of this thread so far.
-fn faults_count() -> u64 {
-    let usage = getrusage(UsageWho::RUSAGE_THREAD).expect("a thread");
-    u64::try_from(usage.minor_page_faults()).expect("a count")
-}
 
 /// Another thread makes the memory resident, as in the server.
 fn populate_elsewhere(cache: &mut Cache) {
@@ -391,27 +282,15 @@ fn on_flush(rounds: &mut Rounds, items: u64) {
 fn main() {
     let items = items_count(10_000_000);
     println!("{items} items of 16 B keys; times in us");
-    println!(
-        "| call | calls | CPU p50 | CPU p99.9 | CPU max | recurring | wall p99.9 | wall max | faulted | CPU max |"
-    );
-    println!("|---|---|---|---|---|---|---|---|---|---|");
-    let mut rounds = Rounds {
-        calls: HashMap::new(),
-        is_last: false,
-    };
-    for round in 1..=ROUNDS {
-        rounds.is_last = round == ROUNDS;
+    Rounds::run(|rounds| {
         on_nothing(
-            &mut rounds,
+            rounds,
             items,
             if items < 10_000 { 1 << 20 } else { 1 << 30 },
         );
-        on_items(&mut rounds, items);
-        on_collections(&mut rounds, items);
-        on_flush(&mut rounds, items.max(10_000));
-        on_long_values(
-            &mut rounds,
-            if items < 10_000 { 1 << 20 } else { LONG_BYTES },
-        );
-    }
+        on_items(rounds, items);
+        on_collections(rounds, items);
+        on_flush(rounds, items.max(10_000));
+        on_long_values(rounds, if items < 10_000 { 1 << 20 } else { LONG_BYTES });
+    });
 }
