@@ -86,7 +86,12 @@ impl Import {
                 let import = Arc::clone(&import);
                 move |progress: &Progress| import.copy_server(&url, is_cluster, progress)
             };
-            progress.watch(sources.into_iter().map(job).collect())
+            match progress.watch(sources.iter().cloned().map(job).collect()) {
+                Ok(Ending::Well) if is_cluster && import.sources().is_ok_and(|(now, _)| now != sources) => Err(Failure::Other(
+                    "the source cluster has other primaries now, so keys may be missing; flush the target, and begin again".to_owned(),
+                )),
+                ending => ending,
+            }
         };
         let evicted_count =
             (watcher.evicted_count()).map_or(0, |count| count.saturating_sub(evicted_count));

@@ -2,7 +2,7 @@
 //!
 //! A key leaves the changed ones before it is read, so a write is either in its copy or reported afterwards.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::sleep;
@@ -21,6 +21,8 @@ use crate::node::NodeError;
 /// DUMP blocks the source, so keys with such long payloads are copied again only at this interval.
 const LARGE_BYTES: usize = 1 << 20;
 const LARGE_GAP: Duration = Duration::from_secs(30);
+/// It gives up after so many lost connections without catching up in between.
+const LOSSES_MAX: usize = 3;
 
 pub(super) struct Mirror<'p> {
     source: Pipeline,
@@ -30,12 +32,13 @@ pub(super) struct Mirror<'p> {
     hasher: RandomState,
     /// The hashes of the databases and keys that came from this source. No others are deleted in the target.
     copied: HashSet<u64>,
-    /// Those in which the source has or had keys.
-    databases: BTreeSet<u64>,
-    large: HashSet<Vec<u8>>,
+    /// The hashes of those with long payloads.
+    large: HashSet<u64>,
     large_copied_at: Instant,
+    /// The databases in which the source has or had keys.
+    databases: BTreeSet<u64>,
     /// Changes to their consumer groups are not reported, so they are copied again at the end.
-    streams: HashSet<Vec<u8>>,
+    streams: HashMap<u64, Vec<u8>>,
 }
 
 impl<'p> Mirror<'p> {
@@ -55,19 +58,26 @@ impl<'p> Mirror<'p> {
             databases: BTreeSet::new(),
             large: HashSet::new(),
             large_copied_at: Instant::now(),
-            streams: HashSet::new(),
+            streams: HashMap::new(),
         }
     }
 
     pub(super) fn run(mut self) -> Done {
+        let mut losses_count = 0;
         loop {
             let is_last = self.progress.is_ending.load(Relaxed);
             match self.catch_up(is_last) {
                 Ok(()) if is_last => return Ok(()),
-                Ok(()) => sleep(POLL_GAP),
+                Ok(()) => {
+                    losses_count = 0;
+                    sleep(POLL_GAP);
+                }
                 Err(Failure::Node(
                     NodeError::Connection { address, .. } | NodeError::Silent(address),
-                )) if address == self.source.node.address() => self.reconnect()?,
+                )) if address == self.source.node.address() && losses_count < LOSSES_MAX => {
+                    losses_count += 1;
+                    self.reconnect()?;
+                }
                 Err(failure) => return Err(failure),
             }
         }
@@ -85,7 +95,7 @@ impl<'p> Mirror<'p> {
                 ))
             };
             match connect() {
-                Ok((_, tracking)) if tracking.run_id != self.tracking.run_id => break,
+                Ok((_, tracking)) if !tracking.continues(&self.tracking) => break,
                 Ok(both) => {
                     (self.source, self.tracking) = both;
                     return Ok(());
@@ -94,7 +104,7 @@ impl<'p> Mirror<'p> {
             }
         }
         Err(Failure::Other(format!(
-            "lost {}: it is unreachable, or has restarted",
+            "lost {}: it is unreachable, has restarted, or has had a failover",
             self.source.node.address()
         )))
     }
@@ -134,6 +144,10 @@ impl<'p> Mirror<'p> {
 
     fn copy_all_after(&mut self, before: &mut HashSet<u64>) -> Done {
         if !before.is_empty() {
+            eprintln!(
+                "\nfulmar: any key of {} may have changed, so all are copied again",
+                self.source.node.address()
+            );
             scan::list(
                 &mut self.loader.target.another()?,
                 self.progress,
@@ -158,13 +172,18 @@ impl<'p> Mirror<'p> {
 
     fn copy_changed(&mut self, is_last: bool) -> Done {
         let takes_large = is_last || self.large_copied_at.elapsed() >= LARGE_GAP;
-        let is_due = |key: &Vec<u8>| takes_large || !self.large.contains(key);
-        let mut keys: Vec<_> = self.tracking.changed.extract_if(is_due).collect();
+        let is_large = |key: &[u8]| {
+            (self.databases.iter())
+                .any(|&one| self.large.contains(&self.hasher.hash_one((one, key))))
+        };
+        let mut keys: Vec<_> = (self.tracking.changed)
+            .extract_if(|key| takes_large || !is_large(key))
+            .collect();
         self.progress
             .followed_count
             .fetch_add(keys.len() as u64, Relaxed);
         if is_last {
-            keys.extend(self.streams.drain());
+            keys.extend(self.streams.values().cloned());
         }
         let info = self.tracking.info("keyspace")?;
         self.databases.extend(scan::databases_in(&info));
@@ -188,20 +207,27 @@ impl<'p> Mirror<'p> {
             return Ok(());
         }
         if let Some(text) = self.source.try_select(database)? {
-            return Err(self.source.node.refused(text).into());
+            scan::leave_out_databases(database, &text, self.progress);
+            return Ok(());
         }
         self.databases.insert(database);
         let values = scan::dump(&mut self.source, keys, self.progress)?;
         // Not only those that are gone: an old value must not stay if the target refuses the new one.
         let mut old = keys.to_vec();
-        old.retain(|key| self.copied.remove(&self.hash(database, key)));
+        old.retain(|key| {
+            let hash = self.hash(database, key);
+            self.large.remove(&hash);
+            self.streams.remove(&hash);
+            self.copied.remove(&hash)
+        });
         self.loader.delete(database, &old)?;
         for (entry, payload) in &values {
-            self.copied.insert(self.hash(database, &entry.key));
+            let hash = self.hash(database, &entry.key);
+            self.copied.insert(hash);
             self.large
-                .extend((payload.len() >= LARGE_BYTES).then(|| entry.key.clone()));
+                .extend((payload.len() >= LARGE_BYTES).then_some(hash));
             self.streams
-                .extend(rdb::is_stream(payload).then(|| entry.key.clone()));
+                .extend(rdb::is_stream(payload).then(|| (hash, entry.key.clone())));
         }
         if self.loader.is_repairing && !self.progress.is_ending.load(Relaxed) {
             self.progress

@@ -102,10 +102,13 @@ pub(super) fn list(
         }
     })?;
     if let Some((database, error)) = refused {
-        let name = format!("database {database} and higher");
-        progress.leave_out(name.as_bytes(), &error);
+        leave_out_databases(database, &error, progress);
     }
     Ok(())
+}
+
+pub(super) fn leave_out_databases(first: u64, reason: &str, progress: &Progress) {
+    progress.leave_out(format!("database {first} and higher").as_bytes(), reason);
 }
 
 /// Those of the keys that exist, with their payloads.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use redis::{FromRedisValue, PushKind, Value};
 
 use super::pipeline::{error_in, is_passing};
-use super::{Done, info_field};
+use super::{Done, Failure, info_field};
 use crate::node::{Node, REPLY_MAX};
 
 /// The source buffers its messages between two polls.
@@ -17,7 +17,9 @@ const CHANGED_MAX: usize = 10_000_000;
 pub(super) struct Tracking {
     node: Node,
     /// Another one means that the source has restarted, or is another server.
-    pub(super) run_id: String,
+    run_id: Option<String>,
+    /// Another one means a failover.
+    role: Option<String>,
     /// The keys that have changed. The source does not say in which database.
     pub(super) changed: HashSet<Vec<u8>>,
     /// Any key may have changed: at first, and after a flush or a swap.
@@ -30,17 +32,23 @@ pub(super) struct Tracking {
 
 impl Tracking {
     pub(super) fn begin(mut node: Node) -> Done<Self> {
-        let info: String = node.query(&["INFO", "server"], REPLY_MAX)?;
+        let info: String = node.query(&["INFO"], REPLY_MAX)?;
         node.query::<()>(&["HELLO", "3"], REPLY_MAX)?;
         node.query::<()>(&["CLIENT", "TRACKING", "ON", "BCAST"], REPLY_MAX)?;
         Ok(Self {
             node,
-            run_id: info_field(&info, "run_id").unwrap_or_default().to_owned(),
+            run_id: info_field(&info, "run_id").map(str::to_owned),
+            role: info_field(&info, "role").map(str::to_owned),
             changed: HashSet::new(),
             has_all_changed: true,
             polled_at: Instant::now(),
             swaps: None,
         })
+    }
+
+    /// Whether both are known to be connected to one process, in one role.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        self.run_id.is_some() && (&self.run_id, &self.role) == (&earlier.run_id, &earlier.role)
     }
 
     pub(super) fn poll_if_due(&mut self) -> Done {
@@ -54,7 +62,12 @@ impl Tracking {
     pub(super) fn poll(&mut self) -> Done {
         self.polled_at = Instant::now();
         // Redis sends them at the end of a turn, so some can follow the first reply.
-        self.info("keyspace")?;
+        if info_field(&self.info("replication")?, "role") != self.role.as_deref() {
+            let address = self.node.address();
+            return Err(Failure::Other(format!(
+                "{address} has had a failover; flush the target, and begin again"
+            )));
+        }
         let info = self.info("commandstats")?;
         let swaps = info_field(&info, "cmdstat_swapdb").map(str::to_owned);
         self.has_all_changed |= swaps != self.swaps;

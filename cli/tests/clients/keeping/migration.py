@@ -122,6 +122,22 @@ def a_forbidden_database_is_named(context):
         send_all(source.link, [("SELECT", 3), ("SET", "far", 1)])
         report = tool(context, server.port, *scan, exit_code=1)
         require("database 3" in report and "NOPERM" in report, report)
+        source.link.ok("ACL", "SETUSER", "default", "-select")
+        follower = following(context, source.port, server.port, "--scan")
+        wait_until(lambda: is_following(follower), 15, "it follows")
+        source.link.ok("SET", "far", 2)
+        follower.signal(signal.SIGINT)
+        require(follower.wait(15) == 1 and '1 ("database 3' in follower.output("stdout"), follower.log_tail())
+
+
+@check(timeout=30, **ONCE)
+def a_failover_of_the_source_is_an_error(context):
+    """The old primary still answers, but may lack the new one's writes."""
+    with context.serve_referee() as old, context.serve_referee() as new, context.serve() as server, Connection(old.port) as link:
+        follower = following(context, old.port, server.port, "--scan")
+        wait_until(lambda: is_following(follower), 15, "it follows")
+        link.ok("REPLICAOF", "127.0.0.1", new.port)
+        require(follower.wait(15) == 3 and "failover" in follower.output("stderr"), follower.log_tail())
 
 
 @check(timeout=30, **ONCE)
