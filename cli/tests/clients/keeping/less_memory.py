@@ -74,6 +74,10 @@ def a_value_that_is_too_large_displaces_nothing(context):
             with smaller(context, folder, eviction=policy) as (server, link):
                 equal(link.ok("DBSIZE"), 10_000, f"the keys with {policy}")
                 require("1 items did not fit" in server.log_tail(), server.log_tail())
+    in_parts = [("SET", f"long:{number}", "z" * 100_000, "EX", 3_600) for number in range(200)]
+    folder = saved(context, strings(range(100)) + in_parts[:100] + large_list(40) + in_parts[100:])
+    with smaller(context, folder, eviction="volatile-lru") as (_, link):
+        equal(link.ok("DBSIZE"), 300, "the keys, of which some were half loaded at the shortage")
     folder = saved(context, [*strings(range(100), "EX", 3_600), ("SET", "long", "x" * 2_000_000)])
     with smaller(context, folder, eviction="volatile-lru", max_value_size="1MiB") as (_, link):
         equal(link.ok("DBSIZE"), 100, "the keys beside one above --max-value-size")

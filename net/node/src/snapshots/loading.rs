@@ -269,6 +269,8 @@ impl Reader {
                 summary.items_count()
             );
         }
+        // A key that was written during the snapshot may have been counted twice.
+        dropped = dropped.min(summary.items_count().saturating_sub(items));
         if dropped > 0 {
             tracing::error!(
                 "{dropped} items did not fit --max-memory or --max-value-size. The snapshot \

@@ -10,8 +10,11 @@ use fulmar_engine::{Cache, Eviction, Key};
 
 use super::load::{Name, Placed, is_name_of};
 use super::record::{Kind, Record};
+use crate::budget::limit_of;
 use crate::{Budget, Shard, Shortage};
 
+/// Only a value with this share of the memory limit is taken for the cause of a shortage.
+const LARGE_DIVISOR: usize = 16;
 /// Bounds on the first case.
 const OVERSIZED_MAX: usize = 64;
 const PASSES_MAX: usize = 5;
@@ -43,10 +46,14 @@ pub(crate) struct Fit {
 }
 
 impl Fit {
-    /// Whether this pass ignores a record.
+    /// Whether this pass leaves out a record's item, which is then counted.
     #[inline]
-    pub(super) fn ignores(&self, record: &Record<'_>) -> bool {
-        (self.suspended).is_some_and(|policy| policy.may_lose(record.deadline.is_some()))
+    pub(super) fn skips(&mut self, record: &Record<'_>) -> bool {
+        let skips =
+            (self.suspended).is_some_and(|policy| policy.may_lose(record.deadline.is_some()));
+        self.dropped_count +=
+            u64::from(skips && matches!(record.kind, Kind::String | Kind::Collection));
+        skips
     }
 
     pub(super) fn is_oversized(&self, key: &Key<'_>) -> bool {
@@ -71,7 +78,13 @@ impl Fit {
 }
 
 impl Shard {
-    /// Notes that a record could not be applied. A value that came in parts is named.
+    pub(super) fn is_large(&self, bytes_count: usize) -> bool {
+        let limit =
+            (self.budget.as_ref()).map_or_else(|| limit_of(&self.cache), |budget| budget.limit());
+        bytes_count >= limit / LARGE_DIVISOR
+    }
+
+    /// Notes that a record could not be applied. A large value is named.
     #[cold]
     pub(super) fn note_misfit(&mut self, has_deadline: bool, large: Option<Name>) {
         let (fit, count) = (&mut self.fit, self.cache.stats().out_of_memory);
@@ -92,7 +105,9 @@ impl Shard {
     /// taken that item's room.
     pub fn abandon_pass(&mut self) {
         for staged in &self.staged {
-            if self.cache.eviction().may_lose(staged.has_deadline) {
+            if self.cache.eviction().may_lose(staged.has_deadline)
+                && self.is_large(staged.bytes_count)
+            {
                 self.fit.add_oversized(staged.key.clone());
             }
         }

@@ -34,6 +34,8 @@ pub(super) type Name = (Database, Box<[u8]>);
 pub(crate) struct Staged {
     pub(super) key: Name,
     pub(super) has_deadline: bool,
+    /// Of its records so far.
+    pub(super) bytes_count: usize,
     /// `None` if it did not fit.
     value: Option<Value>,
 }
@@ -159,14 +161,15 @@ impl Shard {
             let is_restored = |one: &Replication| {
                 Range::from_index(placed.key.range()).is_some_and(|range| one.is_restored(range))
             };
-            placed.shard == self.index()
-                && !self.fit.ignores(&placed.record)
-                && self.replication().is_none_or(is_restored)
+            placed.shard == self.index() && self.replication().is_none_or(is_restored)
         };
         let own: Vec<_> = records.iter().filter(is_wanted).collect();
         for some in own.chunks(PREFETCH_KEYS_MAX) {
             self.cache.prefetch(some.iter().map(|placed| &placed.key));
             for Placed { key, record, .. } in some {
+                if self.fit.skips(record) {
+                    continue;
+                }
                 let has_deadline = self.has_deadline(key, record, now);
                 if !self.load_one((key, has_deadline), record, now) {
                     self.note_misfit(has_deadline, None);
@@ -196,8 +199,9 @@ impl Shard {
     ) -> bool {
         let (cache, time) = (&mut self.cache, now.time);
         let place = (self.staged.iter()).position(|one| is_name_of(&one.key, key));
+        let bytes_count =
+            place.map_or(0, |place| self.staged[place].bytes_count) + record.body.len();
         let staged = place.map(|place| self.staged.swap_remove(place).value);
-        let is_in_parts = staged.is_some();
         let expiry = (record.deadline).map_or(Expiry::Never, |at| Expiry::At(time_of(at, now)));
         let value = match (record.kind, staged) {
             (Kind::String, None) if record.attributes.present == 0 => {
@@ -227,7 +231,7 @@ impl Shard {
         let name = || (key.database(), key.bytes().into());
         let applied = value.map(|value| value.apply(record, cache));
         if matches!(applied, Some(None)) {
-            self.note_misfit(has_deadline, is_in_parts.then(name));
+            self.note_misfit(has_deadline, self.is_large(bytes_count).then(name));
         }
         let cache = &mut self.cache;
         match (record.kind, applied.flatten()) {
@@ -235,6 +239,7 @@ impl Shard {
                 self.staged.push(Staged {
                     key: name(),
                     has_deadline,
+                    bytes_count,
                     value,
                 });
                 true
