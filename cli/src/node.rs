@@ -145,6 +145,10 @@ impl Node {
         &self.address
     }
 
+    pub(crate) fn login(&self) -> &Login {
+        &self.login
+    }
+
     pub(crate) fn query<T: FromRedisValue>(
         &mut self,
         words: &[&str],

@@ -51,6 +51,16 @@ impl Node {
         self.query(&[&["CLUSTER"], words].concat(), REPLY_MAX)
     }
 
+    /// The addresses of its cluster's members.
+    pub(crate) fn members(&mut self) -> Result<Vec<String>, NodeError> {
+        Ok(self
+            .status()?
+            .members
+            .iter()
+            .map(|member| member.address())
+            .collect())
+    }
+
     pub(super) fn status_text(&mut self) -> Result<String, NodeError> {
         self.ask(&["STATUS"])
     }

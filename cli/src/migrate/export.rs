@@ -1,5 +1,6 @@
 //! `fulmar export`.
 
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt;
@@ -8,9 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use clap::{Args, ValueEnum};
-use fulmar_commands::rdb::{Dialect, Writer, Written};
+use fulmar_commands::rdb::{Dialect, Entry, Writer, Written};
+use redis::FromRedisValue;
 
-use super::pipeline::Pipeline;
+use super::losses::Losses;
+use super::pipeline::{Pipeline, is_passing};
 use super::progress::Progress;
 use super::{Done, Failure, scan};
 use crate::size::Size;
@@ -55,15 +58,20 @@ impl Export {
         let mut aside = self.file.clone().into_os_string();
         aside.push(format!(".{}.new", std::process::id()));
         let (progress, aside) = (Progress::new(self.rate), Arc::<Path>::from(aside.as_ref()));
-        let written = Arc::clone(&aside);
+        let (losses, export) = (Losses::read(&self.target)?, Arc::new(self));
+        let (written, own) = (Arc::clone(&aside), Arc::clone(&export));
         let job = move |progress: &Progress| {
-            (self.write(&written, progress)).map_err(|failure| failure.about(self.file.display()))
+            (own.write(&written, progress)).map_err(|failure| failure.about(own.file.display()))
         };
         let ending = progress.watch(vec![job]);
         let _ = fs::remove_file(aside);
         match ending? {
             Ending::Interrupted => Ok(Ending::Interrupted),
-            ending => progress.report("exported", Ok(ending)),
+            ending => {
+                // The file is whole, whatever became of the keys since.
+                let _ = losses.report(&export.target);
+                progress.report("exported", Ok(ending))
+            }
         }
     }
 
@@ -84,7 +92,7 @@ impl Export {
         progress
             .total_count
             .store(scan::count(&mut server)?, Relaxed);
-        scan::scan(&mut server, progress, &mut |entry, payload| {
+        read_keys(&mut server, progress, |entry, payload| {
             if progress.is_ending.load(Relaxed) {
                 return Err(Failure::Interrupted);
             }
@@ -108,4 +116,40 @@ impl Export {
         file.sync_all()?;
         Ok(fs::rename(aside, &self.file)?)
     }
+}
+
+/// Calls `take` with each key and its payload. A full server evicts for a large one, so those come last.
+fn read_keys(
+    server: &mut Pipeline,
+    progress: &Progress,
+    mut take: impl FnMut(&Entry, &[u8]) -> Done,
+) -> Done {
+    // The export must not change the order of eviction.
+    server.call(&[b"CLIENT", b"NO-TOUCH", b"ON"], is_passing)?;
+    let mut read = |server: &mut Pipeline, keys: &[Vec<u8>]| -> Done<usize> {
+        let values = scan::dump(server, keys, progress)?;
+        (values.iter()).try_for_each(|(entry, payload)| take(entry, payload))?;
+        Ok(values.len())
+    };
+    let mut large = BTreeSet::new();
+    scan::list(server, progress, |server, keys| {
+        (keys.iter()).try_for_each(|key| server.push(&[b"MEMORY", b"USAGE", key]))?;
+        let mut small = Vec::new();
+        for (key, reply) in keys.into_iter().zip(server.finish()?) {
+            match usize::from_redis_value(reply) {
+                Ok(scan::LARGE_BYTES..) => _ = large.insert((server.database(), key)),
+                _ => small.push(key),
+            }
+        }
+        read(server, &small).map(drop)
+    })?;
+    for (database, key) in large {
+        if !server.select(database)? || read(server, std::slice::from_ref(&key))? == 0 {
+            progress.leave_out(
+                &key,
+                "they are large, and were gone or unreadable by their turn",
+            );
+        }
+    }
+    Ok(())
 }

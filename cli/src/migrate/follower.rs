@@ -92,6 +92,7 @@ impl<'p> Follower<'p> {
         loop {
             if Instant::now() >= upkeep_at {
                 self.apply()?;
+                self.loader.target.keep_alive()?;
                 let source_offset = self.keep_up()?;
                 upkeep_at = Instant::now() + UPKEEP_GAP;
                 if self.progress.is_ending.load(Relaxed) {

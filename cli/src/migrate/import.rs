@@ -8,16 +8,17 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use clap::Args;
 use fulmar_commands::rdb::{self, Record};
-use redis::Value;
 
 use super::follower::Follower;
 use super::loader::Loader;
+use super::losses::Losses;
 use super::mirror::Mirror;
 use super::pipeline::Pipeline;
 use super::progress::Progress;
 use super::replica::Replica;
+use super::sources::{RESHARDED, Sources};
 use super::tracking::Tracking;
-use super::{Done, Failure, info_field, memcached, scan};
+use super::{Done, Failure, memcached, scan};
 use crate::login::Login;
 use crate::node::{Node, NodeError, REPLY_MAX};
 use crate::size::Size;
@@ -41,6 +42,17 @@ pub(crate) struct Import {
     /// CA certificates used to verify the source (PEM)
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
     from_ca_cert_file: Option<PathBuf>,
+    /// Client certificate presented to the source (PEM)
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "file",
+        requires = "from_key_file"
+    )]
+    from_cert_file: Option<PathBuf>,
+    /// Private key of that certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "from_cert_file")]
+    from_key_file: Option<PathBuf>,
     /// Keep applying the source's writes until Ctrl-C or SIGTERM
     #[arg(long, conflicts_with = "file")]
     follow: bool,
@@ -57,13 +69,14 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(self) -> Done<Ending> {
         let (progress, import) = (Progress::new(self.rate), Arc::new(self));
-        let (watcher, evicted_count) = (Arc::clone(&import), import.evicted_count()?);
+        let losses = Losses::read(&import.target)?;
         if import.follow && scan::count(&mut Pipeline::new(import.target.connect()?)?)? > 0 {
             eprintln!(
                 "fulmar: the target is not empty; its keys stay unless the source has or writes them"
             );
         }
         let ending = if let Some(path) = import.file.clone() {
+            let import = Arc::clone(&import);
             progress.watch(vec![move |progress: &Progress| {
                 (import.copy_file(&path, progress)).map_err(|failure| failure.about(path.display()))
             }])
@@ -81,38 +94,13 @@ impl Import {
             };
             progress.watch(memcached::servers(list).into_iter().map(job).collect())
         } else {
-            let (sources, is_cluster) = import.sources()?;
-            let job = |url: String| {
-                let import = Arc::clone(&import);
-                move |progress: &Progress| import.copy_server(&url, is_cluster, progress)
-            };
-            match progress.watch(sources.iter().cloned().map(job).collect()) {
-                Ok(Ending::Well) if is_cluster && import.sources().is_ok_and(|(now, _)| now != sources) => Err(Failure::Other(
-                    "the source cluster has other primaries now, so keys may be missing; flush the target, and begin again".to_owned(),
-                )),
-                ending => ending,
-            }
+            import.copy_servers(&progress)
         };
-        let evicted_count =
-            (watcher.evicted_count()).map_or(0, |count| count.saturating_sub(evicted_count));
         match progress.report("imported", ending)? {
-            Ending::Well if evicted_count > 0 => {
-                println!("the target is full: its node has evicted {evicted_count} keys meanwhile");
-                Ok(Ending::Unwell)
-            }
+            Ending::Interrupted => Ok(Ending::Interrupted),
+            _ if losses.report(&import.target)? => Ok(Ending::Unwell),
             ending => Ok(ending),
         }
-    }
-
-    /// Of the target's node; 0 if it does not tell.
-    fn evicted_count(&self) -> Done<u64> {
-        let info = self
-            .target
-            .connect()?
-            .query::<String>(&["INFO", "stats"], REPLY_MAX);
-        Ok((info.ok())
-            .and_then(|info| info_field(&info, "evicted_keys")?.parse().ok())
-            .unwrap_or(0))
     }
 
     fn loader<'p>(&self, progress: &'p Progress) -> Done<Loader<'p>> {
@@ -149,11 +137,19 @@ impl Import {
         Ok(())
     }
 
+    fn source_login(&self) -> Login {
+        Login {
+            tls_ca_cert_file: self.from_ca_cert_file.clone(),
+            tls_cert_file: self.from_cert_file.clone(),
+            tls_key_file: self.from_key_file.clone(),
+            ..Login::default()
+        }
+    }
+
     fn copy_memcached(&self, url: &str, progress: &Progress) -> Done {
         let login = Login {
             tls: self.from_ca_cert_file.is_some(),
-            tls_ca_cert_file: self.from_ca_cert_file.clone(),
-            ..Login::default()
+            ..self.source_login()
         };
         memcached::Source::connect(url, login)?
             .copy_to(Pipeline::new(self.target.connect()?)?, progress)
@@ -161,58 +157,52 @@ impl Import {
 
     /// Connects to the source, or to another node of its cluster.
     fn connect(&self, address: &str) -> Done<Node> {
-        let mut login = Login {
-            tls_ca_cert_file: self.from_ca_cert_file.clone(),
-            ..Login::default()
-        };
+        let mut login = self.source_login();
         login
             .take_from(self.from.as_deref().unwrap_or_default())
             .map_err(NodeError::Login)?;
-        Node::connect(address, &login).map_err(|error| match error {
-            NodeError::Address(address) => Failure::Other(format!(
-                "--from {address}: expected a host that resolves, and a port"
-            )),
-            other => other.into(),
-        })
+        // With TLS 1.3 only the first reply tells whether a certificate is wanted.
+        let greet = |mut node: Node| match node.query::<()>(&["PING"], REPLY_MAX) {
+            Ok(()) | Err(NodeError::Refused { .. }) => Ok(node),
+            Err(error) => Err(error),
+        };
+        Node::connect(address, &login)
+            .and_then(greet)
+            .map_err(|error| match error {
+                error @ NodeError::Certificate { .. } => {
+                    Failure::Other(error.to_string().replace("--tls-", "--from-"))
+                }
+                NodeError::Address(address) => Failure::Other(format!(
+                    "--from {address}: expected a host that resolves, and a port"
+                )),
+                other => other.into(),
+            })
     }
 
-    /// The servers that have the source's keys, and whether they are a cluster. Any node of Fulmar serves all keys.
-    fn sources(&self) -> Done<(Vec<String>, bool)> {
-        let mut first = Pipeline::new(self.connect(self.from.as_deref().unwrap_or_default())?)?;
-        let (info, address): (String, _) = (
-            scan::ask(&mut first, &[b"INFO"])?,
-            first.node.address().to_owned(),
-        );
-        let is_cluster = info_field(&info, "cluster_enabled") == Some("1");
-        let is_fulmar = info_field(&info, "fulmar_version").is_some();
+    fn sources(&self) -> Done<Sources> {
+        Sources::ask(Pipeline::new(
+            self.connect(self.from.as_deref().unwrap_or_default())?,
+        )?)
+    }
+
+    fn copy_servers(self: &Arc<Self>, progress: &Arc<Progress>) -> Done<Ending> {
+        let sources = self.sources()?;
+        let is_cluster = sources.is_cluster;
         // A node reports the changes to its own keys only.
-        if is_fulmar && is_cluster && self.follow {
+        if self.follow && is_cluster && sources.is_fulmar {
             return Err(Failure::Other(
                 "a cluster of Fulmar can't be followed; let the new nodes join it, and the old ones leave".to_owned(),
             ));
         }
-        if is_fulmar || !is_cluster {
-            return Ok((vec![address], false));
-        }
-        let primary = |range: Vec<Value>| match range.get(2)?.as_sequence()? {
-            [host, Value::Int(port), ..] => Some(
-                match redis::from_redis_value_ref::<String>(host).unwrap_or_default() {
-                    // A node that has never met another does not know its own address.
-                    host if host.is_empty() => format!("{}:{port}", address.rsplit_once(':')?.0),
-                    host if host.contains(':') => format!("[{host}]:{port}"),
-                    host => format!("{host}:{port}"),
-                },
-            ),
-            _ => None,
+        let job = |address: String| {
+            let import = Arc::clone(self);
+            move |progress: &Progress| import.copy_server(&address, is_cluster, progress)
         };
-        let ranges: Vec<Vec<Value>> = scan::ask(&mut first, &[b"CLUSTER", b"SLOTS"])?;
-        let all: Option<Vec<_>> = ranges.into_iter().map(primary).collect();
-        let mut all = all
-            .filter(|all| !all.is_empty())
-            .ok_or_else(|| first.node.unknown())?;
-        all.sort();
-        all.dedup();
-        Ok((all, true))
+        let ending = progress.watch(sources.addresses().into_iter().map(job).collect())?;
+        if let Ending::Well = ending {
+            self.sources()?.confirm(&sources, self.follow)?;
+        }
+        Ok(ending)
     }
 
     fn copy_server(&self, address: &str, is_cluster: bool, progress: &Progress) -> Done {
@@ -234,7 +224,15 @@ impl Import {
             },
             Some(Err(failure)) => Err(failure),
         };
-        copied.map_err(|failure| failure.about(format!("the data of {address}")))
+        copied.map_err(|failure| match failure {
+            Failure::Node(NodeError::Refused {
+                address: from,
+                text,
+            }) if from == address && (text.starts_with("MOVED ") || text.starts_with("ASK ")) => {
+                Failure::Other(RESHARDED.to_owned())
+            }
+            other => other.about(format!("the data of {address}")),
+        })
     }
 }
 
@@ -248,10 +246,12 @@ fn follow_by_scan(source: Pipeline, loader: Loader<'_>, progress: &Progress) -> 
 }
 
 fn copy_by_scan(mut source: Pipeline, mut loader: Loader<'_>, progress: &Progress) -> Done {
-    scan::copy_libraries(&mut source, &mut loader)?;
+    scan::copy_libraries(&mut source, &mut loader, progress)?;
     loader.load(|take| {
-        scan::scan(&mut source, progress, &mut |entry, payload| {
-            rdb::read_payload((entry, payload), take)
+        scan::list(&mut source, progress, |source, keys| {
+            let values = scan::dump(source, &keys, progress)?;
+            (values.iter())
+                .try_for_each(|(entry, payload)| rdb::read_payload((entry, payload), take))
         })
     })
 }

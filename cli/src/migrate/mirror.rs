@@ -13,13 +13,12 @@ use fulmar_commands::rdb;
 use super::loader::Loader;
 use super::pipeline::Pipeline;
 use super::progress::{Lag, Progress};
-use super::scan::{self, KEYS_PER_STEP};
+use super::scan::{self, KEYS_PER_STEP, LARGE_BYTES};
 use super::tracking::{POLL_GAP, Tracking};
 use super::{Done, Failure, PATIENCE};
 use crate::node::NodeError;
 
-/// DUMP blocks the source, so keys with such long payloads are copied again only at this interval.
-const LARGE_BYTES: usize = 1 << 20;
+/// Large keys are copied again only at this interval.
 const LARGE_GAP: Duration = Duration::from_secs(30);
 /// It gives up after so many lost connections without catching up in between.
 const LOSSES_MAX: usize = 3;
@@ -111,11 +110,13 @@ impl<'p> Mirror<'p> {
 
     /// Copies what has changed until now.
     fn catch_up(&mut self, is_last: bool) -> Done {
+        self.loader.target.keep_alive()?;
+        self.source.keep_alive()?;
         self.tracking.poll()?;
         let since = self.tracking.polled_at;
         let copies_all = std::mem::take(&mut self.tracking.has_all_changed);
         if copies_all || is_last {
-            scan::copy_libraries(&mut self.source, &mut self.loader)?;
+            scan::copy_libraries(&mut self.source, &mut self.loader, self.progress)?;
         }
         match copies_all {
             true => self.copy_all()?,

@@ -15,12 +15,14 @@ mod follower;
 mod import;
 mod key_copy;
 mod loader;
+mod losses;
 mod memcached;
 mod mirror;
 mod pipeline;
 mod progress;
 mod replica;
 mod scan;
+mod sources;
 mod tracking;
 
 use std::io;

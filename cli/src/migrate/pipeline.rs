@@ -78,6 +78,11 @@ impl Pipeline {
         Self::new(self.node.another(self.node.address())?)
     }
 
+    /// Keeps an idle connection open, and notices if it is lost. No reply may be outstanding.
+    pub(super) fn keep_alive(&mut self) -> Done {
+        self.call(&[b"PING"], |_| false).map(drop)
+    }
+
     pub(super) fn database(&self) -> u64 {
         self.database
     }

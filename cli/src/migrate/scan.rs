@@ -1,16 +1,24 @@
 //! Reads all keys of a server by SCAN and DUMP. Each key is whole, but they are not of one moment.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use fulmar_commands::rdb::{self, Entry};
 use redis::{FromRedisValue, Value};
 
 use super::loader::Loader;
 use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
 use super::progress::Progress;
-use super::{Done, unix_ms};
+use super::{Done, Failure, info_field, unix_ms};
 
 /// So many values are in memory at a time.
 pub(super) const KEYS_PER_STEP: usize = 100;
 const DATABASES_MAX: u64 = 1_024;
+/// DUMP of a key of this size delays its server, and takes much of its memory.
+pub(super) const LARGE_BYTES: usize = 1 << 20;
+/// Bounds on the scans of a changing cluster, and on the wait between two.
+const SCANS_MAX: usize = 10;
+const SETTLING_SECONDS_MAX: usize = 60;
 
 /// Sends a command that must succeed.
 pub(super) fn ask<T: FromRedisValue>(server: &mut Pipeline, args: &[&[u8]]) -> Done<T> {
@@ -52,11 +60,21 @@ pub(super) fn databases_in(info: &str) -> impl Iterator<Item = u64> {
     (info.lines()).filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok())
 }
 
-pub(super) fn copy_libraries(source: &mut Pipeline, loader: &mut Loader<'_>) -> Done {
+pub(super) fn copy_libraries(
+    source: &mut Pipeline,
+    loader: &mut Loader<'_>,
+    progress: &Progress,
+) -> Done {
     match source.call(&[b"FUNCTION", b"DUMP"], is_passing_or_unknown)? {
         Value::BulkString(payload) => loader.load(|take| rdb::read_libraries(&payload, take)),
-        // Redis 6 has no functions.
-        _ => Ok(()),
+        reply => {
+            // Redis 6 has no functions.
+            if let Some(error) = error_in(&reply).filter(|error| !error.contains("unknown command"))
+            {
+                progress.leave_out(b"any function libraries", &error);
+            }
+            Ok(())
+        }
     }
 }
 
@@ -71,20 +89,42 @@ pub(super) fn count(server: &mut Pipeline) -> Done<u64> {
     Ok(sum)
 }
 
-/// Calls `take` with each key and its payload, with some more than once.
-pub(super) fn scan(
+/// Calls `take` with all keys, some at a time, while their database is selected. A key may come more than once.
+///
+/// In a cluster of Fulmar, SCAN misses keys whose ranges move. So it is repeated until none have.
+pub(super) fn list(
     server: &mut Pipeline,
     progress: &Progress,
-    take: &mut dyn FnMut(&Entry, &[u8]) -> Done,
+    mut take: impl FnMut(&mut Pipeline, Vec<Vec<u8>>) -> Done,
 ) -> Done {
-    list(server, progress, |server, keys| {
-        let values = dump(server, &keys, progress)?;
-        (values.iter()).try_for_each(|(entry, payload)| take(entry, payload))
-    })
+    let mut epoch = epoch_of(server)?;
+    let mut has_changed = |server: &mut Pipeline| -> Done<bool> {
+        Ok(std::mem::replace(&mut epoch, epoch_of(server)?) != epoch)
+    };
+    for _ in 0..SCANS_MAX {
+        list_once(server, progress, &mut take)?;
+        if !has_changed(server)? {
+            return Ok(());
+        }
+        for _ in 0..SETTLING_SECONDS_MAX {
+            sleep(Duration::from_secs(1));
+            if !has_changed(server)? {
+                break;
+            }
+        }
+    }
+    Err(Failure::Other(
+        "the cluster keeps moving keys; try again when it has settled".to_owned(),
+    ))
 }
 
-/// Calls `take` with all keys, some at a time, while their database is selected.
-pub(super) fn list(
+fn epoch_of(server: &mut Pipeline) -> Done<Option<String>> {
+    let reply = server.call(&[b"INFO", b"cluster"], is_passing_or_unknown)?;
+    let info = String::from_redis_value(reply).unwrap_or_default();
+    Ok(info_field(&info, "cluster_epoch").map(str::to_owned))
+}
+
+fn list_once(
     server: &mut Pipeline,
     progress: &Progress,
     mut take: impl FnMut(&mut Pipeline, Vec<Vec<u8>>) -> Done,

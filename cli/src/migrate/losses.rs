@@ -1,0 +1,71 @@
+//! Finds out whether Fulmar has lost keys during a migration, which no reply tells.
+
+use std::collections::BTreeMap;
+use std::thread;
+
+use super::{Done, info_field};
+use crate::node::{Node, PONG_MAX};
+use crate::tool::Target;
+
+/// The reply to INFO of each member, by its address; `None` if it gave none.
+pub(super) struct Losses(BTreeMap<String, Option<String>>);
+
+impl Losses {
+    /// Reads the counters so far.
+    pub(super) fn read(target: &Target) -> Done<Self> {
+        let mut first = target.connect()?;
+        let (own, login) = (first.address().to_owned(), first.login().clone());
+        let addresses = first.members().unwrap_or_default().into_iter().chain([own]);
+        let ask = |address: String| {
+            let info = Node::connect(&address, &login)
+                .and_then(|mut node| node.query(&["INFO"], PONG_MAX));
+            (address, info.ok())
+        };
+        // Members may be unreachable from here, and each then takes seconds.
+        Ok(Self(thread::scope(|scope| {
+            let threads: Vec<_> = addresses
+                .map(|address| scope.spawn(move || ask(address)))
+                .collect();
+            threads
+                .into_iter()
+                .flat_map(|thread| thread.join())
+                .collect()
+        })))
+    }
+
+    /// A field by the run id of each process, since one may have two addresses.
+    fn counts(&self, name: &str) -> BTreeMap<&str, u64> {
+        let infos = self.0.values().flatten();
+        infos
+            .filter_map(|info| {
+                Some((
+                    info_field(info, "run_id")?,
+                    info_field(info, name)?.parse().ok()?,
+                ))
+            })
+            .collect()
+    }
+
+    fn rise_since(&self, earlier: &Self, name: &str) -> u64 {
+        let before = earlier.counts(name);
+        let rise =
+            |(id, count): (&str, u64)| count.saturating_sub(before.get(id).copied().unwrap_or(0));
+        self.counts(name).into_iter().map(rise).sum()
+    }
+
+    /// Prints what was lost since these counters were read; false if nothing was.
+    pub(super) fn report(&self, target: &Target) -> Done<bool> {
+        let now = Self::read(target)?;
+        let evicted_count = now.rise_since(self, "evicted_keys");
+        if evicted_count > 0 {
+            println!("Fulmar is full, and has evicted {evicted_count} keys meanwhile");
+        }
+        let has_failed = now.rise_since(self, "cluster_elections") > 0
+            || (self.0.iter())
+                .any(|(address, info)| info.is_some() && now.0.get(address) == Some(&None));
+        if has_failed {
+            println!("a node of Fulmar has failed meanwhile, so its last writes may be lost");
+        }
+        Ok(evicted_count > 0 || has_failed)
+    }
+}

@@ -1,0 +1,84 @@
+//! The servers that an import reads.
+
+use std::collections::BTreeSet;
+
+use redis::{FromRedisValue, Value};
+
+use super::pipeline::Pipeline;
+use super::{Done, Failure, info_field, scan};
+
+pub(super) const RESHARDED: &str = "the source cluster has had a resharding or a failover, so keys may be missing; flush the target, and begin again";
+
+pub(super) struct Sources {
+    /// Ranges of slots with the addresses of their primaries, or one server.
+    owners: BTreeSet<(i64, i64, String)>,
+    pub(super) is_cluster: bool,
+    /// Any node of Fulmar serves all keys, so only one is read.
+    pub(super) is_fulmar: bool,
+    /// It is a replica that has lost its primary.
+    is_stale: bool,
+}
+
+impl Sources {
+    pub(super) fn ask(mut first: Pipeline) -> Done<Self> {
+        let info: String = scan::ask(&mut first, &[b"INFO"])?;
+        let is_cluster = info_field(&info, "cluster_enabled") == Some("1");
+        let is_fulmar = info_field(&info, "fulmar_version").is_some();
+        let owners = if is_cluster && !is_fulmar {
+            let ranges: Vec<Vec<Value>> = scan::ask(&mut first, &[b"CLUSTER", b"SLOTS"])?;
+            let all: Option<BTreeSet<_>> = ranges
+                .iter()
+                .map(|range| owner_of(range, first.node.address()))
+                .collect();
+            all.filter(|all| !all.is_empty())
+                .ok_or_else(|| first.node.unknown())?
+        } else {
+            [(0, 0, first.node.address().to_owned())].into()
+        };
+        let is_stale = !is_cluster && info_field(&info, "master_link_status") == Some("down");
+        Ok(Self {
+            owners,
+            is_cluster,
+            is_fulmar,
+            is_stale,
+        })
+    }
+
+    pub(super) fn addresses(&self) -> BTreeSet<String> {
+        self.owners
+            .iter()
+            .map(|(.., address)| address.clone())
+            .collect()
+    }
+
+    /// Checks that those from which an import began still have all keys and, if it `follows`, all writes.
+    pub(super) fn confirm(&self, earlier: &Self, follows: bool) -> Done {
+        if self.owners != earlier.owners {
+            Err(Failure::Other(RESHARDED.to_owned()))
+        } else if self.is_stale && follows {
+            Err(Failure::Other(
+                "the source is a replica that has lost its primary, so writes may be missing"
+                    .to_owned(),
+            ))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Reads an element of the reply to CLUSTER SLOTS, from the server at `asked`.
+fn owner_of(range: &[Value], asked: &str) -> Option<(i64, i64, String)> {
+    let [Value::Int(first), Value::Int(last), primary, ..] = range else {
+        return None;
+    };
+    let [host, Value::Int(port), ..] = primary.as_sequence()? else {
+        return None;
+    };
+    let address = match String::from_redis_value_ref(host).unwrap_or_default() {
+        // A node that has never met another does not know its own address.
+        host if host.is_empty() => format!("{}:{port}", asked.rsplit_once(':')?.0),
+        host if host.contains(':') => format!("[{host}]:{port}"),
+        host => format!("{host}:{port}"),
+    };
+    Some((*first, *last, address))
+}

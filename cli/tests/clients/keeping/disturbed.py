@@ -1,0 +1,88 @@
+"""Imports and exports while their servers change or fill up: they copy all, or say that they have not."""
+
+import os
+import signal
+import tempfile
+import time
+
+from checks import Context, check
+from cluster import Cluster
+from harness import Server, require, wait_until
+from keeping.data import send_all
+from keeping.migration import ONCE, following, is_following, switch, tool
+from resp import Connection
+
+
+def started(context, source_port, port):
+    """An import of each kind that follows."""
+    followers = [following(context, source_port, port, *flags) for flags in ([], ["--scan"])]
+    wait_until(lambda: all(map(is_following, followers)), 30, "they follow")
+    return followers
+
+
+def require_end(followers, exit_code, text):
+    for follower in followers:
+        if follower.is_alive():
+            follower.signal(signal.SIGINT)
+        require(follower.wait(30) == exit_code and text in follower.output("stdout") + follower.output("stderr"), follower.log_tail())
+
+
+@check(timeout=100, **ONCE)
+def a_drain_and_a_kill(context):
+    """An export misses nothing through the one, and an import tells of the other."""
+    with Cluster(context, 4) as cluster, context.serve_referee() as source:
+        first, second, third, _ = cluster.nodes
+        with third.connect() as link:
+            send_all(link, (("SET", number, os.urandom(100)) for number in range(10_000)))
+        export = Server.spawn([context.server, "export", f"{cluster.directory}/dump.rdb", "--rate", "200KiB",
+                               "--node", f"{third.host}:{third.port}"])
+        wait_until(lambda: "keys" in export.output("stderr"), 15, "it has begun")
+        first.terminate()
+        require(export.wait(60) == 0 and "exported 10000 keys" in export.output("stdout"), export.log_tail())
+        followers = started(context, source.port, third.port)
+        second.kill()
+        require_end(followers, 1, "has failed meanwhile")
+
+
+@check(timeout=30, **ONCE)
+def a_full_server_is_exported_whole(context):
+    with context.serve(max_memory="48MiB") as server, Connection(server.port) as link:
+        send_all(link, (("SET", number, "x" * 1_000) for number in range(33_000)))
+        send_all(link, (("RPUSH", "large", os.urandom(1_000)) for _ in range(10_000)))
+        count = link.ok("DBSIZE")
+        report = tool(context, server.port, "export", f"{tempfile.mkdtemp()}/dump.rdb")
+        require(f"exported {count} keys" in report and "has evicted" in report, report)
+
+
+@check(timeout=60, **ONCE)
+def an_idle_target(context):
+    """Its time-out does not end an import, but its stop does."""
+    with context.serve_referee() as source, Connection(source.port) as link:
+        link.ok("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+        with context.serve(timeout=6) as server:
+            followers, others = (started(context, source.port, server.port) for _ in range(2))
+            time.sleep(7.5)
+            link.ok("SET", "late", 1)
+            require(all("1 writes" in switch(follower) for follower in followers), "the write is missing")
+        require(all(follower.wait(15) == 3 for follower in others), "they go on")
+
+
+@check(timeout=30, **ONCE)
+def forbidden_libraries_are_named(context):
+    with context.serve_referee() as source, Connection(source.port) as link, context.serve() as server:
+        link.ok("ACL", "SETUSER", "default", "-function")
+        report = tool(context, server.port, "import", "--scan", "--from", f"redis://127.0.0.1:{source.port}", exit_code=1)
+        require("function libraries" in report, report)
+
+
+@check(timeout=60, **ONCE)
+def a_slot_moves_without_keys(context):
+    of_redis = Context(context.referee, context.referee, context.configuration, context.long, context.seed)
+    with Cluster(of_redis, 3, replicas=0) as source, context.serve() as server:
+        for node in source.nodes:
+            node.call("CONFIG", "SET", "cluster-node-timeout", 60_000, "repl-diskless-sync-delay", 0)
+        source.wait_ready()
+        followers, heir = started(context, source.nodes[0].port, server.port), source.slots()[-1].call("CLUSTER", "MYID")
+        for node in source.nodes:
+            node.call("CLUSTER", "SETSLOT", 0, "NODE", heir)
+        require_end(followers, 3, "resharding")
