@@ -1,6 +1,6 @@
 //! A shard that executes commands, and is saved and loaded. The fuzz targets use it, too.
 
-use fulmar_cluster::{HomeTable, RANGES_COUNT, ShardIndex};
+use fulmar_cluster::{HomeTable, RANGES_COUNT, RangeSet, ShardIndex};
 use fulmar_commands::execute;
 use fulmar_commands::rdb::{self, Damage as RdbDamage, Entry, Record};
 use fulmar_commands::table::lookup;
@@ -104,7 +104,7 @@ impl Store {
                 }
             }
             match self.shard.wanted_pass() {
-                Some(pass) => self.shard.begin_pass(pass),
+                Some(pass) => self.shard.begin_pass(pass, summary, &RangeSet::EMPTY),
                 None => return Ok(()),
             }
         };

@@ -4,8 +4,10 @@ import contextlib
 import tempfile
 
 from checks import check
-from harness import require
+from cluster import Cluster
+from harness import require, wait_until
 from keeping.data import loaded, send_all
+from keeping.nodes import start_with_snapshots
 from keeping.snapshots import ONCE, crashing
 from redis_py import equal
 
@@ -81,3 +83,26 @@ def a_value_that_is_too_large_displaces_nothing(context):
     folder = saved(context, [*strings(range(100), "EX", 3_600), ("SET", "long", "x" * 2_000_000)])
     with smaller(context, folder, eviction="volatile-lru", max_value_size="1MiB") as (_, link):
         equal(link.ok("DBSIZE"), 100, "the keys beside one above --max-value-size")
+
+
+@check(timeout=100, **ONCE)
+def a_cluster_gives_up_replicas_first(context):
+    """Each node has room for its primaries at first, and then for only a part of them."""
+    with Cluster(context, 2, start=False, eviction="noeviction") as cluster:
+        start_with_snapshots(cluster)
+        first = cluster.nodes[0]
+        with first.connect() as link:
+            send_all(link, strings(range(COUNT)))
+        for limit, least in (("64MiB", COUNT), ("32MiB", COUNT // 2)):
+            cluster.wait_still(first)
+            cluster.operator("stop")
+            equal([node.server.wait(30) for node in cluster.nodes], [0, 0], "the exit codes")
+            for node in cluster.nodes:
+                node.flags["max_memory"] = limit
+                node.start()
+            wait_until(lambda: all(node.log_lines("copies to be filled") for node in cluster.nodes), 30, "they serve")
+            require(first.call("DBSIZE") >= least and first.log_lines("did not fit"), f"{first.call('DBSIZE')} keys in {limit}")
+            for node in cluster.nodes:
+                node.call("CONFIG", "SET", "maxmemory", 256 << 20)
+            cluster.wait_ready()
+            cluster.verify()

@@ -43,9 +43,10 @@ impl Replication {
         self.copies.get(range).is_some_and(|copy| copy.is_restored)
     }
 
-    /// Notes that the restored copies' items are gone.
-    pub fn forget_restored(&mut self) {
-        self.copies.iter_mut().for_each(|copy| copy.set_empty());
+    /// Notes that the items of some restored copies are gone.
+    pub fn forget_restored(&mut self, is_gone: impl Fn(Range) -> bool) {
+        let gone = self.copies.iter_mut().filter(|copy| is_gone(copy.range));
+        gone.for_each(|copy| copy.set_empty());
     }
 
     /// Notes that no member has newer data than that of snapshots.

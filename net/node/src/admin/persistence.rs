@@ -20,9 +20,9 @@ pub struct Persistence {
     pub is_saving: bool,
     /// The time of the newest one; without any, that of the start.
     pub saved_unix_ms: u64,
-    /// The size of the last one that was written.
+    /// The size of the newest one.
     pub saved_bytes: u64,
-    /// How long that took.
+    /// How long it took to write the last one.
     pub saving_ms: u64,
     /// How many were written.
     pub saves_count: u64,

@@ -7,7 +7,7 @@ use fulmar_cluster::coordinator::{
     Config as CoordinatorConfig, Coordinator, Minority as CoordinatorMinority, Start,
 };
 use fulmar_cluster::membership::{Config as Gossip, Host as HostName, Identity, Membership};
-use fulmar_cluster::{ClusterId, Member, Time};
+use fulmar_cluster::{ClusterId, Member, Range, Time};
 
 use super::{BootError, Ports};
 use crate::admin::{MemberPorts, MemberView};
@@ -69,6 +69,12 @@ impl MemberParts {
             disk: self.disk,
         };
         Ok((shared, control))
+    }
+
+    /// The node's ranges in the last topology that it has saved.
+    pub(super) fn last_primaries(&self) -> impl Iterator<Item = Range> {
+        let ranges = (self.state.saved.topology.iter()).flat_map(|topology| topology.ranges());
+        ranges.filter_map(|(range, copies)| (copies.primary == self.state.node).then_some(range))
     }
 
     /// The ports as clients reach them.

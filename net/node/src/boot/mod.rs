@@ -122,12 +122,16 @@ impl Boot {
     /// # Errors
     /// The users or the announced name can't be used.
     pub fn finish(
-        self,
+        mut self,
         mut shards: Vec<Shard>,
         io: Io,
         member: Option<MemberParts>,
     ) -> Result<Node, BootError> {
         let (config, host) = (self.config, self.host);
+        self.snapshot.primaries = member
+            .iter()
+            .flat_map(MemberParts::last_primaries)
+            .collect();
         let member = member.zip(config.cluster.as_ref());
         let member =
             member.map(|(parts, cluster)| parts.assemble((&config, cluster), self.ports, &host));

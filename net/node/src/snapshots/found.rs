@@ -2,7 +2,7 @@
 
 use std::io;
 
-use fulmar_cluster::NodeId;
+use fulmar_cluster::{NodeId, RangeSet};
 use fulmar_shard::Shard;
 use fulmar_shard::snapshot::{Contents, Damage, Occasion, Summary, read_id};
 
@@ -16,6 +16,8 @@ pub(crate) struct Found {
     pub(super) contents: Option<Contents>,
     /// There is a file that is not loaded.
     pub(super) is_refused: bool,
+    /// The ranges of which the node was last the primary.
+    pub(crate) primaries: RangeSet,
     /// The seeds for the node's hash function.
     pub(crate) seeds: [u64; 4],
 }
@@ -26,6 +28,7 @@ impl Found {
         let mut found = Self {
             contents: None,
             is_refused: false,
+            primaries: RangeSet::EMPTY,
             seeds: std::array::from_fn(|_| host.random()),
         };
         let Some(snapshots) = &config.snapshots else {

@@ -21,6 +21,8 @@ const LOG_MS: u64 = 2_000;
 /// What the other streams need to catch up with one is at most this share of the free memory, or this of the limit.
 const LEAD_FREE_DIVISOR: usize = 4;
 const LEAD_LIMIT_DIVISOR: usize = 64;
+/// How often a block waits for busy shards that may have room for it.
+const WAITS_MAX: u32 = 32;
 
 /// What the cores share of one pass over the file.
 pub(super) struct Load {
@@ -46,6 +48,8 @@ pub(super) struct Reader {
     block: Vec<u8>,
     /// The shards that have yet to get their records of that.
     unapplied: Option<ShardMask>,
+    /// How often it has waited to make room for that.
+    waits_count: u32,
     memory: Charge,
     logged: Time,
 }
@@ -99,7 +103,7 @@ impl Load {
         let before = shard.cache.used_bytes_ever();
         shard.load(records, now);
         (self.used_bytes).fetch_add(shard.cache.used_bytes_ever() - before, Ordering::Relaxed);
-        if shard.wanted_pass() == Some(Pass::Protected) {
+        if shard.wanted_pass().is_some_and(|pass| pass != Pass::All) {
             self.is_abandoned.store(true, Ordering::Relaxed);
         }
     }
@@ -113,6 +117,7 @@ impl Reader {
             streams: Some(own.map(|blocks| (blocks, 0)).collect()),
             block: Vec::new(),
             unapplied: None,
+            waits_count: 0,
             memory: dispatcher.process().budget.charge(0),
             logged: dispatcher.now().time,
             load,
@@ -174,6 +179,7 @@ impl Reader {
                 streams.pop();
                 return Ok(Pace::Now);
             }
+            self.waits_count = 0;
             self.memory.set(self.block.capacity());
         }
         let records =
@@ -181,7 +187,10 @@ impl Reader {
         let records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
         let shards =
             (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
-        if !(process.budget).make_room_for(&records, load.used_bytes.load(Ordering::Relaxed)) {
+        if self.waits_count < WAITS_MAX
+            && !(process.budget).make_room_for(&records, load.used_bytes.load(Ordering::Relaxed))
+        {
+            self.waits_count += 1;
             return Ok(Pace::Soon);
         }
         let is_busy = |&index: &ShardIndex| {
@@ -224,11 +233,15 @@ impl Reader {
             Pass::All => {
                 tracing::warn!("a value is too large for --max-memory; starting over without it");
             }
+            Pass::Primaries => tracing::warn!(
+                "the keys that may not be evicted don't fit --max-memory; starting over without the replicas"
+            ),
             Pass::Protected => tracing::warn!(
                 "the keys that may not be evicted don't fit --max-memory; starting over to keep the most recently used"
             ),
         }
-        indices().for_each(|index| tokens.shard(index).begin_pass(pass));
+        let (summary, primaries) = (&load.contents.summary, &process.snapshots.primaries);
+        indices().for_each(|index| tokens.shard(index).begin_pass(pass, summary, primaries));
         // One shard may have taken all memory.
         let _ = (process.budget).make_room(
             process.budget.limit().cast_signed(),
@@ -284,6 +297,7 @@ impl Reader {
         state.stats.loaded_items = items;
         if damage.is_none() {
             state.stats.saved_unix_ms = summary.unix_ms;
+            state.stats.saved_bytes = self.load.contents.bytes_count();
             (state.restored, state.is_unused) = (Some((ranges, summary.occasion)), true);
         }
         drop(state);

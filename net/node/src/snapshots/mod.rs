@@ -37,6 +37,8 @@ const NO_DIRECTORY: CommandError =
 pub(crate) struct Snapshots {
     config: Option<SnapshotConfig>,
     seeds: [u64; 4],
+    /// See [`Found::primaries`].
+    primaries: RangeSet,
     /// Some core may have work.
     is_active: AtomicBool,
     is_loading: AtomicBool,
@@ -66,8 +68,8 @@ struct State {
     ended_count: u64,
     failure: Option<String>,
     ended_at: Time,
-    /// The memory of the sweeps. It is kept at all times, since a full node might find no room when it needs it.
-    sweeps: Charge,
+    /// The memory of the sweeps and the backlog. It is always kept: a full node would evict for it, or find no room.
+    set_aside: Charge,
     stats: Persistence,
 }
 
@@ -106,6 +108,7 @@ impl Snapshots {
         });
         let snapshots = Self {
             seeds: found.seeds,
+            primaries: found.primaries,
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
             contended_ms: AtomicU64::new(0),
@@ -126,7 +129,7 @@ impl Snapshots {
                 ended_count: 0,
                 failure: None,
                 ended_at: now.time,
-                sweeps: budget.charge(0),
+                set_aside: budget.charge(0),
                 stats: Persistence {
                     saved_unix_ms: now.unix_ms.max(0).cast_unsigned(),
                     ..Persistence::default()
@@ -160,7 +163,15 @@ impl Snapshots {
             return;
         }
         let mut state = lock(&self.state);
-        state.sweeps.set(budget.limit() / SWEEP_MEMORY_DIVISOR);
+        // Loading uses the backlog's memory for its own buffers.
+        let backlog_bytes = if state.load.is_some() {
+            0
+        } else {
+            saving::backlog_bytes_kept(budget)
+        };
+        state
+            .set_aside
+            .set(budget.limit() / SWEEP_MEMORY_DIVISOR + backlog_bytes);
         saving::release_stalled(&mut state);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && !state.is_file_current();

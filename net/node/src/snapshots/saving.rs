@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Occasion, Summary, TooManyWrites, encode_header};
-use fulmar_shard::{Charge, Shard};
+use fulmar_shard::{Budget, Charge, Shard};
 
 use super::watchdog::{STALLED, Watchdog};
 use super::work::{Pace, take_all};
@@ -17,8 +17,9 @@ use crate::process::locks::lock;
 use crate::shards::dispatch::Dispatcher;
 use crate::shards::token::Tokens;
 
-/// No items are visited while so much waits for the disk.
-const BACKLOG_BYTES: usize = 2 << 20;
+/// The share of the memory limit that is kept for what waits for the disk, and its bound.
+const BACKLOG_DIVISOR: usize = 64;
+const BACKLOG_BYTES_MAX: usize = 4 << 20;
 /// Deletions and effects can't wait. An attempt is given up once they have added this share of the memory limit
 /// meanwhile, within these bounds.
 const OVERRUN_DIVISOR: usize = 32;
@@ -55,6 +56,10 @@ pub(super) struct Writer {
     overrun_bytes: usize,
 }
 
+pub(super) fn backlog_bytes_kept(budget: &Budget) -> usize {
+    (budget.limit() / BACKLOG_DIVISOR).min(BACKLOG_BYTES_MAX)
+}
+
 impl Attempt {
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Relaxed)
@@ -72,10 +77,15 @@ impl Attempt {
         }
     }
 
-    fn is_stalled(&self, now: Time) -> bool {
+    /// Whether more items may be visited. The other half is for the blocks that the cores are filling.
+    fn has_room(&self, budget: &Budget) -> bool {
+        self.file.backlog_bytes() <= backlog_bytes_kept(budget) / 2
+    }
+
+    fn is_stalled(&self, budget: &Budget, now: Time) -> bool {
         let appended_bytes = self.bytes_count.load(Relaxed);
         let backlog_bytes = self.file.backlog_bytes();
-        let is_waiting = backlog_bytes >= BACKLOG_BYTES || self.is_closed();
+        let is_waiting = !self.has_room(budget) || self.is_closed();
         let written_bytes = appended_bytes.saturating_sub(backlog_bytes as u64);
         lock(&self.watchdog).look(written_bytes, is_waiting, now)
     }
@@ -122,7 +132,10 @@ impl Attempt {
 
 /// The first core's part: begins an attempt, ends it, and takes its result. True if the other cores should look.
 pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
-    let snapshots = &dispatcher.process().snapshots;
+    let (snapshots, budget) = (
+        &dispatcher.process().snapshots,
+        &dispatcher.process().budget,
+    );
     let mut state = lock(&snapshots.state);
     let Some(attempt) = state.attempt.clone() else {
         let is_wanted = std::mem::take(&mut state.is_wanted);
@@ -148,14 +161,19 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
         end(&mut state, result, dispatcher);
         return true;
     }
-    if attempt.is_stalled(dispatcher.now().time) {
+    if attempt.is_stalled(budget, dispatcher.now().time) {
         attempt.close(Err(STALLED));
         state.stalled = Some(attempt);
         end(&mut state, Err(STALLED.to_owned()), dispatcher);
         return true;
     }
     drop(state);
-    lock(&attempt.memory).set(attempt.file.backlog_bytes());
+    lock(&attempt.memory).set(
+        attempt
+            .file
+            .backlog_bytes()
+            .saturating_sub(backlog_bytes_kept(budget)),
+    );
     if !attempt.is_closed() && attempt.are_caught_up.iter().all(|one| one.load(Relaxed)) {
         attempt.finish(dispatcher);
     }
@@ -271,7 +289,7 @@ impl Writer {
             tokens.shard(own).end_saving();
             return None;
         }
-        let has_room = attempt.file.backlog_bytes() < BACKLOG_BYTES;
+        let has_room = attempt.has_room(&process.budget);
         let takes_step =
             has_room && (!self.has_caught_up || attempt.behind_count.load(Relaxed) == 0);
         let saved = tokens.shard(own).save_some(takes_step, now, |block| {

@@ -4,12 +4,15 @@
 //! only while loading, so it then starts over:
 //!
 //! 1. A value evicts all others, and still doesn't fit. The next pass skips it.
-//! 2. The protected items alone don't fit. The next pass takes only them, and evicts the oldest.
+//! 2. The protected items alone don't fit. The next pass takes only them, and evicts the oldest. In a cluster a
+//!    copy of a range must have all of them, so the next pass takes only the primaries, and gives up whole ranges.
 
+use fulmar_cluster::{Range, RangeSet};
 use fulmar_engine::{Cache, Eviction, Key};
 
 use super::load::{Name, Placed, is_name_of};
 use super::record::{Kind, Record};
+use super::summary::Summary;
 use crate::budget::limit_of;
 use crate::{Budget, Shard, Shortage};
 
@@ -18,6 +21,7 @@ const LARGE_DIVISOR: usize = 16;
 /// Bounds on the first case.
 const OVERSIZED_MAX: usize = 64;
 const PASSES_MAX: usize = 5;
+const DROPPED_PER_CALL: usize = 4_096;
 /// More than the parts in an ordinary block take in memory.
 const PARTS_BYTES: isize = 512 << 10;
 
@@ -26,6 +30,8 @@ const PARTS_BYTES: isize = 512 << 10;
 pub enum Pass {
     /// The items that the policy may not evict.
     Protected,
+    /// The ranges of which the node was the primary.
+    Primaries,
     /// All but the values that have proved too large.
     All,
 }
@@ -37,25 +43,14 @@ pub(crate) struct Fit {
     oversized: Vec<Name>,
     /// The shard's own policy, while a pass evicts protected items.
     suspended: Option<Eviction>,
+    takes_only_primaries: bool,
     wanted: Option<Pass>,
     /// The engine's count at the last failure. If it is the same at the next, that has another cause.
     out_of_memory: u64,
     pub(super) dropped_count: u64,
-    /// The policy may not evict one of those.
-    pub(super) lacks_protected: bool,
 }
 
 impl Fit {
-    /// Whether this pass leaves out a record's item, which is then counted.
-    #[inline]
-    pub(super) fn skips(&mut self, record: &Record<'_>) -> bool {
-        let skips =
-            (self.suspended).is_some_and(|policy| policy.may_lose(record.deadline.is_some()));
-        self.dropped_count +=
-            u64::from(skips && matches!(record.kind, Kind::String | Kind::Collection));
-        skips
-    }
-
     pub(super) fn is_oversized(&self, key: &Key<'_>) -> bool {
         self.oversized.iter().any(|name| is_name_of(name, key))
     }
@@ -78,6 +73,43 @@ impl Fit {
 }
 
 impl Shard {
+    /// Whether this pass leaves out a record. Its item is counted if that is for lack of room.
+    #[inline]
+    pub(super) fn skips(&mut self, key: &Key<'_>, record: &Record<'_>) -> bool {
+        let fit = &mut self.fit;
+        let (skips, lacks_room) = match &self.replica {
+            Some(replica) => (
+                Range::from_index(key.range())
+                    .is_none_or(|range| !replica.replication.is_restored(range)),
+                fit.takes_only_primaries || fit.dropped_count > 0,
+            ),
+            None => (
+                (fit.suspended).is_some_and(|policy| policy.may_lose(record.deadline.is_some())),
+                true,
+            ),
+        };
+        fit.dropped_count += u64::from(
+            skips && lacks_room && matches!(record.kind, Kind::String | Kind::Collection),
+        );
+        skips
+    }
+
+    /// In a cluster, drops what it has loaded of a range, and takes no more of it.
+    pub(super) fn give_up_copy(&mut self, range: u16) {
+        let Some(replica) = &mut self.replica else {
+            return;
+        };
+        replica
+            .replication
+            .forget_restored(|one| one.index() == range);
+        self.free_unfinished(|one| one == range);
+        let (before, mut cursor) = (self.cache.len(), 0);
+        while let next @ 1.. = self.cache.drop_range(range, cursor, DROPPED_PER_CALL) {
+            cursor = next;
+        }
+        self.fit.dropped_count += (before - self.cache.len()) as u64;
+    }
+
     pub(super) fn is_large(&self, bytes_count: usize) -> bool {
         let limit =
             (self.budget.as_ref()).map_or_else(|| limit_of(&self.cache), |budget| budget.limit());
@@ -93,9 +125,11 @@ impl Shard {
         }
         match (self.cache.eviction().may_lose(has_deadline), large) {
             (true, Some(name)) => fit.add_oversized(name),
-            // In a cluster, a copy that lacks protected items is of no use.
             (false, _) if self.replica.is_none() => {
                 fit.wanted = fit.wanted.max(Some(Pass::Protected));
+            }
+            (false, _) if !fit.takes_only_primaries => {
+                fit.wanted = fit.wanted.max(Some(Pass::Primaries));
             }
             _ => {}
         }
@@ -119,16 +153,23 @@ impl Shard {
     }
 
     /// Forgets what it has loaded, for another pass.
-    pub fn begin_pass(&mut self, pass: Pass) {
-        self.free_unfinished();
+    pub fn begin_pass(&mut self, pass: Pass, summary: &Summary, primaries: &RangeSet) {
+        self.free_unfinished(|_| true);
         self.cache.flush();
         self.fit.end_pass(&mut self.cache);
         self.cache.reset_stats();
         self.fit = Fit {
             passes_count: self.fit.passes_count + 1,
             oversized: std::mem::take(&mut self.fit.oversized),
+            takes_only_primaries: pass == Pass::Primaries,
             ..Fit::default()
         };
+        self.begin_loading(summary);
+        if let (Pass::Primaries, Some(replica)) = (pass, &mut self.replica) {
+            replica
+                .replication
+                .forget_restored(|range| !primaries.contains(range));
+        }
         if pass == Pass::Protected {
             self.fit.suspended = Some(self.cache.eviction());
             self.cache.set_eviction(Eviction::Lru);

@@ -1,6 +1,5 @@
 //! Applies the records of streams to shards, which need not be those that wrote them.
 
-use fulmar_cluster::replication::Replication;
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
 use fulmar_engine::{Attributes, Cache, Chain, Database, Draft, Expiry, Freshness, Key, Time};
 
@@ -33,6 +32,7 @@ pub(super) type Name = (Database, Box<[u8]>);
 /// A value whose parts are being loaded.
 pub(crate) struct Staged {
     pub(super) key: Name,
+    range: u16,
     pub(super) has_deadline: bool,
     /// Of its records so far.
     pub(super) bytes_count: usize,
@@ -157,17 +157,14 @@ impl Shard {
 
     /// Applies those records of a block that are for this shard.
     pub fn load(&mut self, records: &[Placed<'_>], now: Now) {
-        let is_wanted = |placed: &&Placed<'_>| {
-            let is_restored = |one: &Replication| {
-                Range::from_index(placed.key.range()).is_some_and(|range| one.is_restored(range))
-            };
-            placed.shard == self.index() && self.replication().is_none_or(is_restored)
-        };
-        let own: Vec<_> = records.iter().filter(is_wanted).collect();
+        let own: Vec<_> = records
+            .iter()
+            .filter(|placed| placed.shard == self.index())
+            .collect();
         for some in own.chunks(PREFETCH_KEYS_MAX) {
             self.cache.prefetch(some.iter().map(|placed| &placed.key));
             for Placed { key, record, .. } in some {
-                if self.fit.skips(record) {
+                if self.skips(key, record) {
                     continue;
                 }
                 let has_deadline = self.has_deadline(key, record, now);
@@ -175,7 +172,10 @@ impl Shard {
                     self.note_misfit(has_deadline, None);
                     self.cache.delete(key, now.time);
                     self.fit.dropped_count += 1;
-                    self.fit.lacks_protected |= !self.cache.eviction().may_lose(has_deadline);
+                    // A copy may lack only what can be evicted.
+                    if !self.cache.eviction().may_lose(has_deadline) {
+                        self.give_up_copy(key.range());
+                    }
                 }
             }
         }
@@ -238,6 +238,7 @@ impl Shard {
             (Kind::StringPart | Kind::CollectionPart | Kind::Edit, value) => {
                 self.staged.push(Staged {
                     key: name(),
+                    range: key.range(),
                     has_deadline,
                     bytes_count,
                     value,
@@ -256,11 +257,10 @@ impl Shard {
 
     /// Ends the loading of the snapshot with this summary. `None`: it is damaged, so nothing of it stays.
     pub fn end_loading(&mut self, summary: Option<&Summary>, now: Now) -> Loaded {
-        self.free_unfinished();
+        self.free_unfinished(|_| true);
         let mut fit = std::mem::take(&mut self.fit);
         fit.end_pass(&mut self.cache);
-        // A copy may lack only what can be evicted.
-        if summary.is_none() || fit.lacks_protected && self.replica.is_some() {
+        if summary.is_none() {
             self.forget_loaded();
         }
         let is_restored =
@@ -285,14 +285,19 @@ impl Shard {
         }
     }
 
-    pub(super) fn free_unfinished(&mut self) {
-        for value in self.staged.drain(..).filter_map(|staged| staged.value) {
+    /// Frees the values of some ranges whose last parts have not come.
+    pub(super) fn free_unfinished(&mut self, is_meant: impl Fn(u16) -> bool) {
+        for value in self
+            .staged
+            .extract_if(.., |staged| is_meant(staged.range))
+            .filter_map(|staged| staged.value)
+        {
             value.free(&mut self.cache);
         }
     }
 
     fn forget_loaded(&mut self) {
         self.cache.flush();
-        (self.replica.iter_mut()).for_each(|replica| replica.replication.forget_restored());
+        (self.replica.iter_mut()).for_each(|replica| replica.replication.forget_restored(|_| true));
     }
 }
