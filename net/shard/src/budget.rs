@@ -368,10 +368,10 @@ impl Budget {
                     cache.empty_page() && (take_free(cache) || cache.evictable_bytes() > 0)
                 })
             };
-            if self.with(oldest, held, empty) != Some(true) {
-                exhausted.push(oldest);
+            match self.with(oldest, held, empty) {
+                Some(true) => pages_left -= pages_count,
+                _ => exhausted.push(oldest),
             }
-            pages_left -= pages_count;
         }
         Ok(())
     }
@@ -513,4 +513,33 @@ pub(crate) fn has_unused(cache: &Cache) -> bool {
 fn size_of_item(length: usize) -> usize {
     let power = length.ilog2() as usize;
     8 * power + (length >> (power - 3)) - 8
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_engine::{Config, Expiry, KeyHasher, Time};
+
+    use super::*;
+
+    impl Held for Cache {
+        fn engine(&mut self, _: usize) -> Option<&mut Cache> {
+            Some(self)
+        }
+    }
+
+    /// A core does not sleep while room is being made.
+    #[test]
+    fn a_shard_with_nothing_to_evict_is_not_shrinking() {
+        let mut config = Config::new(4 << 20, KeyHasher::new([1, 2, 3, 4]));
+        config.eviction = Eviction::Never;
+        let mut cache = Cache::new(config).expect("sane limits");
+        for name in (0..10_000_u32).map(u32::to_le_bytes) {
+            let _ = cache.set(&cache.key(&name), &[7; 1_000], Expiry::Never, Time(0));
+        }
+        let budget = Budget::new(0, 1, Eviction::Never);
+        assert_eq!(
+            budget.make_room(1 << 20, 2, &mut cache),
+            Err(Shortage::Full)
+        );
+    }
 }
