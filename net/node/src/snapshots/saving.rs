@@ -77,9 +77,14 @@ impl Attempt {
         }
     }
 
-    /// Whether more items may be visited. The other half is for the blocks that the cores are filling.
+    /// Whether more items may be visited. Half of the backlog is for the blocks that the cores are filling.
     fn has_room(&self, budget: &Budget) -> bool {
-        self.file.backlog_bytes() <= backlog_bytes_kept(budget) / 2
+        // A file that is longer than the memory is racing with writes, and needs the disk's full speed.
+        let bytes_max = match self.bytes_count.load(Relaxed) > budget.limit() as u64 {
+            true => BACKLOG_BYTES_MAX,
+            false => backlog_bytes_kept(budget),
+        };
+        self.file.backlog_bytes() <= bytes_max / 2
     }
 
     fn is_stalled(&self, budget: &Budget, now: Time) -> bool {
