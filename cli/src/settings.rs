@@ -19,6 +19,7 @@ mod tls;
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use fulmar_server::Bind;
 use serde::{Deserialize, Serialize};
 
@@ -185,6 +186,7 @@ pub(crate) struct Settings {
     eviction: Option<EvictionPolicy>,
     /// Directory for a snapshot of all data, which is written at each stop and loaded at each start
     #[arg(long, value_name = "DIR", env = "FULMAR_SNAPSHOT_DIR")]
+    #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     #[serde(serialize_with = "file::path_text")]
     snapshot_dir: Option<PathBuf>,
     /// Also write a snapshot this long after the last one; 0 means never [default: 0]

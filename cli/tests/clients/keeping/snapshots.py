@@ -66,7 +66,7 @@ def many_snapshots_leave_nothing_open(context):
 @check(timeout=30, **ONCE)
 def a_backup_script_finds_the_file(context):
     """By the parameters of Redis."""
-    with context.serve() as server, loaded(server.port) as link:
+    with context.serve(snapshot_dir="") as server, loaded(server.port) as link:
         link.ok("CONFIG", "SET", "save", "")
         require("--snapshot-dir" in str(link.call("CONFIG", "SET", "save", "60 1")), "an OK without effect")
     with context.serve(snapshot_dir=tempfile.mkdtemp()) as server, loaded(server.port) as link:
