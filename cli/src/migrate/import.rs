@@ -169,7 +169,7 @@ impl Import {
         Node::connect(address, &login)
             .and_then(greet)
             .map_err(|error| match error {
-                error @ NodeError::Certificate { .. } => {
+                error @ (NodeError::Certificate { .. } | NodeError::Login(_)) => {
                     Failure::Other(error.to_string().replace("--tls-", "--from-"))
                 }
                 NodeError::Address(address) => Failure::Other(format!(

@@ -56,6 +56,16 @@ impl Losses {
     /// Prints what was lost since these counters were read; false if nothing was.
     pub(super) fn report(&self, target: &Target) -> Done<bool> {
         let now = Self::read(target)?;
+        let members_count = now
+            .counts("cluster_members")
+            .into_values()
+            .max()
+            .unwrap_or(1);
+        if (now.counts("evicted_keys").len() as u64) < members_count {
+            println!(
+                "keys may have been evicted unnoticed: that check needs CLUSTER STATUS, and INFO at each node"
+            );
+        }
         let evicted_count = now.rise_since(self, "evicted_keys");
         if evicted_count > 0 {
             println!("Fulmar is full, and has evicted {evicted_count} keys meanwhile");

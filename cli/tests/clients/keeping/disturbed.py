@@ -68,11 +68,13 @@ def an_idle_target(context):
 
 
 @check(timeout=30, **ONCE)
-def forbidden_libraries_are_named(context):
+def what_is_forbidden_is_named(context):
     with context.serve_referee() as source, Connection(source.port) as link, context.serve() as server:
         link.ok("ACL", "SETUSER", "default", "-function")
+        with Connection(server.port) as target:
+            target.ok("ACL", "SETUSER", "default", "-info")
         report = tool(context, server.port, "import", "--scan", "--from", f"redis://127.0.0.1:{source.port}", exit_code=1)
-        require("function libraries" in report, report)
+        require("function libraries" in report and "evicted unnoticed" in report, report)
 
 
 @check(timeout=60, **ONCE)
