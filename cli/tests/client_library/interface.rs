@@ -28,8 +28,9 @@ fn a_cluster_serves_all_that_the_client_offers() {
         single_keys(&client).await;
         many_keys(&client).await;
         values_are_computed_once(&client).await;
-        processes_compute_once(&cluster).await;
+        // This counts forwards, and those of the next step's DELMATCH reach INFO only a tick later.
         replicas(&cluster).await;
+        processes_compute_once(&cluster).await;
         hot_keys(&cluster, &client).await;
     });
     threads(&cluster);
