@@ -650,6 +650,43 @@ def streams_starve_nobody(context):
         require(done < 600, f"five commands have waited for {done} scripts")
 
 
+@check(timeout=60, shards=(2, 4), only="fulmar")
+def streams_starve_no_script(context):
+    """A long script on one shard gets its turns between streams of scripts on all shards."""
+    keys = [f"{number * 7919}key" for number in range(16)]
+    script = "for i = 1, 1e6 do end return redis.call('incr', KEYS[1])"
+    with context.serve() as server, Connection(server.port, timeout=30) as link, contextlib.ExitStack() as stack:
+        for _ in range(3):
+            stack.enter_context(Connection(server.port)).send(encode("EVAL", script, len(keys), *keys) * 200)
+        link.send(encode("EVAL", script, 1, keys[0]) * 10)
+        counts = [link.reply() for _ in range(10)]
+        require(counts[-1] < 400, f"it ran only as number {counts}")
+
+
+@check(timeout=60, shards=(2, 4), only="fulmar")
+def no_script_yields_to_itself(context):
+    """A long script that has waited for its shards starts when they are free, ahead of a later command."""
+    keys = [f"{number * 7919}key" for number in range(16)]
+    script = "for i = 1, ARGV[1] do end return redis.call('incr', KEYS[1])"
+    with context.serve() as server, contextlib.ExitStack() as stack:
+        holder, waiter, hearing, link = (stack.enter_context(Connection(server.port)) for _ in range(4))
+        hearing.call("SUBSCRIBE", "begun")
+        overtaken = 0
+        for _ in range(10):
+            count = waiter.ok("EVAL", script, len(keys), *keys, 1_000_000)
+            holder.send(encode("EVAL", "redis.call('publish', 'begun', 1) while true do end", len(keys), *keys))
+            hearing.reply()
+            waiter.send(encode("EVAL", script, len(keys), *keys, 1))
+            time.sleep(0.02)
+            wait_until(lambda: link.call("SCRIPT", "KILL") == b"OK", 10, "a script runs")
+            holder.reply()
+            time.sleep(0.02)
+            overtaken += int(link.ok("GET", keys[0])) == count
+            equal(waiter.reply(), count + 1)
+        # Now and then the waiter's core has no CPU.
+        require(overtaken < 8, f"{overtaken} of 10 scripts have left their shards unused")
+
+
 @check(timeout=30, only="fulmar")
 def others_go_on(context):
     """Endless scripts do not block other shards. A script that has written stops only at the time limit."""

@@ -302,6 +302,7 @@ impl<'n, B: Backend> Core<'n, B> {
         self.deliver_pushes();
         self.ring_doorbells();
         self.tend_memory();
+        (self.dispatcher.scripts.priority).end_turn(self.dispatcher.now().time);
         self.send_all();
     }
 

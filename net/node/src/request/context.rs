@@ -10,6 +10,7 @@ use crate::connection::output::Output;
 use crate::connection::replies::Replies;
 use crate::forward::forwards::Target;
 use crate::host::ConnectionId;
+use crate::script::Contender;
 use crate::shards::dispatch::{Dispatcher, with_sink};
 use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
@@ -70,8 +71,26 @@ impl<'c, 'n> Context<'c, 'n> {
     }
 
     /// Takes all of `shards` or none.
+    pub(crate) fn try_take(&mut self, shards: &ShardMask) -> bool {
+        self.dispatcher
+            .try_take_all(self.tokens, shards, Contender::Connection(self.id))
+    }
+
+    /// The same for a command that gets BUSY instead of waiting for ever.
     pub(super) fn take(&mut self, shards: &ShardMask) -> Attempt {
-        if self.dispatcher.try_take_all(self.tokens, shards) {
+        self.take_as(Contender::Connection(self.id), shards)
+    }
+
+    /// Tells a request from the others that wait on this core.
+    pub(super) fn contender(&self, form: &ReplyForm) -> Contender {
+        match *form {
+            ReplyForm::Node { request, .. } => Contender::Forwarded(self.id, request),
+            _ => Contender::Connection(self.id),
+        }
+    }
+
+    pub(super) fn take_as(&mut self, contender: Contender, shards: &ShardMask) -> Attempt {
+        if self.dispatcher.try_take_all(self.tokens, shards, contender) {
             return Ok(());
         }
         match shards.iter().any(|shard| self.tokens.is_blocked(shard)) {

@@ -138,7 +138,7 @@ impl Client {
         } else if spec.scope == Scope::Script || is_exec && self.transaction.can_be_suspended() {
             self.admit_script(request, &mask, context)?;
         }
-        match context.take(&mask) {
+        match context.take_as(context.contender(&request.form), &mask) {
             // A pipelined transaction would run unguarded after a refusal.
             Err(Halt::Refuse(CommandError::Busy))
                 if spec.id == CommandId::WATCH
@@ -216,12 +216,9 @@ impl Client {
         let eval = (spec.scope == Scope::Script)
             .then(|| parse_eval(spec, request.argv.args).ok())
             .flatten();
-        if !dispatcher.long_scripts.have_room()
-            || !mask.is_empty()
-                && eval
-                    .as_ref()
-                    .is_some_and(|eval| dispatcher.scripts.must_yield(eval))
-        {
+        let contender = context.contender(&request.form);
+        let must_yield = |eval| dispatcher.scripts.must_yield(eval, contender, mask);
+        if !dispatcher.long_scripts.have_room() || eval.as_ref().is_some_and(must_yield) {
             return Err(Event::Turn.into());
         }
         match eval.is_some_and(|eval| dispatcher.scripts.was_large(&eval)) {

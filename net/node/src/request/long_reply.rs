@@ -57,11 +57,12 @@ impl LongReply {
                 false => Err(Event::Step.into()),
             };
         };
-        let (dispatcher, mut mask) = (&*context.dispatcher, ShardMask::EMPTY);
-        mask.insert(dispatcher.placement().place(read.key()).0);
-        if !dispatcher.try_take_all(context.tokens, &mask) {
+        let mut mask = ShardMask::EMPTY;
+        mask.insert(context.dispatcher.placement().place(read.key()).0);
+        if !context.try_take(&mask) {
             return Err(Event::Step.into());
         }
+        let dispatcher = &*context.dispatcher;
         let (mut shards, mut part) = (dispatcher.shards(context.tokens, None), Replies::default());
         match with_sink(self.form.unframed(), &mut part, |sink| {
             read.step(&mut shards, dispatcher.now(), sink)

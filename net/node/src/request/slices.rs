@@ -17,11 +17,11 @@ impl Client {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
-        let mask = sliced.shards_needed(dispatcher.placement());
-        if !dispatcher.try_take_all(context.tokens, &mask) {
+        let mask = sliced.shards_needed(context.dispatcher.placement());
+        if !context.try_take(&mask) {
             return Err(Event::Turn.into());
         }
+        let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
         // Keys that have moved since the last slice are not deleted here, since that would only remove a copy.
         if let (true, Some(nodes)) = (spec.is_write(), dispatcher.nodes()) {
             let is_here = nodes.shared().serving().executes(true)

@@ -111,9 +111,8 @@ impl Client {
         if let Some(own) = &mut waiting.own
             && !own.is_enough()
         {
-            let placement = context.dispatcher.placement();
-            let shards = own.shards(placement);
-            if !context.dispatcher.try_take_all(context.tokens, &shards) {
+            let placement = *context.dispatcher.placement();
+            if !context.try_take(&own.shards(&placement)) {
                 let now = context.dispatcher.now().cluster_time();
                 let is_late = waiting
                     .deadline
@@ -124,7 +123,7 @@ impl Client {
                     Err(Event::Turn.into())
                 };
             }
-            own.check(placement, context.tokens);
+            own.check(&placement, context.tokens);
         }
         waiting.ask(writes.epoch(), &mut self.parts_count, context);
         let now = context.dispatcher.now().cluster_time();

@@ -15,6 +15,7 @@ use fulmar_script::Host;
 use fulmar_shard::{Now, ShardMask, ShardSet, Single, ValueSink};
 
 use super::memory::ScriptMemory;
+use super::priority::Contender;
 use super::roaming::take_shard;
 use super::watchdog::{KILLED, KillSwitch};
 use crate::admin::snapshot::snapshot;
@@ -267,12 +268,13 @@ impl Caller<'_, '_, '_> {
             let text = "ERR Script attempted to access a key that it did not declare";
             return Err(CommandError::script(text).into());
         }
+        let priority = &self.shards.scripts.priority;
         if take_shard(self.shards.tokens, shard) {
+            priority.leave(Contender::RoamingScript);
             self.memory.include(shard);
             return Ok(());
         }
-        let scripts = &self.shards.scripts;
-        scripts.shared.watchdog.mark_starving(scripts.host);
+        priority.wait(Contender::RoamingScript, [shard].into_iter());
         Err(Stop::Wait)
     }
 

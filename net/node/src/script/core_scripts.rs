@@ -18,6 +18,7 @@ use super::history::History;
 use super::identity::{Identity, Recent};
 use super::interpreters::{Interpreters, Pooled};
 use super::libraries::Libraries;
+use super::priority::Priority;
 use crate::host::Host;
 use crate::request::pending::Pending;
 use fulmar_commands::server::parse_eval;
@@ -37,6 +38,7 @@ pub(crate) struct CoreScripts<'n> {
     pub(super) long: History,
     pub(super) large: History,
     pub(super) interpreters: Interpreters,
+    pub(crate) priority: Priority<'n>,
 }
 
 impl<'n> CoreScripts<'n> {
@@ -49,6 +51,7 @@ impl<'n> CoreScripts<'n> {
             long: History::default(),
             large: History::default(),
             interpreters: Interpreters::default(),
+            priority: Priority::new(&shared.tickets),
         }
     }
 

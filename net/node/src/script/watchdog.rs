@@ -2,19 +2,15 @@
 //!
 //! Only scripts that outlast their first time slice are registered here, so short ones share nothing.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use fulmar_protocol::CommandError;
 
-use crate::host::Clocks;
 use crate::process::locks::lock;
 
 const BUSY_MS: u32 = 5_000;
 const SCRIPT_MS_MAX: u32 = 30_000;
-/// How long a command that waits for a long script counts as waiting. It tries again in each turn of its core,
-/// which can take this long on a busy machine.
-const STARVING_US: u64 = 250_000;
 
 pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
@@ -26,8 +22,6 @@ pub(crate) struct Watchdog {
     pub(crate) ms_max: AtomicU32,
     /// A failover waits for a shard.
     pub(crate) is_failover_waiting: AtomicBool,
-    /// Until then a command on several shards waits for long scripts; 0 if none does.
-    starving_until_us: AtomicU64,
     running: Mutex<Vec<Weak<KillSwitch>>>,
 }
 
@@ -37,7 +31,6 @@ impl Default for Watchdog {
             busy_ms: AtomicU32::new(BUSY_MS),
             ms_max: AtomicU32::new(SCRIPT_MS_MAX),
             is_failover_waiting: AtomicBool::new(false),
-            starving_until_us: AtomicU64::new(0),
             running: Mutex::default(),
         }
     }
@@ -74,30 +67,6 @@ impl Watchdog {
     /// Whether a script that has run for this long must end.
     pub(super) fn is_late(&self, us: u64) -> bool {
         exceeds(us, &self.ms_max)
-    }
-
-    /// A command on several shards has found one of them with a long script.
-    pub(crate) fn mark_starving(&self, clocks: &dyn Clocks) {
-        (self.starving_until_us).store(clocks.clock_us() + STARVING_US, Ordering::Relaxed);
-    }
-
-    /// Such a command has got its shards.
-    #[inline]
-    pub(crate) fn end_starving(&self) {
-        if self.starving_until_us.load(Ordering::Relaxed) > 0 {
-            self.starving_until_us.store(0, Ordering::Relaxed);
-        }
-    }
-
-    #[inline]
-    pub(crate) fn is_command_starving(&self, clocks: &dyn Clocks) -> bool {
-        let until_us = self.starving_until_us.load(Ordering::Relaxed);
-        if until_us > 0 && clocks.clock_us() >= until_us {
-            // Otherwise each script would read the clock from now on.
-            self.starving_until_us.store(0, Ordering::Relaxed);
-            return false;
-        }
-        until_us > 0
     }
 
     /// Kills the scripts that have not written.

@@ -86,11 +86,10 @@ impl InboundWaits {
 impl InboundWait {
     /// Checks the ranges; false if a token is taken.
     fn check(&mut self, context: &mut Context<'_, '_>) -> bool {
-        let placement = context.dispatcher.placement();
-        let shards = self.acknowledgements.shards(placement);
-        let is_taken = context.dispatcher.try_take_all(context.tokens, &shards);
+        let placement = *context.dispatcher.placement();
+        let is_taken = context.try_take(&self.acknowledgements.shards(&placement));
         if is_taken {
-            self.acknowledgements.check(placement, context.tokens);
+            self.acknowledgements.check(&placement, context.tokens);
         }
         is_taken
     }

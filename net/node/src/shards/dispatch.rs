@@ -57,7 +57,7 @@ use crate::process::cluster::ControlMessage;
 use crate::process::{CoreHandle, Counters, Process};
 use crate::push::pubsub::publisher::Publisher;
 use crate::request::{Attempt, Event};
-use crate::script::CoreScripts;
+use crate::script::{Contender, CoreScripts};
 use crate::session::Prefetched;
 use fulmar_protocol::command::Argv;
 
@@ -255,6 +255,7 @@ impl<'n> Dispatcher<'n> {
         !self.cleanups.is_empty()
             || self.has_unsent_writes
             || self.long_scripts.have_work()
+            || self.scripts.priority.has_waiting()
             || self.memory.has_work()
     }
 
@@ -524,26 +525,29 @@ impl<'n> Dispatcher<'n> {
     }
 
     /// Takes all of `shards` or none.
-    pub(crate) fn try_take_all(&self, tokens: &mut Tokens<'n>, shards: &ShardMask) -> bool {
-        let taken = tokens.try_take_all(shards.iter());
-        if !taken {
-            self.counters().borrows_failed.add(1);
+    pub(crate) fn try_take_all(
+        &self,
+        tokens: &mut Tokens<'n>,
+        shards: &ShardMask,
+        contender: Contender,
+    ) -> bool {
+        let priority = &self.scripts.priority;
+        if tokens.try_take_all(shards.iter()) {
+            priority.leave(contender);
+            return true;
         }
+        self.counters().borrows_failed.add(1);
         if shards.iter().nth(1).is_some() {
-            if !taken {
-                self.process.snapshots.note_contention(self.now());
-            }
-            let watchdog = &self.process.scripts.watchdog;
-            if taken {
-                watchdog.end_starving();
-            // The last long script may have ended, but the command still needs its chance.
-            } else if shards.iter().any(|shard| tokens.is_held_long(shard))
-                || watchdog.is_command_starving(self.host())
-            {
-                watchdog.mark_starving(self.host());
-            }
+            self.process.snapshots.note_contention(self.now());
         }
-        taken
+        if shards.iter().any(|shard| tokens.is_blocked(shard)) {
+            priority.leave(contender);
+        } else if priority.has_ticket(contender)
+            || shards.iter().any(|shard| tokens.is_held_long(shard))
+        {
+            priority.wait(contender, shards.iter());
+        }
+        false
     }
 }
 

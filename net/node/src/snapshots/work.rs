@@ -3,6 +3,7 @@
 use super::loading::Reader;
 use super::saving::{Writer, lead};
 use crate::process::locks::lock;
+use crate::script::Contender;
 use crate::shards::dispatch::Dispatcher;
 use crate::shards::token::Tokens;
 use fulmar_shard::ShardMask;
@@ -58,5 +59,7 @@ impl SnapshotWork {
 pub(super) fn take_all<'n>(dispatcher: &Dispatcher<'n>) -> Option<Tokens<'n>> {
     let mut tokens = Tokens::new(&dispatcher.process().shards);
     let all = ShardMask::first(tokens.shards_count());
-    dispatcher.try_take_all(&mut tokens, &all).then_some(tokens)
+    dispatcher
+        .try_take_all(&mut tokens, &all, Contender::Snapshot)
+        .then_some(tokens)
 }
