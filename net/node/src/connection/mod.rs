@@ -31,7 +31,7 @@ pub(crate) use self::refusal::Refusal;
 use self::replies::Replies;
 use self::service::Service;
 use crate::forward::forwards::Redirection;
-use crate::host::{ConnectionId, Descriptor, Socket};
+use crate::host::{ConnectionId, Delivery, Descriptor, Socket};
 use crate::session::{Served, Session, Stop};
 use crate::shards::dispatch::Dispatcher;
 use long_values::LongValues;
@@ -516,9 +516,8 @@ impl Connection {
         self.session.is_authenticated()
     }
 
-    /// How many bytes the other node's kernel has acknowledged; `None` if nothing is in flight.
-    pub(crate) fn acknowledged_bytes(&self) -> Option<u64> {
-        self.socket.acknowledged_bytes()
+    pub(crate) fn delivery(&self) -> Option<Delivery> {
+        self.socket.delivery()
     }
 
     /// Sends a ping to the other node.

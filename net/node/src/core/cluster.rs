@@ -177,7 +177,7 @@ impl<B: Backend> Core<'_, B> {
             return;
         };
         let connections = &mut self.connections;
-        nodes.note_delivery(|id| connections.get_mut(id)?.acknowledged_bytes());
+        nodes.note_delivery(|id| connections.get_mut(id)?.delivery());
         for (id, action) in nodes.tick() {
             if let Some(connection) = self.connections.get_mut(id) {
                 match action {

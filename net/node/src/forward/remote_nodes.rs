@@ -22,7 +22,7 @@ use super::frames as command;
 use super::hot_copies::{HotCopies, SentRead};
 use super::patience::Patience;
 use super::short_replies::ShortReplies;
-use crate::host::{Bug, ConnectionId};
+use crate::host::{Bug, ConnectionId, Delivery};
 use crate::link::greeting::LocalNode;
 use crate::link::links::{Ended, LinkAction, LinkName, Links, Remote};
 use crate::link::relays::Relays;
@@ -242,11 +242,8 @@ impl<'n> RemoteNodes<'n> {
     }
 
     /// Notes which links still deliver what was sent. To be called before [`tick`](Self::tick).
-    pub(crate) fn note_delivery(
-        &mut self,
-        acknowledged_bytes: impl FnMut(ConnectionId) -> Option<u64>,
-    ) {
-        self.links.note_delivery(self.now, acknowledged_bytes);
+    pub(crate) fn note_delivery(&mut self, delivery: impl FnMut(ConnectionId) -> Option<Delivery>) {
+        self.links.note_delivery(self.now, delivery);
     }
 
     /// To be called once a tick: gives up expired commands. Returns the links that need something.

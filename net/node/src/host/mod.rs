@@ -27,7 +27,7 @@ pub use self::disk::{Disk, Written};
 pub use self::operation::{ConnectionId, Operation, UserData};
 pub use self::sabotage::{Bug, Sabotage};
 pub use self::snapshot_files::{NewSnapshot, SnapshotFiles};
-pub use self::socket::{DatagramSocket, Descriptor, ListeningSocket, Socket};
+pub use self::socket::{DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
 
 /// What all cores of a node share of their surroundings.
 pub trait Host: Clocks + Files + SnapshotFiles + Addresses + Machine + Send + Sync {

@@ -8,6 +8,15 @@ use crate::admin::ClientAddress;
 /// The number by which a [`Backend`](crate::host::Backend) knows a socket or an event.
 pub type Descriptor = i32;
 
+/// What has become of the bytes that were sent on a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivery {
+    /// The other side's kernel has these.
+    pub acknowledged_bytes: u64,
+    /// More are on their way.
+    pub is_in_flight: bool,
+}
+
 /// One end of a connection.
 pub trait Socket: Send {
     /// Its number.
@@ -25,8 +34,8 @@ pub trait Socket: Send {
     /// Reads what has arrived, and returns its length. An end or an error is left to the next receive.
     fn receive_now(&self, pieces: &mut [IoSliceMut<'_>]) -> usize;
 
-    /// How many bytes the other side's kernel has acknowledged; `None` if nothing is in flight.
-    fn acknowledged_bytes(&self) -> Option<u64>;
+    /// `None` if the kernel does not tell.
+    fn delivery(&self) -> Option<Delivery>;
 
     /// Bytes that have not been sent when it is closed will be dropped.
     fn drop_unsent_at_close(&self);

@@ -18,7 +18,7 @@ mod detours;
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::Purpose;
 
-use crate::host::ConnectionId;
+use crate::host::{ConnectionId, Delivery};
 
 /// A link with this many waiting bytes, including those being sent, accepts no more frames.
 pub(crate) const LINK_BYTES_MAX: usize = 4 << 20;
@@ -47,6 +47,10 @@ const UNANSWERED_MS_MAX: u64 = 100;
 /// If nothing arrives for this long, or a link takes this long to open, a detour is made. This is later if all nodes
 /// answer slowly, since more links would slow them down further.
 const DOUBT_MS: u64 = 300;
+const DOUBT_TICKS: u8 = 2;
+/// A detour leaves the outcome of commands unknown. So their link is pinged at each tick for this long, and stays while
+/// the other kernel acknowledges that: its node is only slow. Not for longer, since the kernel may be a proxy's.
+const PROBED_MS_MAX: u64 = 1_500;
 /// A detour is made no earlier than after this many times the usual answer time.
 const ANSWER_TIMES: u64 = 10;
 /// A detour that is no longer needed is closed after it was not used for this long.
@@ -139,10 +143,12 @@ struct Link {
     heard_at: Time,
     /// When a ping was sent that is not answered yet.
     asked_at: Option<Time>,
+    /// The ticks since then, or since a later acknowledgement. If this core is late, time passes before a ping has left.
+    silent_ticks: u8,
     /// When the first bytes were sent after something last arrived, and how many were sent since.
     unanswered: Option<(Time, usize)>,
-    /// The bytes that the other side's kernel had acknowledged at the last tick, while an answer is missing.
-    acknowledged_bytes: Option<u64>,
+    /// As of the last tick, while an answer is missing.
+    delivery: Option<Delivery>,
     /// For a direct link that is replaced by a detour: the node through which that goes.
     replaced_by: Option<NodeId>,
     failures: u32,
@@ -234,8 +240,9 @@ impl Links {
                 used_at: Time(0),
                 heard_at: Time(0),
                 asked_at: None,
+                silent_ticks: 0,
                 unanswered: None,
-                acknowledged_bytes: None,
+                delivery: None,
                 replaced_by: None,
                 failures: 0,
             });
@@ -244,22 +251,21 @@ impl Links {
     }
 
     /// Treats a link as alive while the other side's kernel acknowledges more bytes: then the answer is only late,
-    /// since there are many packets, or some were lost. `acknowledged_bytes` returns `None` if nothing is in flight. To
-    /// be called before the timeouts are checked.
+    /// since there are many packets, some were lost, or its node is slow. To be called before the timeouts are checked.
     pub(crate) fn note_delivery(
         &mut self,
         now: Time,
-        mut acknowledged_bytes: impl FnMut(ConnectionId) -> Option<u64>,
+        mut delivery: impl FnMut(ConnectionId) -> Option<Delivery>,
     ) {
         for link in &mut self.links {
             if link.unanswered.is_some()
                 && let Some((id, _)) = link.connection()
+                && let Some(after) = delivery(id)
+                && let Some(before) = link.delivery.replace(after)
+                && after.acknowledged_bytes != before.acknowledged_bytes
+                && (before.is_in_flight || link.is_probed(now))
             {
-                let before = link.acknowledged_bytes;
-                link.acknowledged_bytes = acknowledged_bytes(id);
-                if before.is_some() && link.acknowledged_bytes != before {
-                    link.heard_at = now;
-                }
+                link.heard_at = now;
             }
         }
     }
@@ -280,6 +286,10 @@ impl Links {
                 continue;
             };
             let silent_ms = now.ms_since(link.heard_at);
+            link.silent_ticks = match link.asked_at {
+                Some(_) if silent_ms > 0 => link.silent_ticks.saturating_add(1),
+                _ => 0,
+            };
             let idle_ms_max = if is_unused {
                 UNUSED_DETOUR_MS_MAX
             } else {
@@ -299,8 +309,9 @@ impl Links {
             {
                 link.reset();
                 actions.push((id, LinkAction::Leave, ended));
-            } else if ended.was_open && is_quiet && link.asked_at.is_none() {
-                link.asked_at = Some(now);
+            } else if ended.was_open && is_quiet && (link.asked_at.is_none() || link.is_probed(now))
+            {
+                link.asked_at.get_or_insert(now);
                 actions.push((id, LinkAction::Ping, ended));
             }
         }
@@ -345,7 +356,7 @@ impl Links {
         if let Some(link) = self.by_connection(id) {
             link.heard_at = now;
             link.unanswered = None;
-            link.acknowledged_bytes = None;
+            link.delivery = None;
             if let Some(asked_at) = link.asked_at.take() {
                 // The time is limited, since a node that was unreachable says nothing about the others.
                 self.answer_ms_8 += now.ms_since(asked_at).min(DOUBT_MS);
@@ -513,6 +524,11 @@ impl Link {
         unanswered.map_or(0, |(since, _)| now.ms_since(since))
     }
 
+    fn is_probed(&self, now: Time) -> bool {
+        let is_for_commands = self.name.purpose == Purpose::Forward && self.name.relay.is_none();
+        is_for_commands && (UNANSWERED_MS_MAX..PROBED_MS_MAX).contains(&self.unanswered_ms(now))
+    }
+
     fn note_sent(&mut self, bytes_count: usize, now: Time) {
         if bytes_count > 0 {
             let (since, sent) = self.unanswered.unwrap_or((now, 0));
@@ -532,7 +548,9 @@ impl Link {
         is_direct
             && match self.state {
                 State::Open(_) => {
-                    is_silent && self.asked_at.is_some() && self.unanswered_ms(now) >= doubt_ms
+                    is_silent
+                        && self.silent_ticks >= DOUBT_TICKS
+                        && self.unanswered_ms(now) >= doubt_ms
                 }
                 State::Connecting { .. } | State::Greeting(_) => is_silent,
                 State::Idle { .. } => self.failures > 0 && now.ms_since(self.used_at) < DOUBT_MS,
@@ -555,7 +573,7 @@ impl Link {
         self.out = Vec::new();
         self.sending = 0;
         self.unanswered = None;
-        self.acknowledged_bytes = None;
+        self.delivery = None;
         self.is_wanted = false;
     }
 }
@@ -565,7 +583,9 @@ mod tests {
     use fulmar_cluster::{NodeId, Time};
     use fulmar_protocol::node::Purpose;
 
-    use super::{Ended, LINK_BYTES_MAX, LinkAction, LinkName, Links, Remote};
+    use super::{
+        Delivery, Ended, LINK_BYTES_MAX, LinkAction, LinkName, Links, PROBED_MS_MAX, Remote,
+    };
     use crate::host::ConnectionId;
 
     const NODE: LinkName = LinkName {
@@ -680,7 +700,12 @@ mod tests {
         links.flush(Time(0), |_, out| std::mem::take(out).len() - 1);
         let mut broken_at = None;
         for now in (100..=10_000).step_by(100).map(Time) {
-            links.note_delivery(now, |_| Some(now.0.min(4_000)));
+            links.note_delivery(now, |_| {
+                Some(Delivery {
+                    acknowledged_bytes: now.0.min(4_000),
+                    is_in_flight: true,
+                })
+            });
             let actions = links.check_timeouts(now);
             links.start_detours(now, || vec![NodeId(6)]);
             let has_detour = links
@@ -696,6 +721,35 @@ mod tests {
             }
         }
         assert_eq!(broken_at, Some(Time(7_000)));
+    }
+
+    #[test]
+    fn a_slow_node_keeps_its_link_while_pings_arrive() {
+        // This core's first tick, until when packets arrive, and when the detour starts.
+        for (first, cut, expected) in [
+            (100, 0, 300),
+            (400, 0, 600),
+            (100, 600, 900),
+            (400, u64::MAX, PROBED_MS_MAX + 200),
+        ] {
+            let mut links = open(Time(0));
+            assert!(say(&mut links, Time(0), b"x"));
+            links.flush(Time(0), |_, out| std::mem::take(out).len() - 1);
+            let mut acknowledged_bytes = 0;
+            let started = (first..3_000).step_by(100).map(Time).find(|&now| {
+                links.note_delivery(now, |_| {
+                    Some(Delivery {
+                        acknowledged_bytes,
+                        is_in_flight: now.0 > cut,
+                    })
+                });
+                let is_pinged = !links.check_timeouts(now).is_empty();
+                acknowledged_bytes += u64::from(is_pinged && now.0 < cut);
+                links.start_detours(now, || vec![NodeId(6)]);
+                !links.take_wanted(now).is_empty()
+            });
+            assert_eq!(started, Some(Time(expected)), "cut at {cut}");
+        }
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::os::fd::{AsFd, AsRawFd};
 
+use fulmar_node::host::Delivery;
+
 /// The beginning of Linux's `tcp_info`. `libc` declares less of it for some targets.
 #[derive(Default)]
 #[repr(C)]
@@ -13,8 +15,7 @@ struct TcpInfo {
     acknowledged_bytes: u64,
 }
 
-/// How many bytes the other side's kernel has acknowledged; `None` if nothing is in flight.
-pub(crate) fn acknowledged_bytes(socket: &impl AsFd) -> Option<u64> {
+pub(crate) fn delivery(socket: &impl AsFd) -> Option<Delivery> {
     let mut info = TcpInfo::default();
     let pointer: *mut TcpInfo = &raw mut info;
     let mut length = libc::socklen_t::try_from(size_of::<TcpInfo>()).expect("few bytes");
@@ -24,5 +25,8 @@ pub(crate) fn acknowledged_bytes(socket: &impl AsFd) -> Option<u64> {
     // values for the fields, since all of them are numbers.
     let result =
         unsafe { libc::getsockopt(socket, level, option, pointer.cast(), &raw mut length) };
-    (result == 0 && info.unacknowledged_segments > 0).then_some(info.acknowledged_bytes)
+    (result == 0).then_some(Delivery {
+        acknowledged_bytes: info.acknowledged_bytes,
+        is_in_flight: info.unacknowledged_segments > 0,
+    })
 }

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use fulmar_node::SILENT_MS_MAX;
 use fulmar_node::admin::ClientAddress;
-use fulmar_node::host::{Addresses, DatagramSocket, Descriptor, ListeningSocket, Socket};
+use fulmar_node::host::{Addresses, DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
 use rustix::net::sockopt::set_socket_linger;
 use rustix::net::{
     RecvAncillaryBuffer, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, getpeername, getsockname,
     recvmsg, send, shutdown,
 };
 
-use super::delivery::acknowledged_bytes;
+use super::delivery::delivery;
 use super::listener;
 use super::resend::resend_early;
 use crate::system::System;
@@ -58,8 +58,8 @@ impl Socket for KernelSocket {
         received.map_or(0, |message| message.bytes)
     }
 
-    fn acknowledged_bytes(&self) -> Option<u64> {
-        acknowledged_bytes(&self.0)
+    fn delivery(&self) -> Option<Delivery> {
+        delivery(&self.0)
     }
 
     fn drop_unsent_at_close(&self) {

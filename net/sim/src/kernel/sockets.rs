@@ -4,7 +4,7 @@ use std::io::IoSliceMut;
 use std::net::SocketAddr;
 
 use fulmar_node::admin::ClientAddress;
-use fulmar_node::host::{DatagramSocket, Descriptor, ListeningSocket, Socket};
+use fulmar_node::host::{DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
 
 use super::tcp::Listening;
 use super::{Kernel, StreamId, number};
@@ -39,8 +39,8 @@ impl Socket for SimSocket {
         std::io::Read::read_vectored(&mut &bytes[..], pieces).expect("a slice can be read")
     }
 
-    fn acknowledged_bytes(&self) -> Option<u64> {
-        self.0.lock().streams[self.1.0].acknowledged_bytes()
+    fn delivery(&self) -> Option<Delivery> {
+        Some(self.0.lock().streams[self.1.0].delivery())
     }
 
     fn drop_unsent_at_close(&self) {

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use fulmar_node::SILENT_MS_MAX;
-use fulmar_node::host::{Completion, ConnectionId, Operation};
+use fulmar_node::host::{Completion, ConnectionId, Delivery, Operation};
 
 use super::{CLIENTS, CoreId, Due, Event, MS, State, completion, number};
 
@@ -93,10 +93,11 @@ pub(super) struct Listening {
 }
 
 impl Stream {
-    /// `None` if nothing is in flight.
-    pub(super) fn acknowledged_bytes(&self) -> Option<u64> {
-        let is_in_flight = self.is_delivering || self.unanswered_since.is_some();
-        is_in_flight.then_some(self.acknowledged_bytes)
+    pub(super) fn delivery(&self) -> Delivery {
+        Delivery {
+            acknowledged_bytes: self.acknowledged_bytes,
+            is_in_flight: self.is_delivering || self.unanswered_since.is_some(),
+        }
     }
 
     pub(super) fn is_readable(&self) -> bool {
