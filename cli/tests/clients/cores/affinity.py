@@ -15,14 +15,15 @@ def keys_at(core, cores_count):
     return (key for key in keys if slot_of(key) // RANGE_SLOTS % cores_count == core)
 
 
-def follows(link, keys):
+def follows(link, keys, before=()):
     """Counts in the key of each core in turn, with nothing lost or reordered, until the connection is there."""
     counts = dict.fromkeys(keys, 0)
 
     def is_at(core, key):
         for depth in (1, 1, 1, 5) * 5:
             expected = list(range(counts[key] + 1, counts[key] + depth + 1))
-            require(pipeline(link, [("INCR", key)] * depth) == expected, f"{key} is not counted right")
+            replies = pipeline(link, [*before, *[("INCR", key)] * depth])
+            require(replies[len(before):] == expected, f"{key} is not counted right")
             counts[key] += depth
         return link.ok("CLIENT", "CORE") == [core, len(keys)]
 
@@ -54,6 +55,13 @@ def at_one_server(context):
         require(other.ok("PUBLISH", "news", "m") == 1 and b"news" in repr(link.frame()).encode(), "it hears its channel")
         other.ok("SET", "watched", 1)
         require(pipeline(link, [("CLIENT", "GETNAME"), ("MULTI",), ("EXEC",)])[::2] == [b"mover", None], "its state is kept")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def behind_a_late_reply(context):
+    """A connection that is nearly always waiting for a reply moves once that is sent."""
+    with context.serve() as server, Connection(server.port) as link:
+        follows(link, [next(keys_at(core, 2)) for core in range(2)], before=[("BLPOP", "empty", 0.02)])
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")

@@ -556,7 +556,8 @@ impl<'n, B: Backend> Core<'n, B> {
                     continue;
                 }
                 connection.start_sending(&replies);
-                if connection.is_finishing() {
+                // These wait for the completion, and that of a short send would not wake the core.
+                if connection.is_finishing() || connection.moves_to.is_some() {
                     self.network.send_rest(connection.fd(), id, replies, 0);
                 } else {
                     self.network.send(connection.fd(), id, replies);
