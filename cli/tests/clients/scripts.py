@@ -637,17 +637,18 @@ def long_ones_with_tracking(context):
 
 @check(timeout=60, shards=(2, 4), only="fulmar")
 def streams_starve_nobody(context):
-    """A command on all shards is served although long scripts overlap on them all the time."""
+    """A command on all shards is served although long scripts overlap on them all the time, with one text or ever new ones."""
     script = "for i = 1, ARGV[1] do end return redis.call('incr', KEYS[1])"
-    with context.serve() as server, Connection(server.port, timeout=30) as link, contextlib.ExitStack() as stack:
-        keys = [f"{number * 7919}key" for number in range(8)]
-        for number, key in enumerate(keys):
-            command = encode("EVAL", script, 1, key, 1_000_000 + number * 370_000)
-            stack.enter_context(Connection(server.port)).send(command * 300)
-        wait_until(lambda: any(link.ok("MGET", *keys)), 20, "they run")
-        for _ in range(5):
-            done = sum(int(count or 0) for count in link.ok("MGET", *keys))
-        require(done < 600, f"five commands have waited for {done} scripts")
+    keys = [f"{number * 7919}key" for number in range(8)]
+    for texts in itertools.repeat(script), (f"{script} + {number}" for number in itertools.count()):
+        with context.serve() as server, Connection(server.port, timeout=30) as link, contextlib.ExitStack() as stack:
+            for number, key in enumerate(keys):
+                commands = (encode("EVAL", next(texts), 1, key, 1_000_000 + number * 370_000) for _ in range(300))
+                stack.enter_context(Connection(server.port)).send(b"".join(commands))
+            wait_until(lambda: any(link.ok("MGET", *keys)), 20, "they run")
+            for _ in range(5):
+                done = sum(int(count or 0) for count in link.ok("MGET", *keys))
+            require(done < 600, f"five commands have waited for {done} scripts")
 
 
 @check(timeout=60, shards=(2, 4), only="fulmar")
@@ -731,6 +732,20 @@ def long_in_a_cluster(context):
                 equal([replies, link.call("WAIT", 1, 5000)], [[b"OK", 6, 7], 1], "a transaction")
         equal(other.cluster_info()["cluster_current_epoch"], epoch, "the epoch")
         cluster.verify()
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def forwarded_in_a_cluster_keep_their_places(context):
+    """Scripts that arrive together from another node don't each wait for all local clients."""
+    command = encode("EVAL", "for i = 1, 5e5 do end return redis.call('incr', KEYS[1])", 1, "k")
+    with Cluster(context, 2) as cluster, contextlib.ExitStack() as stack:
+        owner = cluster.owner_of("k")
+        link = stack.enter_context(next(node for node in cluster.nodes if node is not owner).connect())
+        for _ in range(8):
+            stack.enter_context(owner.connect()).send(command * 40)
+        link.send(command * 12)
+        counts = [link.reply() for _ in range(12)]
+        require(counts[-1] - counts[0] < 60, f"they ran as numbers {counts}")
 
 
 @check(timeout=90, shards=(1, 2), dispatch=("borrow",))

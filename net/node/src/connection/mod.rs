@@ -32,6 +32,7 @@ use self::replies::Replies;
 use self::service::Service;
 use crate::forward::forwards::Redirection;
 use crate::host::{ConnectionId, Delivery, Descriptor, Socket};
+use crate::script::Contender;
 use crate::session::{Served, Session, Stop};
 use crate::shards::dispatch::Dispatcher;
 use long_values::LongValues;
@@ -662,6 +663,7 @@ impl Connection {
     /// Releases all its resources and closes the socket.
     pub(crate) fn close(mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) {
         self.session.close(self.id, dispatcher);
+        (dispatcher.scripts.priority).leave(Contender::Connection(self.id));
         if let Some(client) = self.session.client_mut() {
             dispatcher.memory.hold(&mut client.holding, 0);
         }

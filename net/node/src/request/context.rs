@@ -23,6 +23,7 @@ pub(crate) struct Context<'c, 'n> {
     pub(crate) dispatcher: &'c mut Dispatcher<'n>,
     /// Set if `output` is not the connection's own: where a reply belongs that comes later.
     pub(crate) aside: Option<Target>,
+    pub(crate) contender: Contender,
 }
 
 impl<'c, 'n> Context<'c, 'n> {
@@ -40,6 +41,7 @@ impl<'c, 'n> Context<'c, 'n> {
             output,
             dispatcher,
             aside: None,
+            contender: Contender::Connection(id),
         }
     }
 
@@ -73,24 +75,12 @@ impl<'c, 'n> Context<'c, 'n> {
     /// Takes all of `shards` or none.
     pub(crate) fn try_take(&mut self, shards: &ShardMask) -> bool {
         self.dispatcher
-            .try_take_all(self.tokens, shards, Contender::Connection(self.id))
+            .try_take_all(self.tokens, shards, self.contender)
     }
 
     /// The same for a command that gets BUSY instead of waiting for ever.
     pub(super) fn take(&mut self, shards: &ShardMask) -> Attempt {
-        self.take_as(Contender::Connection(self.id), shards)
-    }
-
-    /// Tells a request from the others that wait on this core.
-    pub(super) fn contender(&self, form: &ReplyForm) -> Contender {
-        match *form {
-            ReplyForm::Node { request, .. } => Contender::Forwarded(self.id, request),
-            _ => Contender::Connection(self.id),
-        }
-    }
-
-    pub(super) fn take_as(&mut self, contender: Contender, shards: &ShardMask) -> Attempt {
-        if self.dispatcher.try_take_all(self.tokens, shards, contender) {
+        if self.try_take(shards) {
             return Ok(());
         }
         match shards.iter().any(|shard| self.tokens.is_blocked(shard)) {
@@ -124,6 +114,7 @@ impl<'c, 'n> Context<'c, 'n> {
             output: &mut output,
             dispatcher: self.dispatcher,
             aside: Some(target),
+            contender: self.contender,
         })?;
         Ok(output.take_ready())
     }

@@ -138,7 +138,7 @@ impl Client {
         } else if spec.scope == Scope::Script || is_exec && self.transaction.can_be_suspended() {
             self.admit_script(request, &mask, context)?;
         }
-        match context.take_as(context.contender(&request.form), &mask) {
+        match context.take(&mask) {
             // A pipelined transaction would run unguarded after a refusal.
             Err(Halt::Refuse(CommandError::Busy))
                 if spec.id == CommandId::WATCH
@@ -216,9 +216,15 @@ impl Client {
         let eval = (spec.scope == Scope::Script)
             .then(|| parse_eval(spec, request.argv.args).ok())
             .flatten();
-        let contender = context.contender(&request.form);
-        let must_yield = |eval| dispatcher.scripts.must_yield(eval, contender, mask);
-        if !dispatcher.long_scripts.have_room() || eval.as_ref().is_some_and(must_yield) {
+        let (scripts, contender) = (&dispatcher.scripts, context.contender);
+        // A transaction holds all shards, so it would have to wait for any long script anyway.
+        let may_be_long =
+            self.was_script_long || eval.as_ref().is_none_or(|eval| scripts.was_long(eval));
+        if may_be_long && scripts.priority.is_behind(contender, mask.iter()) {
+            scripts.priority.wait(contender, mask.iter());
+            return Err(Event::Turn.into());
+        }
+        if !dispatcher.long_scripts.have_room() {
             return Err(Event::Turn.into());
         }
         match eval.is_some_and(|eval| dispatcher.scripts.was_large(&eval)) {
@@ -314,6 +320,9 @@ impl Client {
         if steps.is_some() || suspended.is_some() {
             // The reply to another node has a frame even if it is empty.
             context.output.writer().truncate(replied);
+        }
+        if call.spec.scope == Scope::Script {
+            self.was_script_long = suspended.is_some() && self.origin.can_wait();
         }
         if let Some(script) = suspended {
             let mask = if roams {

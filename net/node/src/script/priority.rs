@@ -1,7 +1,7 @@
 //! The order of the commands that wait for long scripts. Without it, scripts that follow or overlap each other could keep
 //! a command from ever getting its shards.
 //!
-//! Such a command draws a ticket, and shows it at its shards with each attempt. A script that was long before does not
+//! Such a command draws a ticket, and shows it at its shards with each attempt. A script that is likely to be long does not
 //! start on a shard that has seen an older ticket than its own. The oldest yields to none, so there is no deadlock.
 
 use std::cell::{Cell, RefCell};
@@ -14,7 +14,7 @@ use fulmar_engine::Time;
 use crate::host::ConnectionId;
 
 const NO_TICKET: u64 = u64::MAX;
-/// A ticket ends after so many sweeps without an attempt: its command was refused or forwarded, or its client is gone.
+/// A ticket ends after so many sweeps without an attempt: its command was refused or forwarded.
 /// Sweeps are counted instead of time, so that tickets outlast a stall of their core.
 const SWEEPS_MAX: u8 = 7;
 const SWEEP_MS: u64 = 10;
@@ -23,8 +23,8 @@ const SWEEP_MS: u64 = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Contender {
     Connection(ConnectionId),
-    /// One of the requests that another node has sent on a connection.
-    Forwarded(ConnectionId, u32),
+    /// A command of another node, with the ticket of its arrival. So each client behind a link has a place of its own.
+    Deferred(u64),
     RoamingScript,
     Snapshot,
 }
@@ -42,6 +42,10 @@ impl Tickets {
             next: AtomicU64::new(0),
             oldest_by_shard: (0..shards_count).map(|_| NO_TICKET.into()).collect(),
         }
+    }
+
+    fn draw(&self) -> u64 {
+        self.next.fetch_add(1, Relaxed)
     }
 
     fn withdraw(&self, ticket: u64) {
@@ -77,36 +81,51 @@ impl<'n> Priority<'n> {
         !self.waiting.borrow().is_empty()
     }
 
-    pub(crate) fn has_ticket(&self, contender: Contender) -> bool {
+    pub(crate) fn is_waiting(&self, contender: Contender) -> bool {
         self.waiting.borrow().contains_key(&contender)
     }
 
+    fn ticket_of(&self, contender: Contender) -> Option<u64> {
+        match contender {
+            Contender::Deferred(ticket) => Some(ticket),
+            _ => self.waiting.borrow().get(&contender).map(|one| one.ticket),
+        }
+    }
+
+    /// Separates the present command of a connection from those that follow it.
+    pub(crate) fn defer(&self, connection: Contender) -> Contender {
+        let mut waiting = self.waiting.borrow_mut();
+        let own = waiting.remove(&connection);
+        let deferred = Contender::Deferred(
+            own.as_ref()
+                .map_or_else(|| self.tickets.draw(), |own| own.ticket),
+        );
+        waiting.extend(own.map(|own| (deferred, own)));
+        deferred
+    }
+
     /// Whether another has waited longer for one of `shards`.
-    pub(super) fn is_behind(
+    pub(crate) fn is_behind(
         &self,
         contender: Contender,
         mut shards: impl Iterator<Item = ShardIndex>,
     ) -> bool {
-        let own = self
-            .waiting
-            .borrow()
-            .get(&contender)
-            .map_or(NO_TICKET, |one| one.ticket);
+        let own = self.ticket_of(contender).unwrap_or(NO_TICKET);
         shards.any(|shard| self.tickets.oldest_by_shard[shard.index()].load(Relaxed) < own)
     }
 
     /// To be called after each attempt in vain.
     pub(crate) fn wait(&self, contender: Contender, shards: impl Iterator<Item = ShardIndex>) {
-        let mut waiting = self.waiting.borrow_mut();
-        let own = waiting.entry(contender).or_insert_with(|| Waiting {
-            ticket: self.tickets.next.fetch_add(1, Relaxed),
-            sweeps: 0,
-        });
-        own.sweeps = 0;
+        let ticket = self
+            .ticket_of(contender)
+            .unwrap_or_else(|| self.tickets.draw());
+        self.waiting
+            .borrow_mut()
+            .insert(contender, Waiting { ticket, sweeps: 0 });
         for shard in shards {
             let oldest = &self.tickets.oldest_by_shard[shard.index()];
-            if own.ticket < oldest.load(Relaxed) {
-                oldest.fetch_min(own.ticket, Relaxed);
+            if ticket < oldest.load(Relaxed) {
+                oldest.fetch_min(ticket, Relaxed);
             }
         }
     }
@@ -173,6 +192,19 @@ mod tests {
         assert!(!other.is_behind(SECOND, shards(&[1])));
         drop(other);
         assert!(!core.is_behind(FIRST, shards(&[0, 1])));
+    }
+
+    #[test]
+    fn deferred_commands_keep_the_places_of_their_arrival() {
+        let tickets = Tickets::new(1);
+        let core = Priority::new(&tickets);
+        core.wait(FIRST, shards(&[0]));
+        for deferred in [core.defer(FIRST), core.defer(FIRST)] {
+            core.wait(SECOND, shards(&[0]));
+            assert!(!core.is_behind(deferred, shards(&[0])));
+            core.leave(deferred);
+        }
+        assert!(!core.is_behind(SECOND, shards(&[0])));
     }
 
     #[test]

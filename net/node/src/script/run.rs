@@ -2,12 +2,11 @@
 
 use fulmar_protocol::command::{Eval, ScriptSource};
 use fulmar_script::Script;
-use fulmar_shard::{Now, Outcome, ShardMask, ValueSink};
+use fulmar_shard::{Now, Outcome, ValueSink};
 
 use super::caller::{Caller, SLICE_US_MAX, SLICE_US_MIN, TimeSlice};
 use super::core_scripts::CoreScripts;
 use super::memory::ScriptMemory;
-use super::priority::Contender;
 use super::suspended::Suspended;
 use super::watchdog::KillSwitch;
 use crate::shards::held_shards::HeldShards;
@@ -20,23 +19,13 @@ pub(crate) enum Started {
 }
 
 impl CoreScripts<'_> {
-    /// Whether a script must not start yet, since it was long before and another command is first. Then it queues up.
+    /// Whether a script took long in its last run.
     #[inline]
-    pub(crate) fn must_yield(
-        &self,
-        eval: &Eval<'_>,
-        contender: Contender,
-        shards: &ShardMask,
-    ) -> bool {
-        let must_yield = !self.long.is_empty()
-            && self.priority.is_behind(contender, shards.iter())
+    pub(crate) fn was_long(&self, eval: &Eval<'_>) -> bool {
+        !self.long.is_empty()
             && self
                 .identify(eval)
-                .is_some_and(|one| self.long.has(one.digest));
-        if must_yield {
-            self.priority.wait(contender, shards.iter());
-        }
-        must_yield
+                .is_some_and(|one| self.long.has(one.digest))
     }
 
     /// Runs the first time slice of a script, on the shards that it needs.

@@ -542,7 +542,7 @@ impl<'n> Dispatcher<'n> {
         }
         if shards.iter().any(|shard| tokens.is_blocked(shard)) {
             priority.leave(contender);
-        } else if priority.has_ticket(contender)
+        } else if priority.is_waiting(contender)
             || shards.iter().any(|shard| tokens.is_held_long(shard))
         {
             priority.wait(contender, shards.iter());

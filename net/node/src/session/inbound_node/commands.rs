@@ -231,7 +231,8 @@ impl InboundNodeSession {
         }
         let now = context.dispatcher.now().cluster_time();
         let ranges = ranges_of(args, context.dispatcher);
-        (!(self.deferred).try_push((forwarded, state), args, ranges, now))
+        let contender = || context.dispatcher.scripts.priority.defer(context.contender);
+        (!(self.deferred).try_push((forwarded, state), args, ranges, now, contender))
             .then(|| try_later(context))
     }
 
@@ -261,16 +262,17 @@ impl InboundNodeSession {
                         epoch,
                         context,
                     );
-                    continue;
+                    Ok(true)
                 }
                 Some(stop) => Err(stop),
                 None if is_delayed => Ok(false),
                 None if context.output.is_full() => Err(Stop::Wait),
                 None => self.resume(&mut command, context),
             };
-            stop = answered.err();
-            if answered != Ok(true) {
-                self.deferred.push(command);
+            stop = stop.or_else(|| answered.err());
+            match answered {
+                Ok(true) => context.dispatcher.scripts.priority.leave(command.contender),
+                _ => self.deferred.push(command),
             }
         }
         if stop.is_none() {
@@ -292,8 +294,10 @@ impl InboundNodeSession {
             }
             command.state = State::Waiting;
         }
+        let connection = std::mem::replace(&mut context.contender, command.contender);
         let state =
             (command.args).with_argv(|argv| self.attempt(&command.head, argv.args, context));
+        context.contender = connection;
         self.client.reads_at_once = false;
         Ok(state?.map(|state| command.state = state).is_none())
     }

@@ -15,6 +15,7 @@ use fulmar_protocol::node::{AS_USER, AS_WAITER};
 use crate::forward::transaction_codec::decode_transaction;
 use crate::request::LongReply;
 use crate::request::pending::Pending;
+use crate::script::Contender;
 use crate::shards::dispatch::Dispatcher;
 
 /// Beyond either limit the whole connection waits.
@@ -28,6 +29,7 @@ pub(super) struct DeferredCommand<H> {
     pub(super) ranges: RangeSet,
     pub(super) since: Time,
     pub(super) state: State,
+    pub(super) contender: Contender,
 }
 
 /// How far a command that has no answer is.
@@ -90,6 +92,7 @@ impl<H> Deferred<H> {
         args: &[&[u8]],
         ranges: RangeSet,
         since: Time,
+        contender: impl FnOnce() -> Contender,
     ) -> bool {
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let has_room = state.is_busy()
@@ -102,6 +105,7 @@ impl<H> Deferred<H> {
                 ranges,
                 since,
                 state,
+                contender: contender(),
             });
         }
         has_room
@@ -179,6 +183,7 @@ mod tests {
                 &[b"SET", b"a", value],
                 RangeSet::ALL,
                 Time(0),
+                || super::Contender::Deferred(0),
             )
         };
         assert!(!push(&vec![0; BYTES_MAX]));
