@@ -7,7 +7,7 @@ use fulmar_sim::{Bug, Plan, run, shrink};
 
 const FRESH_COUNT: u64 = 12;
 /// Seeds that have found a bug.
-const MENDED: [u64; 3] = [217, 5_056, 10_000_625];
+const MENDED: [u64; 4] = [40, 217, 5_056, 10_000_625];
 
 fn assert_passes(seed: u64) {
     let report = run(&Plan::new(seed));

@@ -52,7 +52,7 @@ struct Period {
     failed_over: RangeSet,
     /// When a range was last failed over.
     failed_over_at: u64,
-    /// The machines whose nodes were removed or were in a branch, as bits.
+    /// The machines whose nodes were removed, tried to join a removed one, or were in a branch, as bits.
     outsiders: u16,
     /// It began with enough nodes and replicas to lose one of them.
     has_reserve: bool,
@@ -174,9 +174,26 @@ impl Timeline {
     pub(crate) fn note_view(&mut self, machine: usize, view: &ClusterView, now: u64) {
         self.note_topology(view.topology(), now);
         self.names[machine] = Some(view.own());
-        if let (Some(period), true) = (self.periods.last_mut(), view.status().is_provisional) {
+        let is_outside = view.status().is_provisional || self.joins_removed_node(view);
+        if let (Some(period), true) = (self.periods.last_mut(), is_outside) {
             period.outsiders |= 1 << machine;
         }
+    }
+
+    /// Whether a node is no member yet, and forwards to one that it does not know to be removed.
+    fn joins_removed_node(&self, view: &ClusterView) -> bool {
+        let is_absent = |node| {
+            self.decided
+                .as_ref()
+                .is_some_and(|one| one.member(node).is_none())
+        };
+        !self.is_calm()
+            && is_absent(view.own())
+            && view
+                .topology()
+                .members()
+                .iter()
+                .any(|one| is_absent(one.id))
     }
 
     fn note_topology(&mut self, topology: &Arc<Topology>, now: u64) {
