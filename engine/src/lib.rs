@@ -51,6 +51,8 @@ mod key;
 pub mod limits;
 mod order;
 mod prefetch;
+#[doc(hidden)]
+pub mod probe;
 mod slab;
 mod stats;
 mod time;

@@ -19,7 +19,7 @@ use crate::limits::{
     EVACUATED_CHUNKS_MAX, PAGE_BYTES, PAGES_PER_RESERVED, RESERVED_PAGES_MAX, RETURNED_PAGES_MAX,
 };
 use crate::order::{Lists, Queues};
-use crate::slab::{Handle, PAGE_TABLE_ENTRY_BYTES};
+use crate::slab::{ClassId, Handle, PAGE_TABLE_ENTRY_BYTES};
 use crate::time::Time;
 use crate::wheel::Wheel;
 
@@ -176,6 +176,13 @@ impl Cache {
         let pages_count = self.slab.resident_max();
         let free_count = pages_count.saturating_sub(self.slab.in_use_count());
         free_count.saturating_sub(self.reserve_count(pages_count)) * PAGE_BYTES
+    }
+
+    /// The same, and the free nodes of trees, which can be moved together into free pages.
+    pub fn unused_bytes(&self) -> usize {
+        self.free_bytes()
+            + self.slab.free_chunks_count(ClassId::NODE) / ClassId::NODE.chunks_per_page()
+                * PAGE_BYTES
     }
 
     /// Bytes that are in use and would be free without the items that may go.

@@ -12,6 +12,7 @@ use crate::collection::tree::{Format, NewEntry, NodesNeeded, Tree, TreeMut};
 use crate::collection::{Collection, CollectionType, FieldDeadline, Found, PackedBuffer, score_of};
 use crate::error::StoreError;
 use crate::item::Meta;
+use crate::probe;
 use crate::slab::{ClassId, Handle};
 
 /// A collection that is being changed.
@@ -82,6 +83,7 @@ impl<'c> Editor<'c> {
         value: &[u8],
         deadline: FieldDeadline,
     ) -> Result<Put, StoreError> {
+        probe::count(|work| work.elements += 1);
         debug_assert!(self.kind == CollectionType::Hash || !deadline.is_set());
         debug_assert!(match self.kind {
             CollectionType::Hash => true,
@@ -181,6 +183,7 @@ impl<'c> Editor<'c> {
 
     /// Removes the element with this name, from anything but a list; false if there is none. O(log n).
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        probe::count(|work| work.elements += 1);
         self.save_named(name);
         let removed = match self.content {
             Content::Packed(buffer) => (buffer.view().find(name).map(|found| found.bytes))
@@ -197,6 +200,7 @@ impl<'c> Editor<'c> {
     /// Adds an element to a list, so that it has this rank. O(log n).
     pub fn insert(&mut self, rank: usize, element: &[u8]) -> Result<(), StoreError> {
         assert!(self.kind.is_list() && rank <= self.view().len());
+        probe::count(|work| work.elements += 1);
         self.check_lengths(element, &[])?;
         match self.content {
             Content::Packed(buffer) if buffer.has_room(element, &[]) => {

@@ -1,14 +1,14 @@
 //! Making room: a class that needs a chunk gets a page from a class with older items, or evicts one of its
 //! own items.
 
-use crate::cache::donor;
-use crate::cache::{Cache, End, Need};
+use crate::cache::{Cache, End, Need, donor};
 use crate::error::StoreError;
 use crate::limits::{
     DONORS_PER_LOOK_MAX, EVACUATED_AT_ONCE_BYTES, EVACUATED_BY_THE_WAY, EVACUATED_CHUNKS_MAX,
     EVICTIONS_PER_LOOK,
 };
 use crate::order::Queues;
+use crate::probe::{self, Evicted};
 use crate::slab::{ClassId, Handle};
 
 impl Cache {
@@ -171,6 +171,10 @@ impl Cache {
         } else {
             self.report_end(range, handle, End::Evicted);
             self.stats.evicted += 1;
+            probe::report_eviction(|| Evicted {
+                key: self.item(handle).key().to_vec(),
+                has_deadline: self.deadline(handle).is_some(),
+            });
             self.sample_evicted(handle, hash);
             self.remember(handle, hash);
         }

@@ -78,6 +78,7 @@ use crate::item::{Layout, Meta, key_of};
 use crate::key::{Database, Key, KeyHasher};
 use crate::limits::{ELEMENTS_MAX, NODE_BYTES, PAGE_BYTES};
 use crate::order::{ListId, ListKind, Lists};
+use crate::probe;
 use crate::slab::{CLASSES_COUNT, ClassId, Handle, Populate, Slab};
 use crate::stats::Stats;
 use crate::time::Time;
@@ -293,6 +294,7 @@ impl Cache {
 
     #[inline(always)]
     fn find(&self, key: &Key<'_>) -> Option<Handle> {
+        probe::count(|work| work.keys += 1);
         let slab = &self.slab;
         self.index.find(
             slab,

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::tree::Tree;
 use super::{CollectionType, Element, FieldDeadline, Packed};
 use crate::limits::PACKED_ELEMENTS_MAX;
+use crate::probe;
 
 /// Up to this many elements are counted for a size; of more, a sample is taken.
 const COUNTED_ELEMENTS_MAX: usize = 1_024;
@@ -110,6 +111,10 @@ impl<'a> Collection<'a> {
         mut visit: impl FnMut(Element<'a>) -> bool,
     ) {
         assert!(ranks.end <= self.len());
+        let mut visit = |element| {
+            probe::count(|work| work.elements += 1);
+            visit(element)
+        };
         match (self.0, direction) {
             _ if ranks.is_empty() => {}
             (Form::Tree(tree), _) => tree.visit(ranks, direction, &mut visit),

@@ -1,0 +1,57 @@
+//! Tells a simulator what the caches of its thread do. Without the feature `probe` this compiles to nothing.
+
+#[cfg(feature = "probe")]
+use std::cell::{Cell, RefCell};
+
+#[cfg(feature = "probe")]
+thread_local! {
+    static WORK: Cell<Work> = const { Cell::new(Work { keys: 0, elements: 0 }) };
+    /// `None` until somebody asks for them.
+    static EVICTED: RefCell<Option<Vec<Evicted>>> = const { RefCell::new(None) };
+}
+
+/// How much was done.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Work {
+    /// Keys that were looked up.
+    pub keys: u64,
+    /// Elements of collections that were read, written or removed.
+    pub elements: u64,
+}
+
+/// An item that was evicted.
+#[derive(Clone, Debug)]
+pub struct Evicted {
+    /// Its key.
+    pub key: Vec<u8>,
+    /// Whether it had a TTL.
+    pub has_deadline: bool,
+}
+
+/// The work since the last call.
+#[cfg(feature = "probe")]
+pub fn take_work() -> Work {
+    WORK.take()
+}
+
+/// The evictions since the last call.
+#[cfg(feature = "probe")]
+pub fn take_evicted() -> Vec<Evicted> {
+    EVICTED.replace(Some(Vec::new())).unwrap_or_default()
+}
+
+#[inline(always)]
+pub(crate) fn count(_add: impl FnOnce(&mut Work)) {
+    #[cfg(feature = "probe")]
+    {
+        let mut work = WORK.get();
+        _add(&mut work);
+        WORK.set(work);
+    }
+}
+
+#[inline(always)]
+pub(crate) fn report_eviction(_item: impl FnOnce() -> Evicted) {
+    #[cfg(feature = "probe")]
+    EVICTED.with_borrow_mut(|all| all.as_mut().map(|all| all.push(_item())));
+}
