@@ -25,6 +25,7 @@ impl Settings {
             // Backup scripts ask for it by CONFIG GET, from another working directory.
             directory: std::path::absolute(directory).unwrap_or_else(|_| directory.clone()),
             every: (every > 0).then(|| seconds(every)),
+            loads_protected_keys: self.snapshot_max_age.is_none(),
             age_max: seconds(
                 (self.snapshot_max_age).unwrap_or_else(|| every.saturating_add(GRACE_SECONDS)),
             ),

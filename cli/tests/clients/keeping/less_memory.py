@@ -100,9 +100,23 @@ def a_cluster_gives_up_replicas_first(context):
             for node in cluster.nodes:
                 node.flags["max_memory"] = limit
                 node.start()
-            wait_until(lambda: all(node.log_lines("copies to be filled") for node in cluster.nodes), 30, "they serve")
+            wait_until(lambda: all(node.log_lines("waiting for memory") for node in cluster.nodes), 30, "they serve")
             require(first.call("DBSIZE") >= least and first.log_lines("did not fit"), f"{first.call('DBSIZE')} keys in {limit}")
             for node in cluster.nodes:
                 node.call("CONFIG", "SET", "maxmemory", 256 << 20)
             cluster.wait_ready()
             cluster.verify()
+
+
+@check(timeout=100, **ONCE)
+def a_cluster_says_that_replicas_do_not_fit(context):
+    with Cluster(context, 2, eviction="noeviction", max_memory="128MiB") as cluster:
+        with cluster.nodes[0].connect() as link:
+            send_all(link, (("SETRANGE", number, 10_000, "x") for number in range(6_000)))
+        small = cluster.make_node()
+        small.flags["max_memory"] = "24MiB"
+        small.start()
+        wait_until(lambda: small.log_lines("waiting for memory"), 30, "the log says it")
+        require("memory" in (ready := str(small.http("/-/readyz"))), ready)
+        require("waiting for memory" in str(small.status()), "the status does not say it")
+        small.kill()

@@ -29,6 +29,16 @@ def master_of(node):
     return node.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
 
 
+def senior_first(cluster):
+    return sorted(cluster.nodes, key=lambda node: node.port != int(master_of(node)[1]))
+
+
+def save_and_cut_power(cluster):
+    for act in (lambda node: node.call("SAVE"), Node.pause, Node.kill):
+        for node in cluster.nodes:
+            act(node)
+
+
 @check(timeout=100, **ONCE)
 def stopped_and_started(context):
     """All nodes, of which one keeps an old snapshot; a single one, which must bring back no deleted key; all by signals."""
@@ -113,9 +123,7 @@ def a_lone_node_waits_for_the_other_snapshots(context):
         with cluster.nodes[0].connect() as link:
             send_all(link, (("SET", number, number) for number in range(300)))
         want = state(cluster.nodes[0].port)
-        for act in (lambda node: node.call("SAVE"), Node.pause, Node.kill):
-            for node in cluster.nodes:
-                act(node)
+        save_and_cut_power(cluster)
         cluster.nodes[0].start()
         time.sleep(12)
         for node in cluster.nodes[1:]:
@@ -129,7 +137,7 @@ def a_node_without_its_snapshot_waits(context):
     """The senior of two nodes is a quorum by itself. It would otherwise go on after 10 s, and empty all ranges."""
     with Cluster(context, 2, start=False) as cluster:
         start_with_snapshots(cluster)
-        senior, junior = sorted(cluster.nodes, key=lambda node: node.port != int(master_of(node)[1]))
+        senior, junior = senior_first(cluster)
         with senior.connect() as link:
             send_all(link, (("SET", number, number) for number in range(300)))
         want = state(senior.port)
@@ -208,3 +216,33 @@ def sentinel_clients_outlive_their_master(context):
         count = ioredis.output("stdout").count("wrote")
         wait_until(lambda: ioredis.output("stdout").count("wrote") > count + 10, 30, "ioredis goes on")
         ioredis.kill()
+
+
+@check(timeout=100, **ONCE)
+def a_good_snapshot_comes_late(context):
+    """After a power cut the senior of two nodes starts first, and its file is damaged."""
+    with Cluster(context, 2, start=False) as cluster:
+        start_with_snapshots(cluster)
+        senior, junior = senior_first(cluster)
+        with senior.connect() as link:
+            send_all(link, [*(("SET", number, number) for number in range(300)), ("WAIT", 1, 5_000)])
+        save_and_cut_power(cluster)
+        os.truncate(f"{senior.flags['snapshot_dir']}/cache.snapshot", 100)
+        senior.start()
+        time.sleep(13)
+        junior.start()
+        cluster.wait_ready()
+        require(senior.call("DBSIZE") == 300, "keys are lost")
+
+
+@check(timeout=100, **ONCE)
+def stopped_one_by_one_without_an_alarm(context):
+    with Cluster(context, 3, start=False) as cluster:
+        start_with_snapshots(cluster)
+        with cluster.nodes[0].connect() as link:
+            send_all(link, (("SET", number, number) for number in range(300)))
+        for node in cluster.nodes:
+            node.terminate()
+        cluster.start()
+        require(cluster.nodes[0].call("DBSIZE") == 300, "keys are lost")
+        require(not any(node.log_lines("keys are lost") for node in cluster.nodes), "a false alarm")

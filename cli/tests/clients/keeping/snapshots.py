@@ -277,3 +277,31 @@ def a_full_server_comes_back_whole(context):
         time.sleep(0.3)
     with context.serve(**options) as server, loaded(server.port) as link:
         require(link.ok("LRANGE", "jobs", 0, -1) in ([b"two", b"one done"], [b"one", b"two"]), "the script was cut")
+
+
+@check(timeout=60, **ONCE)
+def a_sliding_ttl_does_not_restart_a_large_key(context):
+    with crashing(context, snapshot_dir=tempfile.mkdtemp()) as server, loaded(server.port) as link:
+        name = "n" * 200
+        send_all(link, (("HSET", name, number, "v" * 500) for number in range(20_000)))
+        link.ok("BGSAVE")
+
+        def is_done():
+            send_all(link, [("HSET", name, 1, 1), ("EXPIRE", name, random.randrange(900, 9_000))] * 20)
+            return b"rdb_bgsave_in_progress:0" in link.ok("INFO", "persistence")
+
+        wait_until(is_done, 20, "the snapshot ends", interval=0)
+        require(b"rdb_last_bgsave_status:ok" in link.ok("INFO", "persistence"), server.log_tail())
+
+
+@check(timeout=30, **ONCE)
+def protected_keys_load_at_any_age(context):
+    """SAVE wrote this file long ago. It has a list of three jobs."""
+    old = (HERE / "old-jobs.snapshot").read_bytes()
+    for options, count in (({"eviction": "noeviction"}, 3), ({"eviction": "volatile-lru"}, 3), ({}, 0),
+                           ({"eviction": "noeviction", "snapshot_max_age": 60}, 0)):
+        folder = pathlib.Path(tempfile.mkdtemp())
+        (folder / "cache.snapshot").write_bytes(old)
+        with context.serve(snapshot_dir=str(folder), **options) as server, loaded(server.port) as link:
+            equal(link.ok("LLEN", "jobs"), count, f"jobs with {options}")
+        require(count or old in [file.read_bytes() for file in folder.iterdir()], "the unused file is overwritten")

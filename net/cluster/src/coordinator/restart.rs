@@ -87,11 +87,24 @@ impl Coordinator {
     pub fn restart_wait_ms(&self) -> u64 {
         if self.were_all_stopped() {
             STOPPED_WAIT_MS
-        } else if self.restart.has_restored && !self.hears_earlier_process() {
+        } else if self.may_have_snapshots() && !self.hears_earlier_process() {
             LOADING_WAIT_MS
         } else {
             RESTART_WAIT_MS
         }
+    }
+
+    fn may_have_snapshots(&self) -> bool {
+        let members = self
+            .decided
+            .as_ref()
+            .map_or(&[][..], |topology| topology.members());
+        self.restart.has_restored
+            || self.config.expects_snapshots && !self.is_current()
+            || self
+                .restored_by(members)
+                .values()
+                .any(|ranges| !ranges.is_empty())
     }
 
     /// Whether a member has not restarted. Then no snapshot counts.

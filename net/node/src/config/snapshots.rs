@@ -15,17 +15,14 @@ pub struct SnapshotConfig {
     pub every: Option<Duration>,
     /// A snapshot that writes may have followed is loaded only if it is younger than this.
     pub age_max: Duration,
+    /// Of an older one, the keys that the eviction policy protects are loaded all the same.
+    pub loads_protected_keys: bool,
 }
 
 impl SnapshotConfig {
     /// The snapshot.
     pub fn file(&self) -> PathBuf {
         self.directory.join(SNAPSHOT_FILE)
-    }
-
-    /// Where a snapshot that could not be loaded is kept, once there is a new one.
-    pub(crate) fn refused_file(&self) -> PathBuf {
-        self.directory.join("cache.snapshot.refused")
     }
 
     /// Has the id of the snapshot that was there when the node last began to serve.

@@ -1,20 +1,29 @@
 //! The files of snapshots.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use fulmar_shard::snapshot::ReadAt;
 
+/// The names for a snapshot that was not loaded, once there is a new one: `.refused`, `.refused.2` and so on.
+pub fn kept_names(path: &Path) -> impl Iterator<Item = PathBuf> {
+    (1..=u16::MAX).map(|number| match number {
+        1 => path.with_extension("snapshot.refused"),
+        _ => path.with_extension(format!("snapshot.refused.{number}")),
+    })
+}
+
 /// Opens the files of snapshots.
 pub trait SnapshotFiles {
-    /// Begins a file that is to replace the one at `path`. That one is renamed to `keep_as` then, if this is given.
+    /// Begins a file that is to replace the one at `path`. Unless that one has the id `replaces`, it is kept under
+    /// the first free one of its [`kept_names`].
     ///
     /// # Errors
     /// The writing can't be started.
     fn create_snapshot(
         &self,
         path: &Path,
-        keep_as: Option<&Path>,
+        replaces: Option<u64>,
     ) -> io::Result<Box<dyn NewSnapshot>>;
 
     /// Opens one for reading.

@@ -3,19 +3,24 @@
 use std::io;
 
 use fulmar_cluster::{NodeId, RangeSet};
-use fulmar_shard::Shard;
+use fulmar_engine::Eviction;
 use fulmar_shard::snapshot::{Contents, Damage, Occasion, Summary, read_id};
+use fulmar_shard::{Bug, Shard};
 
 use crate::config::Config;
 use crate::config::snapshots::SnapshotConfig;
 use crate::host::Host;
 
+pub(super) const KEPT: &str = "It is kept, and renamed to cache.snapshot.refused (or .refused.2 and so on) by the next snapshot";
+
 /// The snapshot that a node starts with.
 pub(crate) struct Found {
     /// `None`: it starts empty.
     pub(super) contents: Option<Contents>,
-    /// There is a file that is not loaded.
-    pub(super) is_refused: bool,
+    /// Only its keys without a TTL are loaded.
+    pub(super) skips_expiring: bool,
+    /// The other members of its cluster are likely to load snapshots, whatever has become of this one.
+    pub(crate) is_expected: bool,
     /// The ranges of which the node was last the primary.
     pub(crate) primaries: RangeSet,
     /// The seeds for the node's hash function.
@@ -27,7 +32,9 @@ impl Found {
     pub(crate) fn examine(config: &Config, own: Option<NodeId>, host: &dyn Host) -> Self {
         let mut found = Self {
             contents: None,
-            is_refused: false,
+            skips_expiring: false,
+            is_expected: (config.snapshots.as_ref())
+                .is_some_and(|one| one.every.is_some() && !one.age_max.is_zero()),
             primaries: RangeSet::EMPTY,
             seeds: std::array::from_fn(|_| host.random()),
         };
@@ -38,21 +45,21 @@ impl Found {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return found,
             opened => opened.map_err(Damage::from).and_then(Contents::open),
         };
+        found.is_expected = true;
         let checked = opened
             .map_err(|damage| damage.to_string())
             .and_then(|mut contents| {
                 check_fit(&contents.summary, config, own)?;
-                check_age(&mut contents, snapshots, host)?;
+                let skips = check_age(&mut contents, (snapshots, config.eviction), host);
+                found.is_expected = skips.is_ok();
+                found.skips_expiring = skips?;
                 Ok(contents)
             });
         match checked {
             Ok(contents) => {
                 (found.seeds, found.contents) = (contents.summary.seeds, Some(contents));
             }
-            Err(why) => {
-                found.is_refused = true;
-                report_refusal(snapshots, &why, host);
-            }
+            Err(why) => report_refusal(snapshots, &why, host),
         }
         found
     }
@@ -69,7 +76,7 @@ fn check_fit(summary: &Summary, config: &Config, own: Option<NodeId>) -> Result<
     let count = summary.databases_count();
     if own.is_some() && summary.node != own {
         Err(
-            "it was not written by this node of the cluster; move data in with `fulmar import`"
+            "it was not written by this node of the cluster; `fulmar import` restores it"
                 .to_owned(),
         )
     } else if count > usize::from(config.databases) {
@@ -79,12 +86,12 @@ fn check_fit(summary: &Summary, config: &Config, own: Option<NodeId>) -> Result<
     }
 }
 
-/// A snapshot that writes may have followed brings back what they deleted.
+/// A snapshot that writes may have followed brings back what they deleted. Returns whether its keys with a TTL are too old.
 fn check_age(
     contents: &mut Contents,
-    config: &SnapshotConfig,
+    (config, eviction): (&SnapshotConfig, Eviction),
     host: &dyn Host,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let (summary, mark) = (&contents.summary, mark_of(contents.id()));
     let used = host.read(&config.used_file());
     // If it could not be marked later, it would count as the last state for ever.
@@ -93,14 +100,19 @@ fn check_age(
         && (host.replace(&config.used_file(), &used.unwrap_or_default())).is_ok();
     let age_ms = (host.unix_time().as_millis()).saturating_sub(summary.unix_ms.into());
     let (seconds, seconds_max) = (age_ms / 1_000, config.age_max.as_secs());
+    let is_old = age_ms >= config.age_max.as_millis();
     if is_last_state {
-        Ok(())
-    } else if age_ms < config.age_max.as_millis() {
+        Ok(false)
+    } else if !is_old
+        || config.loads_protected_keys
+            && !eviction.may_lose(false)
+            && !Bug::DropsProtectedKeys.is_on()
+    {
         contents.summary.occasion = Occasion::Running;
         tracing::warn!(
             "the snapshot is {seconds} s old, and keys that were deleted since then come back"
         );
-        Ok(())
+        Ok(is_old && eviction.may_lose(true))
     } else {
         Err(format!(
             "writes may have followed it, and it is {seconds} s old; --snapshot-max-age is {seconds_max}"
@@ -112,10 +124,14 @@ fn mark_of(id: u64) -> Vec<u8> {
     format!("{id:016x}\n").into_bytes()
 }
 
+/// The id of the snapshot on the disk.
+pub(super) fn stored_id(config: &SnapshotConfig, host: &dyn Host) -> Option<u64> {
+    Some(read_id(&*host.open_snapshot(&config.file()).ok()?).ok()?.0)
+}
+
 /// To be called before the node serves, whether it has loaded the snapshot or not.
 pub(super) fn mark_used(config: &SnapshotConfig, host: &dyn Host) {
-    let file = host.open_snapshot(&config.file()).ok();
-    if let Some((id, _)) = file.and_then(|file| read_id(&*file).ok())
+    if let Some(id) = stored_id(config, host)
         && let Err(error) = host.replace(&config.used_file(), &mark_of(id))
     {
         tracing::error!("cannot write {}: {error}", config.used_file().display());
@@ -124,9 +140,8 @@ pub(super) fn mark_used(config: &SnapshotConfig, host: &dyn Host) {
 
 pub(super) fn report_refusal(config: &SnapshotConfig, why: &str, host: &dyn Host) {
     tracing::error!(
-        "starting empty: {} is not loaded, because {why}. It is kept, after the next snapshot as {}",
-        config.file().display(),
-        config.refused_file().display()
+        "starting empty: {} is not loaded, because {why}. {KEPT}",
+        config.file().display()
     );
     mark_used(config, host);
 }

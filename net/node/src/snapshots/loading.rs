@@ -11,7 +11,7 @@ use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Blocks, Contents, Damage, Pass, Placed};
 use fulmar_shard::{Budget, Charge, Now, Shard, ShardMask};
 
-use super::found::report_refusal;
+use super::found::{KEPT, report_refusal};
 use super::work::{Pace, take_all};
 use crate::process::locks::lock;
 use crate::shards::dispatch::Dispatcher;
@@ -184,7 +184,10 @@ impl Reader {
         }
         let records =
             load.contents.summary.streams[stream].place(&self.block, dispatcher.placement());
-        let records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
+        let mut records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
+        if process.snapshots.skips_expiring {
+            records.retain(|record| !record.has_deadline());
+        }
         let shards =
             (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
         if self.waits_count < WAITS_MAX
@@ -286,14 +289,26 @@ impl Reader {
         dropped = dropped.min(summary.items_count().saturating_sub(items));
         if dropped > 0 {
             tracing::error!(
-                "{dropped} items did not fit --max-memory or --max-value-size. The snapshot \
-                 is kept, after the next one as {}",
-                config.refused_file().display()
+                "{dropped} items did not fit --max-memory or --max-value-size, so the snapshot is not loaded whole. {KEPT}"
+            );
+        }
+        if snapshots.skips_expiring {
+            tracing::warn!(
+                "the snapshot's keys with a TTL are left out, since it is older than --snapshot-max-age. {KEPT}"
+            );
+        }
+        if process.cluster.is_none()
+            && let missing @ 1.. = summary.missing_ranges_count()
+        {
+            tracing::error!(
+                ranges = missing,
+                "keys are lost: the snapshot is of one node of a cluster; `fulmar import` restores those of all nodes"
             );
         }
         let mut state = lock(&snapshots.state);
         (state.load, state.ended_at) = (None, dispatcher.now().time);
-        state.keeps_old = damage.is_some() || dropped > 0;
+        let is_whole = damage.is_none() && dropped == 0 && !snapshots.skips_expiring;
+        state.replaceable = is_whole.then(|| self.load.contents.id());
         state.stats.loaded_items = items;
         if damage.is_none() {
             state.stats.saved_unix_ms = summary.unix_ms;

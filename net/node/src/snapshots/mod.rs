@@ -39,6 +39,8 @@ pub(crate) struct Snapshots {
     seeds: [u64; 4],
     /// See [`Found::primaries`].
     primaries: RangeSet,
+    /// See [`Found::skips_expiring`].
+    skips_expiring: bool,
     /// Some core may have work.
     is_active: AtomicBool,
     is_loading: AtomicBool,
@@ -53,8 +55,8 @@ struct State {
     restored: Option<(RangeSet, Occasion)>,
     /// The file was loaded, but the node has not served yet.
     is_unused: bool,
-    /// The file that is there was not loaded whole, so the next one must not replace it.
-    keeps_old: bool,
+    /// The id of the file that this process has written, or loaded whole. Any other must be kept.
+    replaceable: Option<u64>,
     attempt: Option<Arc<Attempt>>,
     /// One that was given up, but still waits for the disk. All others fail until it has ended.
     stalled: Option<Arc<Attempt>>,
@@ -109,6 +111,7 @@ impl Snapshots {
         let snapshots = Self {
             seeds: found.seeds,
             primaries: found.primaries,
+            skips_expiring: found.skips_expiring,
             is_active: AtomicBool::new(load.is_some()),
             is_loading: AtomicBool::new(load.is_some()),
             contended_ms: AtomicU64::new(0),
@@ -116,7 +119,7 @@ impl Snapshots {
                 load,
                 restored: None,
                 is_unused: false,
-                keeps_old: found.is_refused,
+                replaceable: None,
                 attempt: None,
                 stalled: None,
                 is_wanted: false,
@@ -289,6 +292,15 @@ impl Snapshots {
         if let Some(config) = self.config.as_ref().filter(|_| is_unused) {
             found::mark_used(config, host);
         }
+    }
+
+    /// The cluster has restarted without this node, so its snapshot may have the only copies of some keys.
+    pub(crate) fn keep_unused(&self) {
+        lock(&self.state).replaceable = None;
+        tracing::warn!(
+            "the cluster has restarted without this node's snapshot. {}; if keys are lost, `fulmar import` restores them",
+            found::KEPT
+        );
     }
 
     pub(crate) fn take_restored(&self) -> Option<(RangeSet, Occasion)> {

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Time;
-use fulmar_shard::snapshot::{Occasion, Summary, TooManyWrites, encode_header};
-use fulmar_shard::{Budget, Charge, Shard};
+use fulmar_shard::snapshot::{Occasion, Summary, encode_header};
+use fulmar_shard::{Budget, Bug, Charge, Shard};
 
 use super::watchdog::{STALLED, Watchdog};
 use super::work::{Pace, take_all};
@@ -27,6 +27,7 @@ const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
 /// While commands wait for several shards, all cores pause in every other period of this length.
 const PERIOD_US: u64 = 128;
 
+const ENDLESS: &str = "values are replaced faster than they can be saved";
 const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
 
 /// The occasion, the time and the number of items of a whole file; or why it was given up.
@@ -191,7 +192,9 @@ pub(super) fn release_stalled(state: &mut State) {
         && let Some(outcome) = attempt.file.take_outcome()
     {
         tracing::info!("the disk of the snapshots answers again");
-        state.keeps_old &= !(outcome.is_ok() && matches!(*lock(&attempt.ending), Some(Ok(_))));
+        if outcome.is_ok() && matches!(*lock(&attempt.ending), Some(Ok(_))) {
+            state.replaceable = Some(attempt.id);
+        }
         state.stalled = None;
     }
 }
@@ -205,6 +208,7 @@ fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
 }
 
 fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
+    assert!(state.attempt.is_none(), "one snapshot is written at a time");
     if state.stalled.is_some() {
         return Err(STALLED.to_owned());
     }
@@ -213,10 +217,12 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         .snapshots
         .require()
         .map_err(|error| error.to_string())?;
-    let keep_as = state.keeps_old.then(|| config.refused_file());
+    if Bug::OverwritesRefusedSnapshot.is_on() {
+        state.replaceable = super::found::stored_id(config, &*process.host);
+    }
     let file = (process
         .host
-        .create_snapshot(&config.file(), keep_as.as_deref()))
+        .create_snapshot(&config.file(), state.replaceable))
     .map_err(|error| describe(&error, dispatcher))?;
     let attempt = Attempt {
         id: process.host.random(),
@@ -240,11 +246,12 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
 }
 
 fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatcher<'_>) {
-    (state.attempt, state.ended_at) = (None, dispatcher.now().time);
+    let id = state.attempt.take().map(|attempt| attempt.id);
+    state.ended_at = dispatcher.now().time;
     state.ended_count += 1;
     match &result {
         Ok(_) => {
-            (state.keeps_old, state.is_unused) = (false, false);
+            (state.replaceable, state.is_unused) = (id, false);
             state.stats.saves_count += 1;
         }
         Err(failure) => {
@@ -311,14 +318,15 @@ impl Writer {
             Ok(is_caught_up) if self.overrun_bytes <= overrun_max / process.cores.len() => {
                 is_caught_up
             }
-            Ok(_) | Err(TooManyWrites) => {
-                attempt.close(Err(TOO_SLOW));
+            failed => {
+                attempt.close(Err(failed.map_or(ENDLESS, |_| TOO_SLOW)));
                 return Some(Pace::Now);
             }
         };
         attempt.are_caught_up[own.index()].store(is_caught_up, Relaxed);
         if is_caught_up && !std::mem::replace(&mut self.has_caught_up, true) {
-            attempt.behind_count.fetch_sub(1, Relaxed);
+            let behind_count = attempt.behind_count.fetch_sub(1, Relaxed);
+            assert!(behind_count > 0, "each core catches up once");
         }
         Some(if takes_step && !is_caught_up {
             Pace::Now

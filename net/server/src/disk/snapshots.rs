@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
-use fulmar_node::host::{NewSnapshot, ReadAt, SnapshotFiles};
+use fulmar_node::host::{NewSnapshot, ReadAt, SnapshotFiles, kept_names, read_id};
 use glommio::io::{DmaBuffer, DmaFile};
 use glommio::{GlommioError, LocalExecutor};
 use rustix::fs::{Advice, FlockOperation, fadvise, flock};
@@ -51,14 +51,14 @@ impl SnapshotFiles for System {
     fn create_snapshot(
         &self,
         path: &Path,
-        keep_as: Option<&Path>,
+        replaces: Option<u64>,
     ) -> io::Result<Box<dyn NewSnapshot>> {
         // The node bounds the backlog.
         let ((requests, received), (done, outcome)) = (unbounded(), bounded(1));
         let backlog_bytes = Arc::new(AtomicUsize::new(0));
         let job = Job {
             path: path.to_owned(),
-            keep_as: keep_as.map(Path::to_owned),
+            replaces,
             is_direct: self.has_rings,
             requests: received,
             backlog_bytes: Arc::clone(&backlog_bytes),
@@ -73,9 +73,7 @@ impl SnapshotFiles for System {
     }
 
     fn open_snapshot(&self, path: &Path) -> io::Result<Box<dyn ReadAt>> {
-        let file = File::open(path)?;
-        let _ = fadvise(&file, 0, None, Advice::Sequential);
-        Ok(Box::new(Opened(file.metadata()?.len(), file)))
+        Ok(Box::new(OpenedSnapshot::new(File::open(path)?)?))
     }
 }
 
@@ -109,9 +107,20 @@ impl SnapshotThread {
     }
 }
 
-struct Opened(u64, File);
+/// A snapshot's file, for reading.
+#[derive(Debug)]
+pub struct OpenedSnapshot(u64, File);
 
-impl ReadAt for Opened {
+impl OpenedSnapshot {
+    /// # Errors
+    /// The file's length can't be read.
+    pub fn new(file: File) -> io::Result<Self> {
+        let _ = fadvise(&file, 0, None, Advice::Sequential);
+        Ok(Self(file.metadata()?.len(), file))
+    }
+}
+
+impl ReadAt for OpenedSnapshot {
     fn bytes_count(&self) -> u64 {
         self.0
     }
@@ -160,7 +169,7 @@ impl NewSnapshot for Handle {
 
 struct Job {
     path: PathBuf,
-    keep_as: Option<PathBuf>,
+    replaces: Option<u64>,
     is_direct: bool,
     requests: Receiver<Request>,
     backlog_bytes: Arc<AtomicUsize>,
@@ -264,14 +273,18 @@ impl Job {
     }
 
     fn put_in_place(&self, aside: &Path) -> io::Result<()> {
-        match self
-            .keep_as
-            .as_ref()
-            .map(|kept| fs::rename(&self.path, kept))
-        {
-            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => fs::rename(aside, &self.path)?,
+        let old = System::default().open_snapshot(&self.path).ok();
+        let id = old.and_then(|old| read_id(&*old).ok()).map(|(id, _)| id);
+        if (id.is_none() || id != self.replaces) && self.path.is_file() {
+            let kept = kept_names(&self.path).find(|name| !name.exists());
+            let kept = kept.ok_or(io::ErrorKind::AlreadyExists)?;
+            fs::rename(&self.path, &kept)?;
+            tracing::warn!(
+                "the snapshot that was not loaded is now {}; delete it if it is not needed",
+                kept.display()
+            );
         }
+        fs::rename(aside, &self.path)?;
         sync_directory_of(&self.path)
     }
 }

@@ -17,6 +17,16 @@ pub struct Placed<'a> {
 }
 
 impl Placed<'_> {
+    /// The range of its key.
+    pub fn range(&self) -> u16 {
+        self.key.in_database(Database::FIRST).range()
+    }
+
+    /// Whether it is a value, or a part of one, that expires.
+    pub fn has_deadline(&self) -> bool {
+        self.record.deadline.is_some()
+    }
+
     /// How it changes the number of items.
     pub fn items_count(&self) -> i64 {
         match self.record.kind {

@@ -13,7 +13,7 @@ use super::record::{Kind, Label, Record};
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
 use crate::attributes::{self, Encoded};
 use crate::replica::{Member, changes_deadline, cursor_after, encode_elements, encode_members};
-use crate::{DelayedFlush, Now, Shard};
+use crate::{Bug, DelayedFlush, Now, Shard};
 
 /// A block is handed out when it has this much.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -24,9 +24,12 @@ const STEP_BYTES: usize = 8 << 10;
 const USES_PER_STEP: usize = STEP_ITEMS / 2;
 /// The most that a step writes, apart from its last record.
 const STEP_BYTES_MAX: usize = 1 << 20;
-/// The most keys whose new deadlines go into the summary, and their greatest length. Others are written again.
-const REDATED_MAX: usize = 512;
-const REDATED_KEY_BYTES_MAX: usize = 128;
+/// New deadlines go into the summary while they take less than this. Beyond that only those of values that are this
+/// many times as large do; smaller values are written again.
+const REDATED_BYTES: usize = 64 << 10;
+const REDATED_FACTOR: usize = 1_024;
+/// What such a deadline takes beside its key.
+const REDATED_ENTRY_BYTES: usize = 64;
 /// A stream is given up when it is this many times as long as its shard's memory, plus these bytes.
 const LENGTH_FACTOR_MAX: u64 = 4;
 const LENGTH_SLACK_BYTES: u64 = 256 << 20;
@@ -50,6 +53,7 @@ pub(crate) struct Saver {
     next_member: Option<Member>,
     /// Large items whose deadlines have changed since they were visited.
     redated: BTreeSet<(Label, Vec<u8>)>,
+    redated_bytes: usize,
     uses_count: u64,
     body: Vec<u8>,
 }
@@ -124,7 +128,11 @@ impl Saver {
     }
 
     fn step(&mut self, cache: &mut Cache, now: Now) {
-        let count = 1 + self.take_uses(cache) / USES_PER_STEP;
+        let mut count = 1 + self.take_uses(cache) / USES_PER_STEP;
+        // Few commands that each replace much can outrun the usual steps.
+        if self.sealed_bytes > 2 * cache.stats().pages_resident * PAGE_BYTES as u64 {
+            count = count.max(STEP_BYTES_MAX / STEP_BYTES);
+        }
         let end = self.block.len() + count.saturating_mul(STEP_BYTES).min(STEP_BYTES_MAX);
         let mut items_count = STEP_ITEMS * count;
         while self.block.len() < end {
@@ -163,6 +171,29 @@ impl Saver {
         block
     }
 
+    /// Has the summary tell a large item's deadline; false if writing the item again is cheap enough.
+    fn try_redate(&mut self, label: Label, key: &Key<'_>, cache: &Cache) -> bool {
+        let (entry, bytes) = (
+            (label, key.bytes().to_vec()),
+            key.bytes().len() + REDATED_ENTRY_BYTES,
+        );
+        if Bug::RewritesSlidingKeys.is_on() && key.bytes().len() > 128 {
+            return false;
+        }
+        if self.redated.contains(&entry) {
+            return true;
+        }
+        // The summary's length is limited, so values must be ever larger as it grows.
+        let factor = REDATED_FACTOR * (1 + self.redated_bytes / STEP_BYTES_MAX).pow(4);
+        let pays = self.redated_bytes < REDATED_BYTES
+            || cache.footprint(key, Time(0)) >= Some(bytes * factor);
+        if pays {
+            self.redated_bytes += bytes;
+            self.redated.insert(entry);
+        }
+        pays
+    }
+
     /// Notes that an item has changed, by this effect if one is known.
     pub(crate) fn note_write(&mut self, key: &Key<'_>, effect: Option<&[u8]>, cache: &mut Cache) {
         let label = self.label(key.database());
@@ -170,13 +201,8 @@ impl Saver {
             return cache.withdraw(key);
         };
         // A record of the new deadline would come too late for an item that is loaded after its old one.
-        if changes_deadline(changes) {
-            let entry = (label, key.bytes().to_vec());
-            let has_room = self.redated.len() < REDATED_MAX || self.redated.contains(&entry);
-            if !has_room || key.bytes().len() > REDATED_KEY_BYTES_MAX {
-                return cache.withdraw(key);
-            }
-            self.redated.insert(entry);
+        if changes_deadline(changes) && !self.try_redate(label, key, cache) {
+            return cache.withdraw(key);
         }
         self.write_withdrawn(cache);
         Record::new(Kind::Edit, label, key.bytes(), changes).encode(&mut self.block);
@@ -217,6 +243,7 @@ impl Shard {
             partial: None,
             next_member: None,
             redated: BTreeSet::new(),
+            redated_bytes: 0,
             uses_count: 0,
             body: Vec::new(),
         });

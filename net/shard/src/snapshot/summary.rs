@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use fulmar_cluster::NodeId;
+use fulmar_cluster::replication::SavedCopy;
+use fulmar_cluster::{NodeId, RANGES_COUNT};
 
 use super::record::{Label, number, put_number, put_text, text};
 use crate::SHARDS_COUNT_MAX;
@@ -72,6 +73,20 @@ impl Summary {
         highest.map_or(0, |number| number + 1)
     }
 
+    /// Its whole copies of ranges, if it is of a cluster's node.
+    pub fn copies(&self) -> impl Iterator<Item = SavedCopy> {
+        self.streams
+            .iter()
+            .flat_map(|stream| SavedCopy::decode_all(&stream.copies))
+    }
+
+    /// The number of ranges that were on other nodes.
+    pub fn missing_ranges_count(&self) -> usize {
+        self.node.map_or(0, |_| {
+            usize::from(RANGES_COUNT).saturating_sub(self.copies().count())
+        })
+    }
+
     /// When the last `flush_all` was asked for, and when it was to take effect.
     pub(super) fn flush_unix_ms(&self) -> [Option<u64>; 2] {
         let times = (self.streams.iter()).find_map(|stream| stream.deadlines.get(&FLUSH_LABEL));
@@ -135,7 +150,7 @@ impl Stream {
         for _ in 0..u8::try_from(number(input)?).ok()? {
             stream.databases.push((number(input)?, number(input)?));
         }
-        for _ in 0..u16::try_from(number(input)?).ok()? {
+        for _ in 0..number(input)? {
             let keys = stream.deadlines.entry(number(input)?).or_default();
             keys.insert(text(input)?.to_vec(), number(input)?);
         }
