@@ -16,7 +16,7 @@ pub(crate) struct Login {
     /// Connect with TLS; implied by a rediss:// URL
     #[arg(long)]
     pub(crate) tls: bool,
-    /// CA certificates used to verify the server (PEM)
+    /// CA certificates used to verify the server (PEM) [default: the system's]
     #[arg(long, value_name = "FILE", env = "FULMAR_TLS_CA_CERT_FILE")]
     pub(crate) tls_ca_cert_file: Option<PathBuf>,
     /// Client certificate, for servers that ask for one (PEM)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
-use std::io::BufWriter;
+use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,16 +12,17 @@ use clap::{Args, ValueEnum};
 use fulmar_commands::rdb::{Dialect, Entry, Writer, Written};
 use redis::FromRedisValue;
 
+use super::files::is_standard;
 use super::losses::Losses;
 use super::pipeline::{Pipeline, is_passing};
 use super::progress::Progress;
-use super::{Done, Failure, scan};
+use super::{Done, Failure, IS_STDOUT_TAKEN, scan};
 use crate::size::Size;
 use crate::tool::{Ending, Target};
 
 #[derive(Args)]
 pub(crate) struct Export {
-    /// File to write; it appears only when it is complete
+    /// File to write; it appears only when it is complete. - for stdout
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Oldest server that is to load the file
@@ -49,7 +50,13 @@ enum Format {
 
 impl Export {
     pub(crate) fn run(self) -> Done<Ending> {
-        if fs::metadata(&self.file).is_ok_and(|there| !there.is_file()) {
+        let is_piped = is_standard(&self.file);
+        IS_STDOUT_TAKEN.store(is_piped, Relaxed);
+        if is_piped && io::stdout().is_terminal() {
+            return Err(Failure::Other(
+                "stdout is a terminal; redirect it".to_owned(),
+            ));
+        } else if !is_piped && fs::metadata(&self.file).is_ok_and(|there| !there.is_file()) {
             return Err(Failure::Other(format!(
                 "{} is not an ordinary file",
                 self.file.display()
@@ -61,7 +68,11 @@ impl Export {
         let (losses, export) = (Losses::read(&self.target)?, Arc::new(self));
         let (written, own) = (Arc::clone(&aside), Arc::clone(&export));
         let job = move |progress: &Progress| {
-            (own.write(&written, progress)).map_err(|failure| failure.about(own.file.display()))
+            let result = match is_piped {
+                true => own.write(io::stdout().lock(), progress),
+                false => own.write_file(&written, progress),
+            };
+            result.map_err(|failure| failure.about(own.file.display()))
         };
         let ending = progress.watch(vec![job]);
         let _ = fs::remove_file(aside);
@@ -75,20 +86,26 @@ impl Export {
         }
     }
 
-    fn write(&self, aside: &Path, progress: &Progress) -> Done {
-        let mut server = Pipeline::new(self.target.connect()?)?;
+    fn write_file(&self, aside: &Path, progress: &Progress) -> Done {
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)
             .mode(0o600)
             .open(aside)?;
+        self.write(&file, progress)?;
+        file.sync_all()?;
+        Ok(fs::rename(aside, &self.file)?)
+    }
+
+    fn write(&self, out: impl Write, progress: &Progress) -> Done {
+        let mut server = Pipeline::to_all_keys(self.target.connect()?)?;
         let dialect = match self.format {
             Format::Common => Dialect::Common,
             Format::Redis => Dialect::Redis,
             Format::Valkey => Dialect::Valkey,
         };
         let libraries: Vec<u8> = scan::ask(&mut server, &[b"FUNCTION", b"DUMP"])?;
-        let mut writer = Writer::new(BufWriter::new(&file), dialect, &libraries)?;
+        let mut writer = Writer::new(BufWriter::new(out), dialect, &libraries)?;
         progress
             .total_count
             .store(scan::count(&mut server)?, Relaxed);
@@ -109,16 +126,11 @@ impl Export {
             }
             Ok(())
         })?;
-        writer
-            .finish()?
-            .into_inner()
-            .map_err(|error| error.into_error())?;
-        file.sync_all()?;
-        Ok(fs::rename(aside, &self.file)?)
+        Ok(writer.finish()?.flush()?)
     }
 }
 
-/// Calls `take` with each key and its payload. A full server evicts for a large one, so those come last.
+/// Calls `take` with each key and its payload. Large ones come last and one at a time, which bounds the memory here.
 fn read_keys(
     server: &mut Pipeline,
     progress: &Progress,

@@ -15,7 +15,7 @@ use super::loader::Loader;
 use super::pipeline::{Pipeline, error_in, is_passing};
 use super::progress::{Lag, Progress};
 use super::replica::Replica;
-use super::{Done, Failure, PATIENCE, scan, unix_ms};
+use super::{Done, Failure, PATIENCE, number, scan, unix_ms};
 use crate::node::NodeError;
 
 /// Writes wait for a batch until there are so many or so long ones, or none arrives for this time.
@@ -42,10 +42,6 @@ pub(super) struct Follower<'p> {
     applied_offset: u64,
     doubts: Doubts,
     copies: VecDeque<KeyCopy>,
-}
-
-fn number<N: std::str::FromStr>(arg: &[u8]) -> Option<N> {
-    str::from_utf8(arg).ok()?.parse().ok()
 }
 
 fn key_in_other_database(name: &'static str, args: &[&[u8]]) -> Option<Name> {
@@ -81,8 +77,10 @@ impl<'p> Follower<'p> {
     pub(super) fn run(mut self) -> Done {
         self.loader.load(|take| {
             self.replica.read_data(&mut |record| {
-                if let Record::Key(entry) = record {
-                    self.doubts.note_copy(entry, true);
+                match record {
+                    Record::Key(entry) => self.doubts.note_copy(entry, true),
+                    Record::StreamDatabase(database) => self.database = database,
+                    _ => {}
                 }
                 take(record)
             })

@@ -1,13 +1,11 @@
 //! `fulmar import`.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader, Seek};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use clap::Args;
-use fulmar_commands::rdb::{self, Record};
+use fulmar_commands::rdb::{self};
 
 use super::follower::Follower;
 use super::loader::Loader;
@@ -18,7 +16,7 @@ use super::progress::Progress;
 use super::replica::Replica;
 use super::sources::{RESHARDED, Sources};
 use super::tracking::Tracking;
-use super::{Done, Failure, memcached, scan};
+use super::{Done, Failure, files, memcached, scan};
 use crate::login::Login;
 use crate::node::{Node, NodeError, REPLY_MAX};
 use crate::size::Size;
@@ -26,9 +24,9 @@ use crate::tool::{Ending, Target};
 
 #[derive(Args)]
 pub(crate) struct Import {
-    /// RDB file of Redis 6 to 8 or Valkey
+    /// RDB file or append-only directory of Redis or Valkey, or snapshots of Fulmar; perhaps gzipped; - for stdin
     #[arg(value_name = "FILE", required_unless_present = "from")]
-    file: Option<PathBuf>,
+    file: Vec<PathBuf>,
     /// Running server, or any node of a cluster: redis://HOST:PORT, perhaps with USER:PASSWORD@, or rediss:// for TLS;
     /// or memcached://HOST:PORT,...
     #[arg(
@@ -39,7 +37,7 @@ pub(crate) struct Import {
         conflicts_with = "file"
     )]
     from: Option<String>,
-    /// CA certificates used to verify the source (PEM)
+    /// CA certificates used to verify the source (PEM) [default: the system's]
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
     from_ca_cert_file: Option<PathBuf>,
     /// Client certificate presented to the source (PEM)
@@ -70,15 +68,16 @@ impl Import {
     pub(crate) fn run(self) -> Done<Ending> {
         let (progress, import) = (Progress::new(self.rate), Arc::new(self));
         let losses = Losses::read(&import.target)?;
-        if import.follow && scan::count(&mut Pipeline::new(import.target.connect()?)?)? > 0 {
+        if import.follow && scan::count(&mut Pipeline::to_all_keys(import.target.connect()?)?)? > 0
+        {
             eprintln!(
                 "fulmar: the target is not empty; its keys stay unless the source has or writes them"
             );
         }
-        let ending = if let Some(path) = import.file.clone() {
+        let ending = if !import.file.is_empty() {
             let import = Arc::clone(&import);
             progress.watch(vec![move |progress: &Progress| {
-                (import.copy_file(&path, progress)).map_err(|failure| failure.about(path.display()))
+                files::copy(&import.file, &mut import.loader(progress)?, progress)
             }])
         } else if let Some(list) =
             (import.from.as_deref()).and_then(|url| url.strip_prefix(memcached::SCHEME))
@@ -105,36 +104,9 @@ impl Import {
 
     fn loader<'p>(&self, progress: &'p Progress) -> Done<Loader<'p>> {
         Ok(Loader::new(
-            Pipeline::new(self.target.connect()?)?,
+            Pipeline::to_all_keys(self.target.connect()?)?,
             progress,
         ))
-    }
-
-    /// An ordinary file is checked first, so that nothing of a damaged one is stored.
-    fn copy_file(&self, path: &Path, progress: &Progress) -> Done {
-        let (file, mut loader) = (File::open(path)?, self.loader(progress)?);
-        let metadata = file.metadata()?;
-        let (mut input, bytes_count) = (
-            BufReader::new(file),
-            metadata.is_file().then_some(metadata.len()),
-        );
-        if bytes_count.is_some() {
-            rdb::read(&mut input, bytes_count, &mut |record| -> Done {
-                progress
-                    .total_count
-                    .fetch_add(matches!(record, Record::Key(_)).into(), Relaxed);
-                Ok(())
-            })?;
-            input.rewind()?;
-        }
-        loader.load(|take| rdb::read(&mut input, bytes_count, take))?;
-        if !input.fill_buf()?.is_empty() {
-            progress.leave_out(
-                path.as_os_str().as_encoded_bytes(),
-                "what follows the RDB data, such as the commands of an append-only file",
-            );
-        }
-        Ok(())
     }
 
     fn source_login(&self) -> Login {
@@ -152,7 +124,7 @@ impl Import {
             ..self.source_login()
         };
         memcached::Source::connect(url, login)?
-            .copy_to(Pipeline::new(self.target.connect()?)?, progress)
+            .copy_to(Pipeline::to_all_keys(self.target.connect()?)?, progress)
     }
 
     /// Connects to the source, or to another node of its cluster.
@@ -187,16 +159,16 @@ impl Import {
 
     fn copy_servers(self: &Arc<Self>, progress: &Arc<Progress>) -> Done<Ending> {
         let sources = self.sources()?;
-        let is_cluster = sources.is_cluster;
+        let (is_cluster, is_fulmar) = (sources.is_cluster, sources.is_fulmar);
         // A node reports the changes to its own keys only.
-        if self.follow && is_cluster && sources.is_fulmar {
+        if self.follow && is_cluster && is_fulmar {
             return Err(Failure::Other(
                 "a cluster of Fulmar can't be followed; let the new nodes join it, and the old ones leave".to_owned(),
             ));
         }
         let job = |address: String| {
             let import = Arc::clone(self);
-            move |progress: &Progress| import.copy_server(&address, is_cluster, progress)
+            move |progress: &Progress| import.copy_server(&address, is_cluster, is_fulmar, progress)
         };
         let ending = progress.watch(sources.addresses().into_iter().map(job).collect())?;
         if let Ending::Well = ending {
@@ -205,11 +177,19 @@ impl Import {
         Ok(ending)
     }
 
-    fn copy_server(&self, address: &str, is_cluster: bool, progress: &Progress) -> Done {
-        let (mut source, mut loader) = (
-            Pipeline::new(self.connect(address)?)?,
-            self.loader(progress)?,
-        );
+    fn copy_server(
+        &self,
+        address: &str,
+        is_cluster: bool,
+        is_fulmar: bool,
+        progress: &Progress,
+    ) -> Done {
+        let open = if is_fulmar {
+            Pipeline::to_all_keys
+        } else {
+            Pipeline::new
+        };
+        let (mut source, mut loader) = (open(self.connect(address)?)?, self.loader(progress)?);
         progress
             .total_count
             .fetch_add(scan::count(&mut source)?, Relaxed);

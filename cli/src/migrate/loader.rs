@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use fulmar_commands::rdb::{Entry, Record};
+use fulmar_commands::{Exported, Scratch, rdb};
 
 use super::pipeline::{Pipeline, error_in, is_passing, is_passing_or_unknown};
 use super::progress::Progress;
-use super::{Done, Failure, unix_ms};
+use super::{Done, Failure, memcached, unix_ms};
 
 /// Keys wait until they have this much.
 const QUEUE_BYTES: usize = 48 << 10;
@@ -31,7 +32,7 @@ enum Stage {
     Dropped,
 }
 
-fn restore<T>((entry, payload): &(Entry, Vec<u8>), send: impl FnOnce(&[&[u8]]) -> T) -> T {
+pub(super) fn restore<T>(entry: &Entry, payload: &[u8], send: impl FnOnce(&[&[u8]]) -> T) -> T {
     let deadline = entry.deadline.unwrap_or(0).to_string();
     send(&[
         b"RESTORE",
@@ -73,6 +74,40 @@ impl<'p> Loader<'p> {
         result.and(flushed)
     }
 
+    /// Stores all keys of a scratch keyspace.
+    pub(super) fn load_scratch(&mut self, keys: &Scratch) -> Done {
+        (self.progress.total_count).fetch_add(keys.keys_count() as u64, Relaxed);
+        let mut flagged = Vec::new();
+        self.load(|take| {
+            keys.export(|entry, value| match value {
+                Exported::Payload(payload) => rdb::read_payload((&entry, &payload), take),
+                Exported::Flagged(flags, value) => {
+                    flagged.push((entry, flags, value));
+                    Ok(())
+                }
+            })
+        })?;
+        let mut items = Vec::new();
+        for (entry, flags, value) in flagged {
+            if items.len() >= memcached::KEYS_PER_STEP || entry.database != self.target.database() {
+                memcached::store(&std::mem::take(&mut items), &mut self.target, self.progress)?;
+            }
+            self.take(Record::Key(&entry))?;
+            self.pace(value.len());
+            if !self.has_dropped() {
+                let seconds = entry
+                    .deadline
+                    .map_or(0, |ms| ms.unsigned_abs().div_ceil(1_000));
+                items.push(memcached::Item {
+                    key: entry.key,
+                    flags: format!("F{flags} T{seconds}"),
+                    value,
+                });
+            }
+        }
+        memcached::store(&items, &mut self.target, self.progress)
+    }
+
     /// Deletes keys, if the target has their database.
     pub(super) fn delete(&mut self, database: u64, keys: &[Vec<u8>]) -> Done {
         if keys.is_empty() || !self.target.select(database)? {
@@ -101,7 +136,7 @@ impl<'p> Loader<'p> {
         match (record, self.stage) {
             (Record::Key(entry), _) => self.begin(entry)?,
             (Record::Library(text), _) => self.load_library(text)?,
-            (_, Stage::Dropped) => {}
+            (Record::StreamDatabase(_), _) | (_, Stage::Dropped) => {}
             (Record::Lacking(kind), _) => self.leave_out(&format!("Fulmar has no type {kind}")),
             (Record::Part(payload), Stage::Named) => {
                 self.queue_bytes += self.entry.key.len() + payload.len();
@@ -187,9 +222,12 @@ impl<'p> Loader<'p> {
             std::mem::take(&mut self.queue_bytes),
         );
         self.pace(bytes_count);
-        (queue.iter()).try_for_each(|one| restore(one, |args| self.target.push(args)))?;
+        (queue.iter())
+            .try_for_each(|one| restore(&one.0, &one.1, |args| self.target.push(args)))?;
         for (one, reply) in queue.iter().zip(self.target.finish()?) {
-            match restore(one, |args| self.target.lasting_error(args, &reply))? {
+            match restore(&one.0, &one.1, |args| {
+                self.target.lasting_error(args, &reply)
+            })? {
                 Some(error) if one.0 == self.entry => self.leave_out(&error),
                 Some(error) => self.progress.leave_out(&one.0.key, &error),
                 None => _ = self.progress.copied_count.fetch_add(self.count(), Relaxed),

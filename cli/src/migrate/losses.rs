@@ -13,7 +13,10 @@ pub(super) struct Losses(BTreeMap<String, Option<String>>);
 impl Losses {
     /// Reads the counters so far.
     pub(super) fn read(target: &Target) -> Done<Self> {
-        let mut first = target.connect()?;
+        Ok(Self::read_from(&mut target.connect()?))
+    }
+
+    pub(super) fn read_from(first: &mut Node) -> Self {
         let (own, login) = (first.address().to_owned(), first.login().clone());
         let addresses = first.members().unwrap_or_default().into_iter().chain([own]);
         let ask = |address: String| {
@@ -22,7 +25,7 @@ impl Losses {
             (address, info.ok())
         };
         // Members may be unreachable from here, and each then takes seconds.
-        Ok(Self(thread::scope(|scope| {
+        Self(thread::scope(|scope| {
             let threads: Vec<_> = addresses
                 .map(|address| scope.spawn(move || ask(address)))
                 .collect();
@@ -30,7 +33,7 @@ impl Losses {
                 .into_iter()
                 .flat_map(|thread| thread.join())
                 .collect()
-        })))
+        }))
     }
 
     /// A field by the run id of each process, since one may have two addresses.
@@ -53,6 +56,15 @@ impl Losses {
         self.counts(name).into_iter().map(rise).sum()
     }
 
+    /// Whether ranges have lost all their copies meanwhile, or may be beyond a partition.
+    pub(super) fn lacks_ranges_since(&self, earlier: &Self) -> bool {
+        self.rise_since(earlier, "cluster_lost_ranges") > 0
+            || self
+                .counts("cluster_provisional")
+                .into_values()
+                .any(|flag| flag > 0)
+    }
+
     /// Prints what was lost since these counters were read; false if nothing was.
     pub(super) fn report(&self, target: &Target) -> Done<bool> {
         let now = Self::read(target)?;
@@ -62,19 +74,19 @@ impl Losses {
             .max()
             .unwrap_or(1);
         if (now.counts("evicted_keys").len() as u64) < members_count {
-            println!(
+            say!(
                 "keys may have been evicted unnoticed: that check needs CLUSTER STATUS, and INFO at each node"
             );
         }
         let evicted_count = now.rise_since(self, "evicted_keys");
         if evicted_count > 0 {
-            println!("Fulmar is full, and has evicted {evicted_count} keys meanwhile");
+            say!("Fulmar is full, and has evicted {evicted_count} keys meanwhile");
         }
         let has_failed = now.rise_since(self, "cluster_elections") > 0
             || (self.0.iter())
                 .any(|(address, info)| info.is_some() && now.0.get(address) == Some(&None));
         if has_failed {
-            println!("a node of Fulmar has failed meanwhile, so its last writes may be lost");
+            say!("a node of Fulmar has failed meanwhile, so its last writes may be lost");
         }
         Ok(evicted_count > 0 || has_failed)
     }

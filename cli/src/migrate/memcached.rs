@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,18 +16,21 @@ use crate::node::{Node, NodeError, REPLY_MAX};
 pub(super) const SCHEME: &str = "memcached://";
 const PORT: u16 = 11_211;
 /// So many values are in memory at a time.
-const KEYS_PER_STEP: usize = 100;
+pub(super) const KEYS_PER_STEP: usize = 100;
+/// How long and how often a server is asked again whose crawler has other work.
+const BUSY_MAX: Duration = Duration::from_secs(600);
+const BUSY_GAP: Duration = Duration::from_millis(200);
 const LINE_BYTES_MAX: u64 = 4_096;
 /// A greater number is a Unix time.
 const RELATIVE_SECONDS_MAX: i64 = 30 * 24 * 60 * 60;
 
 pub(super) struct Source(Node);
 
-struct Item {
-    key: Vec<u8>,
+pub(super) struct Item {
+    pub(super) key: Vec<u8>,
     /// For `ms`.
-    flags: String,
-    value: Vec<u8>,
+    pub(super) flags: String,
+    pub(super) value: Vec<u8>,
 }
 
 /// One URL for each server of `USER:PASSWORD@HOST:PORT,HOST:PORT`, in the form that [`Login`] reads.
@@ -95,7 +99,9 @@ impl Source {
 
     fn list(&mut self, out: &mut impl Write, progress: &Progress) -> Done {
         // The lists of `all` miss items that move between them.
-        self.0.send(b"lru_crawler metadump hash\r\n")?;
+        const LIST: &[u8] = b"lru_crawler metadump hash\r\n";
+        let started = Instant::now();
+        self.0.send(LIST)?;
         loop {
             let line = self.line()?;
             match line
@@ -104,6 +110,14 @@ impl Source {
             {
                 Some(name) => writeln!(out, "{name}")?,
                 None if line == "END" => return Ok(out.flush()?),
+                None if progress.is_ending.load(Relaxed) => return Err(Failure::Interrupted),
+                None if (line.starts_with("BUSY") || line.contains("locked try again"))
+                    && started.elapsed() < BUSY_MAX =>
+                {
+                    std::thread::sleep(BUSY_GAP);
+                    self.0.send(LIST)?;
+                    continue;
+                }
                 None => {
                     return Err(self.refusal(format!("{line} (to `lru_crawler metadump hash`)")));
                 }
@@ -198,7 +212,7 @@ fn request(verb: &str, key: &[u8], flags: &str) -> Vec<u8> {
     }
 }
 
-fn store(items: &[Item], target: &mut Pipeline, progress: &Progress) -> Done {
+pub(super) fn store(items: &[Item], target: &mut Pipeline, progress: &Progress) -> Done {
     fn args(item: &Item) -> [&[u8]; 5] {
         [
             b"MCSET",

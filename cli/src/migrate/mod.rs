@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! RDB file ------+
+//! snapshot, AOF -+ (put together in a scratch keyspace)
 //! PSYNC ---------+--> records --> loader --> RESTORE
 //! SCAN and DUMP -+                                        export: SCAN and DUMP --> RDB file
 //! PSYNC's commands ------------> follower --> the same commands
@@ -9,8 +10,20 @@
 //! memcached's items ------------------------> MCSET
 //! ```
 
+/// Prints a line of the report.
+macro_rules! say {
+($($text:tt)*) => {
+        match super::IS_STDOUT_TAKEN.load(std::sync::atomic::Ordering::Relaxed) {
+            true => eprintln!($($text)*),
+            false => println!($($text)*),
+        }
+};
+}
+
+mod append_only;
 mod doubts;
 mod export;
+mod files;
 mod follower;
 mod import;
 mod key_copy;
@@ -22,10 +35,12 @@ mod pipeline;
 mod progress;
 mod replica;
 mod scan;
+mod snapshots;
 mod sources;
 mod tracking;
 
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use fulmar_commands::rdb::Damage;
@@ -37,6 +52,9 @@ use crate::node::NodeError;
 /// How long an import tries to reach a lost source, and to settle all doubts at the end.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// An export writes its file there.
+static IS_STDOUT_TAKEN: AtomicBool = AtomicBool::new(false);
+
 /// Why a migration has stopped.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -44,6 +62,8 @@ pub(crate) enum Failure {
     Node(#[from] NodeError),
     #[error(transparent)]
     Damage(#[from] Damage),
+    #[error(transparent)]
+    Snapshot(#[from] fulmar_shard::snapshot::Damage),
     #[error(transparent)]
     File(#[from] io::Error),
     #[error("interrupted")]
@@ -56,7 +76,9 @@ impl Failure {
     /// Names the file or the server that an error of reading or writing is about.
     fn about(self, name: impl std::fmt::Display) -> Self {
         match self {
-            Self::Damage(_) | Self::File(_) => Self::Other(format!("{name}: {self}")),
+            Self::Damage(_) | Self::Snapshot(_) | Self::File(_) => {
+                Self::Other(format!("{name}: {self}"))
+            }
             other => other,
         }
     }
@@ -67,6 +89,10 @@ type Done<T = ()> = Result<T, Failure>;
 fn unix_ms() -> i64 {
     let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     elapsed.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+fn number<N: std::str::FromStr>(arg: &[u8]) -> Option<N> {
+    str::from_utf8(arg).ok()?.parse().ok()
 }
 
 /// A field in the reply to INFO.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use redis::Value;
 
-use super::Done;
+use super::{Done, Failure};
 use crate::node::{Node, REPLY_MAX};
 
 /// A batch fits the sockets' buffers unless it is one command. So it is sent even if the server stops reading until
@@ -71,6 +71,20 @@ impl Pipeline {
             batch_count: 0,
             replies: Vec::new(),
         })
+    }
+
+    /// The same for a server at which SCAN must see all keys. At Fulmar's ports for cluster clients it sees one node's.
+    pub(super) fn to_all_keys(node: Node) -> Done<Self> {
+        let mut server = Self::new(node)?;
+        server.call(&[b"CLUSTER", b"PLAIN"], |_| false)?;
+        let reply = server.call(&[b"EXISTS", b"{a}", b"{b}"], |_| false)?;
+        match error_in(&reply).is_some_and(|error| error.starts_with("CROSSSLOT")) {
+            true => Err(Failure::Other(format!(
+                "{} serves only a part of its cluster's keys; use a node's --port",
+                server.node.address()
+            ))),
+            false => Ok(server),
+        }
     }
 
     /// A new connection to the same server.

@@ -96,6 +96,11 @@ impl Progress {
         }
     }
 
+    /// The same for keys whose names are not known.
+    pub(super) fn leave_out_unnamed(&self, what: String) {
+        self.state().left_out.entry(what).or_default();
+    }
+
     pub(super) fn set_lag(&self, server: &str, lag: Lag) {
         self.state().lags.insert(server.to_owned(), lag);
     }
@@ -181,13 +186,17 @@ impl Progress {
             text.extend((count > 0).then(|| format!("; {count} {what}")));
         }
         if ending.is_ok() || self.read_count.load(Relaxed) > 0 {
-            println!("{text}");
+            say!("{text}");
         }
         let left_out = &self.state().left_out;
         for (reason, (hashes, names)) in left_out {
             let count = hashes.len();
+            if count == 0 {
+                say!("left out: {reason}");
+                continue;
+            }
             let more = if count > names.len() { ", ..." } else { "" };
-            println!(
+            say!(
                 "left out: {count} ({}{more}): {}",
                 names.join(", "),
                 reason.replace(char::is_control, " ")

@@ -11,7 +11,7 @@ use crate::node::{Node, NodeError, REPLY_MAX};
 
 const LINE_BYTES_MAX: u64 = 1_024;
 /// Data of unknown length ends with the mark that announced it.
-const END_MARK_BYTES: usize = 40;
+pub(super) const END_MARK_BYTES: usize = 40;
 
 pub(super) struct Replica {
     pub(super) node: Node,
@@ -29,6 +29,7 @@ fn read_line(input: &mut dyn BufRead) -> io::Result<(String, u64)> {
             String::from_utf8_lossy(line.trim_ascii_end()).into(),
             line.len() as u64,
         )),
+        false if line.len() as u64 == LINE_BYTES_MAX => Err(ErrorKind::InvalidData.into()),
         false => Err(ErrorKind::UnexpectedEof.into()),
     }
 }
@@ -154,7 +155,7 @@ impl Replica {
 }
 
 /// Returns it with its length.
-fn read_command(input: &mut dyn BufRead) -> io::Result<(Vec<Vec<u8>>, u64)> {
+pub(super) fn read_command(input: &mut dyn BufRead) -> io::Result<(Vec<Vec<u8>>, u64)> {
     let mut bytes_count = 0;
     let mut read_number = |mark: char, input: &mut dyn BufRead| -> io::Result<u64> {
         let (line, line_bytes) = read_line(input)?;

@@ -7,6 +7,7 @@ use fulmar_commands::rdb::{self, Entry};
 use redis::{FromRedisValue, Value};
 
 use super::loader::Loader;
+use super::losses::Losses;
 use super::pipeline::{Pipeline, error_in, is_passing_or_unknown};
 use super::progress::Progress;
 use super::{Done, Failure, info_field, unix_ms};
@@ -14,7 +15,7 @@ use super::{Done, Failure, info_field, unix_ms};
 /// So many values are in memory at a time.
 pub(super) const KEYS_PER_STEP: usize = 100;
 const DATABASES_MAX: u64 = 1_024;
-/// DUMP of a key of this size delays its server, and takes much of its memory.
+/// DUMP of a key of this size may delay its server, and takes much of its memory.
 pub(super) const LARGE_BYTES: usize = 1 << 20;
 /// Bounds on the scans of a changing cluster, and on the wait between two.
 const SCANS_MAX: usize = 10;
@@ -98,12 +99,18 @@ pub(super) fn list(
     mut take: impl FnMut(&mut Pipeline, Vec<Vec<u8>>) -> Done,
 ) -> Done {
     let mut epoch = epoch_of(server)?;
+    let before = epoch.is_some().then(|| Losses::read_from(&mut server.node));
     let mut has_changed = |server: &mut Pipeline| -> Done<bool> {
         Ok(std::mem::replace(&mut epoch, epoch_of(server)?) != epoch)
     };
     for _ in 0..SCANS_MAX {
         list_once(server, progress, &mut take)?;
         if !has_changed(server)? {
+            if before.is_some_and(|before| {
+                Losses::read_from(&mut server.node).lacks_ranges_since(&before)
+            }) {
+                progress.leave_out_unnamed("the keys of ranges whose nodes have failed".to_owned());
+            }
             return Ok(());
         }
         for _ in 0..SETTLING_SECONDS_MAX {
@@ -151,6 +158,17 @@ pub(super) fn leave_out_databases(first: u64, reason: &str, progress: &Progress)
     progress.leave_out(format!("database {first} and higher").as_bytes(), reason);
 }
 
+/// A full node of Fulmar can't pass a long reply on, but the key's own node sends it in steps.
+fn dump_at_owner(server: &mut Pipeline, key: &[u8]) -> Option<Value> {
+    server.node.members().ok()?.iter().find_map(|address| {
+        let mut member = Pipeline::to_all_keys(server.node.another(address).ok()?).ok()?;
+        member
+            .call(&[b"DUMP", key], is_passing_or_unknown)
+            .ok()
+            .filter(|reply| error_in(reply).is_none())
+    })
+}
+
 /// Those of the keys that exist, with their payloads.
 pub(super) fn dump(
     server: &mut Pipeline,
@@ -176,6 +194,11 @@ pub(super) fn dump(
             both[1] = server.call(&[NAMES[1], key], is_passing_or_unknown)?;
             both[0] = server.call(&[NAMES[0], key], is_passing_or_unknown)?;
             asked_ms = unix_ms();
+        }
+        if error_in(&both[1]).is_some_and(|error| error.starts_with("OOM "))
+            && let Some(payload) = dump_at_owner(server, key)
+        {
+            both[1] = payload;
         }
         match both {
             [Value::Int(ttl @ -1..), Value::BulkString(payload)] => {

@@ -51,7 +51,7 @@ def a_full_server_is_exported_whole(context):
         send_all(link, (("RPUSH", "large", os.urandom(1_000)) for _ in range(10_000)))
         count = link.ok("DBSIZE")
         report = tool(context, server.port, "export", f"{tempfile.mkdtemp()}/dump.rdb")
-        require(f"exported {count} keys" in report and "has evicted" in report, report)
+        require(f"exported {count} keys" in report and link.ok("DBSIZE") == count, report)
 
 
 @check(timeout=60, **ONCE)

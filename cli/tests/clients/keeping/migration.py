@@ -1,8 +1,8 @@
 """`fulmar import` and `fulmar export`, with real servers. OTHER_REDISES may name more of them, separated by colons."""
 
+import bz2
 import contextlib
 import dataclasses
-import gzip
 import itertools
 import os
 import pathlib
@@ -100,7 +100,7 @@ def what_is_lacking_or_damaged_is_named(context):
         path, target = pathlib.Path(source.directory, "dump.rdb"), Connection(server.port)
         whole = path.read_bytes()
         for content, text in ((whole[:-20], "ends too early"), (whole.replace(b"fine", b"fire"), "checksum is wrong"),
-                              (gzip.compress(whole), "unpack it first"), (b"", "not an RDB file")):
+                              (bz2.compress(whole), "unpack it first"), (b"", "not an RDB file")):
             path.write_bytes(content)
             require(text in tool(context, server.port, "import", path, exit_code=3), f"it does not say: {text}")
         require(target.ok("DBSIZE") == 0, "keys of a damaged file were stored")

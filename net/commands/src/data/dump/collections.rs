@@ -7,7 +7,9 @@ use std::borrow::Cow;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::{parse_float, parse_i64};
-use fulmar_shard::{Collection, CollectionEdit, CollectionType, FieldDeadline, Put, Text};
+use fulmar_shard::{
+    Collection, CollectionEdit, CollectionType, Element, ElementWriter, FieldDeadline, Put, Text,
+};
 
 use super::forms::{
     HASH, HASH_LISTPACK, HASH_ZIPLIST, LIST, LIST_OF_LISTPACKS, LIST_OF_ZIPLISTS, LIST_ZIPLIST,
@@ -15,7 +17,8 @@ use super::forms::{
     SORTED_SET_ZIPLIST, STREAMS, TIMED_HASH, TIMED_HASH_LISTPACK, VALKEY_TIMED_HASH,
 };
 use super::payload::{
-    Allow, read_length, read_number, read_string, seal, write_length, write_number,
+    Allow, CHECKSUM, read_length, read_number, read_string, seal, seal_digest, write_length,
+    write_number,
 };
 use super::streams;
 use crate::arguments::Parsed;
@@ -28,6 +31,45 @@ pub(super) const END: u8 = 0xff;
 const WRONG: CommandError = CommandError::DumpFormat;
 
 pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
+    let (mut out, write) = begin(collection);
+    match collection.kind() {
+        CollectionType::Stream => streams::encode(collection, &mut out),
+        _ => collection.for_each(|element| write(element, &mut out)),
+    }
+    out.extend(seal([&out[..]].into_iter()));
+    out
+}
+
+/// The length of the payload of any collection but a stream, and what writes it as a reply, element by element.
+pub(super) fn encode_in_steps(collection: &Collection<'_>) -> (usize, ElementWriter) {
+    let ((head, write), mut checksum) = (begin(collection), CHECKSUM.digest());
+    let (mut bytes_count, mut one) = (head.len() + seal_digest(checksum.clone()).len(), Vec::new());
+    collection.for_each(|element| {
+        one.clear();
+        write(element, &mut one);
+        bytes_count += one.len();
+    });
+    checksum.update(&head);
+    let (mut head, mut left_count) = (
+        [format!("${bytes_count}\r\n").into_bytes(), head].concat(),
+        collection.len(),
+    );
+    let writer: ElementWriter = Box::new(move |element, reply| {
+        one.clear();
+        write(element, &mut one);
+        checksum.update(&one);
+        left_count -= 1;
+        if left_count == 0 {
+            one.extend(seal_digest(checksum.clone()).iter().chain(b"\r\n"));
+        }
+        reply.append_resp(&std::mem::take(&mut head));
+        reply.append_resp(&one);
+    });
+    (bytes_count, writer)
+}
+
+/// The start of a payload, and what appends an element to it.
+fn begin(collection: &Collection<'_>) -> (Vec<u8>, impl Fn(Element<'_>, &mut Vec<u8>) + use<>) {
     let (kind, mut earliest) = (collection.kind(), FieldDeadline::NEVER);
     if collection.earliest().is_set() {
         collection.for_each(|field| earliest = earliest.min(field.deadline));
@@ -44,25 +86,22 @@ pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
         write_length(text.len(), out);
         text.parts().for_each(|part| out.extend_from_slice(part));
     };
-    if kind == CollectionType::Stream {
-        streams::encode(collection, &mut out);
-    } else {
+    if kind != CollectionType::Stream {
         out.extend(earliest.unix_ms().into_iter().flat_map(i64::to_le_bytes));
         write_length(collection.len(), &mut out);
-        collection.for_each(|element| {
-            if let Some(earliest_ms) = earliest.unix_ms() {
-                let after = (element.deadline.unix_ms()).map_or(0, |ms| ms - earliest_ms + 1);
-                write_number(after.cast_unsigned(), &mut out);
-            }
-            write(element.name, &mut out);
-            match kind {
-                CollectionType::Hash => write(element.value, &mut out),
-                _ => out.extend_from_slice(&element.value.bytes()),
-            }
-        });
     }
-    out.extend(seal([&out[..]].into_iter()));
-    out
+    let write_element = move |element: Element<'_>, out: &mut Vec<u8>| {
+        if let Some(earliest_ms) = earliest.unix_ms() {
+            let after = (element.deadline.unix_ms()).map_or(0, |ms| ms - earliest_ms + 1);
+            write_number(after.cast_unsigned(), out);
+        }
+        write(element.name, out);
+        match kind {
+            CollectionType::Hash => write(element.value, out),
+            _ => out.extend_from_slice(&element.value.bytes()),
+        }
+    };
+    (out, write_element)
 }
 
 /// The type of collection that a payload's first byte stands for.

@@ -7,6 +7,7 @@ pub(super) const SORTED_SET_OF_TEXTS: u8 = 3;
 pub(super) const HASH: u8 = 4;
 pub(super) const SORTED_SET: u8 = 5;
 pub(super) const MODULE: u8 = 7;
+pub(super) const HASH_ZIPMAP: u8 = 9;
 pub(super) const LIST_ZIPLIST: u8 = 10;
 pub(super) const SET_OF_INTEGERS: u8 = 11;
 pub(super) const SORTED_SET_ZIPLIST: u8 = 12;
@@ -20,6 +21,9 @@ pub(super) const SET_LISTPACK: u8 = 20;
 pub(super) const VALKEY_TIMED_HASH: u8 = 22;
 pub(super) const TIMED_HASH: u8 = 24;
 pub(super) const TIMED_HASH_LISTPACK: u8 = 25;
+/// The same two in the release candidates of Redis 7.4, without the earliest deadline in front.
+pub(super) const EARLY_TIMED_HASH: u8 = 22;
+pub(super) const EARLY_TIMED_HASH_LISTPACK: u8 = 23;
 /// Streams as of Redis 5, 7.0, 7.2, 8.6 and 8.8. Each has more fields than the one before.
 pub(super) const STREAMS: [u8; 5] = [15, 19, 21, 26, 27];
 pub(super) const ARRAY: u8 = 28;

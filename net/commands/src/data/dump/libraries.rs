@@ -2,6 +2,7 @@
 
 use fulmar_protocol::CommandError;
 
+use super::collections::array;
 use super::forms::LIBRARY;
 use super::payload::{read_string, seal, unseal, write_text};
 
@@ -14,6 +15,17 @@ pub fn dump_libraries<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     }
     out.extend(seal([&out[..]].into_iter()));
     out
+}
+
+/// Takes the next record of a library, as nodes exchange and save them: the time and the node of its last change, its
+/// name, and its text, which is empty if it was deleted.
+pub fn decode_library_record<'a>(input: &mut &'a [u8]) -> Option<((u64, u64), &'a str, &'a [u8])> {
+    let [unix_ms, node] = [(); 2].map(|()| array(input).map(u64::from_le_bytes));
+    let [name, text] = [(); 2].map(|()| {
+        let length = u32::from_le_bytes(array(input)?);
+        input.split_off(..length as usize)
+    });
+    Some(((unix_ms?, node?), str::from_utf8(name?).ok()?, text?))
 }
 
 /// The texts in a payload.

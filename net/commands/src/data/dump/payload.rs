@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 
-use crc::{CRC_64_REDIS, Crc, Table};
+use crc::{CRC_64_REDIS, Crc, Digest, Table};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::StringValue;
@@ -80,6 +80,11 @@ pub(super) fn write_number(number: u64, out: &mut Vec<u8>) {
 pub(super) fn seal<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut checksum = CHECKSUM.digest();
     parts.for_each(|part| checksum.update(part));
+    seal_digest(checksum)
+}
+
+/// The same, from the checksum of the parts.
+pub(super) fn seal_digest(mut checksum: Digest<'static, u64, Table<16>>) -> Vec<u8> {
     checksum.update(&VERSION.to_le_bytes());
     [
         &VERSION.to_le_bytes()[..],

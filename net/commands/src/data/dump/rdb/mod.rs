@@ -45,6 +45,8 @@ pub enum Record<'a> {
     Lacking(&'a str),
     /// The text of a function library.
     Library(&'a [u8]),
+    /// The database that is selected in the writes that follow the file, until they select another.
+    StreamDatabase(u64),
 }
 
 /// Why a file can't be read.
@@ -53,7 +55,7 @@ pub enum Record<'a> {
 pub enum Damage {
     #[error("it is not an RDB file of Redis or Valkey")]
     Foreign,
-    #[error("it is compressed; unpack it first")]
+    #[error("it is compressed, but not by gzip; unpack it first")]
     Compressed,
     #[error("it ends too early, or claims more bytes than it has, at byte {0}")]
     Truncated(u64),

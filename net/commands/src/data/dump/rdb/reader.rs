@@ -3,6 +3,7 @@
 use std::io::BufRead;
 
 use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_i64;
 
 use super::input::{Input, Taken};
 use super::values::{Values, pass_module_data};
@@ -50,6 +51,14 @@ pub fn read<E: From<Damage>>(
                 entry.deadline = Some(1_000 * i64::from(u32::from_le_bytes(input.array()?)));
             }
             LIBRARY => take(Record::Library(&input.text()?))?,
+            PROPERTY => {
+                let (name, value) = (input.text()?, input.text()?);
+                if name == b"repl-stream-db"
+                    && let Some(database @ 0..) = parse_i64(&value)
+                {
+                    take(Record::StreamDatabase(database.unsigned_abs()))?;
+                }
+            }
             TEMPLATE => values.read_template()?,
             mark @ ATTACHMENTS.. => pass(mark, version, input)?,
             form => {
@@ -137,7 +146,6 @@ fn pass(mark: u8, version: u16, input: &mut Input<'_>) -> Taken<()> {
         DATABASE_SIZES => input.numbers(2),
         IDLE_TIME => input.numbers(1),
         FREQUENCY => input.byte().map(drop),
-        PROPERTY => input.string().and_then(|()| input.string()),
         form => Err(Damage::Unknown {
             form,
             offset: input.offset,

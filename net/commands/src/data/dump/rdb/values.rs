@@ -6,12 +6,13 @@ use fulmar_protocol::command::number::parse_i64;
 
 use super::input::{Input, Taken};
 use super::{Damage, Record, VALKEY_VERSION};
-use crate::data::dump::collections::{entries_of, next_in_listpack};
+use crate::data::dump::collections::{array, entries_of, next_in_listpack};
 use crate::data::dump::forms::{
-    ARRAY, HASH, HASH_BY_TEMPLATE, HASH_LISTPACK, HASH_WITH_TEMPLATE, HASH_ZIPLIST, LIST,
-    LIST_OF_LISTPACKS, LIST_OF_ZIPLISTS, LIST_ZIPLIST, MODULE, PACKED_BY_TEMPLATE,
-    PACKED_WITH_TEMPLATE, SET_LISTPACK, SORTED_SET, SORTED_SET_LISTPACK, SORTED_SET_OF_TEXTS,
-    STREAMS, STRING, TIMED_HASH, TIMED_HASH_LISTPACK, VALKEY_TIMED_HASH,
+    ARRAY, EARLY_TIMED_HASH, EARLY_TIMED_HASH_LISTPACK, HASH, HASH_BY_TEMPLATE, HASH_LISTPACK,
+    HASH_WITH_TEMPLATE, HASH_ZIPLIST, HASH_ZIPMAP, LIST, LIST_OF_LISTPACKS, LIST_OF_ZIPLISTS,
+    LIST_ZIPLIST, MODULE, PACKED_BY_TEMPLATE, PACKED_WITH_TEMPLATE, SET_LISTPACK, SORTED_SET,
+    SORTED_SET_LISTPACK, SORTED_SET_OF_TEXTS, STREAMS, STRING, TIMED_HASH, TIMED_HASH_LISTPACK,
+    VALKEY_TIMED_HASH,
 };
 use crate::data::dump::payload::{seal, write_length, write_number, write_text};
 
@@ -57,9 +58,11 @@ impl<'i> Values<'i> {
         match form {
             VALKEY_TIMED_HASH if self.is_valkey => self.read_elements(form, take),
             VALKEY_TIMED_HASH.. if self.is_valkey => Err(unknown.into()),
-            LIST..=SORTED_SET | LIST_OF_ZIPLISTS | LIST_OF_LISTPACKS | TIMED_HASH => {
-                self.read_elements(form, take)
-            }
+            LIST..=SORTED_SET
+            | LIST_OF_ZIPLISTS
+            | LIST_OF_LISTPACKS
+            | EARLY_TIMED_HASH
+            | TIMED_HASH => self.read_elements(form, take),
             _ if STREAMS.contains(&form) => self.read_elements(form, take),
             STRING
             | LIST_ZIPLIST..=HASH_ZIPLIST
@@ -74,6 +77,19 @@ impl<'i> Values<'i> {
             PACKED_WITH_TEMPLATE | PACKED_BY_TEMPLATE | HASH_WITH_TEMPLATE | HASH_BY_TEMPLATE => {
                 emit(self.read_templated(form)?, &[], take)
             }
+            EARLY_TIMED_HASH_LISTPACK => {
+                input.string()?;
+                emit(
+                    [&[TIMED_HASH_LISTPACK][..], &[0; 8]].concat(),
+                    &input.kept,
+                    take,
+                )
+            }
+            HASH_ZIPMAP => emit(
+                hash_of_zipmap(&input.text()?).ok_or_else(|| input.damage())?,
+                &[],
+                take,
+            ),
             ARRAY => {
                 pass_array(input)?;
                 take(Record::Lacking("array"))
@@ -89,11 +105,13 @@ impl<'i> Values<'i> {
 
     fn read_elements<E: From<Damage>>(&mut self, form: u8, take: Take<'_, E>) -> Result<(), E> {
         let (input, is_stream) = (&mut self.input, STREAMS.contains(&form));
-        let head = [
-            &[form],
-            input.bytes(if form == TIMED_HASH { 8 } else { 0 })?,
-        ]
-        .concat();
+        let (form, earliest) = match form {
+            TIMED_HASH => (form, input.bytes(8)?),
+            // Deadlines that count from 1 are absolute.
+            EARLY_TIMED_HASH if !self.is_valkey => (TIMED_HASH, &1_u64.to_le_bytes()[..]),
+            _ => (form, &[][..]),
+        };
+        let head = [&[form], earliest].concat();
         let mut emit_part = |count, input: &mut Input<'_>, starts_stream: bool| {
             if starts_stream {
                 emit(Vec::new(), &EMPTY_STREAM, take)?;
@@ -156,6 +174,30 @@ impl<'i> Values<'i> {
             .then_some(payload)
             .ok_or_else(|| input.damage())
     }
+}
+
+/// The start of a plain hash's payload, from `count | fields: length, name, length, padding's length, value, padding | END`.
+fn hash_of_zipmap(zipmap: &[u8]) -> Option<Vec<u8>> {
+    let (mut input, mut fields, mut count) = (entries_of(zipmap, 1).ok()?, Vec::new(), 0);
+    while !input.is_empty() {
+        for is_value in [false, true] {
+            let length = match *input.split_off_first()? {
+                254 => u32::from_le_bytes(array(&mut input)?) as usize,
+                short => short.into(),
+            };
+            let padding = if is_value {
+                *input.split_off_first()?
+            } else {
+                0
+            };
+            write_text(input.split_off(..length)?, &mut fields);
+            input.split_off(..usize::from(padding))?;
+        }
+        count += 1;
+    }
+    let mut payload = vec![HASH];
+    write_length(count, &mut payload);
+    Some([payload, fields].concat())
 }
 
 fn texts(input: &mut Input<'_>, count: u64) -> Taken<Texts> {

@@ -34,13 +34,13 @@ pub enum Written {
     Before,
 }
 
-/// A file that is being written. The keys of a database must follow each other.
+/// A file that is being written.
 pub struct Writer<W> {
     out: W,
     dialect: Dialect,
     checksum: Digest<'static, u64, Table<16>>,
     database: Option<u64>,
-    /// The hashes of that database's keys.
+    /// The hashes of all keys with their databases.
     written: HashSet<u128>,
 }
 
@@ -81,14 +81,16 @@ impl<W: Write> Writer<W> {
     /// Of the output, or the payload is not valid.
     pub fn add(&mut self, entry: &Entry, payload: &[u8]) -> io::Result<Written> {
         let (form, content) = open(payload).map_err(invalid)?;
+        if !self
+            .written
+            .insert(xxh3_128(&entry.key) ^ u128::from(entry.database))
+        {
+            return Ok(Written::Before);
+        }
         let mut head = Vec::new();
         if self.database.replace(entry.database) != Some(entry.database) {
-            self.written.clear();
             head.push(DATABASE);
             write_number(entry.database, &mut head);
-        }
-        if !self.written.insert(xxh3_128(&entry.key)) {
-            return Ok(Written::Before);
         }
         if let Some(unix_ms) = entry.deadline {
             head.extend([DEADLINE_MS].into_iter().chain(unix_ms.to_le_bytes()));
