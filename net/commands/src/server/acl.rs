@@ -19,6 +19,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("6.0.0", "Depends on subcommand.", "A container for Access List Control commands "),
     server(("acl|cat", -2), Group::Server, SESSION,
         |args| Ok(Command::Acl(AclCommand::Cat { category: option(args)? })))
+        .syntax("[category]")
         .docs(
             "6.0.0",
             "O(1) since the categories and commands are a fixed set.",
@@ -26,6 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("acl|deluser", -3), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::DelUser { names: &args[2..] })))
+        .syntax("user...")
         .docs(
             "6.0.0",
             "O(1) amortized time considering the typical user.",
@@ -33,14 +35,17 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("acl|dryrun", -4), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::DryRun { name: args[2], args: &args[3..] })))
+        .syntax("user command [argument]...")
         .docs(
             "7.0.0",
             "O(1).",
             "Returns whether the user can execute the given command without executing the command.",
         ),
     server(("acl|genpass", -2), Group::Server, SESSION, gen_pass)
+        .syntax("[length]")
         .docs("6.0.0", "O(1)", "Generate a pseudorandom secure password to use for ACL users"),
     server(("acl|getuser", 3), Group::Server, OPERATOR, |args| Ok(Command::Acl(AclCommand::GetUser { name: args[2] })))
+        .syntax("user")
         .docs(
             "6.0.0",
             "O(N). Where N is the number of password, command and pattern rules that the user has.",
@@ -61,6 +66,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Reload the ACLs from the configured ACL file",
         ),
     server(("acl|log", -2), Group::Server, OPERATOR, log)
+        .syntax("[count|RESET]")
         .docs(
             "6.0.0",
             "O(N) with N being the number of entries shown.",
@@ -74,6 +80,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("acl|setuser", -3), Group::Server, OPERATOR,
         |args| Ok(Command::Acl(AclCommand::SetUser { name: args[2], rules: &args[3..] })))
+        .syntax("user [rule]...")
         .docs(
             "6.0.0",
             "O(N). Where N is the number of rules provided.",

@@ -22,16 +22,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs(FULMAR, "O(1)", "Returns the core that serves the connection, and the number of cores"),
     server(("client|setname", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::SetName { name: client_name(args[2])? })))
+        .syntax("name")
         .docs("2.6.9", "O(1)", "Set the current connection name"),
     server(("client|getname", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::GetName)))
         .docs("2.6.9", "O(1)", "Get the current connection name"),
     server(("client|setinfo", 4), Group::Connection, SESSION, |args| client_set_info(&args[2..]))
+        .syntax("(LIB-NAME name|LIB-VER version)")
         .ruled_like("client|setname")
         .docs("7.2.0", "O(1)", "Set information specific to the client or connection"),
     server(("client|info", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::Info)))
         .tips(&["nondeterministic_output"])
         .docs("6.2.0", "O(1)", "Returns information about the current client connection."),
     server(("client|list", -2), Group::Connection, OPERATOR, |args| client_list(&args[2..]))
+        .syntax("[TYPE (NORMAL|MASTER|REPLICA|PUBSUB)|ID client-id...]")
         .tips(&["nondeterministic_output"])
         .docs(
             "2.4.0",
@@ -40,15 +43,20 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("client|caching", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::Caching { mode: args[2] })))
+        .syntax("(YES|NO)")
         .docs("6.0.0", "O(1)", "Instruct the server about tracking or not keys in the next request"),
     server(("client|getredir", 2), Group::Connection, SESSION, |_| Ok(Command::Client(ClientCommand::GetRedir)))
         .docs("6.0.0", "O(1)", "Get tracking notifications redirection client ID if any"),
     server(("client|no-evict", 3), Group::Connection, OPERATOR,
         |args| Ok(Command::Client(ClientCommand::NoEvict { on: on_or_off(&args[2..])? })))
+        .syntax("(ON|OFF)")
         .docs("7.0.0", "O(1)", "Set client eviction mode for the current connection"),
     server(("client|unblock", -3), Group::Connection, OPERATOR, |args| client_unblock(&args[2..]))
+        .syntax("client-id [TIMEOUT|ERROR]")
         .docs("5.0.0", "O(log N) where N is the number of client connections", "End a client's blocking command"),
     server(("client|kill", -3), Group::Connection, OPERATOR, |args| client_kill(&args[2..]))
+        .syntax("(address|(ID client-id|TYPE (NORMAL|MASTER|REPLICA|PUBSUB)|USER user|ADDR address|LADDR address|SKIPME \
+            (YES|NO)|MAXAGE seconds)...)")
         .docs(
             "2.4.0",
             "O(N) where N is the number of client connections",
@@ -56,6 +64,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("client|no-touch", 3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::NoTouch { on: on_or_off(&args[2..])? })))
+        .syntax("(ON|OFF)")
         .ruled_like("client|setname")
         .docs(
             "7.2.0",
@@ -63,11 +72,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Controls whether commands sent by the client affect the LRU/LFU of accessed keys.",
         ),
     server(("client|pause", -3), Group::Connection, OPERATOR, |args| client_pause(&args[2..]))
+        .syntax("timeout-ms [WRITE|ALL]")
         .docs("2.9.50", "O(1)", "Stop processing commands from clients for some time"),
     server(("client|reply", 3), Group::Connection, SESSION, |args| client_reply(args[2]))
+        .syntax("(ON|OFF|SKIP)")
         .docs("3.2.0", "O(1)", "Instruct the server whether to reply to commands"),
     server(("client|tracking", -3), Group::Connection, SESSION,
         |args| Ok(Command::Client(ClientCommand::Tracking { mode: args[2], options: &args[3..] })))
+        .syntax("(ON|OFF) [REDIRECT client-id] [BCAST [PREFIX prefix]...|OPTIN|OPTOUT] [NOLOOP]")
         .docs(
             "6.0.0",
             "O(1). Some options may introduce additional complexity.",

@@ -22,6 +22,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("3.0.0", "Depends on subcommand.", "A container for cluster commands"),
     server(("cluster|count-failure-reports", 3), Group::Cluster, CLUSTER_OPERATOR,
         |args| Ok(Command::Cluster(ClusterCommand::CountFailureReports { id: args[2] })))
+        .syntax("node-id")
         .tips(&["nondeterministic_output"])
         .docs(
             "3.0.0",
@@ -30,13 +31,16 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("cluster|countkeysinslot", 3), Group::Cluster, Flags::STALE,
         |args| Ok(Command::Cluster(ClusterCommand::CountKeysInSlot { slot: args[2] })))
+        .syntax("slot")
         .with_all_shards()
         .docs("3.0.0", "O(1)", "Return the number of local keys in the specified hash slot"),
     server(("cluster|failover", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Failover { argv: args })))
+        .syntax("[FORCE|TAKEOVER]")
         .docs("3.0.0", "O(1)", "Forces a replica to perform a manual failover of its master."),
     server(("cluster|getkeysinslot", 4), Group::Cluster, Flags::STALE,
         |args| Ok(Command::Cluster(ClusterCommand::GetKeysInSlot { slot: args[2], count: args[3] })))
+        .syntax("slot count")
         .with_all_shards()
         .tips(&["nondeterministic_output"])
         .docs(
@@ -45,15 +49,19 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Return local key names in the specified hash slot",
         ),
     read(("cluster|keyversion", 3), Group::Cluster, BETWEEN_NODES, Keys::One(KeySpec::at(2, &["RO"])), guards::reply_version)
+        .syntax("key")
         .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: tell the version of a key that a client watches"),
     write(("cluster|reserve", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::reserve)
+        .syntax("key owner version")
         .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: let writes to a key's range wait for a transaction"),
     write(("cluster|release", 5), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, guards::release)
+        .syntax("key owner version")
         .ruled_like("cluster|setslot")
         .docs(FULMAR, "O(1)", "Between nodes: end a reservation as its transaction is executed"),
     write(("cluster|delstep", -7), Group::Cluster, BETWEEN_NODES, Repeat::Never, GUARDED, crate::data::matching::step)
+        .syntax("key cursor count (DELETE|COUNT) pattern...")
         .ruled_like("cluster|reset")
         .docs(FULMAR, "O(1)", "Between nodes: take a step of DELMATCH in a key's range"),
     server(("cluster|myshardid", 2), Group::Cluster, Flags::STALE, |_| Ok(Command::Cluster(ClusterCommand::MyShardId)))
@@ -65,6 +73,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("3.0.0", "O(1)", "Provides info about Redis Cluster node state"),
     server(("cluster|keyslot", 3), Group::Cluster, Flags::STALE,
         |args| Ok(Command::Cluster(ClusterCommand::KeySlot { key: args[2] })))
+        .syntax("key")
         .docs(
             "3.0.0",
             "O(N) where N is the number of bytes in the key",
@@ -82,6 +91,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("cluster|replicas", 3), Group::Cluster, CLUSTER_OPERATOR,
         |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
+        .syntax("node-id")
         .tips(&["nondeterministic_output"])
         .docs("5.0.0", "O(1)", "List replica nodes of the specified master node"),
     server(("cluster|shards", 2), Group::Cluster, Flags::STALE,
@@ -94,6 +104,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("cluster|slaves", 3), Group::Cluster, CLUSTER_OPERATOR,
         |args| Ok(Command::Cluster(ClusterCommand::Replicas { id: args[2] })))
+        .syntax("node-id")
         .tips(&["nondeterministic_output"])
         .deprecated("5.0.0", "`CLUSTER REPLICAS`")
         .docs("3.0.0", "O(1)", "List replica nodes of the specified master node"),
@@ -111,8 +122,9 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("cluster|adopt", 2), Group::Cluster, CLUSTER_CHANGE, |_| Ok(Command::Cluster(ClusterCommand::Adopt)))
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "Makes the branch of a side without a quorum a cluster of its own"),
-    server(("cluster|digest", -3), Group::Cluster, CLUSTER_OPERATOR,
+    server(("cluster|digest", -3), Group::Cluster, CLUSTER_OPERATOR.and(Flags::NO_MULTI),
         |args| Ok(Command::Cluster(ClusterCommand::Digest { ranges: &args[2..] })))
+        .syntax("range...")
         .with_all_shards()
         .ruled_like("cluster|replicas")
         .tips(&["nondeterministic_output"])
@@ -133,6 +145,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs(FULMAR, "O(1)", "Lets this connection use any key at this node"),
     server(("cluster|rebalance", -2), Group::Cluster, CLUSTER_CHANGE,
         |args| Ok(Command::Cluster(ClusterCommand::Rebalance { options: &args[2..] })))
+        .syntax("[LIMIT count|CANCEL]")
         .ruled_like("cluster|failover")
         .docs(FULMAR, "O(1)", "Begins, slows down or cancels the moves of ranges"),
     server(("cluster|status", 2), Group::Cluster, CLUSTER_OPERATOR, |_| Ok(Command::Cluster(ClusterCommand::Status)))
@@ -162,6 +175,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[Category::Connection])
         .docs("3.0.0", "O(1)", "Sent by cluster clients after an -ASK redirect"),
     server(("wait", 3), Group::Generic, Flags::NO_SCRIPT, wait)
+        .syntax("count timeout-ms")
         .only_categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs(

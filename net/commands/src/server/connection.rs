@@ -13,15 +13,19 @@ const HANDSHAKE: Flags = TRANSACTION.and(Flags::NO_AUTH);
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("ping", -1), Group::Connection, Flags::FAST, ping)
+        .syntax("[message]")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs("1.0.0", "O(1)", "Ping the server"),
     server(("echo", 2), Group::Connection, ALWAYS_FAST, |args| Ok(Command::Echo { message: args[1] }))
+        .syntax("message")
         .docs("1.0.0", "O(1)", "Echo the given string"),
     server(("quit", -1), Group::Connection, HANDSHAKE, |_| Ok(Command::Quit))
         .docs("1.0.0", "O(1)", "Close the connection"),
     server(("hello", -1), Group::Connection, HANDSHAKE, |args| hello(&args[1..]))
+        .syntax("[protocol [AUTH user password] [SETNAME name]]")
         .docs("6.0.0", "O(1)", "Handshake with Redis"),
     server(("auth", -2), Group::Connection, HANDSHAKE, |args| auth(&args[1..]))
+        .syntax("[user] password")
         .docs(
             "1.0.0",
             "O(N) where N is the number of passwords defined for the user",
@@ -30,6 +34,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("reset", 1), Group::Connection, HANDSHAKE, |_| Ok(Command::Reset))
         .docs("6.2.0", "O(1)", "Reset the connection"),
     server(("select", 2), Group::Connection, ALWAYS_FAST, |args| Ok(Command::Select { index: database(args[1])? }))
+        .syntax("database")
         .docs("1.0.0", "O(1)", "Change the selected database for the current connection"),
 ];
 

@@ -17,11 +17,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[])
         .docs("7.0.0", "Depends on subcommand.", "A container for commands on libraries of functions"),
     server(("function|delete", 3), Group::Scripting, CHANGES, |args| Ok(Command::Function(FunctionCommand::Delete { name: args[2] })))
+        .syntax("library")
         .tips(AT_ALL)
         .docs("7.0.0", "O(N) with N functions", "Remove a library"),
     server(("function|dump", 2), Group::Scripting, ASKS, |_| Ok(Command::Function(FunctionCommand::Dump)))
         .docs("7.0.0", "O(N) with N bytes in all libraries", "Encode all libraries for FUNCTION RESTORE"),
     server(("function|flush", -2), Group::Scripting, CHANGES, flush)
+        .syntax("[ASYNC|SYNC]")
         .tips(AT_ALL)
         .docs("7.0.0", "O(N) with N functions", "Remove all libraries"),
     server(("function|help", 2), Group::Scripting, ALWAYS, help)
@@ -30,13 +32,16 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .docs("7.0.0", "O(1)", "End the running functions and scripts that have not written"),
     server(("function|list", -2), Group::Scripting, ASKS, list)
+        .syntax("[LIBRARYNAME pattern] [WITHCODE]")
         .tips(&["nondeterministic_output_order"])
         .docs("7.0.0", "O(N) with N functions", "Describe libraries and their functions"),
     server(("function|load", -3), Group::Scripting, CHANGES.and(STORES), load)
+        .syntax("[REPLACE] code")
         .texts()
         .tips(AT_ALL)
         .docs("7.0.0", "O(N) with N bytes in the library", "Add a library"),
     server(("function|restore", -3), Group::Scripting, CHANGES.and(STORES), restore)
+        .syntax("payload [APPEND|REPLACE|FLUSH]")
         .texts()
         .tips(AT_ALL)
         .docs("7.0.0", "O(N) with N bytes in the libraries", "Add the libraries of a FUNCTION DUMP"),

@@ -30,6 +30,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.13", "O(1)", "Get total number of Redis commands"),
     server(("command|docs", -2), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::Docs { names: &args[2..] })))
+        .syntax("[command]...")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
         .docs(
@@ -39,6 +40,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("command|info", -2), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::Info { names: &args[2..] })))
+        .syntax("[command]...")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
         .docs(
@@ -47,6 +49,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Get array of specific Redis command details, or all when no argument is given.",
         ),
     server(("command|list", -2), Group::Server, ALWAYS, |args| command_list(&args[2..]))
+        .syntax("[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern)]")
         .only_categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
         .docs(
@@ -56,6 +59,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("command|getkeys", -4), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::GetKeys { argv: &args[2..], with_flags: false })))
+        .syntax("command argument...")
         .only_categories(&[Category::Connection])
         .docs(
             "2.8.13",
@@ -64,6 +68,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("command|getkeysandflags", -4), Group::Server, ALWAYS,
         |args| Ok(Command::Command(CommandCommand::GetKeys { argv: &args[2..], with_flags: true })))
+        .syntax("command argument...")
         .only_categories(&[Category::Connection])
         .docs(
             "7.0.0",
@@ -76,12 +81,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("config", Group::Server)
         .docs("2.0.0", "Depends on subcommand.", "A container for server configuration commands"),
     server(("config|get", -3), Group::Server, OPERATOR, |args| Ok(Command::ConfigGet { patterns: &args[2..] }))
+        .syntax("pattern...")
         .docs(
             "2.0.0",
             "O(N) when N is the number of configuration parameters provided",
             "Get the values of configuration parameters",
         ),
     server(("config|set", -4), Group::Server, OPERATOR, |args| config_set(&args[2..]))
+        .syntax("(parameter setting)...")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .docs(
             "2.0.0",
@@ -94,15 +101,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("config|help", 2), Group::Server, ALWAYS, help)
         .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
     server(("delmatch", -2), Group::Generic, ALONE.and(Flags::WRITE), |args| Matching::parse(args).map(Command::DelMatch))
+        .syntax("pattern [DRYRUN] [PART index count]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .ruled_like("flushdb")
         .docs("7.4.0", "O(N) where N is the total number of keys", "Delete the keys of all nodes that match a pattern"),
     server(("prefixes", -1), Group::Server, ALONE.and(ALWAYS), |args| survey(args, false))
+        .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
         .tips(&["nondeterministic_output"])
         .docs("7.4.0", "O(N) where N is the number of nodes", "Estimate the memory and the traffic of each pattern of keys"),
     server(("overview", -1), Group::Server, ALONE.and(ALWAYS), |args| survey(args, true))
+        .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
         .tips(&["nondeterministic_output"])
@@ -126,6 +136,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.13", "Depends on subcommand.", "A container for latency diagnostics commands"),
     server(("latency|histogram", -2), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::Histogram { names: &args[2..] })))
+        .syntax("[command]...")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .docs(
             "7.0.0",
@@ -134,6 +145,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("latency|history", 3), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::History { event: args[2] })))
+        .syntax("event")
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
         .docs("2.8.13", "O(1)", "Return timestamp-latency samples for the event."),
     server(("latency|latest", 2), Group::Server, OPERATOR, |_| Ok(Command::Latency(LatencyCommand::Latest)))
@@ -141,6 +153,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.13", "O(1)", "Return the latest latency samples for all events."),
     server(("latency|reset", -2), Group::Server, OPERATOR,
         |args| Ok(Command::Latency(LatencyCommand::Reset { events: &args[2..] })))
+        .syntax("[event]...")
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
         .docs("2.8.13", "O(1)", "Reset latency data for one or more events."),
     server(("latency|help", 2), Group::Server, ALWAYS, help)
@@ -152,6 +165,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .docs("4.0.0", "O(1)", "Show memory usage details"),
     read(("memory|usage", -3), Group::Server, SLOW, Keys::One(KeySpec::at(2, &["RO"])), memory_usage)
+        .syntax("key [SAMPLES count]")
         .docs(
             "4.0.0",
             "O(N) where N is the length of the value",
@@ -162,6 +176,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("slowlog", Group::Server)
         .docs("2.2.12", "Depends on subcommand.", "A container for slow log commands"),
     server(("slowlog|get", -2), Group::Server, OPERATOR, |args| slowlog_get(&args[2..]))
+        .syntax("[count]")
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .docs(
             "2.2.12",
@@ -181,25 +196,30 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("slowlog|help", 2), Group::Server, ALWAYS, help)
         .docs("6.2.0", "O(1)", "Show helpful text about the different subcommands"),
     server(("info", -1), Group::Server, ALWAYS, |args| Ok(Command::Info { sections: &args[1..] }))
+        .syntax("[section]...")
         .with_all_shards()
         .only_categories(&[Category::Dangerous])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
         .docs("1.0.0", "O(1)", "Get information and statistics about the server"),
     server(("debug", -2), Group::Server, OPERATOR, |args| debug(&args[1..]))
+        .syntax("(SLEEP timeout|HELP)")
         .docs("1.0.0", "Depends on subcommand.", "A container for debugging commands"),
     server(("time", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::Time))
         .tips(&["nondeterministic_output"])
         .docs("2.6.0", "O(1)", "Return the current server time"),
     server(("lolwut", -1), Group::Server, Flags::READONLY.and(FAST), |_| Ok(Command::Version))
+        .syntax("[VERSION version]")
         .docs("5.0.0", "O(1)", "Tell the version"),
     server(("role", 1), Group::Server, SESSION.and(FAST), |_| Ok(Command::Role))
         .only_categories(&[Category::Admin, Category::Dangerous])
         .docs("2.8.12", "O(1)", "Return the role of the instance in the context of replication"),
     server(("shutdown", -1), Group::Server, OPERATOR.and(Flags::NO_MULTI).and(Flags::ALLOW_BUSY), shutdown)
+        .syntax("[NOSAVE|SAVE] [NOW] [FORCE]")
         .docs("1.0.0", "O(N) where N is the number of keys that are handed over", "Stop the server"),
     server(("save", 1), Group::Server, SAVES.and(Flags::NO_MULTI), |_| Ok(Command::Save))
         .docs("1.0.0", "O(N) where N is the number of keys", "Write a snapshot, and wait until it is on disk"),
     server(("bgsave", -1), Group::Server, SAVES, background_save)
+        .syntax("[SCHEDULE]")
         .docs("1.0.0", "O(1)", "Begin to write a snapshot"),
     server(("lastsave", 1), Group::Server, ALWAYS_FAST, |_| Ok(Command::LastSave))
         .only_categories(&[Category::Admin, Category::Dangerous])

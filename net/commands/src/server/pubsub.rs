@@ -15,6 +15,7 @@ const SUBSCRIPTION: Flags = PUBSUB.and(Flags::NO_SCRIPT);
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("subscribe", -2), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Channel, names: &args[1..] })))
+        .syntax("channel...")
         .channels(Span::from(1, 1))
         .docs(
             "2.0.0",
@@ -23,6 +24,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("unsubscribe", -1), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Channel, names: &args[1..] })))
+        .syntax("[channel]...")
         .channels(Span::from(1, 1))
         .docs(
             "2.0.0",
@@ -31,6 +33,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("psubscribe", -2), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Pattern, names: &args[1..] })))
+        .syntax("pattern...")
         .channels(Span::from(1, 1))
         .docs(
             "2.0.0",
@@ -39,6 +42,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("punsubscribe", -1), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Pattern, names: &args[1..] })))
+        .syntax("[pattern]...")
         .channels(Span::from(1, 1))
         .docs(
             "2.0.0",
@@ -48,6 +52,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("ssubscribe", -2), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Subscribe { kind: ChannelKind::Shard, names: &args[1..] })))
+        .syntax("channel...")
         .channels(Span::from(1, 1))
         .docs(
             "7.0.0",
@@ -56,6 +61,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("sunsubscribe", -1), Group::PubSub, SUBSCRIPTION,
         |args| Ok(Command::PubSub(PubSubCommand::Unsubscribe { kind: ChannelKind::Shard, names: &args[1..] })))
+        .syntax("[channel]...")
         .channels(Span::from(1, 1))
         .docs(
             "7.0.0",
@@ -63,6 +69,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Stop listening for messages posted to the given shard channels",
         ),
     server(("publish", 3), Group::PubSub, PUBSUB.and(Flags::FAST), |args| publish(args, false))
+        .syntax("channel message")
         .channels(Span::one(1))
         .texts()
         .docs(
@@ -72,6 +79,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Post a message to a channel",
         ),
     server(("spublish", 3), Group::PubSub, PUBSUB.and(Flags::FAST), |args| publish(args, true))
+        .syntax("channel message")
         .channels(Span::one(1))
         .texts()
         .docs(
@@ -82,6 +90,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     container("pubsub", Group::PubSub)
         .docs("2.8.0", "Depends on subcommand.", "A container for Pub/Sub commands"),
     server(("pubsub|channels", -2), Group::PubSub, PUBSUB, |args| channels(args, false))
+        .syntax("[pattern]")
         .docs(
             "2.8.0",
             "O(N) where N is the number of active channels, and assuming constant time pattern \
@@ -94,12 +103,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.8.0", "O(1)", "Get the count of unique patterns pattern subscriptions"),
     server(("pubsub|numsub", -2), Group::PubSub, PUBSUB,
         |args| Ok(Command::PubSub(PubSubCommand::NumSub { is_sharded: false, names: &args[2..] })))
+        .syntax("[channel]...")
         .docs(
             "2.8.0",
             "O(N) for the NUMSUB subcommand, where N is the number of requested channels",
             "Get the count of subscribers for channels",
         ),
     server(("pubsub|shardchannels", -2), Group::PubSub, PUBSUB, |args| channels(args, true))
+        .syntax("[pattern]")
         .docs(
             "7.0.0",
             "O(N) where N is the number of active shard channels, and assuming constant time pattern \
@@ -108,6 +119,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     server(("pubsub|shardnumsub", -2), Group::PubSub, PUBSUB,
         |args| Ok(Command::PubSub(PubSubCommand::NumSub { is_sharded: true, names: &args[2..] })))
+        .syntax("[channel]...")
         .docs(
             "7.0.0",
             "O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels",

@@ -13,22 +13,29 @@ const SCRIPT: Flags = Flags::NO_SCRIPT.and(Flags::STALE);
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     script(("eval", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
+        .syntax("script (0|numkeys key...) [argument]...")
         .docs("2.6.0", "Depends on the script that is executed.", "Execute a Lua script server side"),
     script(("eval_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
+        .syntax("script (0|numkeys key...) [argument]...")
         .docs("7.0.0", "Depends on the script that is executed.", "Execute a read-only Lua script server side"),
     script(("evalsha", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
+        .syntax("sha1 (0|numkeys key...) [argument]...")
         .docs("2.6.0", "Depends on the script that is executed.", "Execute a Lua script server side"),
     script(("evalsha_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
+        .syntax("sha1 (0|numkeys key...) [argument]...")
         .docs("7.0.0", "Depends on the script that is executed.", "Execute a read-only Lua script server side"),
     script(("fcall", -3), SCRIPT, KeySpec::counted(2, &["RW", "access", "update"]))
+        .syntax("function (0|numkeys key...) [argument]...")
         .docs("7.0.0", "Depends on the function", "Call a function of a library"),
     script(("fcall_ro", -3), SCRIPT.and(Flags::READONLY), KeySpec::counted(2, &["RO", "access"]))
+        .syntax("function (0|numkeys key...) [argument]...")
         .docs("7.0.0", "Depends on the function", "Call a function that writes nothing"),
     container("script", Group::Scripting)
         .only_categories(&[])
         .docs("2.6.0", "Depends on subcommand.", "A container for Lua scripts management commands"),
     server(("script|exists", -3), Group::Scripting, Flags::NO_SCRIPT,
         |args| Ok(Command::Script(ScriptCommand::Exists { digests: &args[2..] })))
+        .syntax("sha1...")
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
         .docs(
             "2.6.0",
@@ -36,6 +43,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Check existence of scripts in the script cache.",
         ),
     server(("script|flush", -2), Group::Scripting, Flags::NO_SCRIPT, flush)
+        .syntax("[ASYNC|SYNC]")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .docs(
             "2.6.0",
@@ -50,6 +58,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.6.0", "O(1)", "Kill the script currently in execution."),
     server(("script|load", 3), Group::Scripting, SCRIPT,
         |args| Ok(Command::Script(ScriptCommand::Load { text: args[2] })))
+        .syntax("script")
         .texts()
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
         .docs(

@@ -22,6 +22,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Discard all commands issued after MULTI",
         ),
     server(("watch", -2), Group::Transactions, TRANSACTION, |args| Ok(Command::Watch { keys: &args[1..] }))
+        .syntax("key...")
         .keys(Keys::One(KeySpec::range(1, -1, 1, &["RO"])))
         .docs(
             "2.2.0",

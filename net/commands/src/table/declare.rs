@@ -139,6 +139,7 @@ const fn row(
             Group::Transactions => Category::Transaction.bit(),
             Group::Scripting => Category::Scripting.bit(),
         },
+        syntax: "",
         since: "",
         complexity: "",
         summary: "",
@@ -166,6 +167,12 @@ impl CommandSpec {
                 })
             );
         }
+        self
+    }
+
+    /// `syntax.rs` has the notation.
+    pub(crate) const fn syntax(mut self, syntax: &'static str) -> Self {
+        self.syntax = syntax;
         self
     }
 

@@ -11,6 +11,7 @@ mod keys;
 mod long_arguments;
 mod lookup;
 mod spec;
+mod syntax;
 
 pub use describe::{reply_command, reply_help};
 pub use flags::{Category, Flags, Group};
@@ -19,6 +20,7 @@ pub use keys::{KeySpec, Keys, Merge, Positions, Span};
 pub use long_arguments::long_argument;
 pub use lookup::{find, find_any, lookup};
 pub use spec::{Blocking, CommandSpec, Division, Handler, Repeat, Scope};
+pub use syntax::Argument;
 
 use crate::{data, server};
 

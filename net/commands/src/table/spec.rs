@@ -16,6 +16,8 @@ pub struct CommandSpec {
     pub id: CommandId,
     /// Number of arguments, name(s) included; negative: at least this many.
     pub arity: i8,
+    /// The arguments behind its name, such as `key [NX|XX] (score member)...`; see [`arguments`](Self::arguments).
+    pub syntax: &'static str,
     /// What the command does and where it may run.
     pub flags: Flags,
     /// What executes it.
