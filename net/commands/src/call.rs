@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{Argv, Value};
-use fulmar_shard::{Content, Keyspace, Now, Outcome, ShardSet, StagedChain, ValueSink};
+use fulmar_shard::{
+    Content, Keyspace, LEASED_BYTES_MIN, Now, Outcome, Purpose, ShardSet, StagedChain, ValueSink,
+};
 
 use crate::server::parse_eval;
 use crate::table::{CommandId, CommandSpec, Flags, Handler};
@@ -69,6 +71,9 @@ pub fn execute(
         end_write(spec, argv.args, shards, now);
     }
     result.unwrap_or_else(|error| {
+        if matches!(error, CommandError::OutOfMemory) {
+            shards.note_shortage();
+        }
         reply.error(&error);
         Outcome::Failed
     })
@@ -123,6 +128,15 @@ impl<'c> Call<'c> {
             Content::Bytes(bytes) => Cow::Borrowed(bytes),
             Content::Chain(staged) => Cow::Owned(self.keys.unstage(staged)?),
         })
+    }
+
+    /// Reserves the memory to deliver a reply of about this length from `key`, before anything is removed.
+    pub(crate) fn reserve_reply(&mut self, key: &[u8], bytes: usize) -> Replied {
+        let needed = match bytes {
+            ..LEASED_BYTES_MIN => return Ok(()),
+            _ => self.reply.memory_for(bytes, 0),
+        };
+        self.keys.reserve_for(key, needed, Purpose::Reply)
     }
 
     /// Checks a key that stands behind a keyword. Only the first such word counts for the shards and the rights, but

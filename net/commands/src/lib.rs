@@ -17,6 +17,7 @@ mod data;
 mod guards;
 mod part_sink;
 mod route;
+mod scratch;
 pub mod server;
 mod sliced_command;
 pub mod table;
@@ -25,10 +26,12 @@ mod transaction;
 pub use call::{Call, execute};
 pub use data::matching::{Matching, STEP_KEYS};
 pub use data::{
-    combine, dump_libraries, is_wrong_type, operand_command, rdb, restore_libraries, scan_cursor,
+    combine, decode_library_record, dump_libraries, is_wrong_type, operand_command, rdb,
+    restore_libraries, scan_cursor,
 };
 pub use guards::{WatchedKey, is_guard};
 pub use route::{Route, route};
+pub use scratch::{Exported, Scratch};
 pub use sliced_command::{SLICE_KEYS, SlicedCommand};
 pub use transaction::{
     Leftovers, QUEUE_BYTES_MAX, QUEUE_COMMANDS_MAX, Replay, Transaction, WATCHES_MAX,

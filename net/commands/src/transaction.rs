@@ -19,11 +19,10 @@
 use std::ops::Range;
 
 use fulmar_protocol::command::{Argv, StagedArgument};
-use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{
-    Claim, Database, Keyspace, Now, Outcome, Placement, ShardMask, ShardSet, StagedChain,
-    ValueSink, WatchToken,
+    Bug, Claim, Database, Keyspace, LEASED_BYTES_MIN, Now, Outcome, Placement, ShardMask, ShardSet,
+    StagedChain, ValueSink, WatchToken,
 };
 
 use crate::guards::{self, WatchedKey, is_guard};
@@ -41,11 +40,8 @@ pub const WATCHES_MAX: usize = 4_096;
 /// The most bytes of buffers that are kept after a transaction for the next one.
 const IDLE_BYTES_MAX: usize = 16 * 1024;
 
-/// A string of this length takes no more room in a reply than the error in its place.
-const SHORT_BYTES_MAX: usize = 32;
-
 /// What EXEC needs from the connection.
-pub trait Replay {
+pub trait Replay<Shards> {
     /// Checks whether the client may still execute a queued command.
     ///
     /// # Errors
@@ -53,7 +49,12 @@ pub trait Replay {
     fn permit(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError>;
 
     /// Answers a queued command that needs no shard, such as PING, ECHO, TIME and INFO.
-    fn answer(&mut self, command: &ConnectionCommand<'_>, reply: &mut dyn ReplySink) -> Outcome;
+    fn answer(
+        &mut self,
+        command: &ConnectionCommand<'_>,
+        shards: &mut Shards,
+        reply: &mut dyn ReplySink,
+    ) -> Outcome;
 
     /// Is called after a queued command on data was executed, while its shards are still held.
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
@@ -80,6 +81,8 @@ pub struct Transaction {
     foreign: Vec<WatchedKey>,
     /// While it is executed, the memory for its writes.
     claim: Option<Claim>,
+    /// One of its commands has failed for want of memory.
+    has_shortage: bool,
 }
 
 /// The queued commands, each of which is a run of arguments.
@@ -458,11 +461,11 @@ impl Transaction {
     ///
     /// `shards` must have all shards of [`shards_needed`](Self::shards_needed). If it suspends a script, the
     /// transaction stays open. Once that script has replied, another call executes the rest.
-    pub fn execute(
+    pub fn execute<Shards: ShardSet>(
         &mut self,
-        shards: &mut dyn ShardSet,
+        shards: &mut Shards,
         now: Now,
-        replay: &mut dyn Replay,
+        replay: &mut dyn Replay<Shards>,
         reply: &mut dyn ValueSink,
     ) -> Outcome {
         if !self.is_open {
@@ -498,7 +501,7 @@ impl Transaction {
         self.queue.commands[self.executed_count - 1].spec.id
     }
 
-    /// False if memory might run out between its writes. One that only deletes needs none, and a script alone has its
+    /// False if memory might run out between its writes. One that stores nothing new always runs, and a script alone has its
     /// own rule.
     fn claim_memory(&mut self, shards: &mut dyn ShardSet, now: Now) -> bool {
         if !shards.budget().is_some_and(|budget| budget.has_reserve()) {
@@ -514,6 +517,8 @@ impl Transaction {
         if !{ writes }.any(|spec| {
             spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script && has_others
         }) {
+            let budget = shards.budget().filter(|budget| budget.is_full()).cloned();
+            self.claim = budget.map(|budget| budget.claim_all(shards));
             return true;
         }
         let lengths = self
@@ -533,11 +538,11 @@ impl Transaction {
                 && !guards::pass(&self.guards(), &mut Keyspace::new(shards, now))
     }
 
-    fn replay(
+    fn replay<Shards: ShardSet>(
         &mut self,
-        shards: &mut dyn ShardSet,
+        shards: &mut Shards,
         now: Now,
-        replay: &mut dyn Replay,
+        replay: &mut dyn Replay<Shards>,
         reply: &mut dyn ValueSink,
     ) {
         let (executed, rest) = self.queue.commands.split_at(self.executed_count);
@@ -545,6 +550,8 @@ impl Transaction {
             reply.array(rest.len());
         }
         let (mut args, bytes_max) = (Vec::new(), shards.reply_bytes_max());
+        let (budget, start) = (shards.budget().cloned(), reply.written().len());
+        let mut charge = None;
         let last = executed.last();
         let (mut args_start, mut staged_start) =
             last.map_or((0, 0), |last| (last.args_end, last.staged_end));
@@ -562,16 +569,34 @@ impl Transaction {
                 staged: &self.queue.staged[staged.clone()],
             };
             let chains = &mut self.chains[staged];
-            let is_full = reply.written().len() > bytes_max;
-            let permitted = match is_full && may_reply_much(queued.spec) {
-                true => Err(CommandError::ReplyTooLong),
-                false => replay.permit(queued.spec, &args),
+            let written = reply.written().len();
+            // The next commands must know of the memory that the replies so far have taken.
+            if let Some(budget) = budget
+                .as_ref()
+                .filter(|_| written - start >= LEASED_BYTES_MIN)
+            {
+                charge
+                    .get_or_insert_with(|| budget.charge(0))
+                    .set(written - start);
+            }
+            self.has_shortage |= shards.take_shortage();
+            let permitted = if written > bytes_max && may_reply_much(queued.spec, &args) {
+                self.has_shortage = true;
+                Err(CommandError::ReplyTooLong)
+            } else if self.has_shortage
+                && queued.spec.is_write()
+                && !Bug::WritesAfterRefusedRead.is_on()
+            {
+                // It might remove what the client has not received.
+                Err(CommandError::SkippedForMemory)
+            } else {
+                replay.permit(queued.spec, &args)
             };
             let outcome = match (permitted, queued.spec.handler) {
                 (Err(error), _) => fail(&error, reply),
                 (Ok(()), Handler::Server(parse)) => match parse(&args) {
                     Ok(command) => {
-                        let outcome = replay.answer(&command, reply);
+                        let outcome = replay.answer(&command, shards, reply);
                         if let ConnectionCommand::Select { index } = command
                             && let (Ok(index), Outcome::Done) = (u8::try_from(index), outcome)
                         {
@@ -581,12 +606,6 @@ impl Transaction {
                     }
                     Err(error) => fail(&error, reply),
                 },
-                (Ok(()), _) if is_full => {
-                    let mut own = Vec::new();
-                    let sink = &mut Encoder::new(&mut own, RespVersion::Resp2);
-                    let outcome = execute(queued.spec, argv, chains, shards, now, sink);
-                    pass_on_short(&own, outcome, reply)
-                }
                 (Ok(()), _) => {
                     let outcome = execute(queued.spec, argv, chains, shards, now, reply);
                     replay.note_executed(queued.spec, &args);
@@ -607,33 +626,29 @@ impl Transaction {
         self.needed = None;
         self.executed_count = 0;
         self.claim = None;
+        self.has_shortage = false;
         self.queue.clear();
     }
 }
 
-/// Whether a command is left out once the reply is too long: a script, or one that changes nothing.
-fn may_reply_much(spec: &CommandSpec) -> bool {
+/// Whether a command is left out once the reply is too long: one that may reply with stored data.
+fn may_reply_much(spec: &CommandSpec, args: &[&[u8]]) -> bool {
     match spec.scope {
         // Those that scripts can't call change the connection or the server.
         Scope::Connection => {
             !spec.flags.contains(Flags::FAST) && !spec.flags.contains(Flags::NO_SCRIPT)
         }
         Scope::Script => true,
-        _ => !spec.is_write(),
+        _ if spec.id == CommandId::SET => args[3..]
+            .iter()
+            .any(|word| word.eq_ignore_ascii_case(b"GET")),
+        _ => {
+            !spec.is_write()
+                || ["get", "pop", "lmove", "read", "claim"]
+                    .iter()
+                    .any(|verb| spec.name.contains(verb))
+        }
     }
-}
-
-/// Passes on the reply of a write when the whole reply is too long already, unless it has a value.
-fn pass_on_short(mut own: &[u8], outcome: Outcome, reply: &mut dyn ValueSink) -> Outcome {
-    let tokens: Vec<_> = std::iter::from_fn(|| next_token(&mut own)).collect();
-    if tokens
-        .iter()
-        .any(|token| matches!(token, Token::Bulk(bytes) if bytes.len() > SHORT_BYTES_MAX))
-    {
-        return fail(&CommandError::ReplyTooLong, reply);
-    }
-    tokens.into_iter().for_each(|token| token.write_to(reply));
-    outcome
 }
 
 fn fail(error: &CommandError, reply: &mut dyn ValueSink) -> Outcome {

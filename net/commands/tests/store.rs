@@ -132,7 +132,7 @@ impl Store {
                         self.run(&[b"RESTORE", &entry.key, deadline.as_bytes(), payload, option]);
                     counts = (counts.0 + 1, counts.1 + usize::from(reply != b"+OK\r\n"));
                 }
-                Record::Lacking(_) | Record::Library(_) => {}
+                Record::Lacking(_) | Record::Library(_) | Record::StreamDatabase(_) => {}
             }
             Ok::<_, RdbDamage>(())
         })?;

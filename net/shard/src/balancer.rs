@@ -43,6 +43,7 @@ impl Balancer {
     /// Starts the transfers that are worth it. To be called ten times a second. Returns true if an engine was
     /// in use: then [`resume`](Self::resume) must be called soon.
     pub fn tick(&mut self) -> bool {
+        self.budget.settle_loan();
         self.finish_transfers();
         self.unavailable = (0..self.shares.len()).collect();
         self.resume()

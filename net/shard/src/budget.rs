@@ -6,6 +6,9 @@
 //! A shard takes free memory before it evicts, and a long buffer is [reserved](Budget::reserve) before it is allocated.
 //! If nothing is free, whoever needs memory makes room: the shard with the oldest items gives up pages.
 //!
+//! A [reply](Budget::reserve_reply) is different, since a mistaken count must not empty the cache. It borrows from the
+//! process's fixed base, and beyond that evicts very little.
+//!
 //! Where some items can't be evicted, the last free memory is a reserve. Only writes that belong together and have
 //! [claimed](Budget::claim) it may use it, so that they are refused whole or run whole.
 
@@ -17,9 +20,19 @@ use fulmar_engine::{Cache, Eviction, Need, Supply};
 
 /// Buffers may take this much for which the items have not made room yet. It is a part of the process's fixed base.
 pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
+/// Long replies may take this much of the base, with one, two, or more shards. The items never make room for that.
+const LOANS_BYTES_MAX: [usize; 3] = [8 << 20, 12 << 20, 16 << 20];
+/// What is left of the overdraft beside a whole loan.
+const OVERDRAFT_BYTES_MIN: usize = 2 << 20;
+/// A reply up to this length may use the overdraft as well.
+const SHORT_REPLY_BYTES: usize = 1 << 20;
+/// The replies that are on their way evict at most this fraction of the limit.
+const REPLY_DIVISOR: usize = 32;
 /// The reserve is this fraction of the limit, within these bounds.
 const RESERVE_DIVISOR: usize = 32;
 const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
+/// With less free memory, a connection's next commands may use it up.
+const FULL_BYTES: isize = 2 << 20;
 /// What a stored argument takes beside its bytes and their rounding: half of an item's header and index entry.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
 /// The values of [`size_of_item`].
@@ -67,6 +80,9 @@ pub struct Budget {
     buffers: AtomicUsize,
     /// What long commands, replies and messages take on their way, in buffers or in shards.
     in_transit: AtomicUsize,
+    /// What long replies have borrowed, and whether one has done so since the last tick.
+    loan: AtomicUsize,
+    is_loan_new: AtomicBool,
     /// The policy keeps some items.
     has_reserve: AtomicBool,
     /// A shard may have much more than it uses.
@@ -89,7 +105,16 @@ pub struct Charge {
 /// The right of some shards to use the reserve, until this is dropped.
 #[derive(Debug, Default)]
 #[must_use]
-pub struct Claim(Option<(Arc<Budget>, usize, Vec<usize>)>);
+pub struct Claim(Option<Claimed>);
+
+#[derive(Debug)]
+struct Claimed {
+    budget: Arc<Budget>,
+    bytes: usize,
+    /// These bytes are beyond the limit.
+    is_overdrawn: bool,
+    places: Vec<usize>,
+}
 
 impl Budget {
     /// A budget of which the shards have nothing yet.
@@ -99,6 +124,8 @@ impl Budget {
             free: AtomicIsize::new(limit.cast_signed()),
             buffers: AtomicUsize::new(0),
             in_transit: AtomicUsize::new(0),
+            loan: AtomicUsize::new(0),
+            is_loan_new: AtomicBool::new(false),
             has_reserve: AtomicBool::new(false),
             has_unused: AtomicBool::new(false),
             claimed: AtomicUsize::new(0),
@@ -159,8 +186,32 @@ impl Budget {
         self.free.load(Relaxed) - (self.reserve_bytes() + self.claimed.load(Relaxed)).cast_signed()
     }
 
-    /// The memory of buffers for which the items have not made room.
+    /// The memory of buffers for which the items have yet to make room.
     pub fn overdraft_bytes(&self) -> usize {
+        self.uncovered_bytes().saturating_sub(self.loan_bytes())
+    }
+
+    /// What long replies have borrowed.
+    pub fn loan_bytes(&self) -> usize {
+        self.loan.load(Relaxed)
+    }
+
+    /// The buffers that must not decide whether a write fails, since they come and go.
+    fn passing_bytes(&self) -> usize {
+        self.buffers_bytes()
+            .min(OVERDRAFT_BYTES_MAX + self.loan_bytes())
+    }
+
+    fn loan_bytes_max(&self) -> usize {
+        LOANS_BYTES_MAX[self.shards_count().clamp(1, LOANS_BYTES_MAX.len()) - 1]
+    }
+
+    /// The bound on the loan and the overdraft together. The reserve adds to it, since it is mostly unused.
+    fn uncovered_bytes_max(&self) -> usize {
+        self.loan_bytes_max() + OVERDRAFT_BYTES_MIN + self.reserve_bytes().min(RESERVE_BYTES.0)
+    }
+
+    fn uncovered_bytes(&self) -> usize {
         self.available()
             .min(0)
             .unsigned_abs()
@@ -210,12 +261,95 @@ impl Budget {
         self.limit_overdraft(held).map(|()| charge)
     }
 
+    /// Reserves memory for a reply: what is free, then the loan, and then, if it `may_evict`, a little of the items'.
+    ///
+    /// # Errors
+    /// That is not enough. Nothing was evicted, unless shards are in use.
+    pub fn reserve_reply(
+        self: &Arc<Self>,
+        bytes: usize,
+        may_evict: bool,
+        held: &mut dyn Held,
+    ) -> Result<Charge, Shortage> {
+        let spare = self.spare_bytes(bytes.saturating_sub(self.loan_bytes_max()), held);
+        let evicted_max = usize::from(may_evict)
+            * (self.limit() / REPLY_DIVISOR)
+                .saturating_sub(self.buffers_bytes().saturating_sub(self.loan_bytes_max()));
+        // A short one is served even while a long one has the loan.
+        let lent_max = if bytes <= SHORT_REPLY_BYTES {
+            self.uncovered_bytes_max()
+        } else {
+            self.loan_bytes_max()
+        };
+        if bytes > (lent_max + evicted_max).saturating_add_signed(spare) {
+            return Err(Shortage::Full);
+        }
+        let charge = self.borrow(bytes);
+        self.limit_overdraft(held).map(|()| charge)
+    }
+
+    /// The same for the next part of a reply whose length is not known.
+    ///
+    /// # Errors
+    /// The buffers have all that replies may take.
+    pub fn reserve_reply_part(
+        self: &Arc<Self>,
+        bytes: usize,
+        held: &mut dyn Held,
+    ) -> Result<Charge, Shortage> {
+        let is_modest = self.buffers_bytes() < self.loan_bytes_max() + self.limit() / REPLY_DIVISOR;
+        match is_modest || self.spare_bytes(0, held) > -self.loan_bytes_max().cast_signed() {
+            true => self.reserve_reply(bytes, true, held),
+            false => Err(Shortage::Full),
+        }
+    }
+
+    /// What is available or unused in the shards. It looks no further once it has found `wanted`.
+    fn spare_bytes(&self, wanted: usize, held: &mut dyn Held) -> isize {
+        let (mut spare, mut places) = (self.available(), 0..self.shards_count());
+        while spare.saturating_sub_unsigned(wanted) < 0
+            && let Some(place) = places.next()
+        {
+            spare += self
+                .with(place, held, |cache| cache.unused_bytes())
+                .unwrap_or(0)
+                .cast_signed();
+        }
+        // After the limit was lowered, the items owe more than the buffers.
+        spare.max(-self.buffers_bytes().cast_signed())
+    }
+
+    /// Counts a reply that has the only copy of something, whether there is room or not.
+    pub fn force_reply(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Charge {
+        let charge = self.borrow(bytes);
+        let _ = self.limit_overdraft(held);
+        charge
+    }
+
+    fn borrow(self: &Arc<Self>, bytes: usize) -> Charge {
+        if self.available() < (bytes + self.loan_bytes_max()).cast_signed() && bytes > 0 {
+            // Its buffer is somewhat larger than estimated.
+            let loan = (self.uncovered_bytes() + 2 * bytes).min(self.loan_bytes_max());
+            self.is_loan_new.store(true, Relaxed);
+            self.loan.fetch_max(loan, Relaxed);
+        }
+        self.charge(bytes)
+    }
+
+    /// Ends the loans of the replies that were sent. To be called once a tick.
+    pub(crate) fn settle_loan(&self) {
+        if !self.is_loan_new.swap(false, Relaxed) {
+            self.loan.fetch_min(self.uncovered_bytes(), Relaxed);
+        }
+    }
+
     /// Makes room for the buffers beyond [`OVERDRAFT_BYTES_MAX`].
     ///
     /// # Errors
     /// There is none now.
     pub fn limit_overdraft(&self, held: &mut dyn Held) -> Result<(), Shortage> {
-        match self.overdraft_bytes().saturating_sub(OVERDRAFT_BYTES_MAX) {
+        let allowed = OVERDRAFT_BYTES_MAX.min(self.uncovered_bytes_max() - self.loan_bytes());
+        match self.overdraft_bytes().saturating_sub(allowed) {
             0 => Ok(()),
             // After the limit was lowered, the items owe more than that.
             lacking => self.make_room(self.available() + lacking.cast_signed(), usize::MAX, held),
@@ -228,6 +362,12 @@ impl Budget {
     #[inline]
     pub fn has_reserve(&self) -> bool {
         self.has_reserve.load(Relaxed)
+    }
+
+    /// Whether the next writes may find no memory, since little is free and some items can't be evicted.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.has_reserve() && self.available() < FULL_BYTES
     }
 
     /// The most memory that arguments of these lengths need when they are stored. Each size may need a new page in each
@@ -255,6 +395,48 @@ impl Budget {
         self.claim_down_to(bytes, self.reserve_bytes() / 4 * 3, held)
     }
 
+    /// Lets the held shards use what is left of the reserve, for writes that drain the memory.
+    pub fn claim_all(self: &Arc<Self>, held: &mut dyn Held) -> Claim {
+        self.overdraw(0, held)
+    }
+
+    /// The same and `bytes` beyond the limit, for a value that moves. Its old place must be freed at once.
+    pub(crate) fn overdraw(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Claim {
+        let owed = self.free.load(Relaxed).min(0).unsigned_abs();
+        let bytes = if bytes > 0 { bytes + owed } else { 0 };
+        let claim = self.new_claim(bytes, true, self.places_of(held));
+        self.free.fetch_add(bytes.cast_signed(), Relaxed);
+        claim
+    }
+
+    /// Whether so much of the reserve is in use that nothing new may be stored, not even in gaps of the pages that came
+    /// from it. Otherwise producers would keep these pages, until consumers can't work.
+    pub fn is_reserve_low(&self, held: &mut dyn Held) -> bool {
+        let least = -(self.reserve_bytes() / 2 + self.passing_bytes() + self.claimed.load(Relaxed))
+            .cast_signed();
+        self.make_room(least, PAGES_PER_STEP, held) == Err(Shortage::Full)
+    }
+
+    fn places_of(&self, held: &mut dyn Held) -> Vec<usize> {
+        (0..self.shards_count())
+            .filter(|&place| held.engine(place).is_some())
+            .collect()
+    }
+
+    fn new_claim(self: &Arc<Self>, bytes: usize, is_overdrawn: bool, places: Vec<usize>) -> Claim {
+        self.claimed.fetch_add(bytes, Relaxed);
+        for &place in &places {
+            self.claims[place].fetch_add(1, Relaxed);
+        }
+        let budget = Arc::clone(self);
+        Claim(Some(Claimed {
+            budget,
+            bytes,
+            is_overdrawn,
+            places,
+        }))
+    }
+
     /// `used_max` is how much of the reserve others may have used.
     fn claim_down_to(
         self: &Arc<Self>,
@@ -265,20 +447,14 @@ impl Budget {
         if !self.has_reserve() {
             return Some(Claim(None));
         }
-        let places: Vec<_> = (0..self.shards_count())
-            .filter(|&place| held.engine(place).is_some())
-            .collect();
+        let places = self.places_of(held);
         // It is a part of a transaction or a script.
         let is_claimed = |&place: &usize| self.claims[place].load(Relaxed) > 0;
         if !places.is_empty() && places.iter().all(is_claimed) {
             return Some(Claim(None));
         }
-        self.claimed.fetch_add(bytes, Relaxed);
-        for &place in &places {
-            self.claims[place].fetch_add(1, Relaxed);
-        }
-        let claim = Claim(Some((Arc::clone(self), bytes, places)));
-        let least = -(used_max + self.buffers_bytes().min(OVERDRAFT_BYTES_MAX)).cast_signed();
+        let claim = self.new_claim(bytes, false, places);
+        let least = -(used_max + self.passing_bytes()).cast_signed();
         self.make_room(least, usize::MAX, held).ok().map(|()| claim)
     }
 
@@ -414,7 +590,7 @@ impl Budget {
 impl Claim {
     /// Lets it cover a shard that was not held when it was made.
     pub fn include(&mut self, place: usize) {
-        if let Some((budget, _, places)) = &mut self.0 {
+        if let Some(Claimed { budget, places, .. }) = &mut self.0 {
             budget.claims[place].fetch_add(1, Relaxed);
             places.push(place);
         }
@@ -460,7 +636,16 @@ impl Drop for Charge {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if let Some((budget, bytes, places)) = &self.0 {
+        if let Some(Claimed {
+            budget,
+            bytes,
+            is_overdrawn,
+            places,
+        }) = &self.0
+        {
+            if *is_overdrawn {
+                budget.free.fetch_sub(bytes.cast_signed(), Relaxed);
+            }
             budget.claimed.fetch_sub(*bytes, Relaxed);
             for &place in places {
                 budget.claims[place].fetch_sub(1, Relaxed);
@@ -482,11 +667,7 @@ impl Supply for ShardSupply {
         if need == Need::Growth {
             return budget.take(bytes_max, floor);
         }
-        // Buffers come and go, and must not decide whether a write fails.
-        let buffers = budget
-            .buffers_bytes()
-            .min(OVERDRAFT_BYTES_MAX)
-            .cast_signed();
+        let buffers = budget.passing_bytes().cast_signed();
         let has_claim = budget.claims[self.place].load(Relaxed) > 0;
         let _ = budget.make_room(PAGE_BYTES.cast_signed() - buffers, usize::MAX, &mut ());
         budget.take(

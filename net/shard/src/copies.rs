@@ -15,7 +15,7 @@ use crate::replica::{ElementChanges, cursor_after, encode_elements};
 use crate::{Shard, ShardIndex, ShardSet};
 
 /// A step copies about this much.
-const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
 /// With more effects between two steps, a copy begins again.
 pub(crate) const EFFECTS_BYTES_MAX: usize = 1 << 20;
 /// After so many beginnings it is made at once.

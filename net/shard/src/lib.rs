@@ -31,12 +31,14 @@ mod key_events;
 mod keyspace;
 mod listed_keys;
 mod memcached_counts;
+mod moves;
 mod now;
 mod prefetch;
 mod random;
 mod replica;
 mod replication_stats;
 mod reservations;
+mod sabotage;
 mod shard;
 mod shard_mask;
 mod shard_set;
@@ -63,7 +65,8 @@ pub use fulmar_engine::{
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};
 pub use keyspace::{
-    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, SCAN_COUNT_MAX, ScanPart, Value,
+    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, Purpose, SCAN_COUNT_MAX, ScanPart,
+    Value,
 };
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use now::Now;
@@ -72,6 +75,7 @@ pub use random::Random;
 pub use replica::ShardStore;
 pub use replication_stats::{FollowerLag, ReplicationStats};
 pub use reservations::Reservations;
+pub use sabotage::Bug;
 pub use shard::{Access, Content, Shard, StagedChain};
 pub use shard_mask::{SHARDS_COUNT_MAX, ShardMask};
 pub use shard_set::{Outcome, Placement, RangeOf, ShardSet, Single, Steps};

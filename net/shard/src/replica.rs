@@ -8,7 +8,7 @@ mod pieces;
 mod pins;
 mod store;
 
-use fulmar_cluster::replication::{Replication, Stamp};
+use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
 use fulmar_cluster::{Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Item, Key, KeyHasher};
@@ -24,6 +24,11 @@ use pins::Pins;
 pub use store::ShardStore;
 use store::Stage;
 
+/// A command is a large write if followers must be sent this much for it, which takes some turns.
+const LARGE_WRITE_BYTES: usize = 4 << 20;
+/// An element of a collection takes a follower as long as this many bytes of a string.
+const ELEMENT_BYTES: usize = 512;
+
 /// A shard's replication, and its state in the shard.
 pub(crate) struct Replica {
     pub(crate) replication: Replication,
@@ -33,6 +38,10 @@ pub(crate) struct Replica {
     pins: Pins,
     /// The hash of the key that the present command has logged last.
     last_logged: Option<u64>,
+    /// About how much followers must be sent for the present command's long values.
+    command_bytes: usize,
+    /// Where the last large write ends in the log.
+    last_large_write: LogOffset,
 }
 
 /// How a write is logged.
@@ -64,9 +73,13 @@ impl Replica {
             Logged::Deleted => return self.replication.log_deletion(range, bytes, time),
             Logged::Short => self.replication.log_change(range, bytes, time).and(None),
             Logged::Whole | Logged::Effect(None, _) => {
+                self.command_bytes += cache
+                    .peek_any(key, now.time)
+                    .map_or(0, |item| bytes_to_send(&item));
                 self.replication.log_change(range, bytes, time)
             }
             Logged::Effect(Some(before), changes) => {
+                self.command_bytes += changes.len();
                 let deadline = cache
                     .peek_any(key, now.time)
                     .and_then(|item| item.deadline());
@@ -100,6 +113,8 @@ impl Shard {
             stages: Vec::new(),
             pins: Pins::default(),
             last_logged: None,
+            command_bytes: 0,
+            last_large_write: LogOffset(0),
         }));
     }
 
@@ -155,7 +170,26 @@ impl Shard {
     pub fn begin_command(&mut self) {
         if let Some(replica) = &mut self.replica {
             replica.replication.begin_command();
+            replica.command_bytes = 0;
         }
+    }
+
+    /// Where the last command ends in the log, if it was a large write.
+    #[inline]
+    pub fn take_large_write(&mut self) -> Option<LogOffset> {
+        let replica = self
+            .replica
+            .as_mut()
+            .filter(|one| one.command_bytes >= LARGE_WRITE_BYTES)?;
+        (replica.command_bytes, replica.last_large_write) = (0, replica.replication.log_head());
+        Some(replica.last_large_write)
+    }
+
+    /// The last result of [`take_large_write`](Self::take_large_write).
+    pub fn last_large_write(&self) -> LogOffset {
+        self.replica
+            .as_ref()
+            .map_or(LogOffset(0), |one| one.last_large_write)
     }
 
     /// Ends a command that may write to a key. If it has done nothing because the key is missing, that is logged as a
@@ -206,6 +240,14 @@ impl Shard {
             None => bytes_count <= bytes_max,
         };
         item.stamp().filter(|_| pays).map(Stamp::from_bits)
+    }
+}
+
+fn bytes_to_send(item: &Item<'_>) -> usize {
+    match item.collection() {
+        Some(all) if all.is_packed() => 0,
+        Some(all) => all.len() * ELEMENT_BYTES + all.bytes_of(0..all.len()),
+        None => item.value().len(),
     }
 }
 

@@ -74,6 +74,14 @@ pub trait ShardSet: Held {
         usize::MAX
     }
 
+    /// Notes that a reply lacks something for want of memory, which later commands must then not remove.
+    fn note_shortage(&mut self) {}
+
+    /// Whether that has happened since the last call.
+    fn take_shortage(&mut self) -> bool {
+        false
+    }
+
     /// The part of a SCAN that these shards are.
     fn scan_part(&self) -> ScanPart {
         ScanPart::ALL

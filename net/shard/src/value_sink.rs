@@ -32,6 +32,20 @@ pub trait ValueSink: ReplySink {
         None
     }
 
+    /// Appends bytes that are RESP already, for a string that is written in steps.
+    ///
+    /// # Panics
+    /// If it is not in RESP. No command takes steps then.
+    fn append_resp(&mut self, bytes: &[u8]) {
+        unreachable!("{} bytes of RESP for another protocol", bytes.len());
+    }
+
+    /// The memory that it needs to deliver a reply of this length and this many values; `usize::MAX` if it can't.
+    fn memory_for(&self, bytes: usize, values_count: usize) -> usize {
+        let _ = values_count;
+        bytes
+    }
+
     /// Whether [`bulk_leased`](Self::bulk_leased) may be called.
     fn takes_leases(&self) -> bool {
         false
@@ -48,6 +62,10 @@ pub trait ValueSink: ReplySink {
 
 /// This copies all values.
 impl ValueSink for resp::Encoder<'_> {
+    fn append_resp(&mut self, bytes: &[u8]) {
+        self.bulk_part(bytes);
+    }
+
     fn written(&self) -> &[u8] {
         self.buffer()
     }

@@ -20,6 +20,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .tips(&["request_policy:all_shards", "nondeterministic_output"])
         .docs("1.0.0", "O(1)", "Return a random key from the keyspace"),
     read(("keys", 2), Group::Generic, SLOW, Keys::All(Merge::Join), keys)
+        .syntax("pattern")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .docs(
@@ -28,6 +29,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Find all keys matching the given pattern",
         ),
     read(("scan", -2), Group::Generic, SLOW, Keys::All(Merge::Cursor), scan)
+        .syntax("cursor [MATCH pattern] [COUNT count] [TYPE type]")
         .tips(&["nondeterministic_output", "request_policy:special"])
         .docs(
             "2.8.0",
@@ -35,6 +37,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Incrementally iterate the keys space",
         ),
     write(("flushall", -1), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush_all)
+        .syntax("[ASYNC|SYNC]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs(
@@ -43,6 +46,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Remove all keys from all databases",
         ),
     write(("flushdb", -1), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush_db)
+        .syntax("[ASYNC|SYNC]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs(
@@ -51,6 +55,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Remove all keys from the current database",
         ),
     write(("swapdb", 3), Group::Server, FAST, Repeat::Never, Keys::All(Merge::Ok), swap_db)
+        .syntax("database database")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .docs(
             "4.0.0",

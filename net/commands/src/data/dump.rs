@@ -9,17 +9,19 @@ mod streams;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
-use fulmar_shard::{Content, Expiry, KeyEvent, Value};
+use fulmar_shard::{CollectionType, Content, Direction, Expiry, Item, KeyEvent, Value};
 
 use self::forms::STRING;
-pub use self::libraries::{dump_libraries, restore_libraries};
+pub use self::libraries::{decode_library_record, dump_libraries, restore_libraries};
 use self::payload::{encode, open, read_string};
+use super::collections::reply::AT_ONCE_BYTES_MAX;
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    read(("dump", 2), Group::Generic, SLOW, Keys::first(&["RO", "access"]), dump)
+    read(("dump", 2), Group::Generic, SLOW, Keys::first(&["RO", "access"]), dump).may_take_steps()
+        .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs(
             "2.6.0",
@@ -27,6 +29,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Return a serialized version of the value stored at the specified key.",
         ),
     write(("restore", -4), Group::Generic, STORES, Repeat::Never, Keys::first(&["OW", "update"]), restore)
+        .syntax("key milliseconds payload [REPLACE] [ABSTTL] [IDLETIME seconds|FREQ count]")
         .values(Span::one(3))
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .docs(
@@ -36,17 +39,39 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     write(("restore-asking", -4), Group::Server, STORES.and(Flags::ASKING), Repeat::Never,
         Keys::first(&["OW", "update"]), restore)
+        .syntax("key milliseconds payload [REPLACE] [ABSTTL] [IDLETIME seconds|FREQ count]")
         .values(Span::one(3))
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .docs("3.0.0", "O(N) where N is the length of the value", "RESTORE, as MIGRATE sends it to a cluster"),
 ];
 
+/// What DUMP replies for an item.
+pub(crate) fn payload_of(item: &Item<'_>) -> Vec<u8> {
+    if let Some(collection) = item.collection() {
+        return collections::encode(&collection);
+    }
+    let (mut payload, bytes_count, tail) = encode(&item.value());
+    (item.value().parts_in(0..bytes_count)).for_each(|part| payload.extend_from_slice(part));
+    payload.extend(tail);
+    payload
+}
+
 fn dump(call: &mut Call<'_>) -> Replied {
+    let may_take_steps = call.keys.may_take_steps();
     let mut entry = call.keys.entry(call.args[1]);
     if let Some(Value::Collection(collection)) = entry.peek() {
         let (kind, bytes) = (collection.kind(), entry.footprint());
+        if may_take_steps && bytes > AT_ONCE_BYTES_MAX && kind != CollectionType::Stream {
+            let (all, (bytes, write)) = (
+                0..collection.len(),
+                collections::encode_in_steps(&collection),
+            );
+            call.keys
+                .read_later(call.args[1], (all, Direction::Forward), bytes, write);
+            return Ok(());
+        }
         // The second copy is the reply.
-        call.keys.reserve_for(call.args[1], 2 * bytes)?;
+        call.reserve_reply(call.args[1], 2 * bytes)?;
         let payload = (call.keys.entry(call.args[1])).read_collection(kind, collections::encode)?;
         call.reply.bulk(&payload.expect("it was not evicted"));
         return Ok(());

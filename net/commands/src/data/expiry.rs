@@ -18,31 +18,40 @@ const CHANGED: Keys = Keys::first(&["RW", "update"]);
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("expire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::FromNow))
+        .syntax("key seconds [NX|XX|GT|LT]")
         .docs("1.0.0", "O(1)", "Set a key's time to live in seconds"),
     write(("pexpire", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::FromNow))
+        .syntax("key milliseconds [NX|XX|GT|LT]")
         .docs("2.6.0", "O(1)", "Set a key's time to live in milliseconds"),
     write(("expireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Seconds, Clock::Unix))
+        .syntax("key unix-seconds [NX|XX|GT|LT]")
         .docs("1.2.0", "O(1)", "Set the expiration for a key as a UNIX timestamp"),
     write(("pexpireat", -3), Group::Generic, FAST, Repeat::Never, CHANGED,
         |call| expire(call, Unit::Milliseconds, Clock::Unix))
+        .syntax("key unix-milliseconds [NX|XX|GT|LT]")
         .docs(
             "2.6.0",
             "O(1)",
             "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
         ),
     read(("ttl", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::FromNow))
+        .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs("1.0.0", "O(1)", "Get the time to live for a key in seconds"),
     read(("pttl", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::FromNow))
+        .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs("2.6.0", "O(1)", "Get the time to live for a key in milliseconds"),
     read(("expiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::Unix))
+        .syntax("key")
         .docs("7.0.0", "O(1)", "Get the expiration Unix timestamp for a key"),
     read(("pexpiretime", 2), Group::Generic, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::Unix))
+        .syntax("key")
         .docs("7.0.0", "O(1)", "Get the expiration Unix timestamp for a key in milliseconds"),
     write(("persist", 2), Group::Generic, FAST, Repeat::Never, CHANGED, persist)
+        .syntax("key")
         .docs("2.2.0", "O(1)", "Remove the expiration from a key"),
 ];
 

@@ -26,6 +26,7 @@ const WAIT_MS: u64 = 2 * LOCK_MS;
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     // If it is repeated after it has won, the lock runs out and another caller is chosen.
     write(("guard", -2), Group::String, Flags::BLOCKING.and(FAST), Repeat::Always, Keys::first(&["RW", "access", "update"]), guard)
+        .syntax("key ([GRACE milliseconds] [LOCK milliseconds] [WAIT timeout-ms]|RENEW milliseconds)")
         .blocks(blocking)
         .ruled_like("getex")
         .docs("7.4.0", "O(1)", "Get a key's value, or a stale one, or be the one caller that is told to compute it"),

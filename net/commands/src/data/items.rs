@@ -10,13 +10,17 @@ use crate::table::declare::*;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("getitem", -2), Group::String, FAST, Keys::first(&["RO", "access"]), get)
+        .syntax("key [IFVERSION versions] [IFNOTVERSION versions]")
         .ruled_like("get")
         .docs("7.4.0", "O(1)", "Get the version, the time to live, the client flags and the value of a key"),
     write(("setitem", -3), Group::String, STORES, Repeat::If(is_unconditional), Keys::first(&["OW", "update"]), set)
+        .syntax("key value [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds] [GRACE milliseconds] \
+            [FLAGS flags] [IFVERSION versions] [IFNOTVERSION versions]")
         .values(Span::one(2))
         .ruled_like("set")
         .docs("7.4.0", "O(1)", "Set the value of a key, perhaps only if it has a certain version, and return the new version"),
     write(("delitem", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RM", "delete"]), delete)
+        .syntax("key [IFVERSION versions] [IFNOTVERSION versions]")
         .ruled_like("del")
         .docs("7.4.0", "O(1)", "Delete a key, perhaps only if it has a certain version"),
 ];

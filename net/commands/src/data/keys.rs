@@ -17,9 +17,11 @@ const INSPECTED: Keys = Keys::One(KeySpec::at(2, &["RO"]));
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("del", -2), Group::Generic, SLOW, Repeat::Never, DELETED, |call| count(call, |entry| entry.delete()))
+        .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .docs("1.0.0", "O(N) where N is the number of keys that will be removed", "Delete a key"),
     write(("unlink", -2), Group::Generic, FAST, Repeat::Never, DELETED, |call| count(call, |entry| entry.delete()))
+        .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .docs(
             "4.0.0",
@@ -27,9 +29,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Delete a key; the same as DEL",
         ),
     read(("exists", -2), Group::Generic, FAST, COUNTED, |call| count(call, |entry| entry.look_up()))
+        .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .docs("1.0.0", "O(N) where N is the number of keys to check.", "Determine if a key exists"),
     read(("touch", -2), Group::Generic, FAST, COUNTED, |call| count(call, |entry| entry.touch()))
+        .syntax("key...")
         .tips(&["request_policy:multi_shard", "response_policy:agg_sum"])
         .docs(
             "3.2.1",
@@ -37,35 +41,44 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Alters the last access time of keys. Returns the number of existing keys specified.",
         ),
     read(("type", 2), Group::Generic, FAST, Keys::first(&["RO"]), type_of)
+        .syntax("key")
         .docs("1.0.0", "O(1)", "Determine the type stored at key"),
     write(("rename", 3), Group::Generic, SLOW, Repeat::Never, Keys::Together(&[RENAMED, REPLACED]), rename)
+        .syntax("key destination")
         .may_take_steps()
         .docs("1.0.0", "O(1)", "Rename a key"),
     write(("renamenx", 3), Group::Generic, FAST, Repeat::Never,
         Keys::Together(&[RENAMED, KeySpec::at(2, &["OW", "insert"])]), rename_nx)
+        .syntax("key destination")
         .may_take_steps()
         .docs("1.0.0", "O(1)", "Rename a key, only if the new key does not exist"),
     write(("copy", -3), Group::Generic, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RO", "access"]), REPLACED]), copy)
+        .syntax("key destination [DB database] [REPLACE]")
         .may_take_steps()
         .docs("6.2.0", "O(N) where N is the length of the value", "Copy a key"),
     write(("move", 3), Group::Generic, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), move_key)
+        .syntax("key database")
         .docs("1.0.0", "O(1)", "Move a key to another database"),
     container("object", Group::Generic)
         .only_categories(&[])
         .docs("2.2.3", "Depends on subcommand.", "A container for object introspection commands"),
     read(("object|encoding", 3), Group::Generic, SLOW, INSPECTED, object_encoding)
+        .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs("2.2.3", "O(1)", "Inspect the internal encoding of a Redis object"),
     read(("object|freq", 3), Group::Generic, SLOW, INSPECTED,
         |call| inspect(call, |_| Err(CommandError::FrequencyNotTracked)))
+        .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs("4.0.0", "O(1)", "Get the logarithmic access frequency counter of a Redis object"),
     read(("object|idletime", 3), Group::Generic, SLOW, INSPECTED,
         |call| inspect(call, |_| Err(CommandError::IdleTimeNotTracked)))
+        .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs("2.2.3", "O(1)", "Get the time since a Redis object was last accessed"),
     read(("object|refcount", 3), Group::Generic, SLOW, INSPECTED, |call| inspect(call, |_| Ok(1)))
+        .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs("2.2.3", "O(1)", "Get the number of references to the value of the key"),
     server(("object|help", 2), Group::Generic, ALWAYS, help)

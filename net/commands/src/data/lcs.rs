@@ -15,6 +15,7 @@ use crate::table::declare::*;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("lcs", -3), Group::String, SLOW, Keys::One(KeySpec::range(1, 1, 1, &["RO", "access"])), lcs)
+        .syntax("key key [LEN|IDX] [MINMATCHLEN length] [WITHMATCHLEN]")
         .docs(
             "7.0.0",
             "O(N*M) where N and M are the lengths of s1 and s2, respectively",

@@ -24,22 +24,28 @@ const SHORT_BYTES_MAX: usize = 1_024;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read((Access::Get.name(), 4), Group::String, FAST, Keys::first(&["RO", "access"]), |call| get(call, Access::Get))
+        .syntax("key verb options")
         .ruled_like("get")
         .docs("7.4.0", "O(1)", "Execute a read of a memcached client"),
     write((Access::Touch.name(), 4), Group::String, FAST, Repeat::Never, CHANGED, |call| get(call, Access::Touch))
+        .syntax("key verb options")
         .ruled_like("getex")
         .docs("7.4.0", "O(1)", "Execute a read of a memcached client that changes a time to live"),
     write((Access::Set.name(), 5), Group::String, STORES, Repeat::If(is_plain_set), STORED, store)
+        .syntax("key verb options value")
         .values(Span::one(4))
         .ruled_like("set")
         .docs("7.4.0", "O(1)", "Store the value of a memcached client"),
     write((Access::Delete.name(), 4), Group::String, FAST, Repeat::Never, Keys::first(&["RM", "delete"]), delete)
+        .syntax("key verb options")
         .ruled_like("del")
         .docs("7.4.0", "O(1)", "Delete or invalidate a key for a memcached client"),
     write((Access::Increment.name(), 4), Group::String, STORES.and(FAST), Repeat::Never, CHANGED, increment)
+        .syntax("key verb options")
         .ruled_like("incrby")
         .docs("7.4.0", "O(1)", "Increment or decrement a number for a memcached client"),
     write(("mcflush", 2), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush)
+        .syntax("delay")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .ruled_like("flushdb")
@@ -495,7 +501,7 @@ fn extend(
         entry.append(call.values.take(ItemCommand::VALUE)?)?;
         attributes.version = version.filter(|_| entry.annotate(Expiry::Keep, attributes));
     } else {
-        call.keys.reserve_for(key, bytes_count)?;
+        call.reserve_reply(key, bytes_count)?;
         let more = call.value(ItemCommand::VALUE)?;
         let mut entry = call.keys.entry(key);
         let Some(present) = entry.peek_any() else {

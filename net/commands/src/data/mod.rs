@@ -23,4 +23,4 @@ pub(crate) mod strings;
 
 pub use collections::algebra::{combine, is_wrong_type, operand_command};
 pub use databases::scan_cursor;
-pub use dump::{dump_libraries, rdb, restore_libraries};
+pub use dump::{decode_library_record, dump_libraries, rdb, restore_libraries};

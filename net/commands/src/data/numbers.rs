@@ -16,14 +16,19 @@ const KEY: Keys = Keys::first(&["RW", "access", "update"]);
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("incr", 2), Group::String, STORES.and(FAST), Repeat::Never, KEY, |call| add(call, 1))
+        .syntax("key")
         .docs("1.0.0", "O(1)", "Increment the integer value of a key by one"),
     write(("decr", 2), Group::String, STORES.and(FAST), Repeat::Never, KEY, |call| add(call, -1))
+        .syntax("key")
         .docs("1.0.0", "O(1)", "Decrement the integer value of a key by one"),
     write(("incrby", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, incr_by)
+        .syntax("key integer")
         .docs("1.0.0", "O(1)", "Increment the integer value of a key by the given amount"),
     write(("decrby", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, decr_by)
+        .syntax("key integer")
         .docs("1.0.0", "O(1)", "Decrement the integer value of a key by the given number"),
     write(("incrbyfloat", 3), Group::String, STORES.and(FAST), Repeat::Never, KEY, incr_by_float)
+        .syntax("key number")
         .docs("2.6.0", "O(1)", "Increment the float value of a key by the given amount"),
 ];
 

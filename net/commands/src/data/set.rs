@@ -17,26 +17,33 @@ const SET_KEY: KeySpec =
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("set", -3), Group::String, STORES, Repeat::If(is_unconditional), Keys::One(SET_KEY), set)
         // IFEQ's argument is a value, too, and may stand anywhere behind it.
+        .syntax("key value [NX|XX|IFEQ expected] [GET] [EX seconds|PX milliseconds|EXAT unix-seconds|\
+            PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(2, 1))
         .docs("1.0.0", "O(1)", "Set the string value of a key"),
     write(("getset", 3), Group::String, STORES.and(FAST), Repeat::Never,
         Keys::first(&["RW", "access", "update"]), get_set)
+        .syntax("key value")
         .values(Span::one(2))
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
         .docs("1.0.0", "O(1)", "Set the string value of a key and return its old value"),
     write(("setnx", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["OW", "insert"]), set_nx)
+        .syntax("key value")
         .values(Span::one(2))
         .docs("1.0.0", "O(1)", "Set the value of a key, only if the key does not exist"),
     write(("setex", 4), Group::String, STORES, Repeat::Always,
         Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Seconds))
+        .syntax("key seconds value")
         .values(Span::one(3))
         .docs("2.0.0", "O(1)", "Set the value and expiration of a key"),
     write(("psetex", 4), Group::String, STORES, Repeat::Always,
         Keys::first(&["OW", "update"]), |call| set_for(call, Unit::Milliseconds))
+        .syntax("key milliseconds value")
         .values(Span::one(3))
         .docs("2.6.0", "O(1)", "Set the value and expiration in milliseconds of a key"),
     write(("mset", -3), Group::String, STORES, Repeat::Always,
         Keys::Apart(KeySpec::range(1, -1, 2, &["OW", "update"]), Merge::Ok), mset)
+        .syntax("(key value)...")
         .values(Span::from(2, 2))
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .docs(
@@ -46,6 +53,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     write(("msetnx", -3), Group::String, STORES, Repeat::Never,
         Keys::One(KeySpec::range(1, -1, 2, &["OW", "insert"])), mset_nx)
+        .syntax("(key value)...")
         .values(Span::from(2, 2))
         .tips(&["request_policy:multi_shard", "response_policy:agg_min"])
         .docs(
@@ -54,6 +62,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Set multiple keys to multiple values, only if none of the keys exist",
         ),
     write(("msetex", -4), Group::String, STORES, Repeat::Never, Keys::One(KeySpec::counted_pairs(1, &["OW", "update"])), mset_ex)
+        .syntax("numkeys (key value)... [NX|XX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(3, 2))
         .ruled_like("mset")
         .docs("8.4.0", "O(keys)", "Set several keys with one time to live; with NX or XX all or none"),

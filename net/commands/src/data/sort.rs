@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
-use fulmar_shard::{CollectionType, Expiry, KeyEvent, Value};
+use fulmar_shard::{CollectionType, Expiry, KeyEvent, Purpose, Value};
 
 use super::collections::hashes::live_field;
 use super::collections::score::score;
@@ -28,10 +28,12 @@ const CATEGORIES: &[Category] = &[
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("sort", -2), Group::Generic, STORES, Repeat::Never,
         Keys::Together(&[SOURCE, KeySpec::at(2, &["OW", "update"]).behind("STORE")]), |call| execute(call, true))
+        .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA] [STORE destination]")
         .reads_other_keys(has_patterns)
         .only_categories(CATEGORIES)
         .docs("1.0.0", "O(N log N)", "Sort the elements of a list, a set or a sorted set, and return or store them"),
     read(("sort_ro", -2), Group::Generic, SLOW, Keys::Together(&[SOURCE]), |call| execute(call, false))
+        .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]")
         .reads_other_keys(has_patterns)
         .only_categories(CATEGORIES)
         .docs("7.0.0", "O(N log N)", "Sort the elements of a list, a set or a sorted set"),
@@ -118,6 +120,7 @@ impl<'a> Sort<'a> {
 struct Finder<'c, 'a> {
     call: &'c mut Call<'a>,
     unreserved_bytes: usize,
+    purpose: Purpose,
 }
 
 impl Finder<'_, '_> {
@@ -130,9 +133,11 @@ impl Finder<'_, '_> {
         // The second copy is the reply.
         self.unreserved_bytes += ELEMENT_BYTES + 2 * found.as_ref().map_or(0, Vec::len);
         if self.unreserved_bytes >= RESERVED_BYTES {
-            self.call
-                .keys
-                .reserve(std::mem::take(&mut self.unreserved_bytes))?;
+            self.call.keys.reserve_for(
+                self.call.args[1],
+                std::mem::take(&mut self.unreserved_bytes),
+                self.purpose,
+            )?;
         }
         Ok(found)
     }
@@ -166,7 +171,7 @@ impl Finder<'_, '_> {
 }
 
 /// The elements of the first key, and its type.
-fn elements(call: &mut Call<'_>) -> Parsed<(Vec<Item>, CollectionType)> {
+fn elements(call: &mut Call<'_>, purpose: Purpose) -> Parsed<(Vec<Item>, CollectionType)> {
     let (kind, bytes) = match call.keys.entry(call.args[1]).peek() {
         None => (CollectionType::List, 0),
         Some(Value::Collection(all))
@@ -180,7 +185,7 @@ fn elements(call: &mut Call<'_>) -> Parsed<(Vec<Item>, CollectionType)> {
         Some(_) => return Err(CommandError::WrongType),
     };
     let mut items = Vec::new();
-    call.keys.reserve_for(call.args[1], bytes)?;
+    call.keys.reserve_for(call.args[1], bytes, purpose)?;
     call.keys.entry(call.args[1]).read_collection(kind, |all| {
         all.for_each(|one| {
             items.push(Item {
@@ -193,16 +198,22 @@ fn elements(call: &mut Call<'_>) -> Parsed<(Vec<Item>, CollectionType)> {
     Ok((items, kind))
 }
 
+/// A reply with a `LIMIT` up to this counts as short.
+const PAGE_ELEMENTS_MAX: i64 = 1_000;
+
 fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
     let is_clustered = call.keys.entry(call.args[1]).databases().is_clustered;
     let sort = Sort::parse(call.args, may_store, is_clustered)?;
+    let is_page = matches!(sort.limit, Some((_, 0..=PAGE_ELEMENTS_MAX)));
+    let purpose = Purpose::work_if(sort.target.is_some() || is_page);
     sort.target
         .map(|target| call.require_key(target))
         .transpose()?;
-    let (mut items, kind) = elements(call)?;
+    let (mut items, kind) = elements(call, purpose)?;
     let mut finder = Finder {
         call,
         unreserved_bytes: 0,
+        purpose,
     };
     for item in items.iter_mut().filter(|_| !sort.is_unsorted) {
         let found = sort

@@ -14,9 +14,11 @@ use crate::table::declare::*;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("get", 2), Group::String, FAST, Keys::first(&["RO", "access"]), get)
+        .syntax("key")
         .docs("1.0.0", "O(1)", "Get the value of a key"),
     read(("mget", -2), Group::String, FAST,
         Keys::Apart(KeySpec::range(1, -1, 1, &["RO", "access"]), Merge::ByKey), mget)
+        .syntax("key...")
         .tips(&["request_policy:multi_shard"])
         .docs(
             "1.0.0",
@@ -24,29 +26,37 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Get the values of all the given keys",
         ),
     write(("getdel", 2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), get_del)
+        .syntax("key")
         .docs("6.2.0", "O(1)", "Get the value of a key and delete the key"),
     write(("delifeq", 3), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if_equal)
+        .syntax("key expected")
         .values(Span::one(2))
         .ruled_like("getdel")
         .docs("9.0.0", "O(1)", "Delete key if value matches string."),
     write(("delex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if)
+        .syntax("key [IFEQ expected|IFNE expected|IFDEQ digest|IFDNE digest]")
         .values(Span::one(3))
         .ruled_like("getdel")
         .docs("8.4.0", "O(N) where N is the length of the value", "Delete a key, if its value or its digest is, or is not, the given one"),
     read(("digest", 2), Group::String, FAST, Keys::first(&["RO", "access"]), digest)
+        .syntax("key")
         .ruled_like("get")
         .docs("8.4.0", "O(N) where N is the length of the value", "Get the XXH3 digest of a key's value"),
     write(("getex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), get_ex)
+        .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST]")
         .docs("6.2.0", "O(1)", "Get the value of a key and optionally set its expiration"),
     read(("strlen", 2), Group::String, FAST, Keys::first(&["RO"]), str_len)
+        .syntax("key")
         .docs("2.2.0", "O(1)", "Get the length of the value stored in a key"),
     read(("getrange", 4), Group::String, SLOW, Keys::first(&["RO", "access"]), get_range)
+        .syntax("key start stop")
         .docs(
             "2.4.0",
             "O(N) where N is the length of the returned string",
             "Get a substring of the string stored at a key",
         ),
     read(("substr", 4), Group::String, SLOW, Keys::first(&["RO", "access"]), get_range)
+        .syntax("key start stop")
         .deprecated("2.0.0", "`GETRANGE`")
         .docs(
             "1.0.0",
@@ -54,6 +64,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Get a substring of the string stored at a key",
         ),
     write(("append", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["RW", "insert"]), append)
+        .syntax("key value")
         .values(Span::one(2))
         .docs(
             "2.0.0",
@@ -61,6 +72,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
             "Append a value to a key",
         ),
     write(("setrange", 4), Group::String, STORES, Repeat::Always, Keys::first(&["RW", "update"]), set_range)
+        .syntax("key offset value")
         .values(Span::one(3))
         .docs(
             "2.2.0",
@@ -76,6 +88,7 @@ fn get(call: &mut Call<'_>) -> Replied {
 fn mget(call: &mut Call<'_>) -> Replied {
     let (keys, bytes_max) = (&call.args[1..], call.keys.reply_bytes_max());
     call.reply.array(keys.len());
+    let mut is_whole = true;
     call.keys.try_for_each(keys.iter().copied(), |mut entry| {
         let replied = match call.reply.written().len() > bytes_max {
             true => Err(CommandError::ReplyTooLong),
@@ -83,10 +96,17 @@ fn mget(call: &mut Call<'_>) -> Replied {
         };
         replied.unwrap_or_else(|error| match error {
             CommandError::WrongType => call.reply.null(),
-            error => call.reply.error(&error),
+            error => {
+                is_whole = false;
+                call.reply.error(&error);
+            }
         });
         Ok(())
-    })
+    })?;
+    if !is_whole {
+        call.keys.note_shortage();
+    }
+    Ok(())
 }
 
 fn get_del(call: &mut Call<'_>) -> Replied {

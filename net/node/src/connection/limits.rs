@@ -12,6 +12,8 @@ const USUAL_OUTPUT_BYTES: usize = 4 * OUTPUT_BYTES_MAX;
 const STALLED_MS: u64 = 1_000;
 /// The same with NO-EVICT, so that those who have stopped a little later go first.
 const SPARED_STALLED_MS: u64 = 3_000;
+/// The same for a client whose unread reply may have the only copy of what it has removed.
+const TAKER_STALLED_MS: u64 = 60_000;
 
 impl Connection {
     /// Reports its memory to the dispatcher, including bytes that are being sent.
@@ -103,7 +105,11 @@ impl Connection {
     /// more than it reads.
     pub(crate) fn sheddable_bytes(&self, even_growing: bool, now: Time) -> Option<usize> {
         let client = self.session.client()?;
-        let stalled_ms = if client.state.is_no_evict {
+        let may_have_taken =
+            self.is_slow_reader() && self.output.pushed_bytes() == 0 && client.has_removed_last();
+        let stalled_ms = if may_have_taken {
+            TAKER_STALLED_MS
+        } else if client.state.is_no_evict {
             SPARED_STALLED_MS
         } else {
             STALLED_MS
@@ -111,7 +117,9 @@ impl Connection {
         let is_stalled = now.0 >= self.progress_at.0 + stalled_ms
             && self.output.pending_count() == 0
             && !client.has_parts_in_flight();
-        let is_growing = self.writes_first || self.output.pushed_bytes() > 0;
+        let is_growing = self.writes_first
+            && (!may_have_taken || self.unparsed_bytes() > OUTPUT_BYTES_MAX)
+            || self.output.pushed_bytes() > 0;
         let bytes = self.unsent_bytes() + self.unparsed_bytes() + self.session.arriving_bytes();
         (bytes > OUTPUT_BYTES_MAX && (is_stalled || is_growing && even_growing)).then_some(bytes)
     }

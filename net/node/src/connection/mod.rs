@@ -100,6 +100,8 @@ pub(crate) struct Connection {
     writes_first: bool,
     /// It is in the core's list of slow readers.
     pub(crate) is_watched: bool,
+    /// Its last commands took long.
+    is_slow: bool,
     /// More input would only take more of it.
     waits_for_memory: bool,
     /// It continues at the next tick.
@@ -154,6 +156,7 @@ impl Connection {
             too_much_since: None,
             writes_first: false,
             is_watched: false,
+            is_slow: false,
             waits_for_memory: false,
             waits_for_tick: false,
             receiving: false,
@@ -289,12 +292,21 @@ impl Connection {
         if let (true, Some(client)) = (self.has_remote_closed, self.session.client_mut()) {
             client.is_input_over = true;
         }
+        if self.is_slow && dispatcher.is_resting() {
+            dispatcher.wait_for_replicas(self.id);
+            return Served {
+                consumed: 0,
+                stop: Stop::Wait,
+            };
+        }
         dispatcher.memory.prepare_writes();
         self.output.lend(pool);
         let served = self
             .session
             .serve(self.id, input, &mut self.output, dispatcher);
         self.output.give_back_unused(pool);
+        self.is_slow =
+            dispatcher.detect_slow_client() || self.is_slow && served.stop != Stop::NeedInput;
         self.progress_at = dispatcher.now().time;
         served
     }
@@ -361,11 +373,22 @@ impl Connection {
 
     /// Whether it can move to another core once it has no work in progress. Slow readers stay.
     pub(crate) fn may_move(&self) -> bool {
+        if matches!(self.service, Service::InboundNode) {
+            return self.phase == Phase::Open;
+        }
         let is_tied = self
             .session
             .client()
             .is_none_or(|client| client.has_used_links);
         self.phase == Phase::Open && !self.has_remote_closed && !self.is_watched && !is_tied
+    }
+
+    /// The core that is to serve another node's link, once that is known to be for commands or replication.
+    pub(crate) fn core_for_link(&self, cores: u16) -> Option<usize> {
+        match &self.session {
+            Session::InboundNode(session) => session.core(cores),
+            _ => None,
+        }
     }
 
     /// Notes that something of its client may have gone to another node.
@@ -508,8 +531,8 @@ impl Connection {
     }
 
     /// Whether the node that has connected has been silent for too long.
-    pub(crate) fn is_overdue(&self, now: Now) -> bool {
-        self.session.is_overdue(now)
+    pub(crate) fn is_overdue(&self, dispatcher: &Dispatcher<'_>) -> bool {
+        self.session.is_overdue(dispatcher)
     }
 
     /// Whether the other end is authenticated, if it is a node that has connected.
@@ -519,6 +542,10 @@ impl Connection {
 
     pub(crate) fn delivery(&self) -> Option<Delivery> {
         self.socket.delivery()
+    }
+
+    pub(crate) fn set_send_timeout(&self, ms: u64) {
+        self.socket.set_send_timeout(ms);
     }
 
     /// Sends a ping to the other node.

@@ -131,7 +131,13 @@ impl Output {
         self.next_id += 1;
         self.pieces.push_back(Piece::Pending(id));
         self.pending_count += 1;
+        debug_assert!(self.pending_count <= self.pieces.len());
         id
+    }
+
+    /// The number of places that were ever reserved.
+    pub(crate) fn reserved_count(&self) -> u64 {
+        self.next_id
     }
 
     /// Fills in a pending reply and its values.
@@ -165,14 +171,18 @@ impl Output {
             self.pieces.pop_front();
         }
         if self.pieces.is_empty() {
+            debug_assert_eq!(self.pending_count, 0, "each pending reply has a piece");
+            debug_assert!(self.delayed.is_empty(), "only a pending reply is delayed");
+            debug_assert!(!self.blocked.has_leases(), "no value is left behind");
             self.blocked.bytes.clear();
             self.blocked_covered = 0;
         }
         Ok(())
     }
 
-    /// The command of a pending reply is waiting to be tried again, or is a long script.
+    /// The command of a pending reply is waiting to be tried again, is a long script, or waits for its replicas.
     pub(crate) fn mark_delayed(&mut self, id: ReplyId) {
+        debug_assert!(id.0 < self.next_id, "its place was reserved");
         if !self.delayed.contains(&id) {
             self.delayed.push(id);
         }

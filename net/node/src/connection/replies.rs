@@ -10,6 +10,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::output::OUTPUT_BYTES_MAX;
 use super::segment::{Coding, Segment, Shared, Source};
 use fulmar_protocol::node::{self, PART_BYTES_MAX};
 use fulmar_protocol::resp::{Encoder, RespVersion};
@@ -130,7 +131,11 @@ impl Replies {
 
     /// The memory that they take outside of the shards, without what they share.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.bytes.capacity() + self.segments.capacity() * 2 * size_of::<Segment>()
+        // The unused part of a long buffer was never touched.
+        self.bytes
+            .capacity()
+            .min(self.bytes.len() + OUTPUT_BYTES_MAX)
+            + self.segments.capacity() * 2 * size_of::<Segment>()
     }
 
     /// Removes the values in a range of the bytes. Their positions become relative to its start.
@@ -170,6 +175,17 @@ impl Replies {
     pub(crate) fn append_part(&mut self, from: &mut Self, range: Range<usize>) {
         let values = from.take_values(&range);
         self.append(&from.bytes[range], values);
+    }
+
+    /// Removes the replies from this position in the bytes on.
+    pub(crate) fn split_off(&mut self, start: usize) -> Self {
+        if start == 0 {
+            return std::mem::take(self);
+        }
+        let mut rest = Self::default();
+        rest.append_part(self, start..self.bytes.len());
+        self.bytes.truncate(start);
+        rest
     }
 
     /// The leases of all values, to be given back.
@@ -311,6 +327,10 @@ impl ReplySink for RespSink<'_> {
 }
 
 impl ValueSink for RespSink<'_> {
+    fn append_resp(&mut self, bytes: &[u8]) {
+        self.encoder.append_resp(bytes);
+    }
+
     fn written(&self) -> &[u8] {
         self.encoder.buffer()
     }

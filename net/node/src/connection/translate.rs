@@ -12,7 +12,7 @@ use super::sinks::SharedSink;
 use crate::shards::message::ReplyForm;
 
 /// A longer reply is sent from its own buffer.
-pub(super) const LONG_REPLY_BYTES: usize = 2 * LEASED_BYTES_MIN;
+pub(crate) const LONG_REPLY_BYTES: usize = 2 * LEASED_BYTES_MIN;
 
 /// Makes it the only one of `replies`. A long value is not copied.
 pub(super) fn translate(

@@ -1,6 +1,7 @@
 //! A reply of very many elements, which is made a part per turn so that other clients don't wait for it.
 //!
 //! The parts are kept until all are there, since the read may be given up. The command is then executed again, at once.
+//! If there is no memory for that, each part is sent when it is made, and a read that is given up breaks off its reply.
 
 use std::collections::VecDeque;
 
@@ -15,6 +16,15 @@ use crate::connection::replies::Replies;
 use crate::shards::dispatch::with_sink;
 use crate::shards::message::ReplyForm;
 
+/// How such a reply has ended.
+pub(crate) enum Ending {
+    Sent,
+    /// Nothing was sent, and its command must be executed again.
+    GivenUp,
+    /// Only a part was sent. Another node has been told; a client must be disconnected.
+    Broken,
+}
+
 /// Such a reply.
 pub(crate) struct LongReply {
     command: (&'static CommandSpec, Pending),
@@ -24,6 +34,7 @@ pub(crate) struct LongReply {
     parts: VecDeque<Vec<u8>>,
     parts_bytes: usize,
     sent_bytes: u64,
+    has_begun: bool,
 }
 
 impl LongReply {
@@ -35,6 +46,7 @@ impl LongReply {
             parts: VecDeque::new(),
             parts_bytes: 0,
             sent_bytes: 0,
+            has_begun: false,
         }
     }
 
@@ -48,12 +60,15 @@ impl LongReply {
         Work::Request(self.command.0, Pending::of(&self.command.1.args()))
     }
 
-    /// Makes the next part, or passes one on. Ends with false if the read was given up.
-    pub(crate) fn step(&mut self, context: &mut Context<'_, '_>) -> Attempt<bool> {
+    /// Makes the next part, or passes one on.
+    pub(crate) fn step(&mut self, context: &mut Context<'_, '_>) -> Attempt<Ending> {
+        if context.output.is_full() {
+            return Err(Event::Reply.into());
+        }
         let Some(read) = &mut self.read else {
             self.send_part(context.output.writer());
             return match self.parts.is_empty() {
-                true => Ok(true),
+                true => Ok(Ending::Sent),
                 false => Err(Event::Step.into()),
             };
         };
@@ -69,29 +84,47 @@ impl LongReply {
         }) {
             Progress::More => {}
             Progress::Done => self.read = None,
-            Progress::GivenUp => return Ok(false),
+            Progress::GivenUp if self.has_begun => {
+                return Ok(self.break_off(context.output.writer()));
+            }
+            Progress::GivenUp => return Ok(Ending::GivenUp),
         }
         part.bytes.shrink_to_fit();
         self.parts_bytes += part.bytes.len();
         self.parts.push_back(part.bytes);
+        if self.read.as_ref().is_some_and(|read| !read.has_room()) {
+            self.send_part(context.output.writer());
+        }
         Err(Event::Step.into())
     }
 
+    fn break_off(&self, out: &mut Vec<u8>) -> Ending {
+        tracing::warn!(
+            "a long reply is broken off: there was no memory to copy it, and its key was replaced or its client stopped reading"
+        );
+        if let ReplyForm::Node { request, .. } = self.form {
+            Encoder::new(out).abort(request, self.sent_bytes);
+        }
+        Ending::Broken
+    }
+
     fn send_part(&mut self, out: &mut Vec<u8>) {
+        debug_assert!(!self.parts.is_empty());
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
         let part = self.parts.pop_front().unwrap_or_default();
         self.parts_bytes -= part.len();
         let ReplyForm::Node { request, .. } = self.form else {
             return out.extend_from_slice(&part);
         };
         let mut encoder = Encoder::new(out);
-        if self.sent_bytes == 0 {
+        if is_first {
             encoder.reply(request, None, &[], false);
         }
         for bytes in part.chunks(PART_BYTES_MAX) {
             encoder.part(request, self.sent_bytes, bytes, false);
             self.sent_bytes += bytes.len() as u64;
         }
-        if self.parts.is_empty() {
+        if self.parts.is_empty() && self.read.is_none() {
             encoder.part(request, self.sent_bytes, &[], true);
         }
     }

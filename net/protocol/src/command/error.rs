@@ -19,7 +19,7 @@ pub enum Denied {
 
 /// A command's error reply.
 ///
-/// All of them occur in normal operation. None of them changed state, except perhaps for `OutcomeUnknown` and `ReplyLost`.
+/// All of them occur in normal operation. None of them changed state, except perhaps for `OutcomeUnknown`.
 /// `Display` is the text after the `-` of RESP, code word included; it replaces quoted bytes that are not
 /// UTF-8, and [`write_to`](Self::write_to) keeps them. An error allocates only if it quotes the client; MOVED
 /// shares the address with the cluster's map.
@@ -286,11 +286,9 @@ pub enum CommandError {
     /// This is the one error after which a write may have been executed, wholly or in part.
     #[error("ERR outcome is unknown: a node that holds a key did not answer in time")]
     OutcomeUnknown,
-    /// The same, for another cause.
-    #[error(
-        "ERR outcome is unknown: this node has no memory for the reply of the node that has the key"
-    )]
-    ReplyLost,
+    /// A write of a transaction is left out, since it might remove what a refused read has not delivered.
+    #[error("OOM command not executed, since an earlier one of the transaction had no memory")]
+    SkippedForMemory,
     #[error("ERR Invalid slot")]
     InvalidSlot,
     #[error("ERR Invalid slot or number of keys")]

@@ -9,6 +9,7 @@ use fulmar_protocol::CommandError;
 
 use super::{Entry, Keyspace};
 use crate::copies::{Copied, copy};
+use crate::moves::move_in_pieces;
 use crate::{CollectionEdit, KeyEvent, Random, Steps};
 
 #[inline]
@@ -131,12 +132,25 @@ impl Keyspace<'_> {
         {
             return Ok(Some(true));
         }
-        match copy(
-            self.shards,
-            (&from, &(target, to)),
-            (kind, may_pause),
-            now.time,
-        ) {
+        let (source, keys) = (self.shards.at(from.0.index()), (&from, &(target, to)));
+        // A copy of this would evict much of the cache.
+        let is_huge = (source
+            .budget
+            .as_ref()
+            .zip(source.cache.footprint(&from.1, now.time)))
+        .is_some_and(|(budget, bytes)| {
+            bytes > budget.limit() / 8
+                && bytes.cast_signed() > budget.available()
+                && !source.copies.follow(&from.1)
+        });
+        let copied = match moves && is_huge {
+            true => Copied::NoRoom,
+            false => copy(self.shards, keys, (kind, may_pause), now.time),
+        };
+        match copied {
+            Copied::NoRoom if moves => {
+                move_in_pieces(self.shards, keys, (kind, expiry), now).map(|()| Some(true))
+            }
             Copied::Whole(draft) => {
                 (self.shards.at(target.index())).store_draft(&to, (draft, expiry), None, now)?;
                 Ok(Some(false))

@@ -10,8 +10,7 @@ use std::ops::Range;
 use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
-use super::reserve;
-use super::{KeyList, failure};
+use super::{KeyList, failure, reserve};
 use crate::survey::Touch;
 use crate::value_sink::{LONG_REPLY_BYTES, SHORT_VALUE_BYTES};
 use crate::{
@@ -273,7 +272,8 @@ impl<'s, 'k> Entry<'s, 'k> {
             reply.bulk_leased(Leased { shard, lease }, around);
             return Ok(());
         }
-        let _charge = is_long.then(|| self.reserve(range.len())).transpose()?;
+        let bytes = reply.memory_for(range.len(), 1);
+        let _charge = is_long.then(|| self.reserve_reply(bytes)).transpose()?;
         let (value, [before, behind]) = (self.peek_any().expect("the key is live"), around);
         let bytes_count = before.len() + range.len() + behind.len();
         reply.bulk_parts(
@@ -302,8 +302,17 @@ impl<'s, 'k> Entry<'s, 'k> {
     pub fn reserve_copies(&mut self, count: usize) -> Result<Option<Charge>, CommandError> {
         match self.peek_string()?.map_or(0, |value| value.len()) {
             ..LEASED_BYTES_MIN => Ok(None),
-            bytes_count => self.reserve(count * bytes_count),
+            bytes_count => self
+                .reserve_reply(count * bytes_count)
+                .or_else(|_| self.reserve(count * bytes_count)),
         }
+    }
+
+    fn reserve_reply(&mut self, bytes: usize) -> Result<Option<Charge>, CommandError> {
+        let (lease, budget) = (self.lease(), self.shard.budget.clone());
+        let charge = budget.map(|budget| budget.reserve_reply(bytes, true, self.shard));
+        self.shard.cache.release(lease);
+        charge.transpose().map_err(|_| CommandError::OutOfMemory)
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<Option<Charge>, CommandError> {

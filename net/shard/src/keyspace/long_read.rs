@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use fulmar_engine::{Database, Direction, Element, Progress, SnapshotId};
 
-use super::Keyspace;
+use super::{Keyspace, Purpose};
 use crate::{Charge, Now, ShardSet, Steps, ValueSink};
 
 /// A step ends after about this many bytes of elements, each of which counts this much more.
@@ -19,14 +19,19 @@ pub struct LongRead {
     key: (Database, Box<[u8]>),
     snapshot: SnapshotId,
     write: ElementWriter,
-    /// The memory that was reserved for the reply.
-    _charge: Option<Charge>,
+    /// The memory for the whole reply, if there was any.
+    charge: Option<Charge>,
 }
 
 impl LongRead {
     /// Its key.
     pub fn key(&self) -> &[u8] {
         &self.key.1
+    }
+
+    /// Whether its parts may be kept until all are there.
+    pub fn has_room(&self) -> bool {
+        self.charge.is_some()
     }
 
     /// Writes the next part of the reply. The key's shard must be held. If it gives up, the earlier parts are void.
@@ -48,19 +53,22 @@ impl LongRead {
 
 impl Keyspace<'_> {
     /// Lets `write` make the command's reply later, from these elements of a collection that is not packed.
-    /// The command must be one that [may take steps](Self::may_take_steps).
+    /// The command must be one that [may take steps](Self::may_take_steps). `bytes` is about the reply's length.
     pub fn read_later(
         &mut self,
         key: &[u8],
         ranks: (Range<usize>, Direction),
+        bytes: usize,
         write: ElementWriter,
     ) {
+        // Without that memory, each part is sent before the next is read.
+        let _ = self.reserve_for(key, bytes, Purpose::ReplyInSteps);
         let (shard, placed) = self.shards.locate(key);
         let read = LongRead {
             key: (placed.database(), key.into()),
             snapshot: shard.cache.snapshot_begin(&placed, ranks, self.now.time),
             write,
-            _charge: self.copies.take(),
+            charge: self.copies.take(),
         };
         self.shards.leave(Steps::Read(read));
     }

@@ -21,9 +21,31 @@ pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
 use crate::{
     Budget, Charge, Claim, Content, Held, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
-    PrefetchBatch, ShardSet, StagedChain,
+    PrefetchBatch, ShardSet, Shortage, StagedChain,
 };
 use std::sync::Arc;
+
+/// What a command copies a key's data for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// To store something or to compute a short reply, for which it may evict like any write.
+    Work,
+    /// For its reply, which evicts very little.
+    Reply,
+    /// For a reply that can be sent while it is read instead, and so evicts nothing.
+    ReplyInSteps,
+}
+
+impl Purpose {
+    /// That of a command whose reply may or may not grow with the copy.
+    pub fn work_if(is_reply_short: bool) -> Self {
+        if is_reply_short {
+            Self::Work
+        } else {
+            Self::Reply
+        }
+    }
+}
 
 /// The keys of the shards that are held, in their selected database and at one time.
 pub struct Keyspace<'s> {
@@ -145,24 +167,51 @@ impl<'s> Keyspace<'s> {
     ///
     /// # Errors
     /// There is none.
-    pub fn reserve_for(&mut self, key: &[u8], bytes: usize) -> Result<(), CommandError> {
-        if bytes < LEASED_BYTES_MIN {
+    #[inline]
+    pub fn reserve_for(
+        &mut self,
+        key: &[u8],
+        bytes: usize,
+        purpose: Purpose,
+    ) -> Result<(), CommandError> {
+        let Some(budget) = (bytes >= LEASED_BYTES_MIN)
+            .then(|| self.shards.budget().cloned())
+            .flatten()
+        else {
             return Ok(());
-        }
-        let (shard, placed) = self.shards.locate(key);
-        let lease = shard.cache.hold(&placed, self.now.time);
-        let fits = self
-            .shards
-            .budget()
-            .is_none_or(|budget| bytes <= budget.limit());
-        let reserved = if fits {
-            self.reserve(bytes)
-        } else {
-            Err(CommandError::OutOfMemory)
         };
-        let cache = &mut self.shards.locate(key).0.cache;
-        lease.into_iter().for_each(|lease| cache.release(lease));
-        reserved
+        let reserved = self.keeping(key, |keys| match purpose {
+            Purpose::Work if bytes > budget.limit() => Err(Shortage::Full),
+            Purpose::Work => budget.reserve(bytes, keys.shards),
+            _ => budget.reserve_reply(bytes, purpose == Purpose::Reply, keys.shards),
+        });
+        let Ok(charge) = reserved else {
+            self.note_shortage();
+            return Err(CommandError::OutOfMemory);
+        };
+        self.copies
+            .get_or_insert_with(|| budget.charge(0))
+            .merge(charge);
+        Ok(())
+    }
+
+    /// Keeps `key` from being evicted by `act`, which must not change it.
+    pub fn keeping<R>(&mut self, key: &[u8], act: impl FnOnce(&mut Self) -> R) -> R {
+        let (shard, placed) = self.shards.locate(key);
+        let (index, lease) = (
+            shard.index().index(),
+            shard.cache.hold(&placed, self.now.time),
+        );
+        let result = act(self);
+        lease
+            .into_iter()
+            .for_each(|lease| self.shards.at(index).cache.release(lease));
+        result
+    }
+
+    /// Notes that the reply lacks something for want of memory.
+    pub fn note_shortage(&mut self) {
+        self.shards.note_shortage();
     }
 
     /// Makes sure that the writes that follow don't fail for lack of memory, if their arguments have these lengths.
@@ -222,6 +271,12 @@ impl<'s> Keyspace<'s> {
                 let mut source = self.entry(from);
                 let _charge = source.reserve_copies(1)?;
                 let value = source.peek_string()?.expect("the key is live").to_vec();
+                let budget = self
+                    .shards
+                    .budget()
+                    .filter(|budget| left.is_some() && budget.has_reserve())
+                    .cloned();
+                let _claim = budget.map(|budget| budget.overdraw(2 * value.len(), self.shards));
                 (self.entry_in(database, to)).store_item(
                     Content::Bytes(&value),
                     (expiry, attributes),

@@ -4,7 +4,7 @@
 
 use fulmar_protocol::resp::{Token, next_token};
 use fulmar_shard::CollectionType::{Set, SortedSet};
-use fulmar_shard::{Keyspace, Value, ValueSink};
+use fulmar_shard::{Keyspace, Purpose, Value, ValueSink};
 
 use super::members::{Members, SCORE_IN_SET};
 use super::reply::Shown;
@@ -27,36 +27,50 @@ const OF_FIRST: &str = "O(log N) for each key and member of the first";
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("sunion", -2), Group::Set, SLOW, LISTED, execute)
+        .syntax("key...")
         .tips(ANY_ORDER)
         .docs("1.0.0", OF_ALL, "Read the members that any of the sets has"),
     read(("sinter", -2), Group::Set, SLOW, LISTED, execute)
+        .syntax("key...")
         .tips(ANY_ORDER)
         .docs("1.0.0", OF_SMALLEST, "Read the members that all of the sets have"),
     read(("sdiff", -2), Group::Set, SLOW, LISTED, execute)
+        .syntax("key...")
         .tips(ANY_ORDER)
         .docs("1.0.0", OF_FIRST, "Read the members that only the first set has"),
     read(("sintercard", -3), Group::Set, SLOW, NUMBERED, execute)
+        .syntax("numkeys key... [LIMIT count]")
         .docs("7.0.0", OF_SMALLEST, "Count the members that all of the sets have"),
     write(("sunionstore", -3), Group::Set, STORES, Repeat::Never, FROM_LISTED, execute)
+        .syntax("destination key...")
         .docs("1.0.0", OF_ALL, "Store the members that any of the sets has"),
     write(("sinterstore", -3), Group::Set, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["RW", "update"]), LISTED_SOURCES]), execute)
+        .syntax("destination key...")
         .docs("1.0.0", OF_SMALLEST, "Store the members that all of the sets have"),
     write(("sdiffstore", -3), Group::Set, STORES, Repeat::Never, FROM_LISTED, execute)
+        .syntax("destination key...")
         .docs("1.0.0", OF_FIRST, "Store the members that only the first set has"),
     read(("zunion", -3), Group::SortedSet, SLOW, NUMBERED, execute)
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
         .docs("6.2.0", OF_ALL, "Read the members that any of the sorted sets has"),
     read(("zinter", -3), Group::SortedSet, SLOW, NUMBERED, execute)
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
         .docs("6.2.0", OF_SMALLEST, "Read the members that all of the sorted sets have"),
     read(("zdiff", -3), Group::SortedSet, SLOW, NUMBERED, execute)
+        .syntax("numkeys key... [WITHSCORES]")
         .docs("6.2.0", OF_FIRST, "Read the members that only the first sorted set has"),
     read(("zintercard", -3), Group::SortedSet, SLOW, NUMBERED, execute)
+        .syntax("numkeys key... [LIMIT count]")
         .docs("7.0.0", OF_SMALLEST, "Count the members that all of the sorted sets have"),
     write(("zunionstore", -4), Group::SortedSet, STORES, Repeat::Never, FROM_NUMBERED, execute)
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]")
         .docs("2.0.0", OF_ALL, "Store the members that any of the sorted sets has"),
     write(("zinterstore", -4), Group::SortedSet, STORES, Repeat::Never, FROM_NUMBERED, execute)
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]")
         .docs("2.0.0", OF_SMALLEST, "Store the members that all of the sorted sets have"),
     write(("zdiffstore", -4), Group::SortedSet, STORES, Repeat::Never, FROM_NUMBERED, execute)
+        .syntax("destination numkeys key...")
         .docs("6.2.0", OF_FIRST, "Store the members that only the first sorted set has"),
 ];
 
@@ -251,6 +265,7 @@ impl<'a> Algebra<'a> {
 fn execute(call: &mut Call<'_>) -> Replied {
     let mut algebra = Algebra::new(call.name, call.args)?;
     let result = algebra.compute(&mut Stored {
+        purpose: Purpose::work_if(!matches!(algebra.output, Output::Reply(_))),
         keyspace: &mut call.keys,
         keys: algebra.keys,
         kind: algebra.kind,
@@ -264,6 +279,7 @@ fn execute(call: &mut Call<'_>) -> Replied {
 
 /// Keys of this node. Commands on sorted sets take plain ones, too.
 struct Stored<'a, 's> {
+    purpose: Purpose,
     keyspace: &'a mut Keyspace<'s>,
     keys: &'a [&'a [u8]],
     kind: CollectionType,
@@ -278,7 +294,7 @@ impl Operands for Stored<'_, '_> {
     }
 
     fn copy(&mut self, index: usize, len: usize) -> Parsed<Members> {
-        Members::copy(self.keyspace, self.keys[index], 0..len)
+        Members::copy(self.keyspace, self.keys[index], 0..len, self.purpose)
     }
 
     fn compare(

@@ -21,41 +21,54 @@ const EACH: &str = "O(log N) for each field";
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("hexpire", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::FromNow))
+        .syntax("key seconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Let fields expire in some seconds"),
     write(("hpexpire", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::FromNow))
+        .syntax("key milliseconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Let fields expire in some milliseconds"),
     write(("hexpireat", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Seconds, Clock::Unix))
+        .syntax("key unix-seconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Let fields expire at a Unix time"),
     write(("hpexpireat", -6), Group::Hash, FAST, Repeat::Never, UPDATED, |call| expire(call, Unit::Milliseconds, Clock::Unix))
+        .syntax("key unix-milliseconds [NX|XX|GT|LT] FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Let fields expire at a Unix time in milliseconds"),
     write(("hpersist", -5), Group::Hash, FAST, Repeat::Never, UPDATED, persist)
+        .syntax("key FIELDS numfields field...")
         .ruled_like("hset")
         .docs("7.4.0", EACH, "Keep fields from expiring"),
     read(("httl", -5), Group::Hash, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::FromNow))
+        .syntax("key FIELDS numfields field...")
         .ruled_like("hexists")
         .tips(ANY_OUTPUT)
         .docs("7.4.0", EACH, "Tell the seconds that fields have left"),
     read(("hpttl", -5), Group::Hash, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::FromNow))
+        .syntax("key FIELDS numfields field...")
         .ruled_like("hexists")
         .tips(ANY_OUTPUT)
         .docs("7.4.0", EACH, "Tell the milliseconds that fields have left"),
     read(("hexpiretime", -5), Group::Hash, FAST, READ, |call| ttl(call, Unit::Seconds, Clock::Unix))
+        .syntax("key FIELDS numfields field...")
         .ruled_like("hexists")
         .docs("7.4.0", EACH, "Tell the Unix times at which fields expire"),
     read(("hpexpiretime", -5), Group::Hash, FAST, READ, |call| ttl(call, Unit::Milliseconds, Clock::Unix))
+        .syntax("key FIELDS numfields field...")
         .ruled_like("hexists")
         .docs("7.4.0", EACH, "Tell the Unix times in milliseconds at which fields expire"),
     write(("hgetex", -5), Group::Hash, FAST, Repeat::Never, INCREMENTED, get_and_expire)
+        .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST] FIELDS numfields field...")
         .ruled_like("hincrby")
         .docs("8.0.0", EACH, "Read fields, and change when they expire"),
     write(("hsetex", -6), Group::Hash, FAST_STORES, Repeat::Never, UPDATED, set_and_expire)
+        .syntax("key [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|\
+            KEEPTTL] FIELDS numfields (field value)...")
         .ruled_like("hset")
         .docs("8.0.0", EACH, "Give fields their values and a deadline"),
     write(("hgetdel", -5), Group::Hash, FAST, Repeat::Never, POPPED, get_and_delete)
+        .syntax("key FIELDS numfields field...")
         .ruled_like("hdel")
         .docs("8.0.0", EACH, "Read fields, and remove them"),
 ];
@@ -207,8 +220,7 @@ fn get_and_change(call: &mut Call<'_>, names: Words<'_>, fate: Fate) -> Replied 
         let fields = names.iter().filter_map(|name| hash.get(name));
         fields.map(|field| field.value.len()).sum::<usize>()
     })?;
-    call.keys
-        .reserve_for(call.args[1], 2 * bytes.unwrap_or(0))?;
+    call.reserve_reply(call.args[1], 2 * bytes.unwrap_or(0))?;
     let mut values = Vec::with_capacity(names.len());
     edit_fields(call, names, fate, |edit, name| {
         let field = edit.view().get(name);

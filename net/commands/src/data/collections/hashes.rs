@@ -14,44 +14,60 @@ use crate::data::f80::{F80, NotFinite};
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("hset", -4), Group::Hash, FAST_STORES, Repeat::Never, UPDATED, set)
+        .syntax("key (field value)...")
         .docs("2.0.0", "O(log N) for each field", "Give fields their values, and count the new ones"),
     write(("hmset", -4), Group::Hash, FAST_STORES, Repeat::Always, UPDATED, set_quietly)
+        .syntax("key (field value)...")
         .deprecated("4.0.0", "`HSET`")
         .docs("2.0.0", "O(log N) for each field", "Give fields their values"),
     write(("hsetnx", 4), Group::Hash, FAST_STORES, Repeat::Never, INSERTED, set_new)
+        .syntax("key field value")
         .docs("2.0.0", "O(log N)", "Add a field unless it exists"),
     write(("hdel", -3), Group::Hash, FAST, Repeat::Never, REMOVED, delete)
+        .syntax("key field...")
         .docs("2.0.0", "O(log N) for each field", "Remove fields"),
     write(("hincrby", 4), Group::Hash, FAST_STORES, Repeat::Never, INCREMENTED, increment)
+        .syntax("key field integer")
         .docs("2.0.0", "O(log N)", "Add to a field's integer"),
     write(("hincrbyfloat", 4), Group::Hash, FAST_STORES, Repeat::Never, INCREMENTED, increment_float)
+        .syntax("key field number")
         .docs("2.6.0", "O(log N)", "Add to a field's number"),
     read(("hget", 3), Group::Hash, FAST, READ, get)
+        .syntax("key field")
         .docs("2.0.0", "O(log N)", "Read a field"),
     read(("hmget", -3), Group::Hash, FAST, READ, get_many)
+        .syntax("key field...")
         .docs("2.0.0", "O(log N) for each field", "Read several fields"),
     read(("hexists", 3), Group::Hash, FAST, COUNTED, |call| measure(call, |_| 1))
+        .syntax("key field")
         .docs("2.0.0", "O(log N)", "Tell whether a field exists"),
     read(("hstrlen", 3), Group::Hash, FAST, COUNTED, |call| measure(call, |bytes| bytes))
+        .syntax("key field")
         .docs("3.2.0", "O(log N)", "Tell the length of a field's value"),
     read(("hlen", 2), Group::Hash, FAST, COUNTED, count)
+        .syntax("key")
         .docs("2.0.0", "O(1)", "Count a hash's fields"),
     read(("hgetall", 2), Group::Hash, SLOW, READ, |call| Shown::FieldsAsMap.reply_all(call, Hash))
+        .syntax("key")
         .may_take_steps()
         .tips(ANY_ORDER)
         .docs("2.0.0", "O(N)", "Read all fields with their values"),
     read(("hkeys", 2), Group::Hash, SLOW, READ, |call| Shown::Names.reply_all(call, Hash))
+        .syntax("key")
         .may_take_steps()
         .tips(ANY_ORDER)
         .docs("2.0.0", "O(N)", "Read the names of all fields"),
     read(("hvals", 2), Group::Hash, SLOW, READ, |call| Shown::Values.reply_all(call, Hash))
+        .syntax("key")
         .may_take_steps()
         .tips(ANY_ORDER)
         .docs("2.0.0", "O(N)", "Read the values of all fields"),
     read(("hrandfield", -2), Group::Hash, SLOW, READ, |call| reply_random(call, Hash, Some(("WITHVALUES", Shown::Fields))))
+        .syntax("key [count [WITHVALUES]]")
         .tips(ANY_OUTPUT)
         .docs("6.2.0", "O(log N) for each field", "Pick fields at random"),
     read(("hscan", -3), Group::Hash, SLOW, READ, |call| scan(call, Hash))
+        .syntax("key cursor [MATCH pattern] [COUNT count] [NOVALUES]")
         .tips(ANY_OUTPUT)
         .docs("2.8.0", "O(log N + COUNT)", "Walk over a hash's fields, some at a time"),
 ];

@@ -1,6 +1,8 @@
 //! Commands on lists.
 
-use fulmar_shard::{Collection, CollectionEdit, CollectionType::List, Direction, ValueSink};
+use fulmar_shard::{
+    Collection, CollectionEdit, CollectionType::List, Direction, Keyspace, ValueSink,
+};
 
 use super::pop::{End, pop_from_first};
 use super::reply::{Shown, reply_from, reply_one, with_room};
@@ -10,42 +12,59 @@ use crate::arguments::is;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("lpush", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, true))
+        .syntax("key element...")
         .docs("1.0.0", "O(log N) for each element", "Add elements at a list's beginning"),
     write(("rpush", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, true))
+        .syntax("key element...")
         .docs("1.0.0", "O(log N) for each element", "Add elements at a list's end"),
     write(("lpushx", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, false))
+        .syntax("key element...")
         .docs("2.2.0", "O(log N) for each element", "Add elements at the beginning of a list that exists"),
     write(("rpushx", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, false))
+        .syntax("key element...")
         .docs("2.2.0", "O(log N) for each element", "Add elements at the end of a list that exists"),
     write(("lpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::LEFT))
+        .syntax("key [count]")
         .docs("1.0.0", "O(log N + count)", "Take elements from a list's beginning"),
     write(("rpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::RIGHT))
+        .syntax("key [count]")
         .docs("1.0.0", "O(log N + count)", "Take elements from a list's end"),
     write(("lmpop", -4), Group::List, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
         |call| pop_from_first(call, List))
+        .syntax("numkeys key... (LEFT|RIGHT) [COUNT count]")
         .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first list that has any"),
     write(("lmove", 5), Group::List, STORES, Repeat::Never, MOVED,
         |call| move_or_null(call, (End::parse(call.args[3], List)?, End::parse(call.args[4], List)?)))
+        .syntax("key destination (LEFT|RIGHT) (LEFT|RIGHT)")
         .docs("6.2.0", "O(log N)", "Move an element from an end of one list to an end of another"),
     write(("rpoplpush", 3), Group::List, STORES, Repeat::Never, MOVED, |call| move_or_null(call, (End::RIGHT, End::LEFT)))
+        .syntax("key destination")
         .deprecated("6.2.0", "`LMOVE`")
         .docs("1.2.0", "O(log N)", "Move a list's last element to the beginning of another"),
     write(("linsert", 5), Group::List, STORES, Repeat::Never, INSERTED, insert)
+        .syntax("key (BEFORE|AFTER) pivot element")
         .docs("2.2.0", "O(N) to find the pivot", "Add an element beside another"),
     write(("lset", 4), Group::List, STORES, Repeat::Always, UPDATED, set)
+        .syntax("key index element")
         .docs("1.0.0", "O(log N)", "Replace the element at an index"),
     write(("lrem", 4), Group::List, SLOW, Repeat::Never, REMOVED, remove)
+        .syntax("key count element")
         .docs("1.0.0", "O(N) to find the elements", "Remove elements that equal one"),
     write(("ltrim", 4), Group::List, SLOW, Repeat::Never, REMOVED, trim)
+        .syntax("key start stop")
         .docs("1.0.0", "O(log N)", "Keep only a range of a list"),
     read(("llen", 2), Group::List, FAST, COUNTED, |call| count_elements(call, List))
+        .syntax("key")
         .docs("1.0.0", "O(1)", "Count a list's elements"),
     read(("lindex", 3), Group::List, SLOW, READ, index)
+        .syntax("key index")
         .docs("1.0.0", "O(log N)", "Read the element at an index"),
     read(("lrange", 4), Group::List, SLOW, READ, range)
+        .syntax("key start stop")
         .may_take_steps()
         .docs("1.0.0", "O(log N + count)", "Read a range of a list"),
     read(("lpos", -3), Group::List, SLOW, READ, position)
+        .syntax("key element [RANK index] [COUNT count] [MAXLEN length]")
         .docs("6.0.6", "O(N)", "Find the indexes of elements that equal one"),
 ];
 
@@ -116,13 +135,19 @@ pub(super) fn move_element(call: &mut Call<'_>, (from, to): (End, End)) -> Parse
         return Ok(false);
     };
     // One copy is stored, and the other is the reply.
-    call.keys.reserve_for(source, 2 * bytes)?;
+    call.reserve_reply(source, 2 * bytes)?;
     let element = (call.keys.entry(source).peek_collection(List)?)
         .map(|list| list.at(rank_in(&list)).name.bytes().into_owned());
     let element = element.expect("it was not evicted");
     // This can fail, so it comes first. In one list, the copy at the same end is as good as the element.
-    (call.keys.entry(target))
-        .edit_collection(List, event_of_push(to), |edit| push_one(edit, to, &element))?;
+    let push = |keys: &mut Keyspace<'_>| {
+        (keys.entry(target))
+            .edit_collection(List, event_of_push(to), |edit| push_one(edit, to, &element))
+    };
+    match source == target {
+        true => push(&mut call.keys)?,
+        false => call.keys.keeping(source, push)?,
+    }
     (call.keys.entry(source)).edit_collection(List, from.event, |edit| {
         edit.remove_range(from.ranks(1, edit.view().len()));
         Ok(())

@@ -1,6 +1,6 @@
 //! Members with their scores outside of the shards: what is made of several keys, or stored under another.
 
-use fulmar_shard::{Direction, Element, Expiry, Keyspace, Value, ValueSink};
+use fulmar_shard::{Direction, Element, Expiry, Keyspace, Purpose, Value, ValueSink};
 
 use super::reply::Shown;
 use super::*;
@@ -24,13 +24,18 @@ pub(super) struct Members {
 
 impl Members {
     /// The members with these ranks of a set or a sorted set. Memory is reserved for them and for a reply of them.
-    pub(super) fn copy(keys: &mut Keyspace<'_>, key: &[u8], ranks: Range<usize>) -> Parsed<Self> {
+    pub(super) fn copy(
+        keys: &mut Keyspace<'_>,
+        key: &[u8],
+        ranks: Range<usize>,
+        purpose: Purpose,
+    ) -> Parsed<Self> {
         let (mut copy, entry) = (Self::default(), keys.entry(key));
         let Some(Value::Collection(source)) = entry.peek() else {
             return Ok(copy);
         };
         let bytes = source.bytes_of(ranks.clone()) + ranks.len() * size_of::<Member>();
-        keys.reserve_for(key, 3 * bytes)?;
+        keys.reserve_for(key, 3 * bytes, purpose)?;
         if let Some(Value::Collection(source)) = keys.entry(key).peek() {
             let is_set = source.kind() == CollectionType::Set;
             source.visit(ranks, Direction::Forward, |one| {

@@ -7,7 +7,7 @@ use fulmar_shard::{
     Collection, CollectionType, Direction, Element, FieldDeadline, Random, ValueSink,
 };
 
-use super::reply::{Shown, reply_from, reply_one};
+use super::reply::{Shown, reply_from, reply_one, texts_count};
 use super::signed_count;
 use crate::table::declare::*;
 
@@ -96,7 +96,7 @@ pub(super) fn reply_random(
             all.bytes_of(0..all.len())
                 .div_ceil(all.len())
                 .saturating_mul(count),
-            count,
+            texts_count(all, count),
         ) {
             let (writer, mut random) = (shown.begin(count, reply), random);
             let write = |index| writer.write(live.at(index), reply);

@@ -1,6 +1,6 @@
 //! Commands on ranges of a sorted set: by rank, by score, or by name where all scores are equal.
 
-use fulmar_shard::{Collection, CollectionType::SortedSet, Direction};
+use fulmar_shard::{Collection, CollectionType::SortedSet, Direction, Purpose};
 
 use self::By::{Name, Rank, Score};
 use super::members::Members;
@@ -17,43 +17,55 @@ const REMOVING: &str = "O(log N) for each member";
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("zrange", -4), Group::SortedSet, SLOW, READ, |call| range(call, None, None))
+        .syntax("key (start stop|min-score max-score BYSCORE|min-name max-name BYLEX) [REV] [LIMIT offset count] [WITHSCORES]")
         .may_take_steps()
         .docs("1.2.0", READING, "Read a range of members"),
     read(("zrevrange", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Rank), BACKWARD))
+        .syntax("key start stop [WITHSCORES]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... REV`")
         .docs("1.2.0", READING, "Read a range of ranks, highest score first"),
     read(("zrangebyscore", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Score), FORWARD))
+        .syntax("key min-score max-score [WITHSCORES] [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYSCORE`")
         .docs("1.0.5", READING, "Read a range of scores"),
     read(("zrevrangebyscore", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Score), BACKWARD))
+        .syntax("key max-score min-score [WITHSCORES] [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYSCORE REV`")
         .docs("2.2.0", READING, "Read a range of scores, highest first"),
     read(("zrangebylex", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Name), FORWARD))
+        .syntax("key min-name max-name [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYLEX`")
         .docs("2.8.9", READING, "Read a range of names"),
     read(("zrevrangebylex", -4), Group::SortedSet, SLOW, READ, |call| range(call, Some(Name), BACKWARD))
+        .syntax("key max-name min-name [LIMIT offset count]")
         .may_take_steps()
         .deprecated("6.2.0", "`ZRANGE ... BYLEX REV`")
         .docs("2.8.9", READING, "Read a range of names, last first"),
     write(("zrangestore", -5), Group::SortedSet, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, &["OW", "update"]), KeySpec::at(2, &["RO", "access"])]), store)
+        .syntax("destination key (start stop|min-score max-score BYSCORE|min-name max-name BYLEX) [REV] [LIMIT offset count]")
         .docs("6.2.0", "O(log N) for each member", "Copy a range of members to another key"),
     read(("zcount", 4), Group::SortedSet, FAST, READ, |call| count(call, Score))
+        .syntax("key min-score max-score")
         .docs("2.0.0", "O(log N)", "Count the members in a range of scores"),
     read(("zlexcount", 4), Group::SortedSet, FAST, READ, |call| count(call, Name))
+        .syntax("key min-name max-name")
         .docs("2.8.9", "O(log N)", "Count the members in a range of names"),
     write(("zremrangebyrank", 4), Group::SortedSet, SLOW, Repeat::Never, REMOVED,
         |call| remove(call, Rank, KeyEvent::ZRemRangeByRank))
+        .syntax("key start stop")
         .docs("2.0.0", REMOVING, "Remove a range of ranks"),
     write(("zremrangebyscore", 4), Group::SortedSet, SLOW, Repeat::Never, REMOVED,
         |call| remove(call, Score, KeyEvent::ZRemRangeByScore))
+        .syntax("key min-score max-score")
         .docs("1.2.0", REMOVING, "Remove a range of scores"),
     write(("zremrangebylex", 4), Group::SortedSet, SLOW, Repeat::Never, REMOVED,
         |call| remove(call, Name, KeyEvent::ZRemRangeByLex))
+        .syntax("key min-name max-name")
         .docs("2.8.9", REMOVING, "Remove a range of names"),
 ];
 
@@ -210,7 +222,7 @@ fn store(call: &mut Call<'_>) -> Replied {
         call.args[2],
     );
     let ranks = (call.keys.entry(source)).read_collection(SortedSet, |set| query.ranks_in(set))?;
-    let members = Members::copy(&mut call.keys, source, ranks.unwrap_or(0..0))?;
+    let members = Members::copy(&mut call.keys, source, ranks.unwrap_or(0..0), Purpose::Work)?;
     members.store(call, SortedSet, KeyEvent::ZRangeStore)
 }
 

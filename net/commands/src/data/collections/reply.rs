@@ -3,31 +3,31 @@
 use std::ops::Range;
 
 use fulmar_shard::{
-    Collection, CollectionType, Direction, Element, LEASED_BYTES_MIN, Text, ValueSink,
+    Collection, CollectionType, Direction, Element, LEASED_BYTES_MIN, Purpose, Text, ValueSink,
 };
 
 use super::score::reply_score;
 use crate::table::declare::*;
 
-/// The most that RESP adds to an element.
-const FRAMING_BYTES: usize = 32;
+/// About what RESP adds to a text.
+const FRAMING_BYTES: usize = 8;
 /// A longer reply is written in steps, where that is possible.
 pub(crate) const AT_ONCE_BYTES_MAX: usize = 1 << 20;
 
 /// The memory for a reply. A short one needs no reservation.
 pub(super) struct Room {
     bytes_max: usize,
-    lacking: Option<usize>,
-    reserved_bytes: usize,
+    /// The length of the reply that has no room yet, and the number of its texts.
+    lacking: Option<(usize, usize)>,
 }
 
 impl Room {
-    /// Whether a reply with elements of this size and number may be written. If not, the caller must write and change
+    /// Whether a reply with texts of this size and number may be written. If not, the caller must write and change
     /// nothing: it is called again with room.
     #[inline]
     pub(super) fn has(&mut self, bytes: usize, count: usize) -> bool {
         let bytes = bytes.saturating_add(count.saturating_mul(FRAMING_BYTES));
-        self.lacking = (bytes > self.bytes_max).then_some(bytes);
+        self.lacking = (bytes > self.bytes_max).then_some((bytes, count));
         self.lacking.is_none()
     }
 
@@ -36,8 +36,20 @@ impl Room {
     pub(super) fn has_ranks(&mut self, collection: &Collection<'_>, ranks: Range<usize>) -> bool {
         collection.is_packed()
             || self.bytes_max == usize::MAX
-            || self.has(collection.bytes_of(ranks.clone()), ranks.len())
+            || self.has(
+                collection.bytes_of(ranks.clone()),
+                texts_count(collection, ranks.len()),
+            )
     }
+}
+
+/// The most texts that a reply has for `count` elements. A score counts twice, since it is longer as a text.
+pub(super) fn texts_count(collection: &Collection<'_>, count: usize) -> usize {
+    count.saturating_mul(match collection.kind() {
+        CollectionType::Hash => 2,
+        CollectionType::SortedSet => 3,
+        _ => 1,
+    })
 }
 
 /// Lets `act` reply with elements of `key`, once there is room for that.
@@ -50,15 +62,15 @@ pub(super) fn with_room(
     let mut room = Room {
         bytes_max: LEASED_BYTES_MIN,
         lacking: None,
-        reserved_bytes: 0,
     };
     loop {
         act(call, &mut room)?;
-        let Some(bytes) = room.lacking.take() else {
+        let Some((bytes, count)) = room.lacking.take() else {
             return Ok(());
         };
-        call.keys.reserve_for(key, bytes)?;
-        (room.bytes_max, room.reserved_bytes) = (usize::MAX, bytes);
+        call.keys
+            .reserve_for(key, call.reply.memory_for(bytes, count), Purpose::Reply)?;
+        room.bytes_max = usize::MAX;
     }
 }
 
@@ -170,12 +182,12 @@ impl Shown {
         );
         reply_from(call, kind, missing, |collection, room, reply| {
             let (ranks, direction) = choose(collection);
-            if !room.has_ranks(collection, ranks.clone()) {
-                return Ok(());
-            }
             let count = ranks.len() - collection.expired_ranks(now).len();
-            if may_wait && room.reserved_bytes > AT_ONCE_BYTES_MAX && count > 0 {
-                later = Some((count, (ranks, direction)));
+            if !room.has_ranks(collection, ranks.clone()) {
+                let long = room
+                    .lacking
+                    .take_if(|(bytes, _)| may_wait && *bytes > AT_ONCE_BYTES_MAX && count > 0);
+                later = long.map(|(bytes, _)| (count, (ranks, direction), bytes));
                 return Ok(());
             }
             let writer = self.begin(count, reply);
@@ -187,14 +199,15 @@ impl Shown {
             });
             Ok(())
         })?;
-        if let Some((count, chosen)) = later {
+        if let Some((count, chosen, bytes)) = later {
             let mut writer = None;
             let write = move |element: Element<'_>, reply: &mut dyn ValueSink| {
                 if element.deadline > now {
                     (writer.get_or_insert_with(|| self.begin(count, reply))).write(element, reply);
                 }
             };
-            call.keys.read_later(call.args[1], chosen, Box::new(write));
+            call.keys
+                .read_later(call.args[1], chosen, bytes, Box::new(write));
         }
         Ok(())
     }

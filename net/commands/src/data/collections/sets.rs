@@ -10,28 +10,38 @@ use super::*;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("sadd", -3), Group::Set, FAST_STORES, Repeat::Never, INSERTED, add)
+        .syntax("key member...")
         .docs("1.0.0", "O(log N) for each member", "Add members, and count the new ones"),
     write(("srem", -3), Group::Set, FAST, Repeat::Never, REMOVED, |call| remove_names(call, Set, KeyEvent::SRem))
+        .syntax("key member...")
         .docs("1.0.0", "O(log N) for each member", "Remove members"),
     write(("spop", -2), Group::Set, FAST, Repeat::Never, POPPED, pop)
+        .syntax("key [count]")
         .tips(ANY_OUTPUT)
         .docs("1.0.0", "O(log N) for each member", "Take members out at random"),
     write(("smove", 4), Group::Set, FAST, Repeat::Never, MOVED, move_member)
+        .syntax("key destination member")
         .docs("1.0.0", "O(log N)", "Move a member to another set"),
     read(("scard", 2), Group::Set, FAST, COUNTED, |call| count_elements(call, Set))
+        .syntax("key")
         .docs("1.0.0", "O(1)", "Count a set's members"),
     read(("sismember", 3), Group::Set, FAST, COUNTED, is_member)
+        .syntax("key member")
         .docs("1.0.0", "O(log N)", "Tell whether a set has a member"),
     read(("smismember", -3), Group::Set, FAST, READ, are_members)
+        .syntax("key member...")
         .docs("6.2.0", "O(log N) for each member", "Tell which of these members a set has"),
     read(("smembers", 2), Group::Set, SLOW, READ, |call| Shown::NamesAsSet.reply_all(call, Set))
+        .syntax("key")
         .may_take_steps()
         .tips(ANY_ORDER)
         .docs("1.0.0", "O(N)", "Read all members"),
     read(("srandmember", -2), Group::Set, SLOW, READ, |call| reply_random(call, Set, None))
+        .syntax("key [count]")
         .tips(ANY_OUTPUT)
         .docs("1.0.0", "O(log N) for each member", "Pick members at random"),
     read(("sscan", -3), Group::Set, SLOW, READ, |call| scan(call, Set))
+        .syntax("key cursor [MATCH pattern] [COUNT count]")
         .tips(ANY_OUTPUT)
         .docs("2.8.0", "O(log N + COUNT)", "Walk over a set's members, some at a time"),
 ];
@@ -83,7 +93,10 @@ fn move_member(call: &mut Call<'_>) -> Replied {
     call.keys.entry(to).peek_collection(Set)?;
     if is_member && from != to {
         // This can fail, so it comes first.
-        let put = (call.keys.entry(to)).edit_collection(Set, None, |edit| edit.put(member, &[]))?;
+        let put = call.keys.keeping(from, |keys| {
+            keys.entry(to)
+                .edit_collection(Set, None, |edit| edit.put(member, &[]))
+        })?;
         (call.keys.entry(from))
             .edit_collection(Set, KeyEvent::SRem, |edit| Ok(edit.remove(member)))?;
         if put == Put::Added {

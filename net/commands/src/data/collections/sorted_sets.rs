@@ -16,34 +16,47 @@ use crate::arguments::is;
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("zadd", -4), Group::SortedSet, FAST_STORES, Repeat::Never, UPDATED, |call| add(call, Adding::default()))
+        .syntax("key [NX|XX] [GT|LT] [CH] [INCR] (score member)...")
         .docs("1.2.0", "O(log N) for each member", "Add members with their scores, or change these"),
     write(("zincrby", 4), Group::SortedSet, FAST_STORES, Repeat::Never, INCREMENTED,
         |call| add(call, Adding { increments: true, ..Adding::default() }))
+        .syntax("key number member")
         .docs("1.2.0", "O(log N)", "Add to a member's score"),
     write(("zrem", -3), Group::SortedSet, FAST, Repeat::Never, REMOVED, |call| remove_names(call, SortedSet, KeyEvent::ZRem))
+        .syntax("key member...")
         .docs("1.2.0", "O(log N) for each member", "Remove members"),
     write(("zpopmin", -2), Group::SortedSet, FAST, Repeat::Never, POPPED, |call| pop(call, End::MIN))
+        .syntax("key [count]")
         .docs("5.0.0", "O(log N) for each member", "Take the members with the lowest scores"),
     write(("zpopmax", -2), Group::SortedSet, FAST, Repeat::Never, POPPED, |call| pop(call, End::MAX))
+        .syntax("key [count]")
         .docs("5.0.0", "O(log N) for each member", "Take the members with the highest scores"),
     write(("zmpop", -4), Group::SortedSet, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
         |call| pop_from_first(call, SortedSet))
+        .syntax("numkeys key... (MIN|MAX) [COUNT count]")
         .docs("7.0.0", "O(keys), and O(log N) for each member", "Take members from the first sorted set that has any"),
     read(("zcard", 2), Group::SortedSet, FAST, COUNTED, |call| count_elements(call, SortedSet))
+        .syntax("key")
         .docs("1.2.0", "O(1)", "Count a sorted set's members"),
     read(("zscore", 3), Group::SortedSet, FAST, READ, score_of_one)
+        .syntax("key member")
         .docs("1.2.0", "O(log N)", "Read a member's score"),
     read(("zmscore", -3), Group::SortedSet, FAST, READ, |call| reply_for_each_name(call, SortedSet, reply_score_of))
+        .syntax("key member...")
         .docs("6.2.0", "O(log N) for each member", "Read the scores of several members"),
     read(("zrank", -3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Forward))
+        .syntax("key member [WITHSCORE]")
         .docs("2.0.0", "O(log N)", "Count the members before one"),
     read(("zrevrank", -3), Group::SortedSet, FAST, READ, |call| rank(call, Direction::Backward))
+        .syntax("key member [WITHSCORE]")
         .docs("2.0.0", "O(log N)", "Count the members behind one"),
     read(("zrandmember", -2), Group::SortedSet, SLOW, READ,
         |call| reply_random(call, SortedSet, Some(("WITHSCORES", Shown::Scores))))
+        .syntax("key [count [WITHSCORES]]")
         .tips(ANY_OUTPUT)
         .docs("6.2.0", "O(log N) for each member", "Pick members at random"),
     read(("zscan", -3), Group::SortedSet, SLOW, READ, |call| scan(call, SortedSet))
+        .syntax("key cursor [MATCH pattern] [COUNT count]")
         .tips(ANY_OUTPUT)
         .docs("2.8.0", "O(log N + COUNT)", "Walk over a sorted set's members, some at a time"),
 ];

@@ -17,12 +17,16 @@ const READ: Keys = Keys::first(&["RO", "access"]);
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("geoadd", -5), Group::Geo, STORES, Repeat::Never, Keys::first(&["RW", "update"]), add)
+        .syntax("key [NX|XX] [CH] (longitude latitude member)...")
         .docs("3.2.0", "O(log N) for each place", "Add places with their coordinates"),
     read(("geodist", -4), Group::Geo, SLOW, READ, distance)
+        .syntax("key member member [M|KM|FT|MI]")
         .docs("3.2.0", "O(log N)", "Measure the distance between two places"),
     read(("geohash", -2), Group::Geo, SLOW, READ, |call| reply_each(call, reply_geohash))
+        .syntax("key [member]...")
         .docs("3.2.0", "O(log N) for each place", "Read the geohashes of places"),
     read(("geopos", -2), Group::Geo, SLOW, READ, |call| reply_each(call, reply_position))
+        .syntax("key [member]...")
         .docs("3.2.0", "O(log N) for each place", "Read the coordinates of places"),
 ];
 

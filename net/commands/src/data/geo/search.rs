@@ -1,6 +1,6 @@
 //! Finds the places in a circle or a box.
 
-use fulmar_shard::{Collection, Direction, Expiry};
+use fulmar_shard::{Collection, Direction, Expiry, Purpose};
 
 use super::point::Shape;
 use super::*;
@@ -26,20 +26,31 @@ const COMPLEXITY: &str = "O(log N + places near the area)";
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("geosearch", -7), Group::Geo, SLOW, READ, |call| execute(call, Form::Search, false))
+        .syntax("key (FROMMEMBER member|FROMLONLAT longitude latitude) (BYRADIUS distance|BYBOX distance distance) (M|KM|\
+            FT|MI) [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]")
         .docs("6.2.0", COMPLEXITY, "Find the places in a circle or a box"),
     write(("geosearchstore", -8), Group::Geo, STORES, Repeat::Never,
         Keys::Together(&[KeySpec::at(1, TARGET), KeySpec::at(2, &["RO", "access"])]), |call| execute(call, Form::Search, true))
+        .syntax("destination key (FROMMEMBER member|FROMLONLAT longitude latitude) (BYRADIUS distance|\
+            BYBOX distance distance) (M|KM|FT|MI) [ASC|DESC] [COUNT count [ANY]] [STOREDIST]")
         .docs("6.2.0", COMPLEXITY, "Store the places in a circle or a box"),
     write(("georadius", -6), Group::Geo, STORES, Repeat::Never, AROUND_POINT, |call| execute(call, Form::Point, true))
+        .syntax("key longitude latitude distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|\
+            DESC] [(STORE|STOREDIST) destination]")
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE`")
         .docs("3.2.0", COMPLEXITY, "Find or store the places around a point"),
     read(("georadius_ro", -6), Group::Geo, SLOW, READ, |call| execute(call, Form::Point, false))
+        .syntax("key longitude latitude distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|\
+            DESC]")
         .deprecated("6.2.0", "`GEOSEARCH`")
         .docs("3.2.10", COMPLEXITY, "Find the places around a point"),
     write(("georadiusbymember", -5), Group::Geo, STORES, Repeat::Never, AROUND_MEMBER, |call| execute(call, Form::Member, true))
+        .syntax("key member distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC] \
+            [(STORE|STOREDIST) destination]")
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE`")
         .docs("3.2.0", COMPLEXITY, "Find or store the places around another"),
     read(("georadiusbymember_ro", -5), Group::Geo, SLOW, READ, |call| execute(call, Form::Member, false))
+        .syntax("key member distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]")
         .deprecated("6.2.0", "`GEOSEARCH`")
         .docs("3.2.10", COMPLEXITY, "Find the places around another"),
 ];
@@ -311,7 +322,8 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
         .target
         .map(|target| call.require_key(target))
         .transpose()?;
-    call.keys.reserve_for(source, bytes)?;
+    call.keys
+        .reserve_for(source, bytes, Purpose::work_if(search.target.is_some()))?;
     let all = call
         .keys
         .entry(source)

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use fulmar_shard::{Direction, Element};
+use fulmar_shard::{Bug, Direction, Element};
 
 use super::entry::Entry;
 use super::*;
@@ -10,6 +10,8 @@ use crate::data::collections::reply::AT_ONCE_BYTES_MAX;
 
 /// With `~`, entries are trimmed this many at a time, and by default at most a hundred times as many.
 const TRIMMED_TOGETHER: usize = 100;
+/// Fewer are trimmed if they have this many bytes, as in a node of Redis's streams.
+const TRIMMED_BYTES: usize = 4_096;
 
 const READ: Keys = Keys::first(&["RO", "access"]);
 const UPDATED: Keys = Keys::first(&["RW", "update"]);
@@ -18,21 +20,28 @@ const REMOVED: Keys = Keys::first(&["RW", "delete"]);
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("xadd", -5), Group::Stream, STORES.and(FAST), Repeat::Never, UPDATED, add)
+        .syntax("key [NOMKSTREAM] [(MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count]] (*|id) (field value)...")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log N)", "Add an entry to a stream"),
     write(("xtrim", -4), Group::Stream, SLOW, Repeat::Never, REMOVED, trim)
+        .syntax("key (MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count]")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log N)", "Remove a stream's oldest entries"),
     write(("xdel", -3), Group::Stream, FAST, Repeat::Never, REMOVED, delete)
+        .syntax("key id...")
         .docs("5.0.0", "O(log² N) for each entry", "Remove entries"),
     write(("xsetid", -3), Group::Stream, STORES.and(FAST), Repeat::Never, UPDATED, set_id)
+        .syntax("key id [ENTRIESADDED count] [MAXDELETEDID id]")
         .docs("5.0.0", "O(log N)", "Set a stream's last id and its counts"),
     read(("xlen", 2), Group::Stream, FAST, Keys::first(&["RO"]), count)
+        .syntax("key")
         .docs("5.0.0", "O(log N)", "Count a stream's entries"),
     read(("xrange", -4), Group::Stream, SLOW, READ, |call| range(call, [2, 3], Direction::Forward))
+        .syntax("key (-|id) (+|id) [COUNT count]")
         .may_take_steps()
         .docs("5.0.0", "O(log² N + count)", "Read the entries between two ids"),
     read(("xrevrange", -4), Group::Stream, SLOW, READ, |call| range(call, [3, 2], Direction::Backward))
+        .syntax("key (+|id) (-|id) [COUNT count]")
         .may_take_steps()
         .docs("5.0.0", "O(log² N + count)", "Read the entries between two ids, the newest first"),
 ];
@@ -121,8 +130,12 @@ impl Options {
             limit @ 1.. if self.is_approximate => count.min(limit),
             _ => count,
         };
-        match self.is_approximate && allowed < stream.len() {
-            true => first..first + allowed / TRIMMED_TOGETHER * TRIMMED_TOGETHER,
+        let rest = first + allowed / TRIMMED_TOGETHER * TRIMMED_TOGETHER..first + allowed;
+        match self.is_approximate
+            && allowed < stream.len()
+            && (stream.bytes_of(rest.clone()) < TRIMMED_BYTES || Bug::TrimsByCountOnly.is_on())
+        {
+            true => first..rest.start,
             false => first..first + allowed,
         }
     }
@@ -310,10 +323,10 @@ fn range(call: &mut Call<'_>, [start, end]: [usize; 2], direction: Direction) ->
         (stream.reply_bytes(ranks.clone()), ranks)
     })?;
     let (bytes, ranks) = found.unwrap_or_default();
-    call.keys.reserve_for(key, bytes)?;
     if bytes > AT_ONCE_BYTES_MAX && call.keys.may_take_steps() {
-        return range_in_steps(call, (ranks, direction));
+        return range_in_steps(call, (ranks, direction), bytes);
     }
+    call.reserve_reply(key, bytes)?;
     let write = |stream: &Stream<'_>, reply: &mut dyn ValueSink| match count {
         0 => reply.null_array(),
         _ => stream.reply_entries(ranks, direction, reply),
@@ -324,7 +337,7 @@ fn range(call: &mut Call<'_>, [start, end]: [usize; 2], direction: Direction) ->
     Ok(())
 }
 
-fn range_in_steps(call: &mut Call<'_>, chosen: (Range<usize>, Direction)) -> Replied {
+fn range_in_steps(call: &mut Call<'_>, chosen: (Range<usize>, Direction), bytes: usize) -> Replied {
     let found = (call.keys.entry(call.args[1]))
         .read_collection(KIND, |all| Stream::new(*all).templates())?;
     let (templates, mut head) = (found.expect("it was not evicted"), Some(chosen.0.len()));
@@ -332,6 +345,7 @@ fn range_in_steps(call: &mut Call<'_>, chosen: (Range<usize>, Direction)) -> Rep
         head.take().into_iter().for_each(|count| reply.array(count));
         Entry::decode(&record.name.bytes()).reply(&templates, reply);
     };
-    call.keys.read_later(call.args[1], chosen, Box::new(write));
+    call.keys
+        .read_later(call.args[1], chosen, bytes, Box::new(write));
     Ok(())
 }

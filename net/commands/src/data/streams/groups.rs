@@ -17,15 +17,20 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[])
         .docs("5.0.0", "Depends on subcommand.", "A container for commands on consumer groups"),
     write(("xgroup|create", -5), Group::Stream, STORES, Repeat::Never, INSERTED, |call| put(call, true))
+        .syntax("key group (id|$) [MKSTREAM] [ENTRIESREAD count]")
         .docs("5.0.0", "O(log² N)", "Add a consumer group"),
     write(("xgroup|setid", -5), Group::Stream, SLOW, Repeat::Never, Keys::One(KeySpec::at(2, &["RW", "update"])),
         |call| put(call, false))
+        .syntax("key group (id|$) [ENTRIESREAD count]")
         .docs("5.0.0", "O(log² N)", "Set the id up to which a group has read"),
     write(("xgroup|destroy", 4), Group::Stream, SLOW, Repeat::Never, REMOVED, destroy)
+        .syntax("key group")
         .docs("5.0.0", "O(log² N)", "Remove a group"),
     write(("xgroup|createconsumer", 5), Group::Stream, STORES, Repeat::Never, INSERTED, create_consumer)
+        .syntax("key group consumer")
         .docs("6.2.0", "O(log² N)", "Add a consumer to a group"),
     write(("xgroup|delconsumer", 5), Group::Stream, SLOW, Repeat::Never, REMOVED, delete_consumer)
+        .syntax("key group consumer")
         .docs("5.0.0", "O(log² N) for each pending entry", "Remove a consumer with its pending entries"),
     server(("xgroup|help", 2), Group::Stream, ALWAYS, help)
         .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),

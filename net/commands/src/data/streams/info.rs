@@ -19,10 +19,13 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .only_categories(&[])
         .docs("5.0.0", "Depends on subcommand.", "A container for commands that describe a stream"),
     read(("xinfo|stream", -3), Group::Stream, SLOW, INSPECTED, describe_stream)
+        .syntax("key [FULL [COUNT count]]")
         .docs("5.0.0", "O(log² N) for each group and each entry that is shown", "Describe a stream"),
     read(("xinfo|groups", 3), Group::Stream, SLOW, INSPECTED, describe_groups)
+        .syntax("key")
         .docs("5.0.0", "O(log² N) for each group", "Describe a stream's groups"),
     read(("xinfo|consumers", 4), Group::Stream, SLOW, INSPECTED, describe_consumers)
+        .syntax("key group")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log² N) for each consumer", "Describe a group's consumers"),
     server(("xinfo|help", 2), Group::Stream, ALWAYS, help)
@@ -42,7 +45,7 @@ fn describe(
     write: impl FnOnce(&Stream<'_>, &mut dyn ValueSink),
 ) -> Replied {
     let bytes = peek(call, call.args[2], bytes)?.ok_or(CommandError::NoSuchKey)??;
-    call.keys.reserve_for(call.args[2], bytes)?;
+    call.reserve_reply(call.args[2], bytes)?;
     reply_from(call, call.args[2], write).map(drop)
 }
 

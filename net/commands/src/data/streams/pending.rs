@@ -14,14 +14,19 @@ const UPDATED: Keys = Keys::first(&["RW", "update"]);
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("xack", -4), Group::Stream, FAST, Repeat::Never, UPDATED, acknowledge)
+        .syntax("key group id...")
         .docs("5.0.0", "O(log² N) for each entry", "Remove entries from a group's pending ones"),
     read(("xpending", -3), Group::Stream, SLOW, Keys::first(&["RO", "access"]), list)
+        .syntax("key group [[IDLE idle-ms] (-|id) (+|id) count [consumer]]")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log² N) for each entry", "Describe a group's pending entries"),
     write(("xclaim", -6), Group::Stream, FAST, Repeat::Never, UPDATED, claim_named)
+        .syntax("key group consumer idle-ms id... [IDLE idle-ms|TIME unix-milliseconds] [RETRYCOUNT count] [FORCE] \
+            [JUSTID] [LASTID id]")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log² N) for each entry", "Give pending entries to another consumer"),
     write(("xautoclaim", -6), Group::Stream, FAST, Repeat::Never, Keys::first(&["RW", "delete"]), claim_idle)
+        .syntax("key group consumer idle-ms id [COUNT count] [JUSTID]")
         .tips(ANY_OUTPUT)
         .docs("6.2.0", "O(log² N) for each entry", "Give the next idle entries to another consumer"),
 ];
@@ -63,7 +68,7 @@ fn list(call: &mut Call<'_>) -> Replied {
     );
     let group = require_group(call, key, group, "")?.number;
     let bytes = peek(call, key, |stream| books::reply_bytes(stream, group, count))?;
-    call.keys.reserve_for(key, bytes.unwrap_or(0))?;
+    call.reserve_reply(key, bytes.unwrap_or(0))?;
     reply_from(call, key, |stream, reply| {
         // No consumer has the number 0.
         let consumer = consumer
@@ -93,7 +98,7 @@ fn summarize(call: &mut Call<'_>) -> Replied {
         require_group(call, call.args[1], call.args[2], "")?.number,
     );
     let bytes = peek(call, key, |stream| books::reply_bytes(stream, group, 0))?;
-    call.keys.reserve_for(key, bytes.unwrap_or(0))?;
+    call.reserve_reply(key, bytes.unwrap_or(0))?;
     reply_from(call, key, |stream, reply| {
         let ranks = books::all_pending(stream, (group, None));
         reply.array(4);
@@ -183,7 +188,7 @@ impl<'a> Claim<'a> {
     fn apply(&self, call: &mut Call<'_>, ids: &[Id]) -> Parsed<Vec<Id>> {
         let (key, group) = (self.key, self.reader.0);
         let bytes = peek(call, key, |stream| stream.reply_bytes_of_named(ids))?;
-        call.keys.reserve_for(key, bytes.unwrap_or(0))?;
+        call.reserve_reply(key, bytes.unwrap_or(0))?;
         let (mut claimed, mut consumer, mut is_new) = (Vec::new(), 0, false);
         edit(call, key, None, |edit| {
             for &id in ids {

@@ -19,10 +19,12 @@ const fn behind_streams(from: u8) -> Keys {
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     read(("xread", -4), Group::Stream, Flags::BLOCKING, behind_streams(SEARCHED_FROM[0]), |call| execute(call, false))
+        .syntax("[COUNT count] [BLOCK timeout-ms] STREAMS key... (id|$)...")
         .blocks(|args| Ok(Read::parse(args, false)?.blocking))
         .docs("5.0.0", "O(log² N + count) for each stream", "Read the entries behind an id, or wait for some"),
     write(("xreadgroup", -7), Group::Stream, Flags::BLOCKING, Repeat::Never, behind_streams(SEARCHED_FROM[1]),
         |call| execute(call, true))
+        .syntax("GROUP group consumer [COUNT count] [BLOCK timeout-ms] [NOACK] STREAMS key... (id|>)...")
         .blocks(|args| Ok(Read::parse(args, true)?.blocking))
         .docs("5.0.0", "O(log² N) for each entry", "Give a consumer new entries of its group, or its pending ones again"),
 ];
@@ -237,8 +239,7 @@ impl<'a> Read<'a> {
                 continue;
             };
             // What other streams have delivered must reach the client, so one that fails is only left out.
-            match (call.keys.reserve_for(key, bytes))
-                .and_then(|()| self.deliver(call, key, &mut part))
+            match (call.reserve_reply(key, bytes)).and_then(|()| self.deliver(call, key, &mut part))
             {
                 Ok(()) if matches!(part, Part::New(_, 0)) => {}
                 Ok(()) => parts.push((key, part)),

@@ -220,6 +220,17 @@ impl<'a> Stream<'a> {
         start..start.saturating_add(count).min(self.all.len())
     }
 
+    /// The stored size of these entries, judged by the first and the last.
+    pub(super) fn bytes_of(&self, ranks: Range<usize>) -> usize {
+        let ends = ranks
+            .clone()
+            .next()
+            .into_iter()
+            .chain(ranks.clone().next_back());
+        let longer = ends.map(|rank| self.all.at(rank).name.len()).max();
+        longer.unwrap_or(0) * ranks.len()
+    }
+
     /// About the size of a reply with these entries.
     pub(super) fn reply_bytes(&self, ranks: impl ExactSizeIterator<Item = usize>) -> usize {
         let (count, templates) = (ranks.len(), self.templates());

@@ -18,8 +18,6 @@ use crate::request::{Attempt, Event};
 
 /// The budget is told when the memory of a core's connections has changed by this much.
 const CHARGED_STEP_BYTES: usize = 128 * 1_024;
-/// With less free memory, a connection's next commands may use it up.
-const FULL_BYTES: isize = 2 << 20;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 /// Beyond this fraction of the limit in transit, clients take turns.
@@ -62,6 +60,17 @@ impl Transit {
         (holding.turn, *used_at) = (Some(*number), Some(now));
         true
     }
+}
+
+/// What a frame from another node is a part of.
+#[derive(Clone, Copy)]
+pub(crate) enum FrameOf {
+    Command,
+    /// One stored string, which gets room on its way out as it did on its way in.
+    String,
+    ReadReply,
+    /// It may have the only copy of what the write has removed, so it is never refused.
+    WriteReply,
 }
 
 /// One connection's memory in transit.
@@ -170,7 +179,7 @@ impl<'n> Memory<'n> {
     }
 
     /// To be called once a tick.
-    pub(super) fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.tell_budget();
     }
 
@@ -187,11 +196,10 @@ impl<'n> Memory<'n> {
     fn tell_budget(&mut self) {
         self.told_bytes = self.connection_bytes;
         self.charge.set(self.bytes());
-        self.process.cores[self.own.index()]
-            .counters
-            .connection_bytes
-            .set(self.connection_bytes as u64);
-        self.is_short = true;
+        let counters = &self.process.thread(self.own.index()).counters;
+        counters.connection_bytes.set(self.connection_bytes as u64);
+        // The control thread leaves eviction to the cores.
+        self.is_short = self.own.index() < self.process.cores.len();
     }
 
     /// Whether clients' input must be taken in small steps.
@@ -213,8 +221,9 @@ impl<'n> Memory<'n> {
 
     pub(crate) fn end_turn(&mut self) {
         self.reserved = None;
+        let budget = &self.process.budget;
         self.is_short = self.is_short
-            && self.process.budget.make_room(0, PAGES_PER_TURN, &mut ())
+            && budget.make_room(-budget.loan_bytes().cast_signed(), PAGES_PER_TURN, &mut ())
                 == Err(Shortage::Shrinking);
     }
 
@@ -228,7 +237,7 @@ impl<'n> Memory<'n> {
         if self.is_short {
             self.limit_overdraft();
         }
-        self.is_full = budget.has_reserve() && budget.available() < FULL_BYTES;
+        self.is_full = budget.is_full();
     }
 
     /// Many connections can fill more buffers in one turn than the items make room for at its end.
@@ -278,18 +287,22 @@ impl<'n> Memory<'n> {
         }
     }
 
-    /// The same for what another node sends. That delays all of its clients, so it does not wait for long. The
-    /// only copy of something, such as popped elements, may take more than the usual share.
+    /// The same for what another node sends. That delays all of its clients, so it does not wait for long.
     pub(crate) fn admit_frame(
         &mut self,
         (id, holding): (ConnectionId, &mut Holding),
-        (bytes, is_only_copy): (usize, bool),
+        (bytes, frame): (usize, FrameOf),
         held: &mut dyn Held,
         now: Time,
     ) -> Attempt {
         let budget = &self.process.budget;
-        let has_share = is_only_copy || budget.in_transit_bytes() <= budget.limit() / 4;
-        if !has_share || self.reserve(bytes, held).is_err() {
+        let reserved = match frame {
+            FrameOf::WriteReply => Ok(budget.force_reply(bytes, held)),
+            _ if budget.in_transit_bytes() > budget.limit() / 4 => Err(Shortage::Full),
+            FrameOf::Command | FrameOf::String => budget.reserve(bytes, held),
+            FrameOf::ReadReply => budget.reserve_reply_part(bytes, held),
+        };
+        if reserved.map(|charge| self.keep(charge)).is_err() {
             self.starve(now);
             return self.wait((id, holding), TURN_MS, now);
         }
@@ -298,12 +311,17 @@ impl<'n> Memory<'n> {
     }
 
     fn reserve(&mut self, bytes: usize, held: &mut dyn Held) -> Result<(), Shortage> {
-        let charge = self.process.budget.reserve(bytes, held)?;
+        self.process
+            .budget
+            .reserve(bytes, held)
+            .map(|charge| self.keep(charge))
+    }
+
+    fn keep(&mut self, charge: Charge) {
         match &mut self.reserved {
             Some(reserved) => reserved.merge(charge),
             None => self.reserved = Some(charge),
         }
-        Ok(())
     }
 
     /// Has a connection served again in a moment, unless it has waited for `ms_max`.

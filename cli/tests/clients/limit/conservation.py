@@ -1,0 +1,223 @@
+"""With memory full, what went in equals what came out plus what is left."""
+
+import collections
+import itertools
+import time
+
+from checks import check
+from cluster import Cluster
+from harness import require
+from limit.full_memory import pipeline
+from resp import Connection, ErrorReply
+
+ONCE = {"shards": (2,), "dispatch": ("borrow",), "only": "fulmar"}
+POLICIES = ("noeviction", "allkeys-lru", "allkeys-s3-fifo", "volatile-lru", "volatile-ttl")
+ELEMENTS_COUNT = 60
+# K is the key, T a target, N the number of elements, E the first, and ALL their numbers. After a `;` comes a command
+# that removes what the one before it has read.
+TAKERS = {
+    "string": [
+        "GETDEL K", "GETSET K x", "SET K x GET", "GETEX K PXAT 1", "RENAME K T", "GET K; DELEX K",
+        "GET K; DELIFEQ K E", "GET K; MSET K x",
+    ],
+    "list": [
+        "LPOP K N", "RPOP K N", "LMPOP 1 K LEFT COUNT N", "BLMPOP 1 1 K RIGHT COUNT N", "BLPOP K 1", "BRPOP K 1",
+        "LMOVE K T LEFT RIGHT", "BLMOVE K T RIGHT LEFT 1", "RPOPLPUSH K T", "BRPOPLPUSH K T 1", "RENAME K T",
+        "RENAMENX K T", "MOVE K 1", "SORT K ALPHA STORE K", "LINDEX K 0; LREM K 0 E", "LINDEX K 0; LSET K 0 x",
+        *(f"LRANGE K 0 -1; {end}" for end in ("LTRIM K 1 0", "DEL K", "UNLINK K", "EXPIRE K 0", "PEXPIREAT K 1")),
+    ],
+    "set": [
+        "SPOP K N", "SPOP K 40", "SMOVE K T E", "SUNIONSTORE K K", "SMEMBERS K; DEL K",
+        "SORT_RO K ALPHA LIMIT 0 1; SREM K E",
+    ],
+    "zset": [
+        "ZPOPMIN K N", "ZPOPMAX K N", "ZMPOP 1 K MIN COUNT N", "BZMPOP 1 1 K MAX COUNT N", "BZPOPMIN K 1",
+        "BZPOPMAX K 1", "ZRANGESTORE K K 0 -1", "ZRANGE K 0 0; ZREM K E",
+        *(f"ZRANGE K 0 -1; ZREMRANGEBY{end}" for end in ("RANK K 0 -1", "SCORE K 0 0", "LEX K - +")),
+    ],
+    "hash": [
+        "HGETDEL K FIELDS N ALL", "HGETEX K PXAT 1 FIELDS N ALL", "HGETALL K; HDEL K ALL",
+        "HVALS K; HEXPIRE K 0 FIELDS N ALL",
+    ],
+    "stream": ["XRANGE K - +; XTRIM K MAXLEN 0", "XRANGE K - +; XDEL K ALL", "XRANGE K - +; XADD K MAXLEN 1 * f x"],
+    "group": ["XREADGROUP GROUP g c NOACK STREAMS K >", "XREADGROUP GROUP g c STREAMS K >; XACK K g ALL"],
+}
+# How an element with the number I is added, and how all are read.
+KINDS = {
+    "string": ("SET K E", "GET K"),
+    "list": ("RPUSH K E", "LRANGE K 0 -1"),
+    "set": ("SADD K E", "SMEMBERS K"),
+    "zset": ("ZADD K 0 E", "ZRANGE K 0 -1"),
+    "hash": ("HSET K I E", "HVALS K"),
+    "stream": ("XADD K I f E", "XRANGE K - +"),
+    "group": ("XADD K I f E", "XREADGROUP GROUP g c NOACK STREAMS K >"),
+}
+SCRIPT = """local replies, at = {}, 1
+while ARGV[at] do
+    replies[#replies + 1] = redis.call(unpack(ARGV, at + 1, at + ARGV[at]))
+    at = at + ARGV[at] + 1
+end
+return replies"""
+
+
+def spelled(text, **words):
+    numbers = range(1, ELEMENTS_COUNT + 1)
+    return [one for word in text.split() for one in (numbers if word == "ALL" else [words.get(word, word)])]
+
+
+def leaves(reply):
+    return [leaf for part in reply for leaf in leaves(part)] if isinstance(reply, list) else [reply]
+
+
+def has_error(reply):
+    return any(isinstance(leaf, ErrorReply) for leaf in leaves(reply))
+
+
+def alone(link, commands, _keys):
+    first = link.call(*commands[0])
+    return [first, *([] if has_error(first) else pipeline(link, commands[1:]))]
+
+
+def in_transaction(link, commands, _keys):
+    return pipeline(link, [("MULTI",), *commands, ("EXEC",)])[-1]
+
+
+def in_script(link, commands, keys):
+    return link.call("EVAL", SCRIPT, 2, *keys, *(word for one in commands for word in (len(one), *one)))
+
+
+def pad(link, tag, numbers):
+    pipeline(link, [("SETRANGE", f"{tag}pad:{number}", 15_000, "p") for number in numbers])
+
+
+def take_all(link, owner, tag, policy, key_bytes, limit_mib):
+    """Sends each taker over `link`. `owner` leads to the server that has the keys. Returns how they ended."""
+    keys, ends = (f"{tag}from", f"{tag}to"), collections.Counter()
+    spare = range(key_bytes // 7_000 + 100)
+    owner.ok("CONFIG", "SET", "maxmemory-policy", policy)
+    pad(owner, tag, range(limit_mib * 72))
+    cases = [(kind, text) for kind, texts in TAKERS.items() for text in texts if not tag or "MOVE K 1" not in text]
+    if policy.startswith("allkeys") and key_bytes > limit_mib << 17:
+        # The buffers for so long an argument evict the key before the command runs.
+        cases.remove(("string", "GET K; DELIFEQ K E"))
+    for (kind, text), way in itertools.product(cases, (alone, in_transaction, in_script)):
+        count, (add, read) = 1 if kind == "string" else ELEMENTS_COUNT, KINDS[kind]
+        elements = [(b"%03d" % number).ljust(key_bytes // count, b"e") for number in range(count)]
+        words = {"K": keys[0], "T": keys[1], "N": count, "E": elements[0]}
+        if not policy.startswith("allkeys"):
+            owner.ok("DEL", *(f"{tag}pad:{number}" for number in spare))
+            # Their memory comes back in steps.
+            owner.ok("CONFIG", "SET", "maxmemory", f"{4 * limit_mib}mb")
+        adds = [spelled(add, K=keys[0], I=number, E=one) for number, one in enumerate(elements, 1)]
+        added = pipeline(owner, adds + [("XGROUP", "CREATE", keys[0], "g", 0)] * (kind == "group"))
+        require(not has_error(added), f"{policy}: no room for the {kind} before {text}")
+        owner.ok("CONFIG", "SET", "maxmemory", f"{limit_mib}mb")
+        pad(owner, tag, spare)
+
+        reply = way(link, [spelled(part, **words) for part in text.split(";")], keys)
+
+        owner.ok("CONFIG", "SET", "maxmemory", f"{4 * limit_mib}mb")
+        reads = [*(spelled(read, K=key) for key in keys), ("DEL", *keys)]
+        left = leaves(pipeline(owner, reads if tag else [("SELECT", 1), *reads, ("SELECT", 0), *reads]))
+        owner.ok("CONFIG", "SET", "maxmemory", f"{limit_mib}mb")
+        what = f"{policy}, {way.__name__}, {text}: {str(reply)[:120]}"
+        out = [] if "T" in text.split() else leaves(reply)
+        copies = collections.Counter(left + out)
+        # A read may be delivered although the removal after it is refused.
+        require(all(1 <= copies[one] <= 1 + has_error(reply) for one in elements), f"lost or doubled: {what}")
+        require(not has_error(reply) or "OOM" in str(reply), what)
+        ends["refused" if has_error(reply) else "run"] += 1
+    owner.ok("FLUSHALL")
+    return dict(ends)
+
+
+@check(timeout=100, **ONCE)
+def each_taker_under_each_policy(context):
+    """The long form adds keys that are larger than all the memory for replies."""
+    for key_bytes, limit_mib in [(300_000, 32), *[(21_000_000, 96)] * context.long]:
+        flags = {"max_memory": f"{limit_mib}MiB", "max_value_size": "24MiB"}
+        with context.serve(**flags) as server, Connection(server.port, timeout=30) as link:
+            for policy in POLICIES:
+                context.note(f"{policy}, {key_bytes} bytes: {take_all(link, link, '', policy, key_bytes, limit_mib)}")
+
+
+@check(timeout=100, **ONCE)
+def each_taker_between_two_full_nodes(context):
+    with Cluster(context, 2, replicas=0, max_memory="32MiB", eviction="noeviction") as cluster:
+        near, far = (f"{{{cluster.key_of(node)}}}" for node in cluster.nodes)
+        with cluster.nodes[0].connect() as link, cluster.nodes[1].connect() as owner:
+            pad(link, near, range(2_400))
+            context.note(str(take_all(link, owner, far, "noeviction", 300_000, 32)))
+
+
+@check(timeout=60, **ONCE)
+def a_long_reply_evicts_next_to_nothing(context):
+    with context.serve(max_memory="64MiB") as server, Connection(server.port, timeout=30) as link:
+        pad(link, "", range(5_000))
+        pipeline(link, [("SADD", "set", "m" * 1_000), *[("RPUSH", "list", "e" * 10_000)] * 2_400])
+        # A node learns at its next tick that it has a large key.
+        time.sleep(0.3)
+        count = link.ok("DBSIZE")
+        require("OOM" in link.call("SRANDMEMBER", "set", -40_000), "a mistaken count is refused")
+        require(len(link.ok("LRANGE", "list", 0, -1)) == 2_400, "a long read is sent in steps")
+        require(len(link.ok("DUMP", "list")) > 24_000_000, "so is a dump")
+        reply = in_transaction(link, [("LRANGE", "list", 0, -1), ("DEL", "list")], ())
+        require(link.ok("LLEN", "list") == 2_400 or len(reply[0]) == 2_400, "the batch is lost")
+        require(link.ok("DBSIZE") > count * 0.9, f"{link.ok('DBSIZE')} of {count} keys are left")
+
+
+@check(timeout=60, **ONCE)
+def a_full_server_is_drained(context):
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        pipeline(link, [("XGROUP", "CREATE", "jobs", "g", 0, "MKSTREAM"), ("SADD", "set", *range(1_000))])
+        while not has_error(pipeline(link, [("XADD", "jobs", "*", "f", "v" * 2_000)] * 500)):
+            pass
+        pipeline(link, [("SET", number, "x" * (number % 300)) for number in range(10_000)])
+        for command in (("SMOVE", "set", "other", 7), ("RENAME", "set", "renamed"), ("EXPIRE", "renamed", 900)):
+            link.ok(*command)
+        while batch := link.ok("XREADGROUP", "GROUP", "g", "c", "COUNT", 500, "STREAMS", "jobs", ">"):
+            ids = [entry[0] for entry in batch[0][1]]
+            require(link.ok("XACK", "jobs", "g", *ids) == link.ok("XDEL", "jobs", *ids) == len(ids), "a batch")
+        require(link.ok("XLEN", "jobs") == 0, "jobs are left")
+
+
+@check(timeout=30, **ONCE)
+def approximate_trimming_goes_by_bytes(context):
+    with context.serve() as server, Connection(server.port) as link:
+        pipeline(link, [("XADD", "frames", "MAXLEN", "~", 10, "*", "f", "v" * 70_000)] * 60)
+        require(10 <= link.ok("XLEN", "frames") <= 11, f"{link.ok('XLEN', 'frames')} entries are kept")
+
+
+@check(timeout=60, **ONCE)
+def a_script_delivers_more_than_its_memory(context):
+    """It takes the jobs in small batches, so nothing can be refused in advance."""
+    batches = (
+        "local batch = {redis.call('lpop', KEYS[1])}",
+        "local batch = redis.call('lpop', KEYS[1], 1000) redis.call('incr', KEYS[2])",
+        "local batch = redis.call('lrange', KEYS[1], 0, 99) redis.call('ltrim', KEYS[1], 100, -1)",
+    )
+    jobs = [b"%01000d" % number for number in range(12_000)]
+    for batch in batches:
+        script = f"""local all = {{}}
+            while #all < {len(jobs)} do {batch} for _, job in ipairs(batch) do all[#all + 1] = job end end
+            return all"""
+        with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+            pipeline(link, [("RPUSH", "jobs", job) for job in jobs])
+            pad(link, "", range(2_000))
+            require(link.call("EVAL", script, 2, "jobs", "count") == jobs, f"jobs are lost by: {batch}")
+
+
+@check(timeout=60, **ONCE)
+def a_script_gets_no_memory_for_what_it_has_stored(context):
+    script = "local all = {} for n = 1, 9000 do redis.call('set', 'k', n .. ARGV[1]) all[n] = redis.call('getdel', 'k') end"
+    with context.serve(max_memory="32MiB") as server, Connection(server.port) as link:
+        require("memory" in str(link.call("EVAL", script, 0, "v" * 10_000)), "it has taken 90 MB")
+
+
+@check(timeout=60, **ONCE)
+def a_script_with_allow_oom_writes_when_full(context):
+    body = "return redis.call('setrange', KEYS[1], 15000, 'v')"
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        pad(link, "", range(2_400))
+        require(any(has_error(link.call("EVAL", body, 1, number)) for number in range(500)), "it is never full")
+        link.ok("EVAL", f"#!lua flags=allow-oom\n{body}", 1, "key")

@@ -1,0 +1,92 @@
+//! Moves a collection to another shard when there is no room for a copy: each piece leaves the source as soon as the
+//! target has it, and its memory follows.
+
+use fulmar_engine::{Collection, CollectionType, Direction, Expiry};
+use fulmar_protocol::CommandError;
+
+use crate::copies::{PIECE_BYTES, Placed};
+use crate::replica::{ChangesEncoder, ElementChange, ElementChanges, Logged};
+use crate::{Now, ShardSet};
+
+/// What a new tree may need beyond twice the memory of the old one.
+const SLACK_BYTES: usize = 1 << 20;
+
+/// Gives `to` the collection of `from`, in one call. Both shards must be held.
+pub(crate) fn move_in_pieces(
+    shards: &mut dyn ShardSet,
+    (from, to): (&Placed<'_>, &Placed<'_>),
+    (kind, expiry): (CollectionType, Expiry),
+    now: Now,
+) -> Result<(), CommandError> {
+    let (source, target) = (from.0.index(), to.0.index());
+    let footprint = shards.at(source).cache.footprint(&from.1, now.time);
+    let bytes_max = 2 * footprint.ok_or(CommandError::OutOfMemory)? + SLACK_BYTES;
+    let can_grow = shards.at(target).cache.growth_bytes() >= bytes_max;
+    let budget = shards
+        .budget()
+        .filter(|_| can_grow)
+        .cloned()
+        .ok_or(CommandError::OutOfMemory)?;
+    // With that no piece can fail. Little of it is used, since the source gives back as much as the target takes.
+    let (_claim, available) = (budget.overdraw(bytes_max, shards), budget.available());
+    let (mut draft, mut moved_count) = (shards.at(target).cache.draft_begin(kind), 0);
+    let is_whole = loop {
+        let cache = &mut shards.at(source).cache;
+        let Some(rest) = cache
+            .peek(&from.1, now.time)
+            .and_then(|item| item.collection())
+        else {
+            break true;
+        };
+        let (piece, names) = first_piece(&rest, moved_count);
+        let lease = cache.hold(&from.1, now.time);
+        let _ = budget.make_room(available, usize::MAX, shards);
+        let editor = shards.at(target).cache.draft_editor(&mut draft);
+        let is_added = (editor.zip(ElementChanges::new(&piece)))
+            .is_some_and(|(mut editor, changes)| changes.apply(&mut editor));
+        let cache = &mut shards.at(source).cache;
+        lease.into_iter().for_each(|lease| cache.release(lease));
+        let is_moved = is_added
+            && (cache.edit_collection(&from.1, kind, now.time, |editor| match kind.is_list() {
+                true => editor.remove_range(0..names.len()),
+                false => names.iter().for_each(|name| _ = editor.remove(name)),
+            }))
+            .is_ok();
+        if !is_moved {
+            break false;
+        }
+        moved_count += names.len();
+    };
+    if moved_count == 0 {
+        shards.at(target).cache.draft_free(draft);
+        return Err(CommandError::OutOfMemory);
+    }
+    let stored = shards
+        .at(target)
+        .store_draft(&to.1, (draft, expiry), None, now);
+    let source = shards.at(source);
+    let logged = if is_whole {
+        Logged::Deleted
+    } else {
+        Logged::Whole
+    };
+    source.note_write(&from.1, (None, false), logged, now);
+    source.waiters.tell(&from.1, &source.cache, now.time);
+    stored.and_then(|()| is_whole.then_some(()).ok_or(CommandError::OutOfMemory))
+}
+
+/// The changes that add its first elements behind `moved_count` others, and the names of these elements.
+fn first_piece(collection: &Collection<'_>, moved_count: usize) -> (Vec<u8>, Vec<Vec<u8>>) {
+    let (mut piece, mut names) = (Vec::new(), Vec::new());
+    let mut changes = ChangesEncoder(&mut piece);
+    changes.collection(collection.kind());
+    collection.visit(0..collection.len(), Direction::Forward, |one| {
+        changes.element(match collection.kind().is_list() {
+            true => ElementChange::Insert(moved_count + names.len(), one.name),
+            false => ElementChange::Put(one.name, one.value, one.deadline),
+        });
+        names.push(one.name.bytes().into_owned());
+        changes.0.len() < PIECE_BYTES
+    });
+    (piece, names)
+}

@@ -1,0 +1,76 @@
+//! Bugs that were mended, and that the simulator puts back to show that it finds them.
+
+/// A bug that releases or their predecessors had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    /// A node without a quorum leaves commands unanswered.
+    WaitsForQuorumForEver,
+    /// The waits of a pipeline's commands add up.
+    WaitsAddUp,
+    /// A cluster client's write is forwarded, and can undo that client's retry.
+    ForwardsClusterWrites,
+    /// Commands that a broken link delivers late are executed.
+    ExecutesLateCommands,
+    /// A forwarded write is repeated at the new owner although the old one may still answer.
+    RepeatsAtNewOwner,
+    /// A write that an owner without a quorum has refused is sent again, after later commands.
+    RepeatsRefusedWrites,
+    /// Commands on a direct link overtake those on the detour that it replaces.
+    OvertakesDetour,
+    /// Forwarded commands overtake those that wait at their owner.
+    OvertakesDeferred,
+    /// A write that was executed in part is reported as not executed.
+    HidesPartialWrites,
+    /// PUBLISH overtakes the forwarded writes of its pipeline.
+    PublishOvertakes,
+    /// EVALSHA in a forwarded transaction goes without its text.
+    ForwardsDigestOnly,
+    /// WATCH gets BUSY beside a long script, and the transaction behind it runs unguarded.
+    RefusesWatch,
+    /// CLIENT CACHING inside MULTI is ignored.
+    IgnoresCachingInMulti,
+    /// A long command stops the heartbeats.
+    BusyNodeFallsSilent,
+    /// Forwarded commands don't wait for a busy node.
+    GivesUpOnBusyNode,
+    /// A transaction removes what its refused read has not delivered.
+    WritesAfterRefusedRead,
+    /// XREADGROUP, SMOVE and RENAME get OOM when memory is full.
+    RefusesDrainWhenFull,
+    /// Approximate trimming keeps a hundred entries of any size.
+    TrimsByCountOnly,
+    /// A snapshot begins a large value with a long key again whenever its TTL changes.
+    RewritesSlidingKeys,
+    /// After a crash, the keys that may not be evicted count as too old.
+    DropsProtectedKeys,
+    /// The next snapshot replaces one that was not loaded.
+    OverwritesRefusedSnapshot,
+    /// A node with a damaged snapshot does not wait for those with good ones.
+    ForgetsClusterStop,
+    /// The only member reports its ranges as lost before it has loaded them.
+    ReportsFalseLoss,
+    /// A node does not say that its replicas don't fit.
+    HidesLackOfRoom,
+}
+
+#[cfg(feature = "sabotage")]
+thread_local! {
+static PUT_BACK: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+impl Bug {
+    /// Sets the bug that this thread's nodes have from now on.
+    #[cfg(feature = "sabotage")]
+    pub fn put_back(bug: Option<Self>) {
+        PUT_BACK.set(bug);
+    }
+
+    /// Whether it was put back. Without the feature `sabotage` none is, and asking costs nothing.
+    #[inline]
+    pub fn is_on(self) -> bool {
+        #[cfg(feature = "sabotage")]
+        return PUT_BACK.get() == Some(self);
+        #[cfg(not(feature = "sabotage"))]
+        false
+    }
+}
