@@ -987,7 +987,7 @@ def a_long_one_keeps_no_other_shard_paused(context: Context) -> None:
 
 @check(timeout=60, shards=(2,), only="fulmar")
 def a_long_one_holds_up_no_link(context):
-    """During an endless script, forwarded commands reach the other shard; blocked ones are reported as not run."""
+    """During an endless script, forwarded commands reach the other shard; the others wait, in their order."""
     with Cluster(context, 2, replicas=1) as cluster, contextlib.ExitStack() as stack:
         other, owner = cluster.nodes
         owners = cluster.slots()
@@ -1003,18 +1003,14 @@ def a_long_one_holds_up_no_link(context):
         time.sleep(0.2)
         writer.ok("UNSUBSCRIBE")
         writer.send(encode("INCR", held) + encode("INCR", free))
-        refusal = str(writer.reply())
-        require("TRYAGAIN" in refusal and "unknown" not in refusal, refusal)
-        equal(writer.reply(), 1, "the other shard")
+        wait_until(lambda: local.call("GET", free) == b"1", 5, "the other shard is written")
         equal(local.call("WAIT", 2, 10), 0, "WAIT ends at its time-out")
-        writer.send(encode("MULTI") + encode("INCR", held) + encode("EXEC"))
-        refusal = str([writer.reply() for _ in range(3)][2])
-        require("TRYAGAIN" in refusal, refusal)
         writer.send(encode("EVAL", "return redis.call('incr', ARGV[1])", 1, held, free) + encode("INCR", free))
-        time.sleep(0.1)
+        writer.send(encode("MULTI") + encode("INCR", held) + encode("EXEC"))
+        # Longer than a command waits for a node that is not busy.
+        time.sleep(3.2)
         local.ok("SCRIPT", "KILL")
-        equal([writer.reply(), writer.reply()], [2, 3], "the order on a key that a script does not declare")
-        equal(writer.call("GET", held), b"7")
+        equal([writer.reply() for _ in range(7)], [8, 1, 2, 3, b"OK", b"QUEUED", [9]], "the replies")
 
 
 @check(timeout=30, shards=(1,), dispatch=("borrow",), only="fulmar")

@@ -20,7 +20,7 @@ pub(crate) const BYTES_MAX: usize = 64 << 20;
 pub(crate) fn answer(stack: &mut Stack<'_>) -> Result<Result<(), CommandError>, Raised> {
     let state = stack.state;
     let mut reply = state.recording.borrow_mut();
-    reply.reset(BYTES_MAX);
+    reply.reset(BYTES_MAX + state.extra_bytes.get());
     answer_at(stack, stack.top(), 0, &mut reply);
     match state.must_end() {
         true => Err(Raised::Limit),

@@ -17,10 +17,18 @@ pub trait Host {
     /// Writes to the server's log; 0 is for debugging, 3 a warning.
     fn log(&mut self, level: i64, text: &str);
 
-    /// Reserves this much memory for the script in all, until it ends; false if there is not so much.
-    fn reserve(&mut self, bytes: usize) -> bool {
-        let _ = bytes;
+    /// Reserves this much memory for the script in all, until it ends; false if there is not so much. Its commands
+    /// have replied with `received_bytes`.
+    fn reserve(&mut self, bytes: usize, received_bytes: usize) -> bool {
+        let _ = (bytes, received_bytes);
         true
+    }
+
+    /// The most stored memory that the script's commands have freed at any time. The count begins with the first call,
+    /// and includes the command just before it, whose reply had `reply_bytes`.
+    fn removed_bytes(&mut self, reply_bytes: usize) -> usize {
+        let _ = reply_bytes;
+        0
     }
 
     /// The CPU time of the thread, for `os.clock`.

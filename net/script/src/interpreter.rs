@@ -289,7 +289,7 @@ impl Host for Loader<'_> {
     // Each core loads it, so its messages would be repeated.
     fn log(&mut self, _: i64, _: &str) {}
 
-    fn reserve(&mut self, bytes: usize) -> bool {
+    fn reserve(&mut self, bytes: usize, _: usize) -> bool {
         bytes <= KEPT_BYTES_MAX / 2
     }
 

@@ -6,8 +6,12 @@
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::ValueSink;
 
+use crate::answer;
+
 /// What each part counts beside its text: about its memory here, or in a table.
 const PART_BYTES: usize = 32;
+/// What a string in a table takes in Lua beside its bytes.
+const LUA_VALUE_BYTES: usize = 48;
 /// The most memory that is kept for the next reply.
 const IDLE_BYTES_MAX: usize = 64 << 10;
 
@@ -44,6 +48,10 @@ pub(crate) struct Recording {
     is_cut: bool,
     /// The script has asked for replies in RESP3.
     pub(crate) is_resp3: bool,
+    /// The script could remove what it reads.
+    pub(crate) may_write: bool,
+    /// The script has the only copy of something. A refusal would end it, so its memory is charged afterwards instead.
+    pub(crate) holds_removed: bool,
 }
 
 impl Recording {
@@ -205,4 +213,17 @@ impl ReplySink for Recording {
 }
 
 /// It copies all values, so none is leased.
-impl ValueSink for Recording {}
+impl ValueSink for Recording {
+    /// A reply is recorded, becomes Lua's values, and is likely to be recorded and encoded again as the script's own.
+    fn memory_for(&self, bytes: usize, values_count: usize) -> usize {
+        let with = |each: usize| bytes.saturating_add(values_count.saturating_mul(each));
+        let (recorded, in_lua) = (with(PART_BYTES), with(LUA_VALUE_BYTES));
+        match in_lua.saturating_add(bytes / 8) <= self.bytes_max
+            && (recorded <= answer::BYTES_MAX || !self.may_write)
+        {
+            true if self.holds_removed => 0,
+            true => recorded + in_lua,
+            false => usize::MAX,
+        }
+    }
+}

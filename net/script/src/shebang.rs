@@ -2,7 +2,7 @@
 
 use fulmar_protocol::CommandError;
 
-/// The flags of scripts and functions. Only the first has an effect.
+/// The flags of scripts and functions. Only the first two have an effect.
 pub(crate) const FLAGS: [&str; 5] = [
     "no-writes",
     "allow-oom",

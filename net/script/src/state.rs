@@ -20,6 +20,12 @@ const WORK_PER_CHECK: usize = 2_000;
 /// A script asks its host for memory in steps of this size. The first is free.
 const RESERVED_STEP_BYTES: usize = 2 << 20;
 
+/// Replies of this length are far below any limit.
+const FEW_BYTES: usize = 16 << 10;
+/// A reply takes up to this many times its length as Lua's values and as one text that is made of them.
+const LUA_FACTOR: usize = 4;
+/// Short elements take up to this many times their stored size in a reply.
+const STORED_FACTOR: usize = 8;
 /// Why a script ends whose memory has run out.
 pub(crate) const OUT_OF_MEMORY: &str = "not enough memory";
 
@@ -35,6 +41,10 @@ pub(crate) struct State {
     pub(crate) recording: RefCell<Recording>,
     /// The length of a command's reply, while that is converted.
     pub(crate) recorded_bytes: Cell<usize>,
+    /// The length of all replies that the running script has had.
+    received_bytes: Cell<usize>,
+    /// What its limits for memory and for its reply have grown by.
+    pub(crate) extra_bytes: Cell<usize>,
     /// The memory that the running script may use without asking its host.
     reserved_bytes: Cell<usize>,
     /// The script that has begun and not ended.
@@ -64,6 +74,8 @@ impl State {
             work_left: Cell::default(),
             recording: RefCell::default(),
             recorded_bytes: Cell::default(),
+            received_bytes: Cell::default(),
+            extra_bytes: Cell::default(),
             reserved_bytes: Cell::new(RESERVED_STEP_BYTES),
             running: Cell::default(),
             function: RefCell::default(),
@@ -84,9 +96,27 @@ impl State {
         self.run.set(self.run.get().wrapping_add(1));
         self.is_resp3.set(false);
         self.recorded_bytes.set(0);
+        self.received_bytes.set(0);
+        self.extra_bytes.set(0);
         self.reserved_bytes.set(RESERVED_STEP_BYTES);
         self.may_write.set(may_write);
         self.place.take();
+    }
+
+    /// Counts a command's reply. What a script has removed exists nowhere else, so that must not end it.
+    #[inline]
+    pub(crate) fn count_received(&self, bytes: usize) {
+        self.received_bytes.set(self.received_bytes.get() + bytes);
+        if self.received_bytes.get() > FEW_BYTES {
+            let removed_bytes = self
+                .host
+                .with(|host| host.removed_bytes(bytes))
+                .unwrap_or(0);
+            let extra_bytes =
+                LUA_FACTOR * self.received_bytes.get().min(STORED_FACTOR * removed_bytes);
+            self.heap
+                .raise_limit(extra_bytes.saturating_sub(self.extra_bytes.replace(extra_bytes)));
+        }
     }
 
     /// Whether the node has this much memory for the script. If not, the script must end.
@@ -100,7 +130,7 @@ impl State {
         let bytes = bytes.next_multiple_of(RESERVED_STEP_BYTES);
         match self
             .host
-            .with(|host| host.reserve(bytes - RESERVED_STEP_BYTES))
+            .with(|host| host.reserve(bytes - RESERVED_STEP_BYTES, self.received_bytes.get()))
         {
             Some(true) => self.reserved_bytes.set(bytes),
             Some(false) => self.abort(self.ending.get().unwrap_or(OUT_OF_MEMORY)),

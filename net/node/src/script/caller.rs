@@ -68,6 +68,7 @@ impl TimeSlice {
 
 impl Host for Caller<'_, '_, '_> {
     fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) -> bool {
+        self.memory.was_last_write = false;
         match self.try_call(args, may_write, reply) {
             Ok(()) => {}
             Err(Stop::Refuse(error)) => reply.error(&error),
@@ -93,8 +94,12 @@ impl Host for Caller<'_, '_, '_> {
         )
     }
 
-    fn reserve(&mut self, bytes: usize) -> bool {
-        self.memory.reserve(bytes, self.shards)
+    fn reserve(&mut self, bytes: usize, received_bytes: usize) -> bool {
+        self.memory.reserve(bytes, received_bytes, self.shards)
+    }
+
+    fn removed_bytes(&mut self, reply_bytes: usize) -> usize {
+        self.memory.removed_bytes(reply_bytes)
     }
 
     fn cpu_time(&mut self) -> std::time::Duration {
@@ -241,6 +246,8 @@ impl Caller<'_, '_, '_> {
         ) {
             return false;
         }
+        let before =
+            (self.memory.removed.is_some() && spec.is_write()).then(|| self.footprint(spec, args));
         let shards: &mut dyn ShardSet = match &only {
             Some((shard, key)) => {
                 &mut Single::new(self.shards.tokens.shard(*shard), Some(key), &placement)
@@ -255,7 +262,25 @@ impl Caller<'_, '_, '_> {
             self.now,
             reply,
         );
+        if let Some(before) = before {
+            let after = self.footprint(spec, args);
+            (self.memory.removed.iter_mut()).for_each(|removed| removed.count(before, after));
+        }
         true
+    }
+
+    /// The memory of a command's keys.
+    #[cold]
+    fn footprint(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> usize {
+        let of_key = |key| {
+            let (shard, key) = self.shards.place(key);
+            self.shards
+                .tokens
+                .shard(shard)
+                .cache
+                .footprint(&key, self.now.time)
+        };
+        spec.keys_in(args).filter_map(of_key).sum()
     }
 
     /// Makes sure that a shard is held. A script that does not roam has all, unless it was proven to need fewer.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use fulmar_commands::server::{FunctionCommand, RestorePolicy};
-use fulmar_commands::{dump_libraries, restore_libraries};
+use fulmar_commands::{decode_library_record, dump_libraries, restore_libraries};
 use fulmar_protocol::command::glob;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::read_library;
 
 use super::core_scripts::CoreScripts;
-use super::libraries::{Libraries, Library, Stamp, TEXTS_BYTES_MAX, decode};
+use super::libraries::{Libraries, Library, Stamp, TEXTS_BYTES_MAX};
 use crate::process::locks::lock;
 
 const TOO_LONG: CommandError = CommandError::Other("all libraries together can have at most 1 MiB");
@@ -212,7 +212,7 @@ impl CoreScripts<'_> {
 
     fn merge_records(&self, mut records: &[u8], since: impl Fn() -> std::time::Duration) {
         let mut newer = Vec::new();
-        while let Some((stamp, name, text)) = decode(&mut records) {
+        while let Some((stamp, name, text)) = decode_library_record(&mut records) {
             if self.libraries().is_new(name, stamp)
                 && let Ok(library) = (!text.is_empty())
                     .then(|| self.examine_since(text, since()))

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut};
+use bytes::BufMut;
 use fulmar_script::{Digest, Function};
 
 /// The most bytes in the texts of all libraries.
@@ -148,14 +148,4 @@ impl Libraries {
             .collect();
         (!all.is_empty()).then(|| Digest::of(format!("{all:?}").as_bytes()).to_string())
     }
-}
-
-/// Takes the next record: its stamp, its name and its text.
-pub(super) fn decode<'a>(input: &mut &'a [u8]) -> Option<(Stamp, &'a str, &'a [u8])> {
-    let stamp = (input.try_get_u64_le().ok()?, input.try_get_u64_le().ok()?);
-    let [name, text] = [(); 2].map(|()| {
-        let length = input.try_get_u32_le().ok()?;
-        input.split_off(..length as usize)
-    });
-    Some((stamp, std::str::from_utf8(name?).ok()?, text?))
 }

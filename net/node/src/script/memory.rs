@@ -7,15 +7,36 @@ use fulmar_shard::{Budget, Charge, Claim, ShardIndex};
 
 use crate::shards::held_shards::HeldShards;
 
+/// A script needs up to this many times the length of its commands' replies to return them.
+const REPLY_FACTOR: usize = 6;
+
 pub(super) struct ScriptMemory {
     digest: Digest,
     charge: Option<Charge>,
     /// It has asked for memory, with or without success.
     is_large: bool,
+    has_written: bool,
+    pub(super) was_last_write: bool,
+    /// Set once its commands have replied with much.
+    pub(super) removed: Option<Removed>,
     /// What its keys and arguments need if they are stored.
     input_bytes: usize,
     /// Set by its first write.
     claim: Option<Claim>,
+}
+
+/// The memory that a script's writes have freed, less what they have stored.
+pub(super) struct Removed {
+    bytes: isize,
+    bytes_max: isize,
+}
+
+impl Removed {
+    /// Counts a write by the memory of its keys.
+    pub(super) fn count(&mut self, before: usize, after: usize) {
+        self.bytes += before.cast_signed() - after.cast_signed();
+        self.bytes_max = self.bytes_max.max(self.bytes);
+    }
 }
 
 impl ScriptMemory {
@@ -30,6 +51,9 @@ impl ScriptMemory {
             digest: script.digest,
             charge: None,
             is_large: false,
+            has_written: false,
+            was_last_write: false,
+            removed: None,
             claim: None,
         }
     }
@@ -38,17 +62,46 @@ impl ScriptMemory {
         self.is_large
     }
 
+    /// See [`fulmar_script::Host::removed_bytes`].
+    pub(super) fn removed_bytes(&mut self, reply_bytes: usize) -> usize {
+        let bytes = if self.was_last_write {
+            reply_bytes.cast_signed()
+        } else {
+            0
+        };
+        self.removed
+            .get_or_insert(Removed {
+                bytes,
+                bytes_max: bytes,
+            })
+            .bytes_max
+            .unsigned_abs()
+    }
+
     /// It has taken another shard.
     pub(super) fn include(&mut self, shard: ShardIndex) {
         (self.claim.iter_mut()).for_each(|claim| claim.include(shard.index()));
     }
 
     /// Raises its memory to `bytes`; false if there is no room.
-    pub(super) fn reserve(&mut self, bytes: usize, shards: &mut HeldShards<'_, '_>) -> bool {
+    pub(super) fn reserve(
+        &mut self,
+        bytes: usize,
+        received_bytes: usize,
+        shards: &mut HeldShards<'_, '_>,
+    ) -> bool {
         self.is_large = true;
         let budget = &shards.publisher.process.budget;
         let charge = self.charge.get_or_insert_with(|| budget.charge(0));
-        let more = budget.reserve(bytes.saturating_sub(charge.bytes()), shards);
+        let lacking = bytes.saturating_sub(charge.bytes());
+        let more = match bytes <= REPLY_FACTOR * received_bytes {
+            // It may hold the only copy of what it has removed.
+            true if self.has_written => Ok(budget.force_reply(lacking, shards)),
+            true => budget
+                .reserve_reply_part(lacking, shards)
+                .or_else(|_| budget.reserve(lacking, shards)),
+            false => budget.reserve(lacking, shards),
+        };
         let is_reserved = more.map(|more| charge.merge(more)).is_ok();
         charge.set_in_transit(charge.bytes());
         is_reserved
@@ -66,33 +119,52 @@ impl ScriptMemory {
         shards: &mut HeldShards<'_, '_>,
     ) -> Result<(), CommandError> {
         let process = shards.publisher.process;
+        let stores = spec.flags.contains(Flags::DENY_OOM);
+        (self.has_written, self.was_last_write) = (true, true);
         if self.claim.is_some() || !process.budget.has_reserve() {
             return Ok(());
         }
-        self.claim = match spec.flags.contains(Flags::DENY_OOM) {
-            true => process.budget.claim(
-                self.input_bytes.max(args.iter().map(|arg| arg.len()).sum()),
-                shards,
-            ),
-            // Deleting must always work, since it is the way out.
-            false => process
-                .budget
-                .claim_rest(self.input_bytes, shards)
-                .or_else(|| {
-                    let text = process.scripts.text(self.digest.to_string().as_bytes());
-                    let libraries = shards.scripts.libraries();
-                    let text = text
-                        .as_deref()
-                        .or_else(|| Some(&libraries.library_of(self.digest)?.text));
-                    text.is_some_and(|text| !names_storing_command(text))
-                        .then(Claim::default)
-                }),
-        };
+        let budget = &process.budget;
+        let bytes = self.input_bytes.max(args.iter().map(|arg| arg.len()).sum());
+        self.claim = stores
+            .then(|| budget.claim(bytes, shards))
+            .flatten()
+            .or_else(|| {
+                let may_go_on = !stores || self.has_text(shards, allows_oom);
+                may_go_on
+                    .then(|| budget.claim_rest(self.input_bytes, shards))?
+                    .or_else(|| {
+                        // Draining must always work, since it is the way out.
+                        let only_drains =
+                            self.has_text(shards, |text| !names_storing_command(text));
+                        only_drains.then(|| budget.claim_all(shards))
+                    })
+            });
         self.claim
             .as_ref()
             .map(drop)
             .ok_or(CommandError::OutOfMemory)
     }
+
+    /// Whether the text of the script, or of its library, is of some kind.
+    fn has_text(&self, shards: &HeldShards<'_, '_>, is_so: fn(&[u8]) -> bool) -> bool {
+        let text = shards
+            .publisher
+            .process
+            .scripts
+            .text(self.digest.to_string().as_bytes());
+        let libraries = shards.scripts.libraries();
+        let text = text
+            .as_deref()
+            .or_else(|| Some(&libraries.library_of(self.digest)?.text));
+        text.is_some_and(is_so)
+    }
+}
+
+/// Whether a script, or some function of a library, has the flag `allow-oom`.
+fn allows_oom(text: &[u8]) -> bool {
+    const FLAG: &[u8] = b"allow-oom";
+    text.starts_with(b"#!") && text.windows(FLAG.len()).any(|word| word == FLAG)
 }
 
 /// Whether a string in a script's text is the name of a command that may need memory.

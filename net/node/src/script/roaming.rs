@@ -30,6 +30,7 @@ impl Roaming {
 
 impl Drop for Permit {
     fn drop(&mut self) {
+        debug_assert!(self.0.load(Ordering::Relaxed), "one script roams at a time");
         self.0.store(false, Ordering::Release);
     }
 }

@@ -59,6 +59,10 @@ impl Watchdog {
         running.iter().filter_map(Weak::upgrade).collect()
     }
 
+    pub(crate) fn has_scripts(&self) -> bool {
+        !self.running().is_empty()
+    }
+
     /// Whether commands should stop waiting for a script that has run for this long.
     pub(super) fn is_busy(&self, us: u64) -> bool {
         exceeds(us, &self.busy_ms)

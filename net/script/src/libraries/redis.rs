@@ -2,8 +2,7 @@
 
 use std::ffi::c_int;
 
-use fulmar_protocol::REDIS_VERSION;
-use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_protocol::{CommandError, REDIS_VERSION, ReplySink};
 
 use super::{NONE, ONE, add, add_texts};
 use crate::answer::BYTES_MAX;
@@ -86,7 +85,8 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     let state = stack.state;
     let mut reply = state.recording.borrow_mut();
     reply.reset(state.heap.room());
-    reply.is_resp3 = state.is_resp3.get();
+    (reply.is_resp3, reply.may_write) = (state.is_resp3.get(), state.may_write.get());
+    reply.holds_removed = state.extra_bytes.get() > 0;
     with_args(stack, |args| match args {
         Ok(args) => {
             let may_write = state.may_write.get();
@@ -102,6 +102,7 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
         return Err(Raised::Limit);
     }
     let bytes_count = reply.bytes_count();
+    state.count_received(bytes_count);
     if !state.can_afford(state.heap.grown_bytes() + 2 * bytes_count) {
         return Err(Raised::Limit);
     }

@@ -100,6 +100,7 @@ impl Stack<'_> {
     ) -> Result<(), Raised> {
         self.take(args_count + 1);
         let results_count = results_count.unwrap_or(ffi::LUA_MULTRET);
+        self.require_slot(self.top() - args_count - 1 + results_count);
         let was_limited = self.state.heap.is_limited.replace(true);
         // SAFETY: the function and its arguments are on top, and `lua_pcall` catches errors.
         let status =
@@ -119,6 +120,7 @@ impl Stack<'_> {
         // The parser does not keep its own copy of the name from being collected (CVE-2025-49844).
         self.push_text(before_zero(name));
         let name_at = self.top();
+        self.require_room();
         // SAFETY: it only reads.
         let name = unsafe { ffi::lua_tostring(self.lua(), name_at) };
         let mut source = Source {
@@ -173,7 +175,9 @@ impl Stack<'_> {
         unsafe { ffi::lua_getallocf(lua, &raw mut state) };
         // SAFETY: `Lua::new` has given it to the allocator, and there are only shared references to it.
         let state = unsafe { &*state.cast::<State>() };
-        Stack::new(NonNull::new(lua).expect("Lua has one"), state)
+        let mut stack = Stack::new(NonNull::new(lua).expect("Lua has one"), state);
+        stack.last_slot += stack.top();
+        stack
     }
 
     /// Runs a function's body. Leaves nothing to drop, so that its caller can raise the error.
@@ -188,6 +192,7 @@ impl Stack<'_> {
                 Exit::Argument(at)
             }
             Err(Raised::Text(text)) => {
+                self.require_room();
                 // SAFETY: there is room (3), and this raises no error (1).
                 unsafe { ffi::luaL_where(self.lua(), 1) };
                 let place = self.as_text(-1).unwrap_or_default();
@@ -227,7 +232,10 @@ unsafe extern "C-unwind" fn enter(lua: *mut lua_State) -> c_int {
     // SAFETY: `push_function` has made this upvalue from a `Body`.
     let body = unsafe { transmute::<*mut c_void, Body>(body) };
     match stack.run(body) {
-        Exit::End(End::Values(count)) => count,
+        Exit::End(End::Values(count)) => {
+            assert!(count <= stack.top(), "its results are on the stack");
+            count
+        }
         Exit::End(End::Less) => {
             // SAFETY: nothing needs to be dropped (1).
             stack.push_boolean(unsafe { ffi::lua_lessthan(lua, 1, 2) } != 0);

@@ -9,7 +9,7 @@
 //! 2. Indices count from 1, which is the first argument of the running function or, outside of functions, the bottom of
 //!    the stack. An index above the top reads as nil.
 //! 3. Callers push a value only if the stack has a free slot: a function starts with 20 of them (`LUA_MINSTACK`), and
-//!    `has_room` adds more. They use an index as a table only if it is one.
+//!    `has_room` adds more. They use an index as a table only if it is one. `Stack` asserts both.
 //! 4. A string whose bytes were lent stays in its slot until the function returns. `Stack` asserts that.
 //! 5. A panic unwinds through Lua's own functions. It also ends the node, so no other script runs after it.
 

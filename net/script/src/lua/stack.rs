@@ -21,6 +21,8 @@ pub(crate) struct Stack<'l> {
     pub(crate) state: &'l State,
     /// The highest index of a string whose bytes were lent (4).
     lent: c_int,
+    /// The highest index that is known to have a slot (3).
+    pub(super) last_slot: c_int,
 }
 
 /// A value on the stack.
@@ -43,6 +45,7 @@ impl<'l> Stack<'l> {
             lua,
             state,
             lent: 0,
+            last_slot: ffi::LUA_MINSTACK,
         }
     }
 
@@ -84,6 +87,7 @@ impl<'l> Stack<'l> {
         let mut length = 0;
         // SAFETY: this raises no error (1).
         let bytes = unsafe { ffi::lua_tolstring(self.lua(), at, &raw mut length) };
+        assert!(!bytes.is_null(), "it is a string or a number");
         // SAFETY: Lua never moves a string, and frees none that is on the stack, where callers leave it.
         unsafe { slice::from_raw_parts(bytes.cast(), length) }
     }
@@ -143,12 +147,34 @@ impl<'l> Stack<'l> {
 
     pub(crate) fn has_room_for(&mut self, count: c_int) -> bool {
         // SAFETY: it raises no error (1).
-        unsafe { ffi::lua_checkstack(self.lua(), count) != 0 }
+        let has_room = unsafe { ffi::lua_checkstack(self.lua(), count) != 0 };
+        if has_room {
+            self.last_slot = self.last_slot.max(self.top() + count);
+        }
+        has_room
+    }
+
+    /// Asserts that the stack has a slot at this index (3).
+    pub(super) fn require_slot(&mut self, at: c_int) {
+        assert!(
+            at <= self.last_slot || self.has_room_for(at - self.top()),
+            "Lua's stack is full"
+        );
+    }
+
+    /// Asserts that a value can be pushed (3).
+    pub(super) fn require_room(&mut self) {
+        self.require_slot(self.top() + 1);
+    }
+
+    fn require_table(&self, at: c_int) {
+        assert_eq!(self.kind(at), ffi::LUA_TTABLE);
     }
 
     /// Removes the values above an index, or adds nil up to it.
     pub(crate) fn set_top(&mut self, top: c_int) {
         assert!(top >= self.lent);
+        self.require_slot(top);
         // SAFETY: there is room (3).
         unsafe { ffi::lua_settop(self.lua(), top) };
     }
@@ -159,12 +185,13 @@ impl<'l> Stack<'l> {
 
     /// Asserts that this many values can be taken from the top (4).
     pub(super) fn take(&self, count: c_int) {
-        assert!(self.lent == 0 || self.top() - count >= self.lent);
+        assert!(self.top() - count >= self.lent);
     }
 
     /// Moves the value on top to another index, and replaces the value there.
     pub(crate) fn replace(&mut self, at: c_int) {
         assert!(at > self.lent || at <= REGISTRY);
+        assert_ne!(self.kind(at), ffi::LUA_TNONE);
         self.take(1);
         // SAFETY: both values exist.
         unsafe { ffi::lua_replace(self.lua(), at) };
@@ -173,16 +200,19 @@ impl<'l> Stack<'l> {
     /// Moves the value on top to another index, and shifts up the values from there on.
     pub(crate) fn insert(&mut self, at: c_int) {
         assert!(at > self.lent);
+        assert!(at <= self.top());
         // SAFETY: both values exist.
         unsafe { ffi::lua_insert(self.lua(), at) };
     }
 
     pub(crate) fn push_copy(&mut self, at: c_int) {
+        self.require_room();
         // SAFETY: there is room (3).
         unsafe { ffi::lua_pushvalue(self.lua(), at) };
     }
 
     pub(crate) fn push_nil(&mut self) {
+        self.require_room();
         // SAFETY: there is room (3).
         unsafe { ffi::lua_pushnil(self.lua()) };
     }
@@ -193,16 +223,19 @@ impl<'l> Stack<'l> {
     }
 
     pub(super) fn push_pointer(&mut self, pointer: *mut c_void) {
+        self.require_room();
         // SAFETY: there is room (3).
         unsafe { ffi::lua_pushlightuserdata(self.lua(), pointer) };
     }
 
     pub(crate) fn push_boolean(&mut self, value: bool) {
+        self.require_room();
         // SAFETY: there is room (3).
         unsafe { ffi::lua_pushboolean(self.lua(), value.into()) };
     }
 
     pub(crate) fn push_number(&mut self, value: impl Into<f64>) {
+        self.require_room();
         // SAFETY: there is room (3).
         unsafe { ffi::lua_pushnumber(self.lua(), value.into()) };
     }
@@ -215,6 +248,7 @@ impl<'l> Stack<'l> {
 
     pub(crate) fn push_text(&mut self, text: impl AsRef<[u8]>) {
         let text = text.as_ref();
+        self.require_room();
         // SAFETY: there is room (3), and this raises no error (1).
         unsafe { ffi::lua_pushlstring_(self.lua(), text.as_ptr().cast(), text.len()) };
     }
@@ -223,6 +257,7 @@ impl<'l> Stack<'l> {
 
     /// Pushes a new table, and returns its index.
     pub(crate) fn push_table(&mut self) -> c_int {
+        self.require_room();
         // SAFETY: there is room (3), and this raises no error (1).
         unsafe { ffi::lua_createtable(self.lua(), 0, 0) };
         self.top()
@@ -230,6 +265,7 @@ impl<'l> Stack<'l> {
 
     /// Pushes a value's metatable; false if it has none, and nothing is pushed.
     pub(crate) fn push_metatable(&mut self, at: c_int) -> bool {
+        self.require_room();
         // SAFETY: there is room (3).
         unsafe { ffi::lua_getmetatable(self.lua(), at) != 0 }
     }
@@ -237,6 +273,8 @@ impl<'l> Stack<'l> {
     /// Makes the table on top the metatable of a value.
     pub(crate) fn set_metatable(&mut self, at: c_int) {
         self.take(1);
+        self.require_table(-1);
+        assert_ne!(self.kind(at), ffi::LUA_TNONE);
         // SAFETY: a table is on top (3).
         unsafe { ffi::lua_setmetatable(self.lua(), at) };
     }
@@ -244,6 +282,7 @@ impl<'l> Stack<'l> {
     /// Replaces the key on top by its value in a table, without metamethods; false if that is nil.
     pub(crate) fn look_up(&mut self, table: c_int) -> bool {
         self.take(1);
+        self.require_table(table);
         // SAFETY: it is a table (3).
         unsafe { ffi::lua_rawget(self.lua(), table) != ffi::LUA_TNIL }
     }
@@ -256,6 +295,8 @@ impl<'l> Stack<'l> {
 
     /// Pushes an element of an array; false if it is nil.
     pub(crate) fn push_element(&mut self, table: c_int, number: c_int) -> bool {
+        self.require_table(table);
+        self.require_room();
         // SAFETY: it is a table, and there is room (3).
         unsafe { ffi::lua_rawgeti(self.lua(), table, number.into()) != ffi::LUA_TNIL }
     }
@@ -263,6 +304,7 @@ impl<'l> Stack<'l> {
     /// Moves the value on top to an element of an array.
     pub(crate) fn set_element(&mut self, table: c_int, number: c_int) {
         self.take(1);
+        self.require_table(table);
         // SAFETY: it is a table (3), and this raises no error (1).
         unsafe { ffi::lua_rawseti_(self.lua(), table, number) };
     }
@@ -278,6 +320,7 @@ impl<'l> Stack<'l> {
     /// or NaN.
     pub(crate) fn set_pair(&mut self, table: c_int) -> bool {
         self.take(2);
+        self.require_table(table);
         let is_key = match self.item(-2) {
             Item::Nil => false,
             Item::Number(number) => !number.is_nan(),
@@ -296,6 +339,8 @@ impl<'l> Stack<'l> {
     pub(crate) fn next(&mut self, table: c_int) -> bool {
         self.take(1);
         self.state.spend(self.scan_work());
+        self.require_room();
+        self.require_table(table);
         // SAFETY: it is a table (3), and the key is nil or from it, so this raises no error.
         unsafe { ffi::lua_next(self.lua(), table) != 0 }
     }
