@@ -1,7 +1,10 @@
 //! How far followers are behind: what a failover would lose now.
 
+use std::ops::AddAssign;
+
+use super::log::LogOffset;
 use super::{Address, Replication};
-use crate::{NodeId, Range, Time, Topology};
+use crate::{NodeId, Range, RangeSet, Time, Topology};
 
 /// How far one follower's core is behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +34,60 @@ pub struct Unsaved {
     pub writes: u64,
 }
 
+/// What the replicas that are worth waiting for have yet to acknowledge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// They have all writes before this place in the log.
+    pub first_unsaved: LogOffset,
+    /// The ranges whose writers should wait, if there are any.
+    pub lagging: Option<RangeSet>,
+}
+
+impl AddAssign for Unsaved {
+    fn add_assign(&mut self, other: Self) {
+        self.ranges += other.ranges;
+        self.writes += other.writes;
+    }
+}
+
 impl Replication {
+    /// The backlog, where writes from before `due` are late. `is_awaited` gets a follower's node and how long that has
+    /// left batches unanswered. One that is silent for [`STALL_MS`](super::limits::STALL_MS) is never awaited.
+    #[inline]
+    pub fn backlog(
+        &self,
+        due: Time,
+        now: Time,
+        is_awaited: impl Fn(NodeId, u64) -> bool,
+    ) -> Backlog {
+        let mut backlog = Backlog {
+            first_unsaved: self.log.head(),
+            lagging: None,
+        };
+        for sender in &self.senders {
+            if sender
+                .silent_ms(now)
+                .is_some_and(|ms| is_awaited(sender.core().node, ms))
+            {
+                backlog.first_unsaved = backlog
+                    .first_unsaved
+                    .min(sender.first_unsaved(&self.copies));
+                sender.add_lagging(&self.log, &self.copies, due, &mut backlog.lagging);
+            }
+        }
+        backlog
+    }
+
+    /// Where the next write will be in the log.
+    pub fn log_head(&self) -> LogOffset {
+        self.log.head()
+    }
+
+    /// Whether a sender has stopped amid entries that are not for its follower, so that no acknowledgement will wake it.
+    pub fn has_unread_log(&self) -> bool {
+        self.senders.iter().any(|sender| sender.can_read(&self.log))
+    }
+
     /// Adds to `unsaved` what is lost if `next` is installed, or without it if this node stops.
     pub fn count_unsaved(&self, next: Option<&Topology>, unsaved: &mut Unsaved) {
         let own = self.own.core.node;

@@ -87,7 +87,7 @@ const EFFECT_HEADER_BYTES: usize = 16 + 8 + 8 + 4;
 /// Stands in place of a range: the rest of the ring is skipped.
 const SKIP: u16 = u16::MAX;
 /// The precision of ages, in milliseconds.
-const MARK_MS: u64 = 100;
+const MARK_MS: u64 = 10;
 
 impl Log {
     /// An empty log of at most `bytes_max` bytes, whose entries are dropped at the given age.

@@ -45,7 +45,7 @@ pub use codec::{
 pub use copy::Role;
 pub use digest::{Digest, DigestWalk, NoDigest};
 pub use history::{Fork, History, PrimaryTerm};
-pub use lag::{Lag, Unsaved};
+pub use lag::{Backlog, Lag, Unsaved};
 pub use limits::{
     ACK_POSITIONS_MAX, BATCH_BYTES_MAX, BATCH_ENTRIES_MAX, FORKS_MAX, Limits, PART_BYTES_MAX,
     SET_BYTES_MAX, SET_PARTS_MAX,
@@ -55,6 +55,7 @@ pub use message::{
     Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
     RemoteCore, StartFrom, Tail,
 };
+pub use restore::SavedCopy;
 pub use source::Verdict;
 pub use stamp::{Effect, Stamp};
 pub use state::{Counts, Replication, Write};

@@ -12,6 +12,34 @@ use super::{History, Replication};
 use crate::message::Field;
 use crate::{Range, Seq};
 
+/// How far a copy was when it was saved.
+pub struct SavedCopy {
+    /// Its range.
+    pub range: Range,
+    /// Its primaries so far.
+    pub history: History,
+    /// It has all writes up to this one.
+    pub seq: Seq,
+    head: Seq,
+}
+
+impl SavedCopy {
+    /// Reads what [`Replication::encode_copies`] has written.
+    pub fn decode_all(mut input: &[u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || {
+            let range = Range::read(&mut input).ok()?;
+            let [seq, head] = [(); 2].map(|()| Seq::read(&mut input).ok());
+            let history = History::new(&decode_history(&mut input).ok()?);
+            Some(Self {
+                range,
+                history,
+                seq: seq?,
+                head: head.max(seq)?,
+            })
+        })
+    }
+}
+
 impl Replication {
     /// Appends how far its whole copies are.
     pub fn encode_copies(&self, out: &mut Vec<u8>) {
@@ -24,14 +52,14 @@ impl Replication {
     }
 
     /// Takes those of the encoded copies that are at home here. There must have been no topology yet.
-    pub fn restore_copies(&mut self, mut input: &[u8]) {
-        let mut next = || {
-            let range = Range::read(&mut input).ok()?;
-            let [seq, head] = [(); 2].map(|()| Seq::read(&mut input).ok());
-            let history = History::new(&decode_history(&mut input).ok()?);
-            Some((range, history, seq?, head.max(seq)?))
-        };
-        while let Some((range, history, seq, head)) = next() {
+    pub fn restore_copies(&mut self, input: &[u8]) {
+        for SavedCopy {
+            range,
+            history,
+            seq,
+            head,
+        } in SavedCopy::decode_all(input)
+        {
             if let Some(copy) = self.copies.get_mut(range) {
                 copy.restore(history, seq, head);
             }

@@ -283,6 +283,11 @@ impl Replication {
         }
     }
 
+    /// Whether its copies lack values for which there was no memory.
+    pub fn lacks_room(&self) -> bool {
+        self.sources.iter().any(Source::lacks_room)
+    }
+
     /// Event counts since the start.
     pub fn counts(&self) -> Counts {
         self.counts

@@ -57,6 +57,7 @@ pub(crate) fn replicate(
         for from in sources {
             send_messages(from, replication, links, time);
         }
+        is_more |= replication.has_unread_log();
         let sync_at = replication.sync_resumes_at();
         Remaining { is_more, sync_at }
     });

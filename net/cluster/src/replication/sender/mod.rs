@@ -13,6 +13,7 @@
 //! 2. The log was sent for a followed range up to its own cursor or the sender's, whichever is further.
 //! 3. Bytes and batches that are not acknowledged are bounded; so is the work of making a batch.
 
+mod backlog;
 mod batch;
 mod changes;
 mod followed;
@@ -53,6 +54,8 @@ pub(super) struct FollowerSender {
     acked_cursor: LogOffset,
     /// Where the session began to read the log.
     resume_cursor: LogOffset,
+    /// While the log is read again for some range: where that began, and where its head was then.
+    reread_from: Option<(LogOffset, LogOffset)>,
     in_flight: VecDeque<InFlightBatch>,
     in_flight_bytes: usize,
     followed: Vec<Followed>,
@@ -97,6 +100,9 @@ struct InFlightBatch {
     /// Of these, what a full sync sent, and the parts of long values.
     sync_bytes: usize,
     part_bytes: usize,
+    /// Before it was made: the sender's cursor, and the first entry that was not sent completely.
+    first_read: LogOffset,
+    first_unsent: LogOffset,
     cursor: LogOffset,
     /// All writes before this time are in this batch or in earlier ones.
     covered: Time,
@@ -125,6 +131,7 @@ impl FollowerSender {
             cursor: log.head(),
             acked_cursor: log.head(),
             resume_cursor: log.head(),
+            reread_from: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             followed: Vec::new(),
@@ -241,6 +248,7 @@ impl FollowerSender {
         (self.number, self.acked_number, self.group) = (0, 0, 0);
         self.cursor = self.acked_cursor;
         self.resume_cursor = self.acked_cursor;
+        self.reread_from = None;
         self.in_flight.clear();
         self.in_flight_bytes = 0;
         self.transfers = Transfers::default();

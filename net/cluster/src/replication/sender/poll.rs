@@ -30,10 +30,13 @@ impl FollowerSender {
         keys.clear();
         let mut batch = Batch::new(sink, keys);
         self.restart_behind_log(context);
+        let (first_read, first_unsent) = (self.cursor, self.first_unsent(context.copies));
         self.send_pending(context, &mut batch);
         self.answer_fetches(context, &mut batch);
         self.answer_missing(context, &mut batch);
         self.read_log(context, &mut batch);
+        self.reread_from
+            .take_if(|_| self.cursor == context.log.head());
         // Other bytes in flight don't count, or writes could stop a sync for ever.
         let sync_bytes = self.in_flight.iter().map(|batch| batch.sync_bytes);
         let may_sync = sync_bytes.sum::<usize>() < SYNC_WINDOW_BYTES_MAX;
@@ -70,7 +73,7 @@ impl FollowerSender {
         if self.in_flight.is_empty() {
             self.progress = context.now;
         }
-        let held = self.transfers.first_held();
+        let held = self.transfers.first_holds().map(|(_, held)| held).min();
         let cursor = held.map_or(self.cursor, |held| held.min(self.cursor));
         let covered = if cursor == context.log.head() {
             context.now
@@ -83,6 +86,8 @@ impl FollowerSender {
             bytes,
             sync_bytes,
             part_bytes,
+            first_read,
+            first_unsent,
             cursor,
             covered,
             sync,

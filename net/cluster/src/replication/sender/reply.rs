@@ -157,6 +157,7 @@ impl FollowerSender {
         self.wants_sync |= stage == Stage::Syncing;
         self.needs_attention = true;
         self.go_back(cursor, range);
+        self.reread_from = Some((self.cursor, log.head()));
     }
 
     /// Reads the log again from `cursor`, for `range` alone.

@@ -161,15 +161,14 @@ impl Transfers {
         (found == range).then_some(seq)
     }
 
-    /// The oldest entry that a transfer stands in for. O(ranges with holds).
-    pub(super) fn first_held(&self) -> Option<LogOffset> {
+    /// For each range, the oldest entry that a transfer stands in for.
+    pub(super) fn first_holds(&self) -> impl Iterator<Item = (Range, LogOffset)> {
         let first = self.holds.keys().next();
         let of_next_range = |&&(range, _): &&(Range, LogOffset)| {
             let mut later = self.holds.range((range, LogOffset(u64::MAX))..);
             later.next().map(|(key, _)| key)
         };
-        let firsts = std::iter::successors(first, of_next_range);
-        firsts.map(|&(_, offset)| offset).min()
+        std::iter::successors(first, of_next_range).copied()
     }
 
     /// Makes a key's transfer start over, behind the others of its lane.

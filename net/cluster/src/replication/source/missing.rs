@@ -91,6 +91,11 @@ impl MissingKeys {
         }
     }
 
+    /// Whether some values are missing for that reason.
+    pub(super) fn lacks_room(&self) -> bool {
+        !self.overflowed.is_empty() || self.awaited.values().any(|missing| missing.is_lost)
+    }
+
     /// Whether there is room again for values that were lost without a record.
     pub(super) fn needs_session(&self) -> bool {
         self.awaited.is_empty() && !self.overflowed.is_empty()

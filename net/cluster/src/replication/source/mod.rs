@@ -77,6 +77,10 @@ const REFUSALS_MAX: usize = 64;
 const GROUP_AFTER_ALL: u64 = 1 << 62;
 
 impl Source {
+    pub(super) fn lacks_room(&self) -> bool {
+        self.missing.lacks_room()
+    }
+
     pub(super) fn new(from: Address) -> Self {
         Self {
             from,
