@@ -130,10 +130,20 @@ impl Node {
         };
         node.socket.set_nodelay(true).map_err(failed)?;
         if let Some((user, password)) = login.credentials() {
-            // Nodes of 0.1.0 know HELLO, but not AUTH.
-            node.query::<()>(&["HELLO", "2", "AUTH", user, password], PONG_MAX)?;
+            node.log_in(user, password)?;
         }
         Ok(node)
+    }
+
+    /// Nodes of 0.1.0 know only HELLO; Redis before 6 and some proxies know only AUTH.
+    fn log_in(&mut self, user: &str, password: &str) -> Result<(), NodeError> {
+        match self.query(&["HELLO", "2", "AUTH", user, password], PONG_MAX) {
+            Err(NodeError::Refused { text, .. }) if !text.starts_with("WRONGPASS") => match user {
+                "default" => self.query(&["AUTH", password], PONG_MAX),
+                _ => self.query(&["AUTH", user, password], PONG_MAX),
+            },
+            result => result,
+        }
     }
 
     /// Connects to another node of the same cluster.
@@ -241,8 +251,10 @@ fn begin_tls(
     login: &Login,
     own: Option<&PathBuf>,
 ) -> Result<ClientConnection, NodeError> {
+    let of_system = || openssl_probe::probe().cert_file.filter(|_| own.is_none());
+    let authority = login.tls_ca_cert_file.clone().or_else(of_system);
     let client = TlsClient {
-        authority: login.tls_ca_cert_file.as_deref(),
+        authority: authority.as_deref(),
         identity: login
             .tls_cert_file
             .as_deref()

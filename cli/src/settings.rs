@@ -16,6 +16,7 @@ mod resolve;
 mod snapshots;
 mod tls;
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -193,7 +194,7 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_EVERY")]
     snapshot_every: Option<u32>,
     /// After a crash, load the snapshot only if it is younger than this, since it brings back keys that were deleted
-    /// later; 0 means never [default: 300 plus --snapshot-every]
+    /// later; 0 means never [default: 300 plus --snapshot-every, but any age for keys that may not be evicted]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_SNAPSHOT_MAX_AGE")]
     snapshot_max_age: Option<u32>,
     /// Sample keys and requests for PREFIXES and the live page [default: yes]
@@ -326,6 +327,13 @@ pub(crate) struct Settings {
     /// [default: 20]
     #[arg(long, value_name = "SECONDS", env = "FULMAR_DRAIN_TIMEOUT")]
     drain_timeout: Option<u32>,
+    /// A node gives up its ranges when one of its cores is stuck for this long, even in a command [default: 60]
+    #[arg(long, value_name = "SECONDS", env = "FULMAR_HANG_TIMEOUT")]
+    hang_timeout: Option<NonZeroU32>,
+    /// Slow writers down so that living replicas stay this close, which bounds what a failover loses; 0 means never
+    /// [default: 250]
+    #[arg(long, value_name = "MS", env = "FULMAR_MAX_REPLICA_LAG_MS")]
+    max_replica_lag_ms: Option<u32>,
     /// Keep the cluster's format level from rising above N; with 1, nodes can still be downgraded to 0.1 [default: 2]
     #[arg(long, value_name = "N", env = "FULMAR_FORMAT_LEVEL")]
     format_level: Option<u8>,

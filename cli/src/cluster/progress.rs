@@ -101,26 +101,20 @@ pub(super) fn fail_over(mut node: Node, waits: bool) -> Result<Ending, NodeError
     }
     let mut line = Line::new()?;
     let started = Instant::now();
-    let mut was_failing_over = false;
     while started.elapsed() < FAILOVER_MAX {
         let status = node.status()?;
         let count = status.primaries(&own);
-        let goes_on = status.failing_over || !was_failing_over;
-        was_failing_over |= status.failing_over || count > before.primaries(&own);
         line.show(format!(
             "primary of {count} ranges (was {})",
             before.primaries(&own)
         ));
-        if !goes_on {
+        // The request may end a moment before the status shows its last hand-over.
+        let is_replica = status
+            .member(&own)
+            .is_some_and(|member| member.replicas > 0);
+        if !status.failing_over && !is_replica {
             line.end();
-            let is_replica = status
-                .member(&own)
-                .is_some_and(|member| member.replicas > 0);
-            return Ok(if is_replica {
-                Ending::Unwell
-            } else {
-                Ending::Well
-            });
+            return Ok(Ending::Well);
         }
         if line.wait() {
             return Ok(line.leave("the failover"));

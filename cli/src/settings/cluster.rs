@@ -18,6 +18,8 @@ const REPLICAS_MAX: u8 = 3;
 const REBUILD_DELAY_SECONDS: u64 = 60;
 /// With the time that clients get to read their replies, a node stops within 30 seconds.
 const DRAIN_TIMEOUT_SECONDS: u32 = 20;
+const HANG_TIMEOUT_SECONDS: u32 = 60;
+const REPLICA_LAG_MS_MAX: u32 = 250;
 /// The longest secret, in bytes.
 const SECRET_BYTES_MAX: u64 = 4_096;
 
@@ -111,6 +113,12 @@ impl Settings {
             drain_timeout: Duration::from_secs(
                 self.drain_timeout.unwrap_or(DRAIN_TIMEOUT_SECONDS).into(),
             ),
+            hang_timeout: Duration::from_secs(
+                self.hang_timeout
+                    .map_or(HANG_TIMEOUT_SECONDS, u32::from)
+                    .into(),
+            ),
+            replica_lag_ms_max: self.max_replica_lag_ms.unwrap_or(REPLICA_LAG_MS_MAX),
             format_level: match self.format_level {
                 None => FormatLevel::NEWEST,
                 Some(level) => {
@@ -137,6 +145,8 @@ impl Settings {
             ("--unanswered-writes", self.unanswered_writes.is_some()),
             ("--rebuild-delay", self.rebuild_delay.is_some()),
             ("--drain-timeout", self.drain_timeout.is_some()),
+            ("--hang-timeout", self.hang_timeout.is_some()),
+            ("--max-replica-lag-ms", self.max_replica_lag_ms.is_some()),
             ("--format-level", self.format_level.is_some()),
             ("--cluster-secret-file", self.cluster_secret_file.is_some()),
         ];

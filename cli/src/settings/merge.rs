@@ -85,6 +85,8 @@ impl Settings {
             unanswered_writes: self.unanswered_writes.or(file.unanswered_writes),
             rebuild_delay: self.rebuild_delay.or(file.rebuild_delay),
             drain_timeout: self.drain_timeout.or(file.drain_timeout),
+            hang_timeout: self.hang_timeout.or(file.hang_timeout),
+            max_replica_lag_ms: self.max_replica_lag_ms.or(file.max_replica_lag_ms),
             format_level: self.format_level.or(file.format_level),
             cluster_secret_file: self.cluster_secret_file.or(file.cluster_secret_file),
         }

@@ -20,7 +20,7 @@ pub(crate) enum Action {
     Ignore,
     /// Stalls the connection for this long. Then the command is recorded again, as executed.
     Stall(Duration),
-    /// Closes the connection.
+    /// Closes the connection without a reset, even if more commands are on their way.
     Close,
 }
 
@@ -170,7 +170,11 @@ async fn serve(mut stream: TcpStream, state: &State) {
                     }
                 }
                 Action::Ignore => is_silent = true,
-                Action::Close => return,
+                Action::Close => {
+                    let _ = stream.shutdown().await;
+                    let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
+                    return;
+                }
             }
         }
     }

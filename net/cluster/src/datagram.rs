@@ -27,6 +27,8 @@ pub enum DatagramKind {
     Gossip,
     /// `decision`: a node shows that it is there.
     Heartbeat,
+    /// The node with this id has a busy core, so its replies may be late.
+    Busy,
 }
 
 /// A datagram that is undamaged and comes from a node with the secret.
@@ -59,6 +61,7 @@ impl DatagramKind {
         match self {
             Self::Gossip => 1,
             Self::Heartbeat => 2,
+            Self::Busy => 3,
         }
     }
 
@@ -66,6 +69,7 @@ impl DatagramKind {
         match code {
             1 => Some(Self::Gossip),
             2 => Some(Self::Heartbeat),
+            3 => Some(Self::Busy),
             _ => None,
         }
     }

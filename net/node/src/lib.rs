@@ -12,7 +12,7 @@
 //!   link/        connections between nodes
 //! beside it
 //!   admin/       INFO, CONFIG, CLUSTER, ACL, CLIENT and other commands without keys
-//!   control/     membership and topology, on the first core
+//!   control/     membership and topology, on a thread of its own
 //!   push/        pub/sub, tracking, MONITOR
 //!   script/  snapshots/  users/  stats/
 //! around it

@@ -21,7 +21,7 @@ use crate::shards::token::Tokens;
 pub struct Node {
     pub(crate) process: Process,
     arrivals: Arrivals,
-    /// Until the first core takes it.
+    /// Until the control thread takes it.
     control: Mutex<Option<ControlParts>>,
 }
 
@@ -34,14 +34,15 @@ impl Node {
         }
     }
 
-    /// Makes the core of this index, which begins to accept connections. To be called once for each shard.
+    /// Makes the event loop of this index, which begins to accept connections. To be called once for each of the
+    /// configuration's [threads](crate::Config::threads_count). Only the control thread listens for other nodes.
     pub fn core<B: Backend>(
         &self,
         index: usize,
         network: B,
         listeners: Vec<Listener>,
     ) -> Core<'_, B> {
-        let control = lock(&self.control).take_if(|_| index == 0);
+        let control = lock(&self.control).take_if(|_| index == self.process.cores.len());
         Core::new(
             &self.process,
             index,
@@ -95,6 +96,16 @@ impl Node {
         node_stats(&self.process)
     }
 
+    /// Whether a script runs that has outlasted its first time slice.
+    pub fn has_long_script(&self) -> bool {
+        self.process.scripts.watchdog.has_scripts()
+    }
+
+    /// The memory that no shard and no buffer has taken.
+    pub fn free_bytes(&self) -> usize {
+        self.process.budget.available().max(0).unsigned_abs()
+    }
+
     /// The memory of its connections and links.
     pub fn connection_bytes(&self) -> u64 {
         self.process.total(|counters| &counters.connection_bytes)
@@ -103,6 +114,11 @@ impl Node {
     /// The cluster as this node sees it, once it has one.
     pub fn cluster(&self) -> Option<Arc<ClusterView>> {
         cluster_view(&self.process)
+    }
+
+    /// What `status` says that it is waiting for.
+    pub fn waiting_for(&self) -> Option<String> {
+        self.process.cluster.as_ref()?.admin.status().waiting_for
     }
 
     /// Takes a shard's token, unless a core has it. No core can use the shard until the result is dropped.

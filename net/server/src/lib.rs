@@ -17,6 +17,7 @@ mod start;
 mod system;
 
 pub use disk::files::access_advice;
+pub use disk::snapshots::OpenedSnapshot;
 pub use fulmar_cluster::replication::Unsaved;
 pub use fulmar_cluster::topology::ZONE_BYTES_MAX;
 pub use fulmar_cluster::{FormatLevel, Zone};

@@ -30,6 +30,8 @@ pub(super) struct Branches {
     /// Who was on this side when it founded the last one.
     side: BTreeSet<NodeId>,
     not_before: Time,
+    /// The ranges that had no whole copy on that side. They are lost if the branch is adopted.
+    missing_ranges: u32,
     adopted: Option<Adopted>,
 }
 
@@ -216,6 +218,7 @@ impl Coordinator {
         }
         let branch = Arc::new(Topology::new(parts).expect("of members, with older terms"));
         self.branches.side.clone_from(&gathering.side);
+        self.branches.missing_ranges = outcome.lost_ranges;
         self.install_branch(Arc::clone(&branch));
         self.send_others(gathering.side.iter().copied(), &Message::BranchIs(branch));
     }
@@ -279,6 +282,7 @@ impl Coordinator {
             .topology
             .to_parts();
         parts.cluster = cluster;
+        self.counters.lost_ranges += u64::from(self.branches.missing_ranges);
         let adopted = Arc::new(Topology::new(parts).expect("only its name is another"));
         self.branches.adopted = Some(Adopted {
             cluster: topology.cluster(),

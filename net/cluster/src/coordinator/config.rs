@@ -29,6 +29,8 @@ pub struct Config {
     pub rebuild_delay_ms: u64,
     /// How long this node waits at most for others to take its ranges when it leaves.
     pub leave_ms: u64,
+    /// After a restart of all, the members are likely to have snapshots, even if this one has none.
+    pub expects_snapshots: bool,
     /// The highest format level that this node agrees to. A cluster founded here begins with it.
     pub format_level: FormatLevel,
     /// Finds the next table.
@@ -62,6 +64,7 @@ impl Config {
             direct_members_max: DIRECT_MEMBERS_MAX,
             rebuild_delay_ms: REBUILD_DELAY_MS,
             leave_ms: LEAVE_MS,
+            expects_snapshots: false,
             format_level: FormatLevel::NEWEST,
             place: next_table,
             limits: Limits::default(),

@@ -110,7 +110,10 @@ impl Coordinator {
         } else if let Start::Found(cluster) = coordinator.config.start {
             coordinator.found(cluster);
         }
-        coordinator.settle();
+        // The only member would decide at once, before it knows what it has restored.
+        if !coordinator.config.expects_snapshots {
+            coordinator.settle();
+        }
         coordinator
     }
 
@@ -466,6 +469,11 @@ impl Coordinator {
     pub(super) fn install(&mut self, topology: Arc<Topology>) {
         let (me, incarnation) = (self.me, self.incarnation());
         self.note_removed_members(&topology);
+        if let Some((proposed, ranges)) = self.schedule.proposed_loss.take()
+            && proposed == topology
+        {
+            self.counters.lost_ranges += u64::from(ranges);
+        }
         let before = self.decided.replace(Arc::clone(&topology));
         if self.branch.take().is_some() {
             self.counters.divergences += 1;

@@ -37,9 +37,10 @@ pub(super) struct ProposalSchedule {
     counter: u64,
     /// The state in which the last search for moves found none.
     idle_in: Option<(Epoch, u64, bool)>,
-    /// What the attempt will change, and what that loses.
+    /// What the attempt will change.
     change: Change,
-    lost_ranges: u32,
+    /// The last failover that this node has proposed, and the ranges that it loses. Another attempt may get it decided.
+    pub(super) proposed_loss: Option<(Arc<Topology>, u32)>,
     wake: Option<Time>,
 }
 
@@ -343,7 +344,6 @@ impl Coordinator {
             incarnation: self.incarnation(),
         };
         self.schedule.change = change;
-        self.schedule.lost_ranges = 0;
         self.schedule.resend_at = self.resend_at();
         let message = Message::Prepare {
             ballot,
@@ -393,11 +393,14 @@ impl Coordinator {
     fn propose(&mut self, attempt: &mut Proposer) {
         let mut change = std::mem::take(&mut self.schedule.change);
         self.drop_late_hand_overs(attempt.base(), &mut change);
-        let lost = &mut self.schedule.lost_ranges;
+        let loss = &mut self.schedule.proposed_loss;
         attempt.propose(|attempt| {
             let outcome = successor(attempt.base(), &change, attempt.positions());
-            *lost = outcome.lost_ranges;
-            Arc::new(outcome.topology)
+            let topology = Arc::new(outcome.topology);
+            if !attempt.accused().is_empty() {
+                *loss = Some((Arc::clone(&topology), outcome.lost_ranges));
+            }
+            topology
         });
         let mut members: Vec<NodeId> = attempt.missing().collect();
         let ballot = attempt.ballot();
@@ -448,7 +451,6 @@ impl Coordinator {
     fn commit(&mut self, attempt: &Proposer, topology: Arc<Topology>) {
         if !attempt.is_inherited() && !attempt.accused().is_empty() {
             self.counters.elections += 1;
-            self.counters.lost_ranges += u64::from(self.schedule.lost_ranges);
         }
         let old = attempt.base().members().iter();
         let all = old.chain(topology.members()).map(|member| member.id);

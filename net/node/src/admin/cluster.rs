@@ -165,7 +165,7 @@ pub(super) fn answer(
             client.is_readonly = false;
             reply.ok();
         }
-        // Valid arguments never come here outside of a transaction: then the command is executed in slices.
+        // Valid arguments never come here: with them the command is executed in slices.
         ClusterCommand::Digest { ranges } => {
             parse_ranges(ranges)?;
             return Err(CommandError::TryAgain);

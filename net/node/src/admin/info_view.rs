@@ -6,8 +6,7 @@ use crate::admin::Persistence;
 use crate::script::Author;
 use crate::session::clients::Unblocking;
 use crate::stats::commands::Durations;
-use fulmar_cluster::replication::Lag;
-use fulmar_cluster::replication::Unsaved;
+use fulmar_cluster::replication::{Lag, Unsaved};
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
 use fulmar_commands::acl::Users;
 use fulmar_commands::server::{FunctionCommand, PubSubCommand, ScriptCommand};
@@ -31,6 +30,8 @@ use crate::users::acl_log::AclLog;
 
 /// How long CLUSTER FREEZE lasts. Writes wait about as long.
 const FREEZE_MS: u64 = 3_000;
+/// What a client may subscribe to even while the buffers of others are large.
+const SUBSCRIPTIONS_FREE_BYTES: usize = 1 << 10;
 
 /// The node for these commands.
 pub(crate) struct InfoView<'v, 'n> {
@@ -207,7 +208,9 @@ impl Node for InfoView<'_, '_> {
             (PubSubCommand::Subscribe { kind, names }, Some(registration)) => {
                 for name in names {
                     let is_too_much = client.subscriptions.bytes > most;
-                    if is_too_much || self.dispatcher.memory.are_buffers_large() {
+                    let is_small =
+                        client.subscriptions.bytes + name.len() <= SUBSCRIPTIONS_FREE_BYTES;
+                    if is_too_much || !is_small && self.dispatcher.memory.are_buffers_large() {
                         return Err(CommandError::OutOfMemory);
                     }
                     let client = (&registration, &mut *client);

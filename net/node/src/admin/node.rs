@@ -418,6 +418,8 @@ pub struct ClusterCounts {
     pub elections: u64,
     /// Ranges that lost some or all items in such decisions.
     pub lost_ranges: u64,
+    /// Confirmed writes that the next primaries had not acknowledged when this node was deposed.
+    pub writes_given_up: u64,
     /// Branches that this node belonged to and that were given up.
     pub divergences: u64,
     /// Decisions proposed by this node that other nodes prevented.

@@ -154,6 +154,8 @@ fn cluster_counts(process: &Process) -> ClusterCounts {
         hot_copy_reads: process.total(|counters| &counters.hot_copy_reads),
         elections: decisions.elections,
         lost_ranges: decisions.lost_ranges,
+        writes_given_up: (process.cluster.as_ref())
+            .map_or(0, |shared| shared.admin.status().writes_given_up),
         divergences: decisions.divergences,
         abandoned_decisions: decisions.abandoned_attempts,
         aborted_hand_overs: decisions.aborted_hand_overs,

@@ -8,6 +8,7 @@ use fulmar_cluster::coordinator::{
 };
 use fulmar_cluster::membership::{Config as Gossip, Host as HostName, Identity, Membership};
 use fulmar_cluster::{ClusterId, Member, Range, Time};
+use fulmar_shard::Bug;
 
 use super::{BootError, Ports};
 use crate::admin::{MemberPorts, MemberView};
@@ -44,21 +45,21 @@ impl MemberParts {
         self,
         (config, cluster): (&Config, &ClusterConfig),
         ports: Ports,
+        expects_snapshots: bool,
         host: &Arc<dyn Host>,
     ) -> Result<(Shared, ControlParts), BootError> {
         let announced = self.announced_ports(config, cluster, ports);
         let identity = self.identity(config, cluster, announced)?;
         let state = self.state;
         let member_view = MemberView::new(cluster.announce_host.as_str().into(), announced, true);
-        let mut shared = Shared::new(cluster.clone(), state.node, state.incarnation, member_view);
-        shared.sabotage = host.sabotage();
+        let shared = Shared::new(cluster.clone(), state.node, state.incarnation, member_view);
         let known = state.saved.topology.as_ref();
         let gossip = Gossip::new(
             shared.secret.clone(),
             known.map(|topology| topology.cluster()),
         );
         let control = ControlParts {
-            coordinator: coordinator(state, config, cluster, &**host),
+            coordinator: coordinator(state, config, cluster, expects_snapshots, &**host),
             discovery: Discovery::new(
                 Membership::new(identity, gossip, host.random()),
                 SocketAddr::new(config.bind.first().ip(), self.cluster_port),
@@ -154,6 +155,7 @@ fn coordinator(
     state: State,
     config: &Config,
     cluster: &ClusterConfig,
+    expects_snapshots: bool,
     host: &dyn Host,
 ) -> Coordinator {
     let member = Member {
@@ -170,7 +172,11 @@ fn coordinator(
         true => Start::Found(name),
         false => Start::Join { targets: 0 },
     };
+    let has_others = (state.saved.topology.as_ref()).is_some_and(|one| one.members().len() > 1);
     let mut coordinator = CoordinatorConfig::new(member, state.saved, start);
+    coordinator.expects_snapshots = expects_snapshots
+        && !Bug::ReportsFalseLoss.is_on()
+        && !(Bug::ForgetsClusterStop.is_on() && has_others);
     coordinator.replicas_wanted = cluster.replicas;
     coordinator.rebuild_delay_ms =
         u64::try_from(cluster.rebuild_delay.as_millis()).unwrap_or(u64::MAX);
@@ -181,7 +187,9 @@ fn coordinator(
         Minority::Refuse => CoordinatorMinority::Refuse,
     };
     let mut coordinator = Coordinator::new(coordinator, Time(host.boot_ms()));
-    if let Some(start) = stop_mark::read(state.node, cluster, host) {
+    if let Some(start) = stop_mark::read(state.node, cluster, host)
+        && !Bug::ForgetsClusterStop.is_on()
+    {
         coordinator.note_stop_of(start);
     }
     coordinator

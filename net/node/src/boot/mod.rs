@@ -133,8 +133,14 @@ impl Boot {
             .flat_map(MemberParts::last_primaries)
             .collect();
         let member = member.zip(config.cluster.as_ref());
-        let member =
-            member.map(|(parts, cluster)| parts.assemble((&config, cluster), self.ports, &host));
+        let member = member.map(|(parts, cluster)| {
+            parts.assemble(
+                (&config, cluster),
+                self.ports,
+                self.snapshot.is_expected,
+                &host,
+            )
+        });
         let (cluster, control) = member.transpose()?.unzip();
         let own = cluster
             .as_ref()

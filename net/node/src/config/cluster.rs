@@ -51,8 +51,18 @@ pub struct ClusterConfig {
     pub rebuild_delay: Duration,
     /// How long a drain waits for other nodes to take this one's ranges.
     pub drain_timeout: Duration,
+    /// How long a core may be stuck before its node gives up its ranges.
+    pub hang_timeout: Duration,
+    /// Writers are slowed so that living replicas stay within this many milliseconds; 0: they never are.
+    pub replica_lag_ms_max: u32,
     /// The highest format level to which the cluster may rise.
     pub format_level: FormatLevel,
     /// The secret that all nodes of the cluster share.
     pub secret: Vec<u8>,
+}
+
+impl ClusterConfig {
+    pub(crate) fn hang_ms(&self) -> u64 {
+        u64::try_from(self.hang_timeout.as_millis()).unwrap_or(u64::MAX)
+    }
 }

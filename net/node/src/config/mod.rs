@@ -167,6 +167,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// The number of event loops: one for each shard and, in a cluster, the control thread after them.
+    pub fn threads_count(&self) -> usize {
+        usize::from(self.shards) + usize::from(self.cluster.is_some())
+    }
+
     /// The databases that clients can select.
     pub(crate) fn selectable(&self) -> Databases {
         Databases {

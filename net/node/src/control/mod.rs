@@ -1,10 +1,11 @@
-//! The first core also runs the coordinator and the membership of its node, and does what these ask for.
+//! The control thread runs the coordinator and the membership of its node, and does what these ask for.
 //!
 //! ```text
 //! datagrams, messages, disk, timer --> Coordinator, Membership --> events
 //!     events: datagrams, messages over links, states to persist, tasks on shards, a new view
 //! ```
 
+mod core_watch;
 pub(crate) mod discovery;
 pub(crate) mod drain_report;
 mod founding;
@@ -13,28 +14,30 @@ pub(crate) mod operator_requests;
 mod publish;
 mod readiness;
 pub(crate) mod remembered;
+mod restart;
 pub(crate) mod seeds;
+pub(crate) mod shard_work;
 pub(crate) mod state;
 pub(crate) mod stop_mark;
 mod tasks;
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use fulmar_cluster::coordinator::{Coordinator, Event as CoordinatorEvent};
 use fulmar_cluster::datagram::{DatagramKind, open_datagram, seal_datagram};
-use fulmar_cluster::decision::Ballot;
-use fulmar_cluster::message::{Envelope, HandOver};
-use fulmar_cluster::replication::Unsaved;
+use fulmar_cluster::message::Envelope;
 use fulmar_cluster::{ClusterId, Member, NodeId, Time, Topology};
 use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
-use fulmar_shard::snapshot::Occasion;
 
+use self::core_watch::CoreWatch;
 use self::discovery::Discovery;
 use self::founding::Founding;
 use self::operator_requests::{AdminRequest, AdminStatus};
 use self::readiness::WaitLog;
+use self::restart::Restart;
+use self::shard_work::Work;
 use self::state::State;
 use crate::admin::sentinel::Instance;
 use crate::forward::forwards::LINGER_MS;
@@ -42,12 +45,12 @@ use crate::host::{DatagramSocket, Descriptor, Disk};
 use crate::link::links::Remote;
 use crate::process::Process;
 use crate::process::cluster::{Serving, Shared};
+use crate::process::locks::lock;
 use crate::process::view::View;
-use crate::request::news::offer_news;
 use crate::shards::dispatch::Dispatcher;
 use crate::users::exchange::UsersExchange;
 use publish::INFORM_MS_MAX;
-use tasks::{Task, Work};
+use tasks::Task;
 
 /// The most messages handled in a turn.
 const MESSAGES_PER_TURN: usize = 64;
@@ -56,12 +59,12 @@ const MESSAGES_PER_TURN: usize = 64;
 const CHECK_MS: u64 = 25;
 /// The longest time while nothing is happening.
 const QUIET_CHECK_MS: u64 = 100;
-/// How long after its time limit a leaving node stops even if tasks are still waiting for tokens.
+/// How long after its time limit a leaving node stops even if tasks are still waiting for the cores.
 const LEFT_LATE_MS: u64 = 1_000;
 
 const _: () = assert!(fulmar_cluster::message::ENVELOPE_BYTES_MAX < CONTROL_BYTES_MAX);
 
-/// What a core must do after a turn of control.
+/// What the event loop must do after a turn of control.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Wanted {
     /// Set a timer to this time.
@@ -70,7 +73,7 @@ pub(crate) struct Wanted {
     pub(crate) wake_all: bool,
 }
 
-/// The state of control on the first core.
+/// The state of the control thread.
 pub(crate) struct Control<'n> {
     process: &'n Process,
     shared: &'n Shared,
@@ -101,23 +104,21 @@ pub(crate) struct Control<'n> {
     /// The last published status for operators.
     admin_status: AdminStatus,
     wait_log: WaitLog,
+    /// When a replica last had no memory for a value.
+    lacked_room_at: Option<Time>,
     /// Since when this node has served nothing.
     idle_since: Option<Time>,
-    /// It has loaded the snapshot of a cluster that was stopped as a whole.
-    was_cluster_stopped: bool,
+    restart: Restart,
     /// The members know that this node has left.
     has_left: bool,
     wake_all: bool,
-    /// Ranges that are being handed over: their writes are paused, and their next primaries have not caught
-    /// up yet.
-    paused: Option<(Ballot, Vec<HandOver>)>,
+    core_watch: CoreWatch,
     /// When it began to leave the cluster.
     leaving_since: Option<Time>,
     /// When all its ranges had been handed over.
     left_at: Option<Time>,
     /// Some copies on this node are being filled.
     has_learners: bool,
-    copies_checked_at: Time,
     /// When a core noticed that the machine had slept; set until a quorum has answered since.
     woken_at: Option<Time>,
 }
@@ -153,15 +154,15 @@ impl<'n> Control<'n> {
             users_exchange: UsersExchange::default(),
             admin_status: AdminStatus::default(),
             wait_log: WaitLog::default(),
+            lacked_room_at: None,
             idle_since: None,
-            was_cluster_stopped: false,
+            restart: Restart::default(),
             has_left: false,
             wake_all: false,
-            paused: None,
+            core_watch: CoreWatch::default(),
             leaving_since: None,
             left_at: None,
             has_learners: false,
-            copies_checked_at: Time(0),
             woken_at: None,
         }
     }
@@ -184,10 +185,14 @@ impl<'n> Control<'n> {
 
     /// Handles a datagram, which may come from anyone.
     pub(crate) fn handle_datagram(&mut self, bytes: &[u8], now: Time) {
+        self.take_restored(now);
         match open_datagram(&self.shared.secret, bytes) {
             Ok(datagram) if datagram.kind == DatagramKind::Heartbeat => {
                 // Most datagrams contain nothing new.
                 self.has_input |= self.coordinator.handle_datagram(now, datagram.payload);
+            }
+            Ok(datagram) if datagram.kind == DatagramKind::Busy => {
+                self.handle_busy(datagram.payload, now);
             }
             // The membership counts damaged, forged and foreign datagrams.
             _ if self.discovery.has_address() => {
@@ -219,23 +224,14 @@ impl<'n> Control<'n> {
 
     // --- one turn ---
 
-    /// Does all work that is due. A busy core calls this in each turn.
+    /// Does all work that is due.
     pub(crate) fn turn(&mut self, now: Time, dispatcher: &mut Dispatcher<'n>) -> Wanted {
-        let is_idle = !self.has_input
-            && now < self.check_at
-            && self.tasks.is_empty()
-            && self.paused.is_none()
-            && !self.shared.has_messages();
-        if is_idle {
+        self.has_input |= self.shared.board.has_reports.swap(false, Ordering::Acquire);
+        if !self.has_input && now < self.check_at && !self.shared.has_messages() {
             return Wanted::default();
         }
         self.has_input = false;
-        if self.installed.is_none()
-            && let Some((ranges, occasion)) = self.process.snapshots.take_restored()
-        {
-            self.was_cluster_stopped = occasion == Occasion::ClusterStop;
-            (self.coordinator).handle_restored(now, ranges, self.was_cluster_stopped);
-        }
+        self.take_restored(now);
         self.coordinator
             .set_frozen(self.shared.admin.is_frozen(now));
         if self.shared.take_asleep() {
@@ -258,16 +254,22 @@ impl<'n> Control<'n> {
         self.follow_membership(now);
         self.follow_operators(now);
         self.find_cluster(now);
-        self.follow_coordinator(dispatcher);
-        while self.do_tasks(now, dispatcher.now()) {
-            self.follow_coordinator(dispatcher);
-        }
+        self.follow_coordinator(now, dispatcher);
         self.check_copies(now);
-        self.follow_coordinator(dispatcher);
+        self.promise_without_busy_shards(now);
+        self.follow_coordinator(now, dispatcher);
+        while self.advance_tasks(now) {
+            self.follow_coordinator(now, dispatcher);
+        }
         self.publish_state(now);
+        self.shared.confirm_serving(now);
         self.publish_status(now);
+        if self.shared.is_starting.load(Ordering::Relaxed) && !self.has_work() {
+            self.shared.is_starting.store(false, Ordering::Release);
+        }
         let told = (self.users_exchange).turn(&self.process.access, now, dispatcher);
-        offer_news(&told, dispatcher);
+        self.wake_all |= !told.is_empty();
+        lock(&self.shared.news_due).extend(told);
         self.stop_if_left(now);
         Wanted {
             timer: self.next_timer(now),
@@ -292,6 +294,7 @@ impl<'n> Control<'n> {
     fn is_quiet(&self, now: Time) -> bool {
         let is_informed = |at: Time| now.ms_since(at) > INFORM_MS_MAX + CHECK_MS;
         self.coordinator.is_quiet()
+            && !self.has_work()
             && !self.has_learners
             && self.leaving_since.is_none()
             && self.woken_at.is_none()
@@ -386,33 +389,17 @@ impl<'n> Control<'n> {
         self.is_view_old |= self.discovery.follow_gossip(self.shared);
     }
 
-    fn send_heartbeat(&self, to: SocketAddr, payload: &[u8]) {
+    fn send_datagram(&self, to: NodeId, kind: DatagramKind, payload: &[u8]) {
+        let Some(to) = self.shared.address_of(to) else {
+            return;
+        };
         let mut datagram = Vec::new();
         let cluster = self.shared.cluster();
-        let kind = DatagramKind::Heartbeat;
         seal_datagram(&self.shared.secret, cluster, kind, payload, &mut datagram);
         self.udp.send_to(&datagram, to);
     }
 
-    /// Whether the next topology admits this node again, and no process is left that has newer data than a snapshot.
-    fn is_restart_of_all(&self, next: &Topology) -> bool {
-        let (own, incarnation) = (self.shared.own, self.shared.incarnation);
-        self.newest.as_ref().is_some_and(|before| {
-            let is_new = |member: &Member| !before.is_life_of(member.id, member.incarnation);
-            // This node may have missed the decision that admitted it.
-            let first = before.epoch().next();
-            let is_next = next.epoch() == first
-                || (next.ranges()).any(|(_, copies)| (copies.primary, copies.term) == (own, first));
-            let are_all_new = match next.branch() {
-                // Others may be running beyond a partition, unless all were stopped.
-                Some(_) => self.was_cluster_stopped,
-                None => is_next && (self.was_cluster_stopped || next.members().iter().all(is_new)),
-            };
-            are_all_new && before.member(own).is_some() && next.is_life_of(own, incarnation)
-        })
-    }
-
-    fn follow_coordinator(&mut self, dispatcher: &mut Dispatcher<'n>) {
+    fn follow_coordinator(&mut self, now: Time, dispatcher: &mut Dispatcher<'n>) {
         while let Some(event) = self.coordinator.poll_event() {
             match event {
                 CoordinatorEvent::Send { to, envelope } => {
@@ -422,9 +409,7 @@ impl<'n> Control<'n> {
                     send(dispatcher, Remote::Seed(target), &envelope);
                 }
                 CoordinatorEvent::Datagram { to, bytes } => {
-                    if let Some(address) = self.shared.address_of(to) {
-                        self.send_heartbeat(address, &bytes);
-                    }
+                    self.send_datagram(to, DatagramKind::Heartbeat, &bytes);
                 }
                 CoordinatorEvent::Persist { serial, saved } => {
                     let state = State {
@@ -439,33 +424,26 @@ impl<'n> Control<'n> {
                     if let Some((_, view)) = &self.published {
                         view.mark_superseded();
                     }
-                    if topology.is_life_of(self.shared.own, self.shared.incarnation) {
-                        self.process.snapshots.note_serving(&*self.process.host);
-                    }
-                    if self.is_restart_of_all(&topology) {
-                        self.begin(Work::TrustRestored);
-                    }
+                    self.follow_restart(&topology, now);
                     self.newest = Some(Arc::clone(&topology));
-                    self.begin(Work::Install {
-                        topology,
-                        given_up: Unsaved::default(),
-                        writes_behind: 0,
-                    });
+                    self.begin(Work::Install(topology), now);
                 }
                 CoordinatorEvent::Seal {
                     serial,
                     nodes,
                     ranges,
-                } => self.begin(Work::Seal {
-                    serial,
-                    nodes,
-                    ranges,
-                    positions: Vec::new(),
-                }),
+                } => self.begin(
+                    Work::Seal {
+                        serial,
+                        nodes,
+                        ranges,
+                    },
+                    now,
+                ),
                 CoordinatorEvent::PauseWrites { ballot, hand_overs } => {
-                    self.begin(Work::PauseWrites(ballot, hand_overs));
+                    self.begin(Work::PauseWrites(ballot, hand_overs), now);
                 }
-                CoordinatorEvent::ResumeWrites => self.begin(Work::ResumeWrites),
+                CoordinatorEvent::ResumeWrites => self.begin(Work::ResumeWrites, now),
                 CoordinatorEvent::Left => {
                     self.has_left = true;
                     if self.coordinator.stops_with_all() {

@@ -139,7 +139,7 @@ fn store_lookup(
         }
         Err(_) if had_failed => {}
         Err(error) => {
-            // The first core takes this lock, and must not wait for the log.
+            // The control thread takes this lock, and must not wait for the log.
             drop(names);
             tracing::warn!(%error, "cannot resolve {host}; retrying");
         }

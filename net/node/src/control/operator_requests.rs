@@ -1,4 +1,4 @@
-//! Requests of operators, which any core adds and the first core handles, and the status that it publishes.
+//! Requests of operators, which any core adds and the control thread handles, and the status that it publishes.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -37,6 +37,8 @@ pub(crate) struct AdminStatus {
     pub(crate) waiting_for: Option<String>,
     /// Writes that this node's copies knew they lacked when they were promoted.
     pub(crate) writes_behind: u64,
+    /// Confirmed writes that the next primaries had not acknowledged when this node was deposed.
+    pub(crate) writes_given_up: u64,
     /// What other nodes took over during a drain without having it.
     pub(crate) given_up: Unsaved,
     /// All members are leaving, so nothing can be handed over.

@@ -7,6 +7,7 @@ use fulmar_cluster::coordinator::Serving as ServingState;
 use fulmar_cluster::membership::Identity;
 use fulmar_cluster::{NodeId, Time, Topology};
 use fulmar_protocol::command::Publication;
+use fulmar_shard::Bug;
 
 use super::operator_requests::AdminStatus;
 use super::tasks::Task;
@@ -23,9 +24,17 @@ pub(super) const INFORM_MS_MAX: u64 = 500;
 /// The same for a node that has left: it hears nobody any more, and a quorum has the topology.
 const LEFT_INFORM_MS: u64 = 50;
 
+/// A copy that does not fit is begun again and again. The message stays between the attempts.
+const NO_ROOM_MS: u64 = 5_000;
+const NO_ROOM: &str =
+    "waiting for memory: its replicas don't fit --max-memory, and nothing may be evicted";
+
 impl Control<'_> {
     /// Publishes the status for operators, if it has changed.
     pub(super) fn publish_status(&mut self, now: Time) {
+        if (self.process.cores.iter()).any(|core| core.counters.lacks_room.get() > 0) {
+            self.lacked_room_at = Some(now);
+        }
         let status = AdminStatus {
             moves: self.coordinator.moves(),
             counters: self.coordinator.counters(),
@@ -48,6 +57,7 @@ impl Control<'_> {
     }
 
     fn waiting_for(&self, now: Time) -> Option<String> {
+        let lacks_room = (self.lacked_room_at).is_some_and(|at| now.ms_since(at) < NO_ROOM_MS);
         let mut text = match (self.coordinator.decided(), &self.founding) {
             _ if self.has_left => return None,
             (None, founding) => founding
@@ -61,6 +71,7 @@ impl Control<'_> {
                     &self.discovery,
                 )
             }
+            _ if lacks_room && !Bug::HidesLackOfRoom.is_on() => NO_ROOM.to_owned(),
             _ if self.shared.admin.is_synced() => return None,
             _ if self.coordinator.moves().is_paused => {
                 "waiting for copies: rebalancing is paused".to_owned()

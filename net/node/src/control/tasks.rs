@@ -1,139 +1,151 @@
 //! What the coordinator asks of all shards, and what they report back.
 //!
-//! Tasks need the shards' tokens. They are done in order, on each shard as soon as its token is free, which may take
-//! several turns.
+//! Tasks are done in order. Each core does its [part](super::shard_work) between two commands.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::coordinator::SealedPosition;
-use fulmar_cluster::decision::Ballot;
-use fulmar_cluster::message::HandOver;
 use fulmar_cluster::replication::Unsaved;
-use fulmar_cluster::{Copies, Member, NodeId, Range, ShardIndex, Time, Topology};
-use fulmar_shard::{Now, Shard};
+use fulmar_cluster::{Copies, Member, NodeId, Range, Time, Topology};
 
 use super::Control;
+use super::shard_work::{Outcome, Work};
+use crate::process::locks::lock;
 use crate::shards::token::Tokens;
 
-/// How often copies are checked.
-const COPIES_CHECK_MS: u64 = 50;
-
-/// A task on all shards. Tasks are done one after the other.
-pub(super) enum Work {
-    /// Apply a topology, and count what is lost by that.
-    Install {
-        topology: Arc<Topology>,
-        /// What other nodes take over without having it.
-        given_up: Unsaved,
-        /// What the copies that are promoted know they lack.
-        writes_behind: u64,
-    },
-    /// Stop following these nodes, and report the positions of the copies.
-    Seal {
-        serial: u64,
-        nodes: Vec<NodeId>,
-        ranges: Vec<Range>,
-        positions: Vec<SealedPosition>,
-    },
-    /// Pause the writes of these ranges until their next primaries have caught up.
-    PauseWrites(Ballot, Vec<HandOver>),
-    /// Execute the paused writes.
-    ResumeWrites,
-    /// Let the copies from a snapshot become primaries.
-    TrustRestored,
-}
+/// A task that takes this long is waiting for a long command or script.
+const LATE_MS: u64 = 25;
 
 pub(super) struct Task {
-    work: Work,
-    /// Shards that have not done it yet.
-    left: Vec<ShardIndex>,
+    work: Arc<Work>,
+    began: Time,
+    is_posted: bool,
 }
 
 impl Task {
     pub(super) fn is_install(&self) -> bool {
-        matches!(self.work, Work::Install { .. })
+        matches!(*self.work, Work::Install(_))
+    }
+
+    fn is_late(&self, now: Time) -> bool {
+        now.ms_since(self.began) >= LATE_MS
+    }
+
+    fn is_seal(&self) -> bool {
+        matches!(*self.work, Work::Seal { .. })
     }
 }
 
 impl Control<'_> {
-    pub(super) fn begin(&mut self, work: Work) {
-        if matches!(work, Work::Install { .. } | Work::ResumeWrites) {
-            // A pause that waits for a long script's shard would keep the other shards paused.
+    pub(super) fn begin(&mut self, work: Work, now: Time) {
+        if matches!(work, Work::Install(_) | Work::ResumeWrites) {
+            // A pause that waits for a busy shard would keep the other shards paused.
             self.tasks
-                .retain(|task| !matches!(task.work, Work::PauseWrites(..)));
+                .retain(|task| !matches!(*task.work, Work::PauseWrites(..) | Work::ResumeWrites));
         }
-        let shards = (0..self.process.config.shards).map(ShardIndex);
         self.tasks.push_back(Task {
-            work,
-            left: shards.collect(),
+            work: Arc::new(work),
+            began: now,
+            is_posted: false,
         });
     }
 
-    /// Does the next task on all shards whose tokens are free; true if it is complete.
-    pub(super) fn do_tasks(&mut self, now: Time, dispatcher_now: Now) -> bool {
-        let Some(mut task) = self.tasks.pop_front() else {
+    /// Posts the next task, or ends it if all shards have done it. Returns true if one has ended.
+    pub(super) fn advance_tasks(&mut self, now: Time) -> bool {
+        // The others may have removed the dead member without this node, which still has to seal its copies.
+        let is_failover = !self.silent.is_empty() || self.tasks.iter().any(Task::is_seal);
+        let is_late = self.tasks.front().is_some_and(|task| task.is_late(now));
+        let watchdog = &self.process.scripts.watchdog;
+        (watchdog.is_failover_waiting).store(is_failover && is_late, Ordering::Relaxed);
+        let Some(task) = self.tasks.front_mut() else {
             return false;
         };
-        task.left.retain(|&shard| {
-            let mut tokens = Tokens::new(&self.process.shards);
-            let is_taken = tokens.try_take(shard);
-            if is_taken {
-                task.work.run_on(tokens.shard(shard), dispatcher_now);
-            }
-            !is_taken
-        });
-        // The others may have removed the dead member without this node, which still has to seal its copies.
-        let is_seal = |one: &Task| matches!(one.work, Work::Seal { .. });
-        let is_failover =
-            !self.silent.is_empty() || is_seal(&task) || self.tasks.iter().any(is_seal);
-        let is_waiting = !task.left.is_empty() && is_failover;
-        let watchdog = &self.process.scripts.watchdog;
-        (watchdog.is_failover_waiting).store(is_waiting, Ordering::Relaxed);
-        if !task.left.is_empty() {
-            self.tasks.push_front(task);
+        if !std::mem::replace(&mut task.is_posted, true) {
+            self.shared.board.post(&task.work);
+            self.wake_all = true;
+        }
+        let mut board = lock(&self.shared.board.state);
+        if board.outcome.shards.len() < self.process.cores.len() {
             return false;
         }
-        match task.work {
-            Work::Install {
-                topology,
-                given_up,
-                writes_behind,
-            } => {
-                self.count_losses(&topology, given_up, writes_behind);
-                self.shared.set_cluster(topology.cluster());
-                self.discovery.membership.learn_cluster(topology.cluster());
-                self.paused = None;
-                note(&topology, self.shared.own);
-                if self.installed.is_none()
-                    && topology.format_level() > self.shared.config.format_level
-                {
-                    tracing::warn!(
-                        "--format-level has no effect: the cluster is at level {}",
-                        topology.format_level()
-                    );
-                }
-                if let Some(before) = &self.installed {
-                    self.log_member_changes(before, &topology);
-                }
-                self.has_learners = topology
-                    .ranges()
-                    .any(|(_, copies)| copies.learners.contains(&self.shared.own));
-                self.installed = Some(topology);
-                self.is_view_old = true;
-                self.wake_all = true;
+        let (work, outcome) = (Arc::clone(&task.work), std::mem::take(&mut board.outcome));
+        drop(board);
+        self.tasks.pop_front();
+        match &*work {
+            Work::Install(topology) => self.finish_install(topology, &outcome),
+            Work::Seal { serial, .. } => {
+                self.coordinator
+                    .handle_sealed(now, *serial, &outcome.positions);
             }
-            Work::Seal {
-                serial, positions, ..
-            } => self.coordinator.handle_sealed(now, serial, &positions),
-            Work::PauseWrites(ballot, hand_overs) => self.paused = Some((ballot, hand_overs)),
-            Work::ResumeWrites => {
-                self.paused = None;
-                self.wake_all = true;
-            }
-            Work::TrustRestored => {}
+            Work::ResumeWrites => self.wake_all = true,
+            Work::PauseWrites(..) | Work::TrustRestored => {}
         }
         true
+    }
+
+    /// Lets a failover go on while a core is in a long command. That is safe if this node is the only follower of the
+    /// ranges that are not sealed yet, since it takes them over whatever their positions are.
+    pub(super) fn promise_without_busy_shards(&mut self, now: Time) {
+        let task = self.tasks.iter().rfind(|task| task.is_seal());
+        let Some((task, topology)) = task.zip(self.newest.as_ref()) else {
+            return;
+        };
+        let Work::Seal { serial, ranges, .. } = &*task.work else {
+            return;
+        };
+        let board = lock(&self.shared.board.state);
+        let sealed = if task.is_posted {
+            &board.outcome
+        } else {
+            &Outcome::default()
+        };
+        let is_settled = |&range: &Range| {
+            let copies = topology.copies(range);
+            sealed.shards.contains(&self.process.homes.home(range))
+                || copies.replicas[..] == [self.shared.own] && copies.learners.is_empty()
+        };
+        if task.is_late(now) && topology.branch().is_none() && ranges.iter().all(is_settled) {
+            let positions = sealed.positions.clone();
+            drop(board);
+            self.coordinator.handle_sealed(now, *serial, &positions);
+        }
+    }
+
+    fn finish_install(&mut self, topology: &Arc<Topology>, outcome: &Outcome) {
+        debug_assert_eq!(
+            outcome.shards.len(),
+            self.process.cores.len(),
+            "all shards have it"
+        );
+        if let Some(before) = self
+            .installed
+            .as_ref()
+            .filter(|before| before.cluster() == topology.cluster())
+        {
+            debug_assert!(before.epoch() <= topology.epoch(), "the epoch never falls");
+            debug_assert!(
+                before.format_level() <= topology.format_level(),
+                "the format level never falls"
+            );
+        }
+        self.count_losses(topology, outcome.given_up, outcome.writes_behind);
+        self.shared.set_cluster(topology.cluster());
+        self.discovery.membership.learn_cluster(topology.cluster());
+        note(topology, self.shared.own);
+        match &self.installed {
+            Some(before) => self.log_member_changes(before, topology),
+            None if topology.format_level() > self.shared.config.format_level => {
+                let level = topology.format_level();
+                tracing::warn!("--format-level has no effect: the cluster is at level {level}");
+            }
+            None => {}
+        }
+        self.has_learners = topology
+            .ranges()
+            .any(|(_, copies)| copies.learners.contains(&self.shared.own));
+        self.installed = Some(Arc::clone(topology));
+        self.is_view_old = true;
+        self.wake_all = true;
     }
 
     /// Logs and counts what a failover has lost, and counts what a drain has.
@@ -141,8 +153,16 @@ impl Control<'_> {
         let status = &mut self.admin_status;
         status.writes_behind += writes_behind;
         if self.leaving_since.is_some() {
-            status.given_up.ranges += given_up.ranges;
-            status.given_up.writes += given_up.writes;
+            status.given_up += given_up;
+        } else if given_up != Unsaved::default() {
+            let Unsaved { writes, ranges } = given_up;
+            status.writes_given_up += writes;
+            tracing::error!(
+                writes,
+                ranges,
+                "this node was deposed while alive, and gives up {writes} confirmed writes that the new primaries had not \
+                 acknowledged, and {ranges} ranges of which they had no whole copy"
+            );
         }
         self.shared.admin.publish_status(status.clone());
         let Some(before) = &self.installed else {
@@ -211,113 +231,27 @@ impl Control<'_> {
         }
     }
 
-    /// Whether a task is waiting for tokens.
-    pub(crate) fn has_work(&self) -> bool {
+    /// Whether a task is waiting for the cores.
+    pub(super) fn has_work(&self) -> bool {
         !self.tasks.is_empty()
     }
 
     /// Tells the coordinator which copies are complete, and which next primaries have caught up.
     pub(super) fn check_copies(&mut self, now: Time) {
-        if now.ms_since(self.copies_checked_at) < COPIES_CHECK_MS && self.paused.is_none() {
-            return;
+        let mut board = lock(&self.shared.board.state);
+        let (ready, complete) = (
+            std::mem::take(&mut board.ready),
+            std::mem::take(&mut board.complete),
+        );
+        drop(board);
+        // The next topology would wait for a long script, and until then nobody would serve what was handed over.
+        let has_long_script = || Tokens::new(&self.process.shards).scripted_count() > 0;
+        for (ballot, ranges) in ready.into_iter().filter(|_| !has_long_script()) {
+            self.coordinator.handle_writes_paused(now, ballot, &ranges);
         }
-        self.copies_checked_at = now;
-        let placement = &self.process.homes;
-        if let Some((ballot, hand_overs)) = &mut self.paused {
-            let mut ready = Vec::new();
-            hand_overs.retain(|hand_over| {
-                let mut tokens = Tokens::new(&self.process.shards);
-                let home = placement.home(hand_over.range);
-                let is_ready = tokens.try_take(home)
-                    && (tokens.shard(home)).try_hand_over(hand_over.range, hand_over.to);
-                if is_ready {
-                    ready.push(hand_over.range);
-                }
-                !is_ready
-            });
-            if !ready.is_empty() {
-                self.coordinator.handle_writes_paused(now, *ballot, &ready);
-            }
-        }
-        if self.has_learners
-            && let Some(topology) = self.installed.clone()
-        {
-            let complete = self.complete_learners(&topology);
-            tracing::debug!(complete = complete.len(), "learners");
-            if !complete.is_empty() {
-                self.coordinator.handle_complete(now, &complete);
-            }
-        }
-    }
-
-    fn complete_learners(&self, topology: &Topology) -> Vec<Range> {
-        let mut complete = Vec::new();
-        for shard in (0..self.process.config.shards).map(ShardIndex) {
-            let mut tokens = Tokens::new(&self.process.shards);
-            if !tokens.try_take(shard) {
-                continue;
-            }
-            let Some(replication) = tokens.shard(shard).replication() else {
-                continue;
-            };
-            let learned = topology.ranges().filter(|(range, copies)| {
-                self.process.homes.home(*range) == shard
-                    && copies.learners.contains(&self.shared.own)
-                    && replication
-                        .position(*range)
-                        .is_some_and(|one| one.is_complete && one.term == copies.term)
-            });
-            complete.extend(learned.map(|(range, _)| range));
-        }
-        complete
-    }
-}
-
-impl Work {
-    fn run_on(&mut self, shard: &mut Shard, now: Now) {
-        match self {
-            Self::Install {
-                topology,
-                given_up,
-                writes_behind,
-            } => {
-                let behind = |shard: &Shard| {
-                    shard
-                        .replication()
-                        .map_or(0, |one| one.counts().writes_behind)
-                };
-                let before = behind(shard);
-                if let Some(replication) = shard.replication() {
-                    replication.count_unsaved(Some(topology), given_up);
-                }
-                shard.install(topology, now);
-                *writes_behind += behind(shard) - before;
-                shard.resume_writes();
-            }
-            Self::Seal {
-                nodes,
-                ranges,
-                positions,
-                ..
-            } => {
-                shard.replicate(now, |replication, _| {
-                    replication.seal(nodes);
-                    let held = replication.positions(ranges.iter().copied());
-                    positions.extend(held.map(|position| SealedPosition {
-                        range: position.range,
-                        term: position.term,
-                        seq: position.seq,
-                        is_complete: position.is_complete,
-                    }));
-                });
-            }
-            Self::PauseWrites(_, ranges) => {
-                shard.pause_writes(ranges.iter().map(|hand_over| hand_over.range), now);
-            }
-            Self::ResumeWrites => shard.resume_writes(),
-            Self::TrustRestored => {
-                _ = shard.replicate(now, |replication, _| replication.trust_restored());
-            }
+        // A copy that is complete in an older topology may not be in the coordinator's.
+        if !complete.is_empty() && !self.tasks.iter().any(Task::is_install) {
+            self.coordinator.handle_complete(now, &complete);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Accepts connections, and removes closed ones.
 
+use std::sync::atomic::Ordering;
+
 use super::arrivals::Arrival;
 use super::{Core, close};
 use crate::admin::ClientAddress;
@@ -14,6 +16,12 @@ const OPERATOR_SILENT_MS: u64 = 200;
 
 impl<B: Backend> Core<'_, B> {
     pub(super) fn arm_listeners(&mut self) {
+        // Clients wait for the next tick, rather than hear that a member has no cluster.
+        let is_starting = (self.process.cluster.as_ref())
+            .is_some_and(|shared| shared.is_starting.load(Ordering::Acquire));
+        if is_starting && self.control.is_none() && !self.process.snapshots.is_loading() {
+            return;
+        }
         for (index, listener) in self.listeners.iter_mut().enumerate() {
             if !listener.armed {
                 listener.armed = true;
@@ -65,7 +73,11 @@ impl<B: Backend> Core<'_, B> {
     /// Hands a connection to another core, or serves it here if too many are waiting there.
     pub(super) fn send_to(&mut self, core: usize, arrival: Arrival) {
         if let Err(arrival) = self.arrivals.send(core, arrival) {
-            return self.receive_arrival(arrival);
+            // The control thread serves no commands. The other node will connect again.
+            if self.control.is_none() {
+                self.receive_arrival(arrival);
+            }
+            return;
         }
         if self.process.cores[core].notify() {
             self.doorbells

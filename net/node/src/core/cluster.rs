@@ -9,86 +9,53 @@ use crate::connection::service::Service;
 use crate::connection::tls::Purpose;
 use crate::connection::{Connection, Encryption, Progress};
 use crate::forward::forwards::Target;
-use crate::host::{Backend, Completion, ConnectionId, Operation, Socket};
+use crate::host::{Backend, ConnectionId, Operation, Socket};
 use crate::link::links::{LinkAction, Remote};
+use crate::process::locks::lock;
+use crate::request::news::offer_news;
 
-/// The most nodes that have connected to one core and are not authenticated; others are refused.
+/// The most connections of nodes that are not authenticated, for each core of this node; others are refused.
 const UNAUTHENTICATED_MAX: usize = 64;
 
 impl<B: Backend> Core<'_, B> {
-    /// Opens the sockets of the coordinator and the membership.
-    pub(super) fn open_control(&mut self) {
-        if let Some(control) = &self.control {
-            self.network.receive_datagrams(control.udp_fd());
-            self.network.watch(control.disk_fd());
-        }
-    }
-
-    pub(super) fn handle_datagram(&mut self, completion: Completion) {
-        let bytes_count = usize::try_from(completion.result).unwrap_or(0);
-        let now = self.dispatcher.now().cluster_time();
-        let buffer = completion.buffer.filter(|_| self.takes_part());
-        if let (Some(buffer), Some(control)) = (buffer, &mut self.control) {
-            control.handle_datagram(self.network.received(buffer, bytes_count), now);
-        }
-        if let Some(buffer) = completion.buffer {
-            self.network.recycle(buffer);
-        }
-        if let Some(control) = &self.control
-            && !completion.more
-        {
-            self.network.receive_datagrams(control.udp_fd());
-        }
-    }
-
-    pub(super) fn handle_disk(&mut self, more: bool) {
-        let now = self.dispatcher.now().cluster_time();
-        if let Some(control) = &mut self.control {
-            control.handle_disk(now);
-            if !more {
-                self.network.watch(control.disk_fd());
-            }
-        }
-    }
-
-    pub(super) fn handle_control_timer(&mut self) {
-        let now = self.dispatcher.now().cluster_time();
-        if let Some(control) = &mut self.control {
-            control.timer_fired(now);
-        }
-    }
-
-    /// For the others, a node is down while it loads a snapshot or writes its last one.
-    pub(super) fn takes_part(&self) -> bool {
-        !self.process.snapshots.is_loading() && !self.has_drained()
-    }
-
-    /// Runs control's turn on the first core; on other cores, wakes the first one if necessary.
-    fn drive_control(&mut self) {
-        let now = self.dispatcher.now().cluster_time();
-        if let Some(control) = &mut self.control {
-            let wanted = control.turn(now, &mut self.dispatcher);
-            if let Some(at) = wanted.timer {
-                self.network.timer(Operation::Control, at.0);
-            }
-            if wanted.wake_all {
-                self.wake_all();
-            }
-        } else if std::mem::take(&mut self.dispatcher.wakeups.has_sent_to_control)
-            && self.process.cores[0].notify()
-        {
-            self.doorbells.push(0);
-        }
-    }
-
     /// Does the cluster's work of a turn, after the connections were served.
     pub(super) fn drive_cluster(&mut self) {
         if self.dispatcher.nodes().is_none() {
             return;
         }
-        if self.takes_part() {
-            self.drive_control();
+        self.drive_nodes();
+        self.drive_waits();
+        if self.dispatcher.replicate() && self.process.control.notify() {
+            self.doorbells.push(self.process.config.shards.into());
         }
+        if !self.dispatcher.held_replies.is_empty() {
+            for held in self.dispatcher.take_saved_replies() {
+                self.fill_late(held.destination, held.reply);
+            }
+        }
+        for shard in std::mem::take(&mut self.dispatcher.wakeups.written) {
+            if self.process.cores[shard.index()].notify() {
+                self.doorbells.push(u32::from(shard.0));
+            }
+        }
+        let published = self.process.pubsub.take_outgoing(self.index);
+        if !published.is_empty()
+            && let Some(nodes) = self.dispatcher.nodes_mut()
+        {
+            nodes.publish(&published, |_| true);
+        }
+        if self.process.key_events.has_outgoing() {
+            self.send_key_events();
+        }
+        if let (0, Some(shared)) = (self.index, &self.process.cluster) {
+            let due = std::mem::take(&mut *lock(&shared.news_due));
+            offer_news(&Vec::from_iter(due), &mut self.dispatcher);
+        }
+        self.drive_links();
+    }
+
+    /// Serves the connections for which something has changed at another node or on a link.
+    pub(super) fn drive_nodes(&mut self) {
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
@@ -114,25 +81,10 @@ impl<B: Backend> Core<'_, B> {
             }
             self.follow(id, Progress::Idle);
         }
-        self.drive_waits();
-        // In a cluster with many members, idle cores are mostly woken by datagrams.
-        if !self.is_for_datagrams {
-            self.dispatcher.replicate();
-        }
-        for shard in std::mem::take(&mut self.dispatcher.wakeups.written) {
-            if self.process.cores[shard.index()].notify() {
-                self.doorbells.push(u32::from(shard.0));
-            }
-        }
-        let published = self.process.pubsub.take_outgoing(self.index);
-        if !published.is_empty()
-            && let Some(nodes) = self.dispatcher.nodes_mut()
-        {
-            nodes.publish(&published, |_| true);
-        }
-        if self.process.key_events.has_outgoing() {
-            self.send_key_events();
-        }
+    }
+
+    /// Connects links, and gives them the frames of this turn.
+    pub(super) fn drive_links(&mut self) {
         self.connect_links();
         self.flush_links();
         self.end_relays();
@@ -167,7 +119,7 @@ impl<B: Backend> Core<'_, B> {
             let connection = self.connections.get_mut(id);
             count += usize::from(connection.is_some_and(|one| !one.is_authenticated()));
         }
-        count < UNAUTHENTICATED_MAX
+        count < UNAUTHENTICATED_MAX * self.process.cores.len()
     }
 
     /// To be called once a tick: checks the links, and closes connections that were silent for too long.
@@ -181,6 +133,7 @@ impl<B: Backend> Core<'_, B> {
         for (id, action) in nodes.tick() {
             if let Some(connection) = self.connections.get_mut(id) {
                 match action {
+                    LinkAction::SetTimeout { ms } => connection.set_send_timeout(ms),
                     LinkAction::Ping => connection.ping(now),
                     LinkAction::Leave => connection.leave(Goodbye::Idle),
                     LinkAction::Break => connection.abort_unsent(),
@@ -191,7 +144,7 @@ impl<B: Backend> Core<'_, B> {
         let mut inbound = std::mem::take(&mut self.inbound);
         inbound.retain(|&id| match self.connections.get_mut(id) {
             Some(connection) => {
-                if connection.is_overdue(now) {
+                if connection.is_overdue(&self.dispatcher) {
                     connection.abort();
                     self.settle(id);
                 }

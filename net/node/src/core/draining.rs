@@ -45,7 +45,7 @@ impl<B: Backend> Core<'_, B> {
             && !std::mem::replace(&mut self.is_drained, true)
             && self.process.report_drained()
         {
-            let cores = 0..u32::try_from(self.process.cores.len()).expect("at most 1,024 cores");
+            let cores = 0..=u32::from(self.process.config.shards);
             self.doorbells.extend(cores);
         }
     }
@@ -58,6 +58,6 @@ impl<B: Backend> Core<'_, B> {
 
     /// Whether its last snapshot is written as well.
     pub fn is_over(&self) -> bool {
-        self.has_drained() && self.process.snapshots.save_last()
+        self.has_drained() && (self.control.is_some() || self.process.snapshots.save_last())
     }
 }

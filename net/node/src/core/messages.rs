@@ -1,9 +1,12 @@
 //! Work for other cores: batches of commands, and doorbells.
 
 use super::Core;
+use crate::connection::replies::Replies;
 use crate::connection::segment::Segment;
+use crate::forward::forwards::{Destination, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::try_again;
+use crate::shards::dispatch::HeldReply;
 use crate::shards::message::{Answer, Batch, Message};
 
 /// The most batches of other cores that are executed at a time.
@@ -58,6 +61,7 @@ impl<B: Backend> Core<'_, B> {
 
     fn handle_replies(&mut self, mut batch: Batch) {
         let mut filled = Vec::with_capacity(batch.len());
+        let large_writes = std::mem::take(&mut batch.large_writes);
         batch.drain_replies(|request, answer| {
             let id = request.connection;
             let (reply, values) = match answer {
@@ -72,6 +76,29 @@ impl<B: Backend> Core<'_, B> {
                     return;
                 }
             };
+            if let Some((_, writes)) = large_writes
+                .iter()
+                .find(|(of, _)| *of == (id, request.reply_id))
+            {
+                let (target, form) = (Target::Reply(request.reply_id), request.form);
+                let mut held = HeldReply {
+                    destination: Destination {
+                        connection: id,
+                        target,
+                        form,
+                    },
+                    reply: Replies::default(),
+                    writes: writes.clone(),
+                };
+                held.reply.append(reply, values);
+                // It is executed, so the commands behind it need not wait.
+                if let Some(connection) = self.connections.get_mut(id) {
+                    connection.output.mark_delayed(request.reply_id);
+                    connection.output.lend(&mut self.pool);
+                    filled.push(id);
+                }
+                return self.dispatcher.held_replies.push(held);
+            }
             let unwanted = match self.connections.get_mut(id) {
                 Some(connection) => {
                     if filled.last() != Some(&id) {
@@ -102,7 +129,7 @@ impl<B: Backend> Core<'_, B> {
 
     pub(super) fn ring_doorbells(&mut self) {
         for core in self.doorbells.drain(..) {
-            if let Some(fd) = self.process.cores[core as usize].doorbell() {
+            if let Some(fd) = self.process.thread(core as usize).doorbell() {
                 self.handle.counters.doorbells.add(1);
                 self.network.ring_doorbell(fd, core);
             }
@@ -111,7 +138,7 @@ impl<B: Backend> Core<'_, B> {
 
     /// The other core's completion queue was full, or it has stopped.
     pub(super) fn ring_again(&mut self, core: usize) {
-        if self.process.cores[core].doorbell().is_some() {
+        if self.process.thread(core).doorbell().is_some() {
             self.doorbells
                 .push(u32::try_from(core).expect("at most 1,024 cores"));
         }

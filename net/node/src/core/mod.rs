@@ -9,6 +9,7 @@ mod arrivals;
 mod cluster;
 mod connecting;
 mod connections;
+mod control;
 mod draining;
 mod expiry_pacer;
 mod memory;
@@ -35,6 +36,7 @@ use self::expiry_pacer::ExpiryPacer;
 use self::spread::state::Spread;
 use self::waits::Waits;
 use crate::connection::pool::Pool;
+use crate::connection::replies::Replies;
 use crate::connection::service::{Port, Service};
 use crate::connection::{Connection, Progress};
 use crate::control::{Control, Parts as ControlParts};
@@ -43,7 +45,7 @@ use crate::host::{Backend, Completion, ConnectionId, ListeningSocket, Operation,
 use crate::process::{CoreHandle, Process};
 use crate::request::{Ended, resume_script};
 use crate::session::{Prefetched, prefetch_single_commands};
-use crate::shards::dispatch::Dispatcher;
+use crate::shards::dispatch::{Dispatcher, HeldReply};
 use crate::shards::message::Batch;
 use crate::snapshots::{Pace, SnapshotWork};
 
@@ -125,9 +127,6 @@ pub struct Core<'n, B> {
     slow_readers: Vec<ConnectionId>,
     /// Connections whose receive ended because there was no free buffer.
     starved: Vec<ConnectionId>,
-    /// This turn only handles datagrams of other nodes: no connection was served, and no other core sent a
-    /// message.
-    is_for_datagrams: bool,
     /// Cores to wake.
     doorbells: Vec<u32>,
     /// Batches of other cores that wait for this core's token.
@@ -148,7 +147,7 @@ pub struct Core<'n, B> {
     reads_count: u64,
     /// Connections that other nodes have opened.
     inbound: Vec<ConnectionId>,
-    /// The coordinator and membership, on the first core of a node in a cluster.
+    /// The coordinator and membership, if this is the control thread.
     control: Option<Box<Control<'n>>>,
     /// The version of the users that all connections have applied.
     users_generation: u64,
@@ -175,7 +174,7 @@ impl<'n, B: Backend> Core<'n, B> {
         let mut core = Self {
             process,
             index,
-            handle: &process.cores[index],
+            handle: process.thread(index),
             network,
             listeners,
             next_core: index,
@@ -188,7 +187,6 @@ impl<'n, B: Backend> Core<'n, B> {
             sendable: Vec::new(),
             slow_readers: Vec::new(),
             starved: Vec::new(),
-            is_for_datagrams: false,
             doorbells: Vec::new(),
             backlog: VecDeque::new(),
             expiry_pacer: ExpiryPacer::default(),
@@ -261,18 +259,19 @@ impl<'n, B: Backend> Core<'n, B> {
     /// Lends the core's shard to the others until its next turn, and says how long that can wait.
     pub fn pause(&mut self) -> Pause {
         let busy = !self.ready.is_empty()
-            || !self.backlog.is_empty()
-            || self.expiry_pacer.budget(self.dispatcher.now().time.0) > 0
-            || self
-                .control
-                .as_ref()
-                .is_some_and(|control| control.has_work() && self.takes_part())
             || self.pool.is_shrinking()
-            || self.snapshots.pace == Pace::Now
-            || self.dispatcher.has_work();
+            || match self.control {
+                Some(_) => self.has_control_work(),
+                None => {
+                    self.dispatcher.can_execute(&self.backlog)
+                        || self.expiry_pacer.budget(self.dispatcher.now().time.0) > 0
+                        || self.snapshots.pace == Pace::Now
+                        || self.dispatcher.has_work()
+                }
+            };
+        debug_assert!(self.sendable.is_empty(), "a turn sends all its replies");
         self.handle.set_in_kernel(true);
         let goes_on = busy || !self.handle.fall_asleep();
-        self.is_for_datagrams = !goes_on;
         if goes_on { Pause::Poll } else { Pause::Sleep }
     }
 
@@ -283,8 +282,13 @@ impl<'n, B: Backend> Core<'n, B> {
         self.handle.counters.turns.add(1);
         self.dispatcher.start_turn();
         self.handle_completions();
+        if self.control.is_some() {
+            return self.finish_control_turn();
+        }
+        self.dispatcher.begin_slice();
         self.receive_arrivals();
         self.handle_messages();
+        self.dispatcher.begin_slice();
         self.serve_ready();
         self.execute_batched();
         if self.handle.has_messages() {
@@ -343,7 +347,6 @@ impl<'n, B: Backend> Core<'n, B> {
     #[inline(always)]
     fn handle_completion(&mut self, completion: Completion, key: &Option<Prefetched>) {
         let id = completion.user_data.id();
-        self.is_for_datagrams &= completion.user_data.operation() == Operation::Datagram;
         match completion.user_data.operation() {
             Operation::Receive => {
                 self.dispatcher.prefetched = *key;
@@ -443,7 +446,7 @@ impl<'n, B: Backend> Core<'n, B> {
         if connection.wants_tick() && !std::mem::replace(&mut connection.is_watched, true) {
             self.slow_readers.push(id);
         }
-        if !connection.is_steady() || self.dispatcher.memory.is_tight() {
+        if !connection.is_steady() || self.dispatcher.memory.is_tight() || self.control.is_some() {
             self.settle(id);
         }
     }
@@ -459,6 +462,9 @@ impl<'n, B: Backend> Core<'n, B> {
                 self.forget(id);
             }
             return;
+        }
+        if self.control.is_some() && connection.moves_to.is_none() {
+            connection.moves_to = connection.core_for_link(self.process.config.shards);
         }
         connection.moves_to = connection.moves_to.filter(|_| connection.may_move());
         if let Some(core) = connection.moves_to.filter(|_| connection.is_quiet()) {
@@ -495,6 +501,9 @@ impl<'n, B: Backend> Core<'n, B> {
                 break;
             };
             self.serve_again(id);
+            if self.dispatcher.is_slice_over() {
+                break;
+            }
         }
     }
 
@@ -508,32 +517,48 @@ impl<'n, B: Backend> Core<'n, B> {
 
     fn resume_script(&mut self) {
         let load = (!self.sendable.is_empty(), !self.ready.is_empty());
-        let Some(Ended { origin, reply, us }) = resume_script(&mut self.dispatcher, load) else {
+        let Some(Ended {
+            origin,
+            reply,
+            writes,
+            us,
+        }) = resume_script(&mut self.dispatcher, load)
+        else {
             return;
         };
-        let Destination {
-            connection: id,
-            target,
-            ..
-        } = origin.destination;
-        let Some(connection) = self.connections.get_mut(id) else {
-            return self.dispatcher.cleanups.release({ reply }.take_leases());
-        };
-        (self.dispatcher).record_time(
-            origin.id,
-            &origin.args.args(),
-            us,
-            connection.client_state(),
-        );
-        // It may have published messages.
-        if self.process.cluster.is_some() {
-            connection.tie_to_core();
+        let destination = origin.destination;
+        if let Some(connection) = self.connections.get_mut(destination.connection) {
+            (self.dispatcher).record_time(
+                origin.id,
+                &origin.args.args(),
+                us,
+                connection.client_state(),
+            );
+            // It may have published messages.
+            if self.process.cluster.is_some() {
+                connection.tie_to_core();
+            }
         }
-        let progress = match target {
+        match writes.is_empty() {
+            true => self.fill_late(destination, reply),
+            false => self.dispatcher.held_replies.push(HeldReply {
+                destination,
+                reply,
+                writes,
+            }),
+        }
+    }
+
+    /// Fills in a reply of this node that comes later than its command.
+    fn fill_late(&mut self, destination: Destination, mut reply: Replies) {
+        let Some(connection) = self.connections.get_mut(destination.connection) else {
+            return self.dispatcher.cleanups.release(reply.take_leases());
+        };
+        let progress = match destination.target {
             Target::Part(part) => connection.fill_part(part, Reply::Bytes(reply.bytes)),
             Target::Reply(reply_id) => connection.fill(reply_id, reply, &mut self.dispatcher),
         };
-        self.follow(id, progress);
+        self.follow(destination.connection, progress);
     }
 
     /// Receives again for connections that had no buffer, since all buffers were returned in this turn.
@@ -555,6 +580,10 @@ impl<'n, B: Backend> Core<'n, B> {
                     self.settle(id);
                     continue;
                 }
+                debug_assert!(
+                    !connection.is_sending(),
+                    "a connection has one send at a time"
+                );
                 connection.start_sending(&replies);
                 // These wait for the completion, and that of a short send would not wake the core.
                 if connection.is_finishing() || connection.moves_to.is_some() {

@@ -4,7 +4,8 @@
 
 use super::Core;
 use super::arrivals::Arrival;
-use crate::connection::Connection;
+use crate::connection::service::Service;
+use crate::connection::{Connection, Progress};
 use crate::host::{Backend, ConnectionId};
 use crate::process::CoreHandle;
 use crate::session::affinity::READS_MIN;
@@ -74,6 +75,7 @@ impl<B: Backend> Core<'_, B> {
 
     /// Continues with a connection of another core.
     pub(super) fn take_over(&mut self, connection: Box<Connection>) {
+        let is_link = matches!(connection.service(), Service::InboundNode);
         let id = self.connections.insert(|id| {
             let mut connection = connection;
             connection.join_core(id, &mut self.dispatcher);
@@ -85,6 +87,10 @@ impl<B: Backend> Core<'_, B> {
             let progress = connection.finish(&mut self.dispatcher, &mut self.pool);
             return self.follow(id, progress);
         }
-        self.settle(id);
+        if is_link {
+            self.inbound.push(id);
+        }
+        // It may have input already: frames behind a greeting, or commands that have rested.
+        self.follow(id, Progress::Again);
     }
 }

@@ -1,7 +1,7 @@
 //! Passes what has become of forwarded commands to their connections.
 
 use super::Core;
-use crate::forward::forwards::{Destination, Failure, Filled, Reply, Target};
+use crate::forward::forwards::{Destination, Filled, Reply, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::{Returned, execute_returned};
 
@@ -54,12 +54,9 @@ impl<B: Backend> Core<'_, B> {
                         Some(Returned::Done(replies)) => {
                             connection.fill(reply_id, replies, dispatcher)
                         }
-                        Some(Returned::Split) => connection.fill_from_node(
-                            reply_id,
-                            form,
-                            Err(Failure::NotExecuted),
-                            dispatcher,
-                        ),
+                        Some(Returned::Failed(failure)) => {
+                            connection.fill_from_node(reply_id, form, Err(failure), dispatcher)
+                        }
                         later => {
                             waiting.push(id);
                             if let (None | Some(Returned::NotNow), Some(nodes)) =

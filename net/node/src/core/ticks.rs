@@ -16,6 +16,9 @@ impl<B: Backend> Core<'_, B> {
     pub(super) fn handle_tick(&mut self) {
         let now_ms = self.dispatcher.now().time.0;
         self.network.timer(Operation::Tick, self.next_tick(now_ms));
+        if self.control.is_some() {
+            return self.tick_control();
+        }
         self.expiry_pacer.check(now_ms);
         self.dispatcher.tick();
         self.tick_memory();
@@ -51,7 +54,7 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    /// Ticks move to the times of the heartbeats, so that an idle core wakes once for both.
+    /// Ticks move to the times of the heartbeats, so that the control thread wakes once for both.
     fn next_tick(&self, now_ms: u64) -> u64 {
         let heartbeat = self.control.as_ref().map(|one| one.next_heartbeat().0);
         let offset_ms = heartbeat.map_or(0, |ms| ms.saturating_sub(now_ms) % TICK_MS);

@@ -21,17 +21,19 @@ use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::acl::User;
-use fulmar_commands::table::CommandId;
+use fulmar_commands::table::{CommandId, Group};
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::Bug;
 
 use super::short_replies::ShortReplies;
 use crate::admin::MapPorts;
 use crate::connection::output::ReplyId;
-use crate::host::{Bug, ConnectionId, Sabotage};
+use crate::host::ConnectionId;
 use crate::link::links::Ended;
 use crate::request::pending::Pending;
+use crate::shards::dispatch::FrameOf;
 use crate::shards::message::ReplyForm;
 
 /// The most forwarded commands of one core at the same time.
@@ -43,6 +45,8 @@ pub(crate) const LINGER_MS: u64 = 500;
 pub(crate) const FORWARD_MS_MAX: u64 = 2_800;
 /// How long a command waits at that node: the refusal must be back before its sender gives up.
 pub(crate) const DEFERRED_MS_MAX: u64 = 2_500;
+/// How long a client still waits when that node is no longer busy. It is enough for a failover.
+const AFTER_BUSY_MS: u64 = 1_000;
 /// A command that was not executed is tried again after a random time between these two, or earlier if
 /// something changes.
 const RETRY_MS_MIN: u64 = 20;
@@ -123,6 +127,8 @@ pub(crate) struct Forward {
     pub(crate) redirection: Option<Redirection>,
     hops: u8,
     deadline: Time,
+    /// It does not expire before this either, since its node or this core was busy.
+    busy_until: Time,
     /// How long it is meant to wait at that node.
     lasts_ms: u64,
     /// How long the node to which it was sent may still answer, if it has left since.
@@ -188,7 +194,6 @@ pub(crate) struct ForwardCounts {
 #[derive(Debug)]
 pub(crate) struct Forwards {
     counts: ForwardCounts,
-    sabotage: Sabotage,
     places: Vec<Place>,
     free: Vec<u16>,
     /// Commands that are sent again when the topology or a link has changed.
@@ -203,9 +208,8 @@ pub(crate) struct Forwards {
     on_old_detours: Vec<(RequestId, ConnectionId)>,
     /// The client, node and deadline of each command that has failed since the last call.
     failed: Vec<(ConnectionId, NodeId, Time)>,
-    /// Bytes of incomplete replies, and their limit.
+    /// Bytes of incomplete replies.
     replies_bytes: usize,
-    replies_bytes_max: usize,
     /// Bytes of the arguments of all commands, and the limit beyond which no further commands are accepted.
     args_bytes: usize,
     args_bytes_max: usize,
@@ -234,6 +238,7 @@ impl Forward {
             redirection: None,
             hops: 1,
             deadline: now.plus_ms(FORWARD_MS_MAX),
+            busy_until: now,
             lasts_ms: 0,
             answer_by: None,
             retry_at: now,
@@ -274,6 +279,15 @@ impl Forward {
         self.id == CommandId::EXEC || self.id.spec().is_write()
     }
 
+    pub(crate) fn kind_of_reply(&self) -> FrameOf {
+        let spec = self.id.spec();
+        match self.may_write() {
+            true => FrameOf::WriteReply,
+            false if spec.has_one_key && spec.group == Group::String => FrameOf::String,
+            false => FrameOf::ReadReply,
+        }
+    }
+
     /// Its node was lost, so no reply is expected any more.
     pub(crate) fn note_lost(&mut self) {
         self.was_sent = true;
@@ -284,6 +298,10 @@ impl Forward {
         self.was_sent && self.may_write()
     }
 
+    fn is_expired(&self, now: Time) -> bool {
+        self.deadline.max(self.busy_until) <= now
+    }
+
     /// Whether to send it again at `now`, with the topology of this epoch.
     pub(crate) fn is_due(&self, now: Time, epoch: Epoch, has_changed: bool) -> bool {
         epoch >= self.epoch_wanted && (has_changed || self.retry_at <= now)
@@ -291,9 +309,8 @@ impl Forward {
 }
 
 impl Forwards {
-    /// Keeps at most `replies_bytes_max` bytes of incomplete replies, and accepts no further commands at
-    /// `args_bytes_max` bytes of arguments.
-    pub(crate) fn new(replies_bytes_max: usize, args_bytes_max: usize) -> Self {
+    /// Accepts no further commands at `args_bytes_max` bytes of arguments.
+    pub(crate) fn new(args_bytes_max: usize) -> Self {
         Self {
             places: Vec::new(),
             free: Vec::new(),
@@ -305,16 +322,10 @@ impl Forwards {
             on_old_detours: Vec::new(),
             failed: Vec::new(),
             replies_bytes: 0,
-            replies_bytes_max,
             args_bytes: 0,
             args_bytes_max,
             counts: ForwardCounts::default(),
-            sabotage: Sabotage::default(),
         }
-    }
-
-    pub(crate) fn with(self, sabotage: Sabotage) -> Self {
-        Self { sabotage, ..self }
     }
 
     /// The memory of arguments and incomplete replies.
@@ -379,7 +390,18 @@ impl Forwards {
     pub(crate) fn put(&mut self, id: RequestId, mut forward: Box<Forward>, epoch: Epoch) {
         self.counts.sent += 1;
         forward.epoch_sent = epoch;
-        self.places[(id.0 & 0xFFFF) as usize].forward = Some(forward);
+        debug_assert!(
+            forward.reply.is_empty(),
+            "an attempt begins without a reply"
+        );
+        debug_assert!(
+            forward.is_idempotent || !forward.was_sent,
+            "it may have been executed"
+        );
+        let earlier = self.places[(id.0 & 0xFFFF) as usize]
+            .forward
+            .replace(forward);
+        debug_assert!(earlier.is_none(), "an id belongs to one command");
     }
 
     /// The command with this id, if its reply may be reused.
@@ -444,7 +466,10 @@ impl Forwards {
         };
         let begun = forward.reply_begun.ok_or(OutOfStep)?;
         if part.is_aborted {
-            self.fail_at(id);
+            match forward.may_write() {
+                true => self.fail_at(id),
+                false => self.drop_reply(id),
+            }
             return Ok(());
         }
         if part.offset != (forward.reply.len() - begun) as u64 {
@@ -454,7 +479,7 @@ impl Forwards {
         Ok(())
     }
 
-    /// Appends to a reply. If it exceeds the memory for replies, it is lost.
+    /// Appends to a reply.
     fn extend(&mut self, id: RequestId, bytes: &[u8], is_last: bool) {
         if is_last {
             if let Some(mut forward) = self.take(id) {
@@ -472,9 +497,6 @@ impl Forwards {
                 self.leave(&forward, Reply::Bytes(reply));
             }
             return;
-        }
-        if self.replies_bytes + bytes.len() > self.replies_bytes_max {
-            return self.drop_reply(id);
         }
         if let Some(Place {
             forward: Some(forward),
@@ -500,15 +522,10 @@ impl Forwards {
         self.get(id)?.forward.as_deref()
     }
 
-    /// Gives up a reply for which there is no memory.
+    /// Gives up the reply to a read, for which there is no memory here or at its node.
     pub(crate) fn drop_reply(&mut self, id: RequestId) {
-        match self.take(id) {
-            Some(forward) if forward.may_write() => {
-                tracing::warn!("the reply to a forwarded write is lost, since memory is short");
-                self.refuse(&forward, &CommandError::ReplyLost);
-            }
-            Some(forward) => self.refuse(&forward, &CommandError::OutOfMemory),
-            None => {}
+        if let Some(forward) = self.take(id) {
+            self.refuse(&forward, &CommandError::OutOfMemory);
         }
     }
 
@@ -542,7 +559,7 @@ impl Forwards {
             ForwardStatus::Down
                 if knows == forward.epoch_sent
                     && forward.may_write()
-                    && !self.sabotage.has(Bug::RepeatsRefusedWrites) =>
+                    && !Bug::RepeatsRefusedWrites.is_on() =>
             {
                 return self.fail(&forward, Failure::Down);
             }
@@ -662,7 +679,7 @@ impl Forwards {
             .filter_map(|place| place.forward.as_deref());
         let awaited = sent.filter(|forward| !forward.is_idempotent && is_orphaned(forward));
         let clients: BTreeSet<_> = awaited
-            .filter(|_| !self.sabotage.has(Bug::RepeatsAtNewOwner))
+            .filter(|_| !Bug::RepeatsAtNewOwner.is_on())
             .map(|forward| forward.destination.connection)
             .collect();
         self.give_up(true, now, |forward| {
@@ -752,6 +769,53 @@ impl Forwards {
         }
     }
 
+    /// Gives more time to the commands that these nodes have yet to look at.
+    pub(crate) fn wait_for(&mut self, busy: &[NodeId], now: Time) {
+        let sent = self
+            .places
+            .iter_mut()
+            .filter_map(|place| place.forward.as_mut());
+        let unsent = (self.waiting.iter_mut())
+            .filter(|one| one.refused.is_none() && one.redirection.is_none());
+        for forward in sent.chain(unsent).filter(|one| busy.contains(&one.node)) {
+            forward.busy_until = forward.busy_until.max(now.plus_ms(AFTER_BUSY_MS));
+        }
+    }
+
+    /// Gives more time to all commands, since this core has not looked at its links for so long.
+    #[cold]
+    pub(crate) fn postpone(&mut self, ms: u64) {
+        let sent = self
+            .places
+            .iter_mut()
+            .filter_map(|place| place.forward.as_mut());
+        for forward in sent.chain(&mut self.waiting) {
+            forward.busy_until = forward.busy_until.max(forward.deadline).plus_ms(ms);
+            forward.answer_by = forward.answer_by.map(|at| at.plus_ms(ms));
+        }
+    }
+
+    /// Panics if its counts differ from its commands.
+    pub(crate) fn check_integrity(&self) {
+        let sent = || {
+            self.places
+                .iter()
+                .filter_map(|place| place.forward.as_ref())
+        };
+        assert_eq!(
+            sent().count() + self.free.len(),
+            self.places.len(),
+            "a place is free or in use"
+        );
+        assert!(self.count() <= FORWARDS_MAX);
+        assert_eq!(
+            self.replies_bytes,
+            sent().map(|one| one.reply.len()).sum::<usize>()
+        );
+        let args_bytes = sent().chain(&self.waiting).map(|one| one.args.heap_bytes());
+        assert_eq!(self.args_bytes, args_bytes.sum::<usize>());
+    }
+
     /// Gives up the commands whose deadline is over.
     pub(crate) fn expire(&mut self, now: Time) {
         self.give_up(true, now, |forward| {
@@ -762,7 +826,7 @@ impl Forwards {
             if place
                 .forward
                 .as_ref()
-                .is_some_and(|one| one.deadline <= now)
+                .is_some_and(|one| one.is_expired(now))
             {
                 self.fail_at(place.id(index));
             }
@@ -771,7 +835,7 @@ impl Forwards {
             let Some(forward) = self.waiting.pop_front() else {
                 break;
             };
-            if forward.deadline > now {
+            if !forward.is_expired(now) {
                 self.waiting.push_back(forward);
             } else if forward.refused == Some(ForwardStatus::Down) {
                 self.fail(&forward, Failure::Down);
@@ -932,7 +996,7 @@ mod tests {
 
     #[test]
     fn what_went_by_way_of_another_outlives_the_direct_link() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let mut sent = forward(1, true);
         sent.relay = Some(NodeId(7));
         insert(&mut forwards, sent);
@@ -951,7 +1015,7 @@ mod tests {
 
     #[test]
     fn replies_find_their_places_and_late_ones_none() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let first = insert(&mut forwards, forward(1, true));
         let second = insert(&mut forwards, forward(2, true));
         assert_eq!(forwards.handle_reply(second, b"$5\r\nhe", false), Ok(()));
@@ -991,7 +1055,7 @@ mod tests {
             (CommandId::named("set"), false, Failure::NotExecuted),
             (CommandId::named("get"), true, Failure::NotExecuted),
         ] {
-            let mut forwards = Forwards::new(1_000, 1_000_000);
+            let mut forwards = Forwards::new(1_000_000);
             let mut sent = forward(1, true);
             sent.id = id;
             insert(&mut forwards, sent);
@@ -1005,7 +1069,7 @@ mod tests {
     #[test]
     fn arguments_take_so_much_memory_until_their_commands_are_over() {
         let bytes = forward(1, true).args.heap_bytes();
-        let mut forwards = Forwards::new(1_000, 3 * bytes);
+        let mut forwards = Forwards::new(3 * bytes);
         let first = insert(&mut forwards, forward(1, true));
         insert(&mut forwards, forward(2, true));
         assert!(forwards.has_room(1));
@@ -1029,7 +1093,7 @@ mod tests {
 
     #[test]
     fn a_write_is_not_repeated_behind_a_later_one_that_is_not() {
-        let mut forwards = Forwards::new(100, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         for (part, is_idempotent) in [true, false, true].into_iter().enumerate() {
             let mut write = forward(part, is_idempotent);
             write.id = CommandId::named("set");
@@ -1044,12 +1108,13 @@ mod tests {
     }
 
     #[test]
-    fn replies_in_parts_take_so_much_memory_and_no_more() {
-        let mut forwards = Forwards::new(100, 1_000_000);
+    fn a_reply_that_is_dropped_gives_its_memory_back() {
+        let mut forwards = Forwards::new(1_000_000);
         let first = insert(&mut forwards, forward(1, true));
         let second = insert(&mut forwards, forward(2, true));
         assert_eq!(forwards.handle_reply(first, &[b'1'; 60], false), Ok(()));
         assert_eq!(forwards.handle_reply(second, &[b'2'; 41], false), Ok(()));
+        forwards.drop_reply(second);
         assert!(
             matches!(&filled(&mut forwards)[..], [(2, Ok(reply))] if reply.starts_with(b"-OOM"))
         );
@@ -1064,14 +1129,12 @@ mod tests {
             Ok(())
         );
         assert_eq!(filled(&mut forwards), [(1, Ok(vec![b'1'; 105]))]);
-        let third = insert(&mut forwards, forward(3, true));
-        assert_eq!(forwards.handle_reply(third, &[b'3'; 100], false), Ok(()));
-        assert!(filled(&mut forwards).is_empty(), "all was given back");
+        assert_eq!(forwards.heap_bytes(), 0);
     }
 
     #[test]
     fn a_broken_link_leaves_idempotent_commands_to_be_sent_again() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         insert(&mut forwards, forward(1, true));
         insert(&mut forwards, forward(2, false));
         break_link(&mut forwards, NodeId(9), true);
@@ -1083,7 +1146,7 @@ mod tests {
 
     #[test]
     fn what_a_link_that_never_opened_took_was_not_executed() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         insert(&mut forwards, forward(1, false));
         break_link(&mut forwards, NODE, false);
         assert!(filled(&mut forwards).is_empty());
@@ -1092,7 +1155,7 @@ mod tests {
 
     #[test]
     fn refusals_of_a_node_that_is_behind_or_not_serving_do_not_count() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let mut id = insert(&mut forwards, forward(1, false));
         let mut now = Time(0);
         for round in 0..40 {
@@ -1119,7 +1182,7 @@ mod tests {
 
     #[test]
     fn the_topology_of_who_knows_more_is_waited_for() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let id = insert(&mut forwards, forward(1, false));
         forwards.handle_status(&status(id, ForwardStatus::Moved, 9), Epoch(5), Time(0));
         assert!(send_again(&mut forwards, Time(1_000), 8, true).is_empty());
@@ -1129,7 +1192,7 @@ mod tests {
 
     #[test]
     fn an_owner_of_the_same_topology_that_is_none_is_asked_twice() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let id = insert(&mut forwards, forward(1, false));
         forwards.handle_status(&status(id, ForwardStatus::Moved, 5), Epoch(5), Time(0));
         let ids = send_again(&mut forwards, Time(50), 5, false);
@@ -1140,7 +1203,7 @@ mod tests {
 
     #[test]
     fn those_of_a_connection_are_tried_again_in_their_order() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         // Places are freed in the order of the replies, and reused in reverse order.
         let ids: Vec<RequestId> = (0..3)
             .map(|part| insert(&mut forwards, forward(part, true)))
@@ -1159,7 +1222,7 @@ mod tests {
 
     #[test]
     fn a_command_of_an_older_topology_counts_until_it_is_answered() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let [_, id] = [3, 2].map(|part| insert(&mut forwards, forward(part, true)));
         let first = |forwards: &Forwards, epoch| {
             forwards
@@ -1181,7 +1244,7 @@ mod tests {
 
     #[test]
     fn a_refusal_that_came_with_a_new_topology_does_not_count() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let mut id = insert(&mut forwards, forward(1, false));
         // Sent under one topology and refused under the next, which this node has by then, too.
         for epoch in 6..16 {
@@ -1199,7 +1262,7 @@ mod tests {
 
     #[test]
     fn a_node_that_handed_its_keys_over_says_what_became_of_a_command() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         insert(&mut forwards, forward(1, true));
         forwards.handle_members(Time(0), |node| node == NODE);
         assert!(!forwards.has_waiting(), "a member answers");
@@ -1222,7 +1285,7 @@ mod tests {
 
     #[test]
     fn a_refused_write_is_unknown_if_an_earlier_attempt_was_lost() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         let [first, second, third] = [1, 2, 3].map(|number| {
             let mut write = forward(number, true);
             (write.id, write.was_sent) = (CommandId::named("set"), number > 1);
@@ -1247,7 +1310,7 @@ mod tests {
 
     #[test]
     fn at_the_deadline_clients_are_told_what_is_known() {
-        let mut forwards = Forwards::new(1_000, 1_000_000);
+        let mut forwards = Forwards::new(1_000_000);
         for (number, why) in [(1, ForwardStatus::Down), (2, ForwardStatus::TryAgain)] {
             let id = insert(&mut forwards, forward(number, true));
             forwards.handle_status(&status(id, why, 4), Epoch(5), Time(0));

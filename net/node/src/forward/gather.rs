@@ -13,11 +13,11 @@ use fulmar_commands::operand_command;
 use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope, lookup};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_shard::Bug;
 
 use self::merge::{Whole, encode, says_not_executed};
 use super::forwards::{FORWARD_MS_MAX, Failure, Reply};
 use super::transaction_codec::{decode_transaction, encode_transaction};
-use crate::host::{Bug, Sabotage};
 use crate::process::view::{Owner, View};
 use crate::request::pending::Pending;
 
@@ -87,12 +87,11 @@ pub(crate) struct Gather {
     sent: Option<(Epoch, Time)>,
     /// The epoch by which the pieces were last placed, and the time then.
     placed: (Epoch, Time),
-    sabotage: Sabotage,
 }
 
 impl Gather {
     /// One without commands, whose deadline counts from `since`.
-    pub(crate) fn new(is_queue: bool, since: Time, sabotage: Sabotage) -> Self {
+    pub(crate) fn new(is_queue: bool, since: Time) -> Self {
         Self {
             is_queue,
             commands: Vec::new(),
@@ -106,7 +105,6 @@ impl Gather {
             deadline: since.plus_ms(FORWARD_MS_MAX),
             sent: None,
             placed: (Epoch(0), since),
-            sabotage,
         }
     }
 
@@ -123,6 +121,12 @@ impl Gather {
         };
         self.commands.push(Whole::new(spec));
         self.unsent.push(Piece { label, args });
+    }
+
+    /// Adds a command on all keys that is for this node alone.
+    pub(crate) fn add_own(&mut self, spec: &'static CommandSpec, args: Pending) {
+        self.add(spec, args);
+        self.unsent.last_mut().expect("it was added").label.is_bound = true;
     }
 
     /// Adds a command that no node is to execute.
@@ -381,17 +385,9 @@ impl Gather {
             }
         };
         let replies = if self.is_queue {
-            let mut rest = &reply[..];
-            let is_whole = next_token(&mut rest) == Some(Token::Array(count));
-            let mut replies: Vec<_> = std::iter::from_fn(|| next_value(&mut rest))
-                .map(<[u8]>::to_vec)
-                .collect();
-            if !is_whole || replies.len() < count {
+            let Some(replies) = split_replies(reply, count) else {
                 return self.fail(part, encode(&Failure::Unknown.into()));
-            }
-            // SUBSCRIBE has a reply for each channel.
-            let more = replies.split_off(count).concat();
-            replies[count - 1].extend(more);
+            };
             replies
         } else {
             vec![reply]
@@ -453,7 +449,7 @@ impl Gather {
         (version, random): (RespVersion, u64),
         note_error: &mut dyn FnMut(&[u8]),
     ) -> Vec<u8> {
-        let hides = self.sabotage.has(Bug::HidesPartialWrites);
+        let hides = Bug::HidesPartialWrites.is_on();
         let mut reply = Vec::new();
         let count = self.commands.len() - self.hidden_count;
         match self.failure.take() {
@@ -481,6 +477,28 @@ impl Gather {
         }
         reply
     }
+}
+
+/// Cuts the reply to EXEC into those of its commands, without a second copy of all. The last one gets what is left, since
+/// SUBSCRIBE has a reply for each channel.
+fn split_replies(mut all: Vec<u8>, count: usize) -> Option<Vec<Vec<u8>>> {
+    let mut rest = &all[..];
+    next_token(&mut rest).filter(|head| *head == Token::Array(count))?;
+    let starts = (0..count).map(|_| {
+        let start = all.len() - rest.len();
+        next_value(&mut rest).map(|_| start)
+    });
+    let (starts, mut replies) = (starts.collect::<Option<Vec<_>>>()?, vec![Vec::new(); count]);
+    for (reply, start) in replies.iter_mut().zip(starts).rev() {
+        if start < all.len() / 2 {
+            let before = all.drain(..start).collect();
+            *reply = std::mem::replace(&mut all, before);
+        } else {
+            *reply = all.split_off(start);
+            all.shrink_to_fit();
+        }
+    }
+    Some(replies)
 }
 
 impl Piece {

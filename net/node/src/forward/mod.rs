@@ -14,7 +14,7 @@ pub(crate) mod frames;
 pub(crate) mod gather;
 pub(crate) mod hot_copies;
 pub(crate) mod lateness;
-mod patience;
+pub(crate) mod patience;
 pub(crate) mod remote_nodes;
 pub(crate) mod short_replies;
 pub(crate) mod transaction_codec;

@@ -11,7 +11,7 @@ use super::forwards::{DEFERRED_MS_MAX, FORWARD_MS_MAX};
 use crate::host::ConnectionId;
 
 /// The time that a command gets even if the budget is spent. It is plenty for a node that works.
-const LAST_CHANCE_MS: u64 = 300;
+pub(crate) const LAST_CHANCE_MS: u64 = 300;
 /// A client that is parked again within this time has been waiting meanwhile.
 const PARKED_GAP_MS_MAX: u64 = 30;
 /// For this long after a node has used up a client's budget, that client does not ask it again.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fulmar_cluster::coordinator::timing::PAUSE_MS;
+use fulmar_cluster::replication::{Backlog, Replication};
 use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Slot, Time};
 use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::Argv;
@@ -13,7 +13,7 @@ use fulmar_protocol::node::{
     Reply, ReplyForm, Status,
 };
 use fulmar_protocol::resp::RespVersion;
-use fulmar_shard::{Now, Shard};
+use fulmar_shard::{Bug, Now, Shard};
 
 use super::forwards::{
     Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
@@ -22,18 +22,23 @@ use super::frames as command;
 use super::hot_copies::{HotCopies, SentRead};
 use super::patience::Patience;
 use super::short_replies::ShortReplies;
-use crate::host::{Bug, ConnectionId, Delivery};
+use crate::SILENT_MS_MAX;
+use crate::host::{ConnectionId, Delivery};
 use crate::link::greeting::LocalNode;
-use crate::link::links::{Ended, LinkAction, LinkName, Links, Remote};
+use crate::link::links::{BUSY_MS_MAX, Ended, LinkAction, LinkName, Links, Remote};
 use crate::link::relays::Relays;
 use crate::link::replicate::{Broken, replicate};
-use crate::process::cluster::Shared;
+use crate::process::cluster::{Serving, Shared};
 use crate::process::view::{CachedView, Owner, View};
 
 /// The other nodes, as one core sees them.
 pub(crate) struct RemoteNodes<'n> {
     shared: &'n Shared,
     view: CachedView,
+    /// The version of the list of busy nodes that `links` has.
+    busy_version: u64,
+    /// The last tick at which some member was busy.
+    busy_at: Option<Time>,
     links: Links,
     /// Connections of links that must be closed since the last tick.
     broken_connections: Vec<ConnectionId>,
@@ -58,6 +63,10 @@ pub(crate) struct RemoteNodes<'n> {
     is_timer_set: bool,
 }
 
+/// Nobody waits for a replica that has not answered for this long. A busy one has said so by then.
+const REPLICA_SILENT_MS: u64 = 500;
+/// An idle core turns more often than this. A longer gap was a long command or a stall, and counts for no deadline.
+pub(crate) const TURN_GAP_MS_MAX: u64 = 250;
 /// The interval at which parked connections are served again.
 const PARKED_MS: u64 = 5;
 /// The timer is never set further ahead than this, since a connection that is parked later must not wait for
@@ -81,14 +90,12 @@ impl<'n> RemoteNodes<'n> {
             sync_at: None,
             is_timer_set: false,
             view: CachedView::default(),
+            busy_version: 0,
+            busy_at: None,
             links: Links::default(),
             broken_connections: Vec::new(),
             relays: Relays::default(),
-            forwards: Forwards::new(
-                bytes_max.max(shard_bytes),
-                (shard_bytes / 8).clamp(1 << 20, bytes_max),
-            )
-            .with(shared.sabotage),
+            forwards: Forwards::new((shard_bytes / 8).clamp(1 << 20, bytes_max)),
             patience: Patience::default(),
             hot_copies: None,
             now: Time(0),
@@ -116,7 +123,8 @@ impl<'n> RemoteNodes<'n> {
             node: self.shared.own,
             incarnation: self.shared.incarnation,
             cores: self.cores,
-            core: self.core.0,
+            // The control thread greets as the first core.
+            core: self.core.0 % self.cores,
         }
     }
 
@@ -143,16 +151,33 @@ impl<'n> RemoteNodes<'n> {
         self.now
     }
 
+    /// Whether messages between this node and a living member may be late, since either of them is busy.
+    pub(crate) fn is_slow(&self, node: NodeId) -> bool {
+        let busy = &self.links.busy;
+        (busy.contains(&node) || busy.contains(&self.shared.own))
+            && self.shared.serving() != Serving::Unconfirmed
+            && self.view().is_some_and(|view| view.is_heard(node))
+    }
+
+    /// How much longer than usual another node's connection may be silent. A node that was busy needs time for its next ping.
+    pub(crate) fn grace_ms(&self) -> u64 {
+        let was_busy = (self.busy_at).is_some_and(|at| self.now.ms_since(at) < SILENT_MS_MAX);
+        u64::from(was_busy || !self.links.busy.is_empty()) * BUSY_MS_MAX
+    }
+
     // --- one turn ---
 
     /// Begins a turn, and applies a new view.
     #[inline]
     pub(crate) fn start_turn(&mut self, now: Time) {
-        // Normally a core sleeps for one tick at most.
-        if now.ms_since(self.now) > PAUSE_MS && self.now > Time(0) {
-            self.shared.note_asleep();
+        debug_assert!(now >= self.now, "a core's time never goes back");
+        self.shared.detect_sleep(now);
+        self.shared
+            .busy
+            .refresh(&mut self.links.busy, &mut self.busy_version);
+        if let gap_ms @ TURN_GAP_MS_MAX.. = now.ms_since(std::mem::replace(&mut self.now, now)) {
+            self.forwards.postpone(gap_ms);
         }
-        self.now = now;
         if self.view.refresh(&self.shared.views) {
             self.has_changed = true;
             self.drop_other_side();
@@ -216,6 +241,16 @@ impl<'n> RemoteNodes<'n> {
     /// Serves a connection again after a while, or when the topology has changed.
     pub(crate) fn park(&mut self, connection: ConnectionId) {
         self.patience.note_parked(connection, self.now);
+        self.retry_soon(connection);
+    }
+
+    /// Serves the parked connections in the next turn.
+    pub(crate) fn wake_parked(&mut self) {
+        self.parked_until = self.now;
+    }
+
+    /// Like [`park`](Self::park), for a wait that has no deadline.
+    pub(crate) fn retry_soon(&mut self, connection: ConnectionId) {
         if self.parked.is_empty() {
             self.parked_until = self.now.plus_ms(PARKED_MS);
         }
@@ -248,7 +283,9 @@ impl<'n> RemoteNodes<'n> {
 
     /// To be called once a tick: gives up expired commands. Returns the links that need something.
     pub(crate) fn tick(&mut self) -> Vec<(ConnectionId, LinkAction)> {
-        self.forwards.expire(self.now);
+        if cfg!(debug_assertions) {
+            self.forwards.check_integrity();
+        }
         self.patience.tick(self.now);
         if let Some(copies) = &mut self.hot_copies {
             copies.expire(self.now);
@@ -261,6 +298,13 @@ impl<'n> RemoteNodes<'n> {
             }
             actions.push((id, action));
         }
+        if !self.links.busy.is_empty() {
+            self.busy_at = Some(self.now);
+            let reached = self.links.reached(Purpose::Forward, self.now);
+            let slow: Vec<NodeId> = reached.filter(|&node| self.is_slow(node)).collect();
+            self.forwards.wait_for(&slow, self.now);
+        }
+        self.forwards.expire(self.now);
         let view = self.view.get();
         self.links.start_detours(self.now, || {
             let members = view.map_or(&[][..], |view| view.topology().members());
@@ -409,7 +453,7 @@ impl<'n> RemoteNodes<'n> {
         if self
             .forwards
             .is_behind_detour(forward.destination.connection)
-            && !self.shared.sabotage.has(Bug::OvertakesDetour)
+            && !Bug::OvertakesDetour.is_on()
         {
             return Some(forward);
         }
@@ -427,6 +471,11 @@ impl<'n> RemoteNodes<'n> {
         let Some((writer, relay)) = self.links.writer_and_relay(name, self.now) else {
             return Some(forward);
         };
+        debug_assert_ne!(
+            relay,
+            Some(forward.node),
+            "a detour leads through a third node"
+        );
         forward.relay = relay;
         let options = ForwardOptions {
             form: match forward.destination.form.version() {
@@ -505,6 +554,24 @@ impl<'n> RemoteNodes<'n> {
         let left = replicate(shard, &mut self.links, &mut self.broken, now);
         self.sync_at = left.sync_at;
         left.is_more
+    }
+
+    /// What the replicas that are alive and take data have yet to acknowledge.
+    #[inline]
+    pub(crate) fn backlog(&self, replication: &Replication, now: Time) -> Backlog {
+        let lag_ms_max = u64::from(self.shared.config.replica_lag_ms_max);
+        let due = Time(now.0.saturating_sub(lag_ms_max / 2));
+        // Two nodes that can't reach each other are both busy, with the writes that wait here.
+        let is_busy = |node| {
+            self.links.busy.contains(&node)
+                && self
+                    .links
+                    .reached(Purpose::Replicate, now)
+                    .any(|one| one == node)
+        };
+        replication.backlog(due, now, |node, silent_ms| {
+            lag_ms_max > 0 && (silent_ms < REPLICA_SILENT_MS || is_busy(node))
+        })
     }
 
     /// Sends a published message to the other members that `is_meant` names. It is lost for those that can't be
@@ -586,7 +653,7 @@ impl<'n> RemoteNodes<'n> {
 
     pub(crate) fn take_filled(&mut self) -> Vec<Filled> {
         for (client, node, deadline) in self.forwards.take_failed() {
-            if !self.shared.sabotage.has(Bug::WaitsAddUp) {
+            if !Bug::WaitsAddUp.is_on() {
                 self.patience
                     .note_failed(client, Some(node), deadline, self.now);
             }
@@ -626,6 +693,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// The other side of a link is authenticated.
     pub(crate) fn link_opened(&mut self, name: LinkName, id: ConnectionId) {
+        tracing::debug!(link = ?name, "a link has opened");
         if let (Remote::Node(node), Purpose::Forward, None) =
             (name.remote, name.purpose, name.relay)
         {
@@ -669,6 +737,7 @@ impl<'n> RemoteNodes<'n> {
     }
 
     fn handle_broken_link(&mut self, ended: Ended) {
+        tracing::debug!(link = ?ended.name, ended.was_open, "a link has broken");
         let Remote::Node(node) = ended.name.remote else {
             return;
         };
@@ -743,6 +812,8 @@ mod tests {
             rebuild_delay: Duration::ZERO,
             repeats_writes: false,
             drain_timeout: Duration::from_secs(20),
+            hang_timeout: Duration::from_secs(60),
+            replica_lag_ms_max: 250,
             format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: Vec::new(),
         };

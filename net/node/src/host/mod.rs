@@ -11,7 +11,6 @@ mod backend;
 pub(crate) mod clock;
 mod disk;
 mod operation;
-mod sabotage;
 mod snapshot_files;
 mod socket;
 
@@ -20,13 +19,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-pub use fulmar_shard::snapshot::ReadAt;
+pub use fulmar_shard::snapshot::{ReadAt, read_id};
 
 pub use self::backend::{Backend, BufferId, Completion, TIMERS, failure, timer_index};
 pub use self::disk::{Disk, Written};
 pub use self::operation::{ConnectionId, Operation, UserData};
-pub use self::sabotage::{Bug, Sabotage};
-pub use self::snapshot_files::{NewSnapshot, SnapshotFiles};
+pub use self::snapshot_files::{NewSnapshot, SnapshotFiles, kept_names};
 pub use self::socket::{DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
 
 /// What all cores of a node share of their surroundings.
@@ -42,11 +40,6 @@ pub trait Host: Clocks + Files + SnapshotFiles + Addresses + Machine + Send + Sy
 
     /// The node has been asked to stop or to leave its cluster.
     fn note_stopping(&self);
-
-    /// The bug that the node is to have.
-    fn sabotage(&self) -> Sabotage {
-        Sabotage::default()
-    }
 }
 
 /// The clocks.

@@ -15,6 +15,8 @@ pub struct Delivery {
     pub acknowledged_bytes: u64,
     /// More are on their way.
     pub is_in_flight: bool,
+    /// The other side's kernel takes no more until its process reads.
+    pub is_receiver_full: bool,
 }
 
 /// One end of a connection.
@@ -36,6 +38,9 @@ pub trait Socket: Send {
 
     /// `None` if the kernel does not tell.
     fn delivery(&self) -> Option<Delivery>;
+
+    /// The kernel breaks the connection when the other side has taken no bytes for this long.
+    fn set_send_timeout(&self, _ms: u64) {}
 
     /// Bytes that have not been sent when it is closed will be dropped.
     fn drop_unsent_at_close(&self);

@@ -38,8 +38,9 @@ pub(crate) struct LocalNode<'s> {
 pub(crate) struct AuthenticatedNode {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
-    /// The index of its core.
+    /// The index of its core, and how many it has.
     pub(crate) core: u16,
+    pub(crate) cores: u16,
     pub(crate) purpose: Purpose,
     /// Commands from its earlier connections may still be executed.
     pub(crate) keeps_earlier: bool,
@@ -180,6 +181,7 @@ impl Greeter {
             node: NodeId(reply.identity.node),
             incarnation: Incarnation(reply.identity.incarnation),
             core: reply.identity.core,
+            cores: reply.identity.cores,
             purpose: self.purpose,
             keeps_earlier: false,
             format_level: format_level_of(reply.versions),
@@ -234,6 +236,7 @@ impl Welcome {
             node: NodeId(self.hello.identity.node),
             incarnation: Incarnation(self.hello.identity.incarnation),
             core: self.hello.identity.core,
+            cores: self.hello.identity.cores,
             purpose: self.hello.purpose,
             keeps_earlier: self.hello.versions.features & KEEPS_EARLIER != 0,
             format_level: format_level_of(self.hello.versions),
@@ -311,6 +314,7 @@ mod tests {
                 node: NodeId(node),
                 incarnation: Incarnation(7),
                 core: 1,
+                cores: 2,
                 purpose: Purpose::Control,
                 keeps_earlier: false,
             };

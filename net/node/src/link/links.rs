@@ -48,9 +48,12 @@ const UNANSWERED_MS_MAX: u64 = 100;
 /// answer slowly, since more links would slow them down further.
 const DOUBT_MS: u64 = 300;
 const DOUBT_TICKS: u8 = 2;
-/// A detour leaves the outcome of commands unknown. So their link is pinged at each tick for this long, and stays while
-/// the other kernel acknowledges that: its node is only slow. Not for longer, since the kernel may be a proxy's.
+/// A detour leaves the outcome of commands unknown, and restarts transfers. So their links are pinged at each tick for
+/// this long, and stay while the other kernel acknowledges that. They stay longer only if their node says that it is
+/// busy, since the kernel may be a proxy's.
 const PROBED_MS_MAX: u64 = 1_500;
+/// How long a link may wait behind a busy node's other work. A node that hangs falls silent much earlier.
+pub(crate) const BUSY_MS_MAX: u64 = 3_600_000;
 /// A detour is made no earlier than after this many times the usual answer time.
 const ANSWER_TIMES: u64 = 10;
 /// A detour that is no longer needed is closed after it was not used for this long.
@@ -112,6 +115,8 @@ impl LinkName {
 pub(crate) enum LinkAction {
     /// Send a ping.
     Ping,
+    /// Tell the kernel how long the other side may take nothing, which depends on whether it is busy.
+    SetTimeout { ms: u64 },
     /// Say goodbye and close it, since it was not used for long.
     Leave,
     /// Close it as broken, since the other side does not answer.
@@ -149,6 +154,8 @@ struct Link {
     unanswered: Option<(Time, usize)>,
     /// As of the last tick, while an answer is missing.
     delivery: Option<Delivery>,
+    /// How much longer than usual it is probed, since its node is busy.
+    grace_ms: u64,
     /// For a direct link that is replaced by a detour: the node through which that goes.
     replaced_by: Option<NodeId>,
     failures: u32,
@@ -165,9 +172,22 @@ pub(crate) struct Links {
     pub(crate) overload_ms: u64,
     /// The number of detours that were tried.
     detours_count: usize,
+    /// The nodes that are busy.
+    pub(crate) busy: Vec<NodeId>,
 }
 
 impl Links {
+    /// The nodes to which a link for this purpose is open, and delivers what is sent.
+    pub(crate) fn reached(&self, purpose: Purpose, now: Time) -> impl Iterator<Item = NodeId> {
+        self.links
+            .iter()
+            .filter(move |link| link.unanswered_ms(now).min(now.ms_since(link.heard_at)) < SLEPT_MS)
+            .filter_map(move |link| match (link.name.remote, link.state) {
+                (Remote::Node(node), State::Open(_)) if link.name.purpose == purpose => Some(node),
+                _ => None,
+            })
+    }
+
     /// The buffer for frames to a node; `None` during the pause after a failure, or if too many bytes wait.
     #[inline]
     pub(crate) fn writer(&mut self, name: LinkName, now: Time) -> Option<&mut Vec<u8>> {
@@ -243,6 +263,7 @@ impl Links {
                 silent_ticks: 0,
                 unanswered: None,
                 delivery: None,
+                grace_ms: 0,
                 replaced_by: None,
                 failures: 0,
             });
@@ -262,10 +283,15 @@ impl Links {
                 && let Some((id, _)) = link.connection()
                 && let Some(after) = delivery(id)
                 && let Some(before) = link.delivery.replace(after)
-                && after.acknowledged_bytes != before.acknowledged_bytes
-                && (before.is_in_flight || link.is_probed(now))
             {
-                link.heard_at = now;
+                let has_advanced = after.acknowledged_bytes != before.acknowledged_bytes;
+                let is_alive = match link.is_probed(now) {
+                    true => has_advanced || after.is_receiver_full,
+                    false => has_advanced && before.is_in_flight,
+                };
+                if is_alive {
+                    link.heard_at = now;
+                }
             }
         }
     }
@@ -285,6 +311,20 @@ impl Links {
             let Some((id, ended)) = link.connection() else {
                 continue;
             };
+            let is_busy =
+                matches!(link.name.remote, Remote::Node(node) if self.busy.contains(&node));
+            let grace_ms = u64::from(is_busy) * BUSY_MS_MAX;
+            if std::mem::replace(&mut link.grace_ms, grace_ms) != grace_ms {
+                let ms = SILENT_MS_MAX + grace_ms;
+                actions.push((id, LinkAction::SetTimeout { ms }, ended));
+            }
+            if is_busy && !is_unused {
+                // Replies may still be due, however long ago it has sent its last command.
+                link.used_at = now;
+            }
+            if is_busy && link.asked_at.is_some() && link.unanswered.is_none() {
+                (link.unanswered, link.heard_at) = (Some((now, 0)), now);
+            }
             let silent_ms = now.ms_since(link.heard_at);
             link.silent_ticks = match link.asked_at {
                 Some(_) if silent_ms > 0 => link.silent_ticks.saturating_add(1),
@@ -525,8 +565,15 @@ impl Link {
     }
 
     fn is_probed(&self, now: Time) -> bool {
-        let is_for_commands = self.name.purpose == Purpose::Forward && self.name.relay.is_none();
-        is_for_commands && (UNANSWERED_MS_MAX..PROBED_MS_MAX).contains(&self.unanswered_ms(now))
+        let probed_ms = match self.name {
+            LinkName {
+                purpose: Purpose::Control | Purpose::Relay,
+                ..
+            } => 0,
+            LinkName { relay: Some(_), .. } => self.grace_ms,
+            LinkName { relay: None, .. } => PROBED_MS_MAX + self.grace_ms,
+        };
+        (UNANSWERED_MS_MAX..probed_ms).contains(&self.unanswered_ms(now))
     }
 
     fn note_sent(&mut self, bytes_count: usize, now: Time) {
@@ -575,6 +622,7 @@ impl Link {
         self.unanswered = None;
         self.delivery = None;
         self.is_wanted = false;
+        self.grace_ms = 0;
     }
 }
 
@@ -702,6 +750,7 @@ mod tests {
         for now in (100..=10_000).step_by(100).map(Time) {
             links.note_delivery(now, |_| {
                 Some(Delivery {
+                    is_receiver_full: false,
                     acknowledged_bytes: now.0.min(4_000),
                     is_in_flight: true,
                 })
@@ -739,6 +788,7 @@ mod tests {
             let started = (first..3_000).step_by(100).map(Time).find(|&now| {
                 links.note_delivery(now, |_| {
                     Some(Delivery {
+                        is_receiver_full: false,
                         acknowledged_bytes,
                         is_in_flight: now.0 > cut,
                     })
@@ -749,6 +799,22 @@ mod tests {
                 !links.take_wanted(now).is_empty()
             });
             assert_eq!(started, Some(Time(expected)), "cut at {cut}");
+        }
+    }
+
+    #[test]
+    fn a_link_to_a_busy_node_is_not_idle() {
+        for is_busy in [false, true] {
+            let mut links = open(Time(0));
+            links.busy.extend(is_busy.then_some(NodeId(5)));
+            let leaves = (0..70_000).step_by(100).map(Time).any(|now| {
+                links.heard(ID, now);
+                links
+                    .check_timeouts(now)
+                    .iter()
+                    .any(|(_, action, _)| *action == LinkAction::Leave)
+            });
+            assert_eq!(leaves, !is_busy);
         }
     }
 

@@ -10,8 +10,8 @@ use fulmar_cluster::NodeId;
 
 use crate::host::ConnectionId;
 
-/// The most relays of one core; others are refused.
-const RELAYS_MAX: usize = 256;
+/// The most relays of a node; others are refused.
+const RELAYS_MAX: usize = 1_024;
 /// The most bytes that wait for one end. At this limit nothing is read at the other.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 

@@ -1,19 +1,23 @@
 //! The state of the cluster that all cores of a node share.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use fulmar_cluster::coordinator::timing::PAUSE_MS;
 use fulmar_cluster::{ClusterId, ClusterSecret, Incarnation, NodeId, Time};
 
+use super::Counter;
+use super::busy::BusyNodes;
 use super::locks::lock;
 use super::view::Views;
 use crate::admin::MemberView;
 use crate::config::cluster::ClusterConfig;
 use crate::control::operator_requests::Admin;
 use crate::control::seeds::Seeds;
-use crate::host::Sabotage;
+use crate::control::shard_work::Board;
 use crate::link::connection_generations::ConnectionGenerations;
 use crate::link::detour_report::Detours;
 use crate::link::greeting::Refusal;
@@ -63,16 +67,25 @@ pub(crate) struct Shared {
     /// The secret of the cluster, by which nodes authenticate each other.
     pub(crate) secret: ClusterSecret,
     pub(crate) own: NodeId,
-    pub(crate) sabotage: Sabotage,
     pub(crate) incarnation: Incarnation,
     pub(crate) views: Arc<Views>,
     pub(crate) admin: Admin,
+    pub(crate) board: Board,
+    pub(crate) busy: BusyNodes,
+    /// When replication last had much to do on some core.
+    pub(crate) replicating_at: Counter,
+    /// The members that the first core has to tell what they may have missed.
+    pub(crate) news_due: Mutex<BTreeSet<NodeId>>,
     /// This node as clients see it.
     pub(crate) member_view: MemberView,
     cluster: Mutex<Option<ClusterId>>,
     serving: AtomicU8,
+    /// When the control thread last checked `serving`.
+    confirmed_at: AtomicU64,
     /// It has served nothing for so long that commands no longer wait for it.
     is_down: AtomicBool,
+    /// The topology that the node has started with, if any, is not published yet.
+    pub(crate) is_starting: AtomicBool,
     /// A core noticed that the machine was asleep, and control does not know it yet.
     was_asleep: AtomicBool,
     /// How much longer than usual to wait for other nodes, since this one is running late.
@@ -103,14 +116,19 @@ impl Shared {
             secret: ClusterSecret::new(&config.secret),
             config,
             own,
-            sabotage: Sabotage::default(),
             incarnation,
             views: Arc::default(),
             admin: Admin::default(),
+            board: Board::default(),
+            busy: BusyNodes::default(),
+            replicating_at: Counter::default(),
+            news_due: Mutex::default(),
+            confirmed_at: AtomicU64::new(0),
             member_view,
             cluster: Mutex::default(),
             serving: AtomicU8::new(Serving::Outside as u8),
             is_down: AtomicBool::new(false),
+            is_starting: AtomicBool::new(true),
             was_asleep: AtomicBool::new(false),
             overload_ms: AtomicU64::new(0),
             messages: bounded(MESSAGES_MAX),
@@ -146,14 +164,23 @@ impl Shared {
         self.is_down.store(is_down, Ordering::Relaxed);
     }
 
-    /// A core noticed that the machine was asleep for so long that other nodes may have taken over. Nothing
-    /// is executed until control knows the state of the cluster.
-    pub(crate) fn note_asleep(&self) {
-        self.was_asleep.store(true, Ordering::SeqCst);
-        self.set_serving(Serving::Unconfirmed);
+    /// The control thread has found [`serving`](Self::serving) to be right at this time.
+    pub(crate) fn confirm_serving(&self, now: Time) {
+        self.confirmed_at.store(now.0, Ordering::Release);
     }
 
-    /// Whether a core has called [`note_asleep`](Self::note_asleep) since the last call.
+    /// Stops all commands if the control thread has not run for so long that other nodes may have taken over. They go on
+    /// when it knows the state of the cluster.
+    #[inline]
+    pub(crate) fn detect_sleep(&self, now: Time) {
+        let confirmed_at = Time(self.confirmed_at.load(Ordering::Acquire));
+        if now.ms_since(confirmed_at) > PAUSE_MS && self.serving().executes(false) {
+            self.was_asleep.store(true, Ordering::SeqCst);
+            self.set_serving(Serving::Unconfirmed);
+        }
+    }
+
+    /// Whether a sleep was detected since the last call.
     pub(crate) fn take_asleep(&self) -> bool {
         self.was_asleep.swap(false, Ordering::SeqCst)
     }

@@ -1,5 +1,6 @@
 //! The state that the cores of one process share.
 
+mod busy;
 pub(crate) mod cluster;
 pub(crate) mod locks;
 pub(crate) mod view;
@@ -9,6 +10,7 @@ use std::sync::atomic::{
 };
 use std::sync::{Arc, Mutex};
 
+use crate::shards::write_gate::WriteGate;
 use crate::stats::commands::{CommandCounts, DURATIONS_COUNT, Durations};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use fulmar_cluster::HomeTable;
@@ -24,7 +26,7 @@ use crate::config::{Config, Dispatch, Io};
 use crate::connection::tls::TlsSettings;
 use crate::control::operator_requests::AdminRequest;
 use crate::control::stop_mark;
-use crate::host::{Descriptor, Host, Sabotage};
+use crate::host::{Descriptor, Host};
 use crate::push::monitors::Monitors;
 use crate::push::pubsub::{KeyEvents, PubSub};
 use crate::push::pushes::Pushes;
@@ -42,12 +44,13 @@ use crate::users::access::Access;
 /// Shards, their tokens, and the handles of the cores.
 pub(crate) struct Process {
     pub(crate) host: Arc<dyn Host>,
-    pub(crate) sabotage: Sabotage,
     pub(crate) config: Config,
     pub(crate) homes: HomeTable,
     pub(crate) hasher: KeyHasher,
     pub(crate) shards: Arc<Cells>,
     pub(crate) cores: Box<[CoreHandle]>,
+    /// The control thread of a cluster's node. Its index follows those of the cores.
+    pub(crate) control: CoreHandle,
     pub(crate) budget: Arc<Budget>,
     pub(crate) transit: Transit,
     pub(crate) clients: Clients,
@@ -99,6 +102,7 @@ pub(crate) struct CoreHandle {
     /// Its reads from sockets during its last tick, corrected for connections that have moved since.
     reads: AtomicU64,
     doorbell: AtomicI32,
+    pub(crate) gate: WriteGate,
     pub(crate) counters: Counters,
     pub(crate) commands: CommandCounters,
     /// The last published statistics of its shard.
@@ -124,6 +128,11 @@ pub(crate) struct Counters {
     pub(crate) commands_by_message: Counter,
     pub(crate) doorbells: Counter,
     pub(crate) turns: Counter,
+    /// When its last turn began, and when commands last had to wait for it.
+    pub(crate) turn_at: Counter,
+    pub(crate) backlog_at: Counter,
+    /// A gauge: 1 while its replicas lack values for which there is no memory.
+    pub(crate) lacks_room: Counter,
     pub(crate) buffers_exhausted: Counter,
     pub(crate) accepts_failed: Counter,
     pub(crate) forwards_sent: Counter,
@@ -201,6 +210,7 @@ impl Process {
             cores: { parts.shards.iter() }
                 .map(|shard| CoreHandle::new(cores_count, shard.stats(parts.started)))
                 .collect(),
+            control: CoreHandle::new(1, ShardStats::default()),
             shards: Cells::new(parts.shards, &budget),
             snapshots: Snapshots::new(
                 parts.config.snapshots.clone(),
@@ -244,9 +254,13 @@ impl Process {
             has_large_collections: AtomicBool::new(false),
             drained: AtomicUsize::new(0),
             config: parts.config,
-            sabotage: parts.host.sabotage(),
             host: parts.host,
         }
+    }
+
+    /// The core or the control thread with this index.
+    pub(crate) fn thread(&self, index: usize) -> &CoreHandle {
+        self.cores.get(index).unwrap_or(&self.control)
     }
 
     /// A histogram of the calls of a command on all cores, and their total time in microseconds.
@@ -354,16 +368,18 @@ impl Process {
     /// Resets the counts of events, except for those of the shards.
     pub(crate) fn reset_stats(&self) {
         self.errors.reset();
+        self.control.counters.reset();
         for core in &self.cores {
             core.counters.reset();
             core.commands.reset();
         }
     }
 
-    /// The sum of a counter over all cores.
+    /// The sum of a counter over all threads.
     pub(crate) fn total(&self, counter: impl Fn(&Counters) -> &Counter) -> u64 {
         self.cores
             .iter()
+            .chain([&self.control])
             .map(|core| counter(&core.counters).get())
             .sum()
     }
@@ -400,6 +416,7 @@ impl CoreHandle {
             load: AtomicU32::new(0),
             reads: AtomicU64::new(0),
             doorbell: AtomicI32::new(-1),
+            gate: WriteGate::default(),
             counters: Counters::default(),
             commands: CommandCounters::default(),
             shard_stats: Mutex::new(shard_stats),
@@ -556,6 +573,10 @@ impl CommandCounters {
         if outcome == Outcome::Failed {
             counter.failed.add(1);
         }
+    }
+
+    pub(crate) fn failed_count(&self, id: CommandId) -> u64 {
+        self.0[id.index()].failed.get()
     }
 
     /// How many calls the next one stands for in the statistics; 0 if it is no sample.

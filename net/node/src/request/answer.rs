@@ -97,6 +97,7 @@ impl Client {
                 .host()
                 .clock_us()
                 .saturating_sub(since_us);
+            context.dispatcher.spend(us);
             context
                 .dispatcher
                 .record_time(spec.id, args, us, Some(&self.state));

@@ -29,6 +29,7 @@ use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Request};
 use crate::connection::translate::append_reply;
 use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Failure, Forward, Reply, Target};
+use crate::forward::patience::LAST_CHANCE_MS;
 use crate::host::ConnectionId;
 use crate::session::clients::Unblocking;
 use crate::shards::dispatch::Dispatcher;
@@ -53,6 +54,8 @@ pub(super) struct Blocked {
     runs: SmallVec<[Run; 1]>,
     /// All its runs have found nothing. Until then a timeout would claim what is not known.
     has_waited: bool,
+    /// It may have an element to take, but writes wait for a replica. Its timeout does not count meanwhile.
+    is_held_back: bool,
     /// When it gives up if the cluster does not let it look.
     refused_at: Time,
     /// The result of another node's attempt.
@@ -108,6 +111,7 @@ impl Client {
             cluster: None,
             runs: SmallVec::new(),
             has_waited: false,
+            is_held_back: false,
             refused_at: Time(deadline).max(context.waits_since().plus_ms(FORWARD_MS_MAX)),
             result: None,
         };
@@ -123,13 +127,15 @@ impl Client {
     ) -> Attempt {
         let attempt = match self.attempt_runs(blocked, form, context) {
             Err(Halt::Wait(Event::Cluster))
-                if !blocked.has_waited && context.now() >= blocked.refused_at =>
+                if (!blocked.has_waited || blocked.is_held_back)
+                    && context.now() >= blocked.refused_at =>
             {
                 Err(CommandError::TryAgain.into())
             }
-            Err(Halt::Wait(Event::Element | Event::Cluster | Event::Tick))
+            Err(Halt::Wait(Event::Element | Event::Cluster | Event::Tick | Event::Replicas))
                 if blocked.has_waited
-                    && (context.now() >= blocked.alarm.0 || self.is_input_over) =>
+                    && (context.now() >= blocked.alarm.0 && !blocked.is_held_back
+                        || self.is_input_over) =>
             {
                 self.time_out(blocked, form, context)
             }
@@ -192,14 +198,27 @@ impl Client {
                     blocked.runs[index].state = State::Empty;
                     blocked.resolve(std::mem::take(&mut self.resolved).as_bytes());
                 }
+                Err(Halt::Wait(Event::Replicas)) => {
+                    let keys = &blocked.args.args()[blocked.runs[index].keys.clone()];
+                    blocked.is_held_back = index + 1 < blocked.runs.len()
+                        || keys.iter().any(|key| may_exist(key, context));
+                    self.begin_waiting(blocked, context);
+                    return Err(Event::Replicas.into());
+                }
                 other => return other,
             }
         }
+        blocked.is_held_back = false;
+        self.begin_waiting(blocked, context);
+        self.await_others(blocked, context)
+    }
+
+    /// From now on its timeout counts, and it takes nothing for a client that has gone.
+    fn begin_waiting(&mut self, blocked: &mut Blocked, context: &mut Context<'_, '_>) {
         if !std::mem::replace(&mut blocked.has_waited, true) {
             context.dispatcher.blocked.set(blocked.alarm);
             self.registration.set_blocked(true);
         }
-        self.await_others(blocked, context)
     }
 
     fn attempt_run(
@@ -239,7 +258,7 @@ impl Client {
                 return Err(Event::Cluster.into());
             }
             self.waiter = Some(run.waiter(context));
-            let attempt = self.execute(request, context);
+            let attempt = self.execute_paced(request, context);
             self.waiter = None;
             return attempt;
         };
@@ -255,7 +274,7 @@ impl Client {
         (self.parts_count, self.has_used_links) = (self.parts_count + 1, true);
         run.state = State::Sent(self.parts_count);
         let to = destination(context.id, self.parts_count, form.version());
-        let forward = Forward::new(
+        let mut forward = Forward::new(
             to,
             spec.id,
             Pending::of(&args),
@@ -264,6 +283,13 @@ impl Client {
             None,
             context.now(),
         );
+        if !blocked.has_waited {
+            forward.due_by(
+                blocked
+                    .refused_at
+                    .max(context.now().plus_ms(LAST_CHANCE_MS)),
+            );
+        }
         send(forward, context.dispatcher);
         Err(Event::Reply.into())
     }
@@ -291,6 +317,21 @@ impl Client {
         }
         Err(Event::Element.into())
     }
+}
+
+#[cold]
+fn may_exist(key: &[u8], context: &mut Context<'_, '_>) -> bool {
+    let ((shard, key), now) = (
+        context.dispatcher.placement().place(key),
+        context.dispatcher.now(),
+    );
+    !context.tokens.try_take(shard)
+        || context
+            .tokens
+            .shard(shard)
+            .cache
+            .peek(&key, now.time)
+            .is_some()
 }
 
 /// What follows the word, if a reply says that its command has found nothing.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
+use fulmar_commands::table::CommandId;
 use fulmar_shard::{Now, Waiter};
 
 use super::pending::Pending;
@@ -280,6 +281,11 @@ impl Client {
         self.registration.mark_active(now, self.state.last_command);
         let queued = (self.transaction.is_open()).then(|| self.transaction.commands_count());
         (self.registration).publish_transaction(queued, self.transaction.watches_count());
+    }
+
+    /// Whether its last command may have removed what it has replied with.
+    pub(crate) fn has_removed_last(&self) -> bool {
+        (self.state.last_command).is_some_and(|id| id == CommandId::EXEC || id.spec().is_write())
     }
 
     /// Whether it has something to do without new input.

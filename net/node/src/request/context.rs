@@ -8,7 +8,7 @@ use fulmar_shard::{ShardMask, ValueSink};
 use super::{Attempt, Event};
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
-use crate::forward::forwards::Target;
+use crate::forward::forwards::{Destination, Target};
 use crate::host::ConnectionId;
 use crate::script::Contender;
 use crate::shards::dispatch::{Dispatcher, with_sink};
@@ -98,6 +98,20 @@ impl<'c, 'n> Context<'c, 'n> {
     ) {
         with_sink(form, self.output.replies(), write);
         self.dispatcher.count(id, fulmar_shard::Outcome::Done);
+    }
+
+    /// The place for a reply that this core makes later. The client's next commands wait for it.
+    pub(super) fn reply_later(&mut self, form: ReplyForm) -> Destination {
+        let target = self.aside.unwrap_or_else(|| {
+            let reply_id = self.output.reserve();
+            self.output.mark_delayed(reply_id);
+            Target::Reply(reply_id)
+        });
+        Destination {
+            connection: self.id,
+            target,
+            form,
+        }
     }
 
     /// Lets `act` execute a request whose reply does not go to the end of the output. Returns that reply, which is

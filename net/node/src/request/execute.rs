@@ -7,14 +7,13 @@ use fulmar_commands::{Route, SlicedCommand, route};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_shard::{ShardMask, ShardSet, Steps};
+use fulmar_shard::{Bug, ShardMask, ShardSet, Steps};
 
 use super::long_reply::LongReply;
 use super::news::sets_key_events;
 use super::place::scan_part;
 use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
-use crate::host::Bug;
 use crate::script::Permit;
 use crate::shards::dispatch::{Call, Dispatcher, Holding, Sender};
 use crate::shards::message::ReplyForm;
@@ -126,7 +125,7 @@ impl Client {
         };
         (request.chains.iter().flatten()).for_each(|staged| mask.insert(staged.shard));
         // A message may announce the writes before it, so it must not overtake them.
-        let is_publish = spec.is_publish() && !context.dispatcher.has_bug(Bug::PublishOvertakes);
+        let is_publish = spec.is_publish() && !Bug::PublishOvertakes.is_on();
         if !mask.is_empty() || is_exec || is_publish || spec.scope == Scope::Script {
             context.require_no_pending()?;
         }
@@ -141,13 +140,17 @@ impl Client {
         match context.take(&mask) {
             // A pipelined transaction would run unguarded after a refusal.
             Err(Halt::Refuse(CommandError::Busy))
-                if spec.id == CommandId::WATCH
-                    && !context.dispatcher.has_bug(Bug::RefusesWatch) =>
+                if spec.id == CommandId::WATCH && !Bug::RefusesWatch.is_on() =>
             {
                 return Err(Event::Turn.into());
             }
             taken => taken?,
         }
+        debug_assert!(mask.iter().all(|shard| context.tokens.holds(shard)));
+        debug_assert!(
+            mask.is_empty() || context.output.pending_count() == 0,
+            "it overtakes no earlier command"
+        );
         self.check_held(request, &mask, context)?;
         let tracking = &context.dispatcher.process().tracking;
         let executing = tracking.begin(
@@ -317,6 +320,11 @@ impl Client {
         request.chains.clear();
         (dispatcher.process().tracking).track_read(dispatcher.core(), call.spec, call.argv.args);
         let (steps, suspended) = (shards.steps, shards.suspended);
+        debug_assert!(steps.is_none() || may_take_steps, "somebody continues it");
+        debug_assert!(
+            steps.is_none() || suspended.is_none(),
+            "a script takes no steps"
+        );
         if steps.is_some() || suspended.is_some() {
             // The reply to another node has a frame even if it is empty.
             context.output.writer().truncate(replied);

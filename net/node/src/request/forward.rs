@@ -13,7 +13,7 @@ use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
 use crate::connection::translate::append_reply;
-use crate::forward::forwards::{Destination, Forward, Redirection, Target};
+use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
 use crate::forward::hot_copies::may_be_copied;
 use crate::shards::dispatch::{Dispatcher, Holding, PENDING_REPLIES_MAX, with_sink};
 use crate::shards::message;
@@ -154,8 +154,8 @@ pub(crate) enum Returned {
     Detached,
     /// It can't be executed now.
     NotNow,
-    /// Some of its keys are on this node, and others are not.
-    Split,
+    /// Only some of its keys are on this node, or it has failed after an attempt whose outcome is unknown.
+    Failed(Failure),
 }
 
 /// Executes a command that was meant for another node, but whose first key is on this node now.
@@ -172,6 +172,8 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         form,
     } = forward.destination;
     let (mut tokens, mut output) = (Tokens::new(&dispatcher.process().shards), Output::default());
+    let held_count = dispatcher.held_replies.len();
+    let failed_count = dispatcher.commands().failed_count(forward.id);
     let mut context = Context::new(connection, &mut tokens, &mut output, dispatcher);
     let attempt = forward.args.with_argv(|&argv| {
         // EVALSHA was spelled out, so the id is not its own.
@@ -179,7 +181,13 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         let request = &mut Request::parse(argv, chains, form)?;
         context.aside(target, |context| client.attempt(request, context))
     });
+    let is_split = matches!(attempt, Err(Halt::Refuse(CommandError::CrossSlot)));
+    let has_failed =
+        is_split || context.dispatcher.commands().failed_count(forward.id) > failed_count;
     match attempt {
+        Ok(_) if context.dispatcher.held_replies.len() > held_count => Returned::Detached,
+        // An error says nothing about an earlier attempt.
+        _ if has_failed && forward.may_be_executed() => Returned::Failed(Failure::Unknown),
         Ok(replies)
             if replies.is_empty()
                 && !matches!(
@@ -190,7 +198,7 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
             Returned::Detached
         }
         Ok(replies) => Returned::Done(replies),
-        Err(Halt::Refuse(CommandError::CrossSlot)) => Returned::Split,
+        Err(_) if is_split => Returned::Failed(Failure::NotExecuted),
         Err(_) => Returned::NotNow,
     }
 }

@@ -5,11 +5,11 @@
 
 use fulmar_commands::Transaction;
 use fulmar_commands::server::ScriptCommand;
-use fulmar_commands::table::{CommandId, Scope};
+use fulmar_commands::table::{CommandId, Keys, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::Encoder;
-use fulmar_shard::Outcome;
+use fulmar_shard::{Bug, Outcome};
 
 use super::admit::permit_queued;
 use super::pending::Pending;
@@ -17,10 +17,10 @@ use super::place::route::ClusterRoute;
 use super::waiting::Work;
 use super::watching::{Guards, Sequel};
 use super::{Attempt, Client, Context, Event, Halt, Request};
-use crate::connection::translate::append_reply;
+use crate::connection::segment::Shared;
+use crate::connection::translate::{LONG_REPLY_BYTES, append_reply};
 use crate::forward::forwards::{Destination, Forward, Reply, Target};
 use crate::forward::gather::{Gather, Next, Piece};
-use crate::host::Bug;
 use crate::shards::message::ReplyForm;
 
 impl Client {
@@ -123,7 +123,7 @@ impl Client {
                 continue;
             }
             let copy = match spec.scope {
-                Scope::Script if !dispatcher.has_bug(Bug::ForwardsDigestOnly) => {
+                Scope::Script if !Bug::ForwardsDigestOnly.is_on() => {
                     let copy = dispatcher.scripts.portable(spec, &args);
                     texts_bytes += copy.heap_bytes();
                     copy
@@ -133,7 +133,10 @@ impl Client {
             if texts_bytes > fulmar_commands::QUEUE_BYTES_MAX {
                 return Err(CommandError::TransactionTooLarge.into());
             }
-            gather.add(spec, copy);
+            match spec.keys {
+                Keys::All(_) if self.mode().is_cluster_aware => gather.add_own(spec, copy),
+                _ => gather.add(spec, copy),
+            }
             is_asked |= matches!(
                 spec.id,
                 CommandId::CLIENT_CACHING | CommandId::CLIENT_TRACKING
@@ -176,7 +179,16 @@ impl Client {
                 outcome,
             );
         }
-        append_reply(&reply, form, context.output.replies());
+        let (replies, budget) = (
+            context.output.replies(),
+            &context.dispatcher.process().budget,
+        );
+        match form {
+            ReplyForm::Resp(_) if reply.len() > LONG_REPLY_BYTES => {
+                replies.append_shared(&Shared::new(reply, budget));
+            }
+            _ => append_reply(&reply, form, replies),
+        }
         Ok(())
     }
 
@@ -197,6 +209,10 @@ impl Client {
                 Err(halt) => return Err(halt),
             }
         }
+        debug_assert!(
+            !gather.has_parts_in_flight(),
+            "nothing is executed after its reply"
+        );
         let random = context.dispatcher.host().random();
         Ok(gather.reply((form.version(), random), &mut |error| {
             context.dispatcher.count_error(error);
@@ -282,7 +298,7 @@ impl Client {
         if !is_queue {
             let args = &pieces[0].args.args();
             let request = &mut Request::parse(Argv { args, staged: &[] }, chains, form)?;
-            return self.execute(request, context);
+            return self.execute_paced(request, context);
         }
         let commands: Vec<_> = pieces.iter().map(|piece| piece.args.args()).collect();
         let part = Transaction::of(
@@ -292,7 +308,7 @@ impl Client {
         // It may watch keys.
         let own = std::mem::replace(&mut self.transaction, part);
         let request = &mut Request::exec(chains, form);
-        let attempt = self.execute(request, context);
+        let attempt = self.execute_paced(request, context);
         self.transaction = own;
         attempt
     }

@@ -23,6 +23,7 @@ mod gather;
 mod long_reply;
 mod matching;
 pub(crate) mod news;
+mod paced;
 pub(crate) mod pending;
 pub(crate) mod place;
 mod queue;
@@ -47,7 +48,7 @@ use fulmar_shard::StagedChain;
 pub(crate) use self::client::{Client, Origin};
 pub(crate) use self::context::Context;
 pub(crate) use self::forward::{Returned, execute_returned, try_again};
-pub(crate) use self::long_reply::LongReply;
+pub(crate) use self::long_reply::{Ending, LongReply};
 use self::place::Place;
 pub(crate) use self::queue::Rights;
 pub(crate) use self::script::{Ended, resume_script};
@@ -124,6 +125,8 @@ pub(crate) enum Event {
     Tick,
     /// Memory that other clients hold, for some seconds.
     Memory,
+    /// Replicas that lag, as long as they take data.
+    Replicas,
     /// A change in the cluster, as long as the client's patience lasts.
     Cluster,
 }
@@ -161,6 +164,10 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         let spec = request.spec;
+        debug_assert!(
+            spec.takes(request.argv.args.len()),
+            "its arguments were counted"
+        );
         if spec.has_one_key && request.first.is_none() {
             return self.route_and_attempt(request, context);
         }
@@ -175,11 +182,13 @@ impl Client {
         }
         if context.dispatcher.nodes().is_some() {
             let place = self.place(request, context.dispatcher)?;
-            if spec.is_write() || spec.id == CommandId::EXEC {
+            let may_write = spec.is_write() || spec.id == CommandId::EXEC;
+            if may_write {
                 self.record_writes(request, context.dispatcher);
             }
             self.has_used_links |= place != Place::Here;
             match place {
+                Place::Here if may_write => return self.execute_paced(request, context),
                 Place::Here => {}
                 Place::Node(node) => return self.forward(request, node, context),
                 Place::Several => return self.gather(request, context),

@@ -7,14 +7,13 @@ use fulmar_commands::scan_cursor;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::node::ForwardStatus;
-use fulmar_shard::ScanPart;
+use fulmar_shard::{Bug, ScanPart};
 
 pub(crate) use self::route::ClientMode;
 use self::route::{ClusterRoute, route_in_cluster};
 use super::{Attempt, Client, Event, Halt, Origin, Request};
 use crate::forward::forwards::Redirection;
 use crate::forward::remote_nodes::RemoteNodes;
-use crate::host::Bug;
 use crate::process::cluster::Serving;
 use crate::process::view::{Owner, View};
 use crate::shards::dispatch::Dispatcher;
@@ -80,7 +79,7 @@ impl Client {
     ) -> Attempt<Place> {
         let route = |view: &View| route_in_cluster(spec, args, view, mode);
         let view = self.require_serving(spec.is_write(), route, nodes)?;
-        let forwards_all = nodes.shared().sabotage.has(Bug::ForwardsClusterWrites);
+        let forwards_all = Bug::ForwardsClusterWrites.is_on();
         let place = match route(view) {
             ClusterRoute::Local => Place::Here,
             ClusterRoute::Sequential => place_cursor(args, view),
@@ -103,9 +102,7 @@ impl Client {
             ClusterRoute::CrossSlot | ClusterRoute::Split => Place::Several,
         };
         match self.origin {
-            Origin::Node { .. }
-                if place != Place::Here || self.is_late(spec, args, view, nodes) =>
-            {
+            Origin::Node { .. } if place != Place::Here || self.is_late(spec, args, view) => {
                 Err(Halt::Return(ForwardStatus::Moved))
             }
             Origin::Returned if place != Place::Here => Err(CommandError::CrossSlot.into()),
@@ -140,7 +137,7 @@ impl Client {
             (Serving::Outside, None) => false,
             (Serving::Outside, Some(view)) => {
                 !shared.is_down()
-                    || shared.sabotage.has(Bug::WaitsForQuorumForEver)
+                    || Bug::WaitsForQuorumForEver.is_on()
                     || leads_to_heard_node(route(view), view)
             }
             (Serving::Unconfirmed, _) | (_, None) => return Err(Event::Cluster.into()),
@@ -294,13 +291,7 @@ impl Client {
 
     /// Whether another node sent a write before this one became the owner of its keys. It was meant for an earlier
     /// owner, and has been sent again since.
-    fn is_late(
-        &self,
-        spec: &CommandSpec,
-        args: &[&[u8]],
-        view: &View,
-        nodes: &RemoteNodes<'_>,
-    ) -> bool {
+    fn is_late(&self, spec: &CommandSpec, args: &[&[u8]], view: &View) -> bool {
         let is_newer = |key| {
             let term = view.topology().copies(Range::of(key)).term;
             matches!(self.origin, Origin::Node { epoch, .. } if term > epoch)
@@ -308,7 +299,7 @@ impl Client {
         spec.is_write()
             && self.is_behind(view)
             && spec.keys_in(args).any(is_newer)
-            && !nodes.shared().sabotage.has(Bug::ExecutesLateCommands)
+            && !Bug::ExecutesLateCommands.is_on()
     }
 }
 

@@ -4,7 +4,7 @@ use fulmar_commands::Replay;
 use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Now, Outcome, ShardSet, ValueSink};
+use fulmar_shard::{Bug, Now, Outcome, ShardSet, ValueSink};
 
 use super::admit::permit_queued;
 use super::answer::answer_on_node;
@@ -12,7 +12,6 @@ use super::pending::Pending;
 use super::{Attempt, Client, Context, Request};
 use crate::admin::ClientState;
 use crate::connection::replies::Replies;
-use crate::host::Bug;
 use crate::session::clients::Registration;
 use crate::shards::dispatch::{Dispatcher, Holding, RestOfQueue, with_sink};
 use crate::shards::held_shards::HeldShards;
@@ -148,7 +147,7 @@ struct Replayer<'a, 'n> {
     counts_errors: bool,
 }
 
-impl Replay for Replayer<'_, '_> {
+impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
     fn permit(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
         match self.rights {
             Rights::Checked => Ok(()),
@@ -157,7 +156,12 @@ impl Replay for Replayer<'_, '_> {
         }
     }
 
-    fn answer(&mut self, command: &ConnectionCommand<'_>, reply: &mut dyn ReplySink) -> Outcome {
+    fn answer(
+        &mut self,
+        command: &ConnectionCommand<'_>,
+        shards: &mut HeldShards<'_, 'n>,
+        reply: &mut dyn ReplySink,
+    ) -> Outcome {
         if *command == ConnectionCommand::Monitor {
             reply.error(&CommandError::script(
                 "ERR MONITOR isn't allowed for DENY BLOCKING client",
@@ -165,9 +169,13 @@ impl Replay for Replayer<'_, '_> {
             return Outcome::Failed;
         }
         let client = (&mut *self.state, self.registration, &mut *self.news);
-        let outcome = answer_on_node(command, client, (self.dispatcher, None), reply);
-        let is_noted = self.state.tracking.is_next_noted()
-            && !self.dispatcher.has_bug(Bug::IgnoresCachingInMulti);
+        let outcome = answer_on_node(
+            command,
+            client,
+            (self.dispatcher, Some(shards.tokens)),
+            reply,
+        );
+        let is_noted = self.state.tracking.is_next_noted() && !Bug::IgnoresCachingInMulti.is_on();
         (self.dispatcher.process().tracking.executors)
             .set_keeps_values(self.dispatcher.core(), is_noted);
         outcome

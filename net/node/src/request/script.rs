@@ -9,9 +9,8 @@ use super::pending::Pending;
 use super::queue::continue_queue;
 use super::{Client, Context};
 use crate::connection::replies::Replies;
-use crate::forward::forwards::{Destination, Target};
 use crate::script::Suspended;
-use crate::shards::dispatch::{Dispatcher, LongScript, ScriptOrigin, with_sink};
+use crate::shards::dispatch::{Dispatcher, LargeWrites, LongScript, ScriptOrigin, with_sink};
 use crate::shards::message::ReplyForm;
 
 /// A step that Lua can't interrupt, such as growing a large table, delays the core's clients. After one of this length a
@@ -28,11 +27,7 @@ impl<'n> Context<'_, 'n> {
         client: &Client,
         (id, args, form): (CommandId, &[&[u8]], ReplyForm),
     ) -> &mut LongScript<'n> {
-        let target = self.aside.unwrap_or_else(|| {
-            let reply_id = self.output.reserve();
-            self.output.mark_delayed(reply_id);
-            Target::Reply(reply_id)
-        });
+        let destination = self.reply_later(form);
         let long = LongScript {
             script,
             tokens: self.tokens.split_off(shards.iter()),
@@ -41,11 +36,7 @@ impl<'n> Context<'_, 'n> {
             origin: ScriptOrigin {
                 id,
                 args: Pending::of(args),
-                destination: Destination {
-                    connection: self.id,
-                    target,
-                    form,
-                },
+                destination,
             },
             reply: Replies::default(),
             rest: None,
@@ -60,6 +51,7 @@ impl<'n> Context<'_, 'n> {
 pub(crate) struct Ended {
     pub(crate) origin: ScriptOrigin,
     pub(crate) reply: Replies,
+    pub(crate) writes: LargeWrites,
     /// The time since its first long script began.
     pub(crate) us: u64,
 }
@@ -69,6 +61,7 @@ pub(crate) struct Ended {
 pub(crate) fn resume_script(dispatcher: &mut Dispatcher<'_>, load: (bool, bool)) -> Option<Ended> {
     let process = dispatcher.process();
     let (long, slice_us) = dispatcher.long_scripts.next(load, process)?;
+    dispatcher.report_backlog();
     run_slice(long, slice_us, dispatcher)
 }
 
@@ -125,5 +118,11 @@ fn run_slice<'n>(
         }
     }
     let (origin, reply) = (long.origin, form.frame(long.reply));
-    Some(Ended { origin, reply, us })
+    let writes = long.tokens.take_large_writes();
+    Some(Ended {
+        origin,
+        reply,
+        writes,
+        us,
+    })
 }

@@ -14,7 +14,7 @@ use super::pending::Pending;
 use super::survey::{self, Survey};
 use super::wait::Acknowledged;
 use super::watching::Sequel;
-use super::{Attempt, Client, Context, Event, Halt, Request};
+use super::{Attempt, Client, Context, Ending, Event, Halt, Request};
 use crate::forward::forwards::{FORWARD_MS_MAX, Reply};
 use crate::forward::gather::Gather;
 use crate::shards::dispatch::Dispatcher;
@@ -120,6 +120,10 @@ impl Client {
         request: &mut Request<'_, '_>,
         context: &mut Context<'_, '_>,
     ) -> Result<(), Event> {
+        debug_assert!(
+            self.waiting.is_none(),
+            "no command overtakes the one that its client waits for"
+        );
         self.state.last_command = Some(request.spec.id);
         let attempt = match self.is_monitored {
             true => self.attempt_monitored(request, context),
@@ -166,6 +170,10 @@ impl Client {
 
     /// Makes `work` the rest of the present request.
     pub(super) fn begin(&mut self, work: Work, form: ReplyForm) {
+        debug_assert!(
+            self.waiting.is_none(),
+            "a client waits for one request at most"
+        );
         self.waiting = Some(Box::new(Waiting {
             work,
             form,
@@ -213,11 +221,13 @@ impl Client {
                 attempt
             }
             Work::Slices(sliced, us) => self.run_slice(sliced, us, form, context),
-            Work::LongReply(reply) => reply.step(context).map(|is_sent| {
-                if !is_sent {
+            Work::LongReply(reply) => reply.step(context).map(|ending| match ending {
+                Ending::Sent => {}
+                Ending::GivenUp => {
                     self.reads_at_once = true;
                     self.begin(reply.again(), form);
                 }
+                Ending::Broken => self.state.is_closing = true,
             }),
             Work::Gather(gather, sequel) => self.run_parts((gather, sequel), form, context),
             Work::Blocked(blocked) => self.run_blocked(blocked, form, context),
@@ -227,6 +237,7 @@ impl Client {
             Work::Sleep(args, since_us, us) => self.sleep(args, (*since_us, *us), form, context),
             Work::Save(ticket, stops) => self.await_snapshot((*ticket, *stops), form, context),
             Work::News(0) => {
+                debug_assert!(context.output.is_held, "its reply has waited");
                 context.output.is_held = false;
                 Ok(())
             }
@@ -243,7 +254,13 @@ impl Client {
             Ok(()) => return Ok(()),
             Err(Halt::Wait(Event::Cluster)) if waiting.is_late(context) => CommandError::TryAgain,
             Err(Halt::Wait(event)) => {
-                waiting.deadline.take_if(|_| event == Event::Step);
+                waiting
+                    .deadline
+                    .take_if(|_| matches!(event, Event::Step | Event::Replicas));
+                debug_assert!(
+                    self.waiting.is_none(),
+                    "a request that waits has begun no other"
+                );
                 self.waiting = Some(waiting);
                 return Err(event);
             }

@@ -25,7 +25,7 @@ use crate::process::view::{Owner, View};
 pub(super) enum Sequel {
     /// That has the versions of the watched keys with these places.
     Versions(Places<usize>),
-    /// That is of a reservation. The last of `next` is the transaction.
+    /// That is of a reservation, or of the transaction, which is the last of `next`.
     Reserving {
         next: VecDeque<Gather>,
         release: Box<Gather>,
@@ -56,12 +56,11 @@ impl Sequel {
             Self::Reply(reply) => Err(reply),
             Self::Versions(places) => Err(take_versions(&reply, places, transaction).to_vec()),
             Self::Reserving { mut next, release } => match (failure_in(&reply), next.pop_front()) {
-                (None, Some(last)) if next.is_empty() => Ok((last, None)),
+                (None, None) => Err(reply),
+                // A node that has refused its part, as for lack of memory, still has its reservations.
+                (Some(_), None) => Ok((*release, Some(Self::Reply(reply)))),
                 (None, Some(gather)) => Ok((gather, Some(Self::Reserving { next, release }))),
-                (failure, _) => Ok((
-                    *release,
-                    Some(Self::Reply(failure.unwrap_or(&reply).to_vec())),
-                )),
+                (Some(failure), Some(_)) => Ok((*release, Some(Self::Reply(failure.to_vec())))),
             },
         }
     }
@@ -94,11 +93,7 @@ fn take_versions<'r>(
 
 impl Context<'_, '_> {
     pub(super) fn new_gather(&self, is_queue: bool) -> Gather {
-        Gather::new(
-            is_queue,
-            self.waits_since(),
-            self.dispatcher.process().sabotage,
-        )
+        Gather::new(is_queue, self.waits_since())
     }
 
     /// Reads the versions of keys.

@@ -95,6 +95,9 @@ impl HttpSession {
         let unix_ms = context.dispatcher.now().unix_ms;
         let unix_seconds = u64::try_from(unix_ms / 1_000).unwrap_or(0);
         for _ in 0..COMMANDS_PER_TURN {
+            if context.dispatcher.is_slice_over() {
+                break;
+            }
             if context.output.is_full() {
                 return Stop::Wait;
             }

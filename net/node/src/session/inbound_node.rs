@@ -20,22 +20,22 @@ use self::commands::ForwardedCommand;
 use self::deferred::Deferred;
 use self::tickets::Tickets;
 use super::inbound_waits::InboundWaits;
-use super::stop::with_copy;
-use super::stop::{Served, Stop};
+use super::stop::{Served, Stop, with_copy};
 use crate::connection::output::Output;
 use crate::forward::frames::Assembly;
 use crate::forward::lateness::Lateness;
+use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::ConnectionId;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
 use crate::process::cluster::ControlMessage;
-use crate::request::Context;
-use crate::request::Halt;
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::dispatch::Holding;
+use crate::request::{Context, Halt};
+use crate::shards::dispatch::{Dispatcher, Holding};
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 256;
+/// After a batch of this length, more are likely to follow.
+const BULK_BYTES: usize = 16 * 1_024;
 /// How long writes that belong to a newer topology wait for it.
 const AHEAD_MS_MAX: u64 = 2_000;
 /// The connection is closed if the greeting takes longer than this.
@@ -130,12 +130,27 @@ impl InboundNodeSession {
     }
 
     /// Whether the other node has been silent for too long.
-    pub(crate) fn is_overdue(&self, now: Time) -> bool {
-        if !self.is_authenticated() {
-            now.ms_since(self.began) >= GREETING_MS_MAX
-        } else {
-            now.ms_since(self.heard_at) >= SILENT_MS_MAX
+    pub(crate) fn is_overdue(&self, nodes: &RemoteNodes<'_>) -> bool {
+        match &self.phase {
+            Phase::Open(_) => {
+                nodes.now().ms_since(self.heard_at) >= SILENT_MS_MAX + nodes.grace_ms()
+            }
+            _ => nodes.now().ms_since(self.began) >= GREETING_MS_MAX,
         }
+    }
+
+    /// Which of this node's `cores` serves it; `None` if it stays with the control thread.
+    pub(crate) fn core(&self, cores: u16) -> Option<usize> {
+        let Phase::Open(proven) = &self.phase else {
+            return None;
+        };
+        let offset = match proven.purpose {
+            Purpose::Control | Purpose::Relay => return None,
+            // Its ranges have the same home on both nodes.
+            Purpose::Replicate if proven.cores == cores => 0,
+            Purpose::Replicate | Purpose::Forward => proven.node.0 % u64::from(cores),
+        };
+        usize::try_from((offset + u64::from(proven.core)) % u64::from(cores)).ok()
     }
 
     pub(crate) fn has_pending(&self) -> bool {
@@ -187,10 +202,14 @@ impl InboundNodeSession {
 
     fn decode(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
         let mut consumed = 0;
+        let is_on_control = context.dispatcher.is_control();
         for _ in 0..FRAMES_PER_TURN {
-            if context.output.is_full() {
+            if context.output.is_full() || is_on_control && self.core(1).is_some() {
                 let stop = Stop::Wait;
                 return Served { consumed, stop };
+            }
+            if self.generation.is_some() && context.dispatcher.is_slice_over() {
+                break;
             }
             if let Some(stop) = self.run_complete(context) {
                 return Served { consumed, stop };
@@ -283,14 +302,12 @@ impl InboundNodeSession {
             }
             (Frame::Control(message), Purpose::Control) => {
                 // The level may have risen since the greeting.
-                let nodes = context.dispatcher.nodes();
-                if nodes.is_some_and(|nodes| proven.format_level < nodes.format_level()) {
+                let nodes = context.dispatcher.nodes()?;
+                if proven.format_level < nodes.format_level() {
                     return self.leave(Goodbye::Version, context);
                 }
                 let (from, bytes) = (proven.node, message.to_vec());
-                context
-                    .dispatcher
-                    .send_to_control(ControlMessage { from, bytes });
+                nodes.shared().enqueue(ControlMessage { from, bytes });
                 None
             }
             _ => self.leave(Goodbye::Protocol, context),
@@ -416,7 +433,11 @@ impl InboundNodeSession {
         let Some((header, shard)) = header_of(input, proven, context) else {
             return Err(self.leave(Goodbye::Protocol, context));
         };
-        if !context.tokens.try_take(shard) {
+        let is_taken = context.tokens.try_take(shard);
+        if !is_taken || input.len() >= BULK_BYTES {
+            context.dispatcher.prefer_replication();
+        }
+        if !is_taken {
             return Err(Some(Stop::Again));
         }
         Ok((header, shard))
@@ -436,6 +457,9 @@ impl InboundNodeSession {
         };
         let now = context.dispatcher.now();
         let time = now.cluster_time();
+        // The primary has had its reserve for these writes.
+        let budget = &context.dispatcher.process().budget;
+        let _claim = budget.is_full().then(|| budget.claim(0, context.tokens));
         let sent_ms = self.sent_ms;
         let late_ms = sent_ms.map_or(0, |sent_ms| self.lateness.of(sent_ms, time));
         let applied = context

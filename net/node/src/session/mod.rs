@@ -350,10 +350,10 @@ impl Session {
     }
 
     /// Whether the node that has connected has been silent for too long.
-    pub(crate) fn is_overdue(&self, now: Now) -> bool {
-        match self {
-            Self::InboundNode(session) => session.is_overdue(now.cluster_time()),
-            Self::Relay(session) => session.is_overdue(now.time),
+    pub(crate) fn is_overdue(&self, dispatcher: &Dispatcher<'_>) -> bool {
+        match (self, dispatcher.nodes()) {
+            (Self::InboundNode(session), Some(nodes)) => session.is_overdue(nodes),
+            (Self::Relay(session), _) => session.is_overdue(dispatcher.now().time),
             _ => false,
         }
     }

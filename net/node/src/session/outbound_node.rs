@@ -91,12 +91,12 @@ impl OutboundNodeSession {
                 } => {
                     if let Frame::Part(part) = &frame
                         && let Some(nodes) = context.dispatcher.nodes_mut()
-                        && let Some(is_only_copy) = nodes.awaiting(part).map(|one| one.may_write())
+                        && let Some(frame) = nodes.awaiting(part).map(|one| one.kind_of_reply())
                     {
                         let memory = &mut context.dispatcher.memory;
                         match memory.admit_frame(
                             (id, &mut self.holding),
-                            (part.bytes.len(), is_only_copy),
+                            (part.bytes.len(), frame),
                             context.tokens,
                             now,
                         ) {

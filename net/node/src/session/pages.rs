@@ -17,6 +17,14 @@ const STYLES: &str = concat!(
     include_str!("page/page.css")
 );
 
+/// A node whose replicas no longer fit says so, but stays ready: only its clients can make room.
+fn ready(process: &Process) -> String {
+    match (process.cluster.as_ref()).and_then(|shared| shared.admin.status().waiting_for) {
+        Some(what) => serde_json::json!({"status": "ready", "waiting_for": what}).to_string(),
+        None => r#"{"status":"ready"}"#.to_owned(),
+    }
+}
+
 /// Why a load balancer should not use this node, as JSON; `None` if it is ready.
 fn unready(process: &Process) -> Option<String> {
     if process.is_draining() {
@@ -48,7 +56,7 @@ pub(super) fn answer(
     match page {
         Page::Healthz => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ok"}"#),
         Page::Readyz => match unready(process) {
-            None => encoder.page(Status::Ok, ContentType::Json, br#"{"status":"ready"}"#),
+            None => encoder.page(Status::Ok, ContentType::Json, ready(process).as_bytes()),
             Some(why) => encoder.page(
                 Status::ServiceUnavailable,
                 ContentType::Json,

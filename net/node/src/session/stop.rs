@@ -2,7 +2,7 @@
 
 use crate::request::{Client, Context, Event};
 
-/// The most commands of a connection that are executed in one turn.
+/// The most commands of a connection that are executed in one turn, however fast they are.
 pub(super) const COMMANDS_PER_TURN: usize = 128;
 /// A client that is not authenticated is disconnected when it leaves more replies unread.
 pub(super) const UNPROVEN_OUTPUT_BYTES_MAX: usize = 16 * 1_024;
@@ -43,6 +43,10 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
         (Event::Turn | Event::Step, _) | (Event::Cluster, None) => Stop::Again,
         (Event::Reply | Event::Memory | Event::Element, _) => Stop::Wait,
         (Event::Tick, _) => Stop::Later,
+        (Event::Replicas, _) => {
+            context.dispatcher.wait_for_replicas(context.id);
+            Stop::Wait
+        }
         (Event::Cluster, Some(nodes)) => {
             nodes.park(context.id);
             Stop::Wait
@@ -82,7 +86,8 @@ pub(super) fn stop_after(
     context: &mut Context<'_, '_>,
 ) -> Option<Stop> {
     match submitted {
-        Ok(()) => client.state.is_closing.then_some(Stop::Close),
+        Ok(()) if client.state.is_closing => Some(Stop::Close),
+        Ok(()) => context.dispatcher.is_slice_over().then_some(Stop::Again),
         Err(event) => Some(stop_for(event, context)),
     }
 }

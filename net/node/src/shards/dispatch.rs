@@ -17,27 +17,31 @@ pub(crate) mod blocked;
 mod cleanups;
 mod long_scripts;
 mod memory;
+mod replicas;
 mod stats;
+mod time_slice;
 mod upkeep;
 mod wakeups;
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_commands::execute;
-use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{
-    Access, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single, StagedChain,
-    ValueSink,
+    Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single,
+    StagedChain, ValueSink,
 };
 
 use self::batches::Outboxes;
 pub(crate) use self::cleanups::Cleanups;
 pub(crate) use self::long_scripts::{LongScript, LongScripts, RestOfQueue, ScriptOrigin};
-pub(crate) use self::memory::{Holding, Memory, Transit};
+pub(crate) use self::memory::{FrameOf, Holding, Memory, Transit};
+pub(crate) use self::replicas::{HeldReply, LargeWrites};
 use self::stats::SLOW_REPLY_BYTES;
 use self::upkeep::{AppliedSettings, shard_bytes};
 pub(crate) use self::wakeups::Wakeups;
@@ -48,12 +52,11 @@ use crate::admin::{ClientState, Endpoint};
 use crate::config::Dispatch;
 use crate::connection::output::Output;
 use crate::connection::replies::Replies;
+use crate::control::shard_work::ShardWorker;
 use crate::forward::forwards::FORWARD_MS_MAX;
 use crate::forward::remote_nodes::RemoteNodes;
-use crate::host::Bug;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
-use crate::process::cluster::ControlMessage;
 use crate::process::{CoreHandle, Counters, Process};
 use crate::push::pubsub::publisher::Publisher;
 use crate::request::{Attempt, Event};
@@ -110,6 +113,12 @@ pub(crate) struct Dispatcher<'n> {
     handle: &'n CoreHandle,
     placement: Placement<'n>,
     clock: TurnClock<'n>,
+    /// What the commands of the present time slice have taken.
+    slice_us: Cell<u64>,
+    worker: ShardWorker,
+    /// Until then, slow clients leave the core to replication.
+    rests_until_ms: u64,
+    pub(crate) held_replies: Vec<HeldReply>,
     /// The key of the input that is being received, if that has been routed already.
     pub(crate) prefetched: Option<Prefetched>,
     pub(crate) scripts: Rc<CoreScripts<'n>>,
@@ -137,7 +146,11 @@ impl<'n> Dispatcher<'n> {
         Self {
             process,
             own,
-            handle: &process.cores[index],
+            handle: process.thread(index),
+            slice_us: Cell::new(0),
+            worker: ShardWorker::default(),
+            rests_until_ms: 0,
+            held_replies: Vec::new(),
             placement: Placement {
                 homes: &process.homes,
                 hasher: process.hasher,
@@ -194,14 +207,14 @@ impl<'n> Dispatcher<'n> {
         &*self.process.host
     }
 
-    #[inline]
-    pub(crate) fn has_bug(&self, bug: Bug) -> bool {
-        self.process.sabotage.has(bug)
-    }
-
     /// The index of this core.
     pub(crate) fn core(&self) -> usize {
         self.own.index()
+    }
+
+    /// Whether this is the control thread, which has no shard.
+    pub(crate) fn is_control(&self) -> bool {
+        self.core() == self.process.cores.len()
     }
 
     pub(crate) fn own_shard(&self) -> ShardIndex {
@@ -233,9 +246,11 @@ impl<'n> Dispatcher<'n> {
 
     pub(crate) fn start_turn(&mut self) {
         self.clock.read();
+        self.begin_slice();
         self.handshakes_left = HANDSHAKES_PER_TURN;
         self.is_only_one = self.process.serving() == 1;
         if let Some(nodes) = &mut self.nodes {
+            self.handle.counters.turn_at.set(self.clock.now().time.0);
             nodes.start_turn(self.clock.now().cluster_time());
         }
         if !self.cleanups.is_empty() {
@@ -358,8 +373,15 @@ impl<'n> Dispatcher<'n> {
         shards: &mut impl ShardSet,
         out: &mut Replies,
     ) {
+        debug_assert!(!self.is_control(), "the control thread executes no command");
+        debug_assert_eq!(
+            chains.len(),
+            call.argv.staged.len(),
+            "each staged argument has a chain"
+        );
         let (timing, start) = (self.start_timing(call), out.bytes.len());
         let outcome = match *call.form {
+            _ if self.memory.is_full => self.execute_when_full(call, chains, shards, out),
             ReplyForm::Resp(version) => execute(
                 call.spec,
                 *call.argv,
@@ -380,6 +402,29 @@ impl<'n> Dispatcher<'n> {
             self.record(call, timing, outcome, &out.bytes[start..]);
         }
         self.count(call.spec.id, outcome);
+    }
+
+    /// Lets the writes that Redis allows on a full server use the reserve, and keeps the others from filling it.
+    #[cold]
+    fn execute_when_full(
+        &self,
+        call: Call<'_>,
+        chains: &mut [Option<StagedChain>],
+        shards: &mut dyn ShardSet,
+        out: &mut Replies,
+    ) -> Outcome {
+        let (budget, flags) = (&self.process.budget, call.spec.flags);
+        let stores = flags.contains(Flags::DENY_OOM);
+        let drains = !stores && flags.contains(Flags::WRITE) && !Bug::RefusesDrainWhenFull.is_on();
+        let is_memcached = matches!(call.form, ReplyForm::Memcached(_));
+        if stores && !is_memcached && chains.is_empty() && budget.is_reserve_low(shards) {
+            with_sink(*call.form, out, |sink| {
+                sink.error(&CommandError::OutOfMemory);
+            });
+            return Outcome::Failed;
+        }
+        let _claim = drains.then(|| budget.claim_all(shards));
+        self.execute_in_form(call, chains, shards, out)
     }
 
     #[inline(never)]
@@ -472,24 +517,6 @@ impl<'n> Dispatcher<'n> {
         }
     }
 
-    /// Sends the writes of this core's shard to their copies on other nodes.
-    pub(crate) fn replicate(&mut self) {
-        let Some(nodes) = &mut self.nodes else {
-            return;
-        };
-        let mut tokens = Tokens::new(&self.process.shards);
-        self.has_unsent_writes =
-            !tokens.try_take(self.own) || nodes.replicate(tokens.shard(self.own), self.clock.now());
-    }
-
-    /// Passes a message of another node's coordinator to the first core.
-    pub(crate) fn send_to_control(&mut self, message: ControlMessage) {
-        if let Some(nodes) = &self.nodes {
-            nodes.shared().enqueue(message);
-            self.wakeups.has_sent_to_control = true;
-        }
-    }
-
     /// A shard has writes to replicate: its core is informed at the end of the turn.
     pub(crate) fn note_written(&mut self, shard: ShardIndex) {
         if shard != self.own && !self.wakeups.written.contains(&shard) {
@@ -521,6 +548,7 @@ impl<'n> Dispatcher<'n> {
             may_take_steps: false,
             waiter: None,
             steps: None,
+            has_shortage: false,
         }
     }
 
@@ -536,6 +564,10 @@ impl<'n> Dispatcher<'n> {
             priority.leave(contender);
             return true;
         }
+        debug_assert!(
+            tokens.held().next().is_none(),
+            "a command takes all its tokens or none"
+        );
         self.counters().borrows_failed.add(1);
         if shards.iter().nth(1).is_some() {
             self.process.snapshots.note_contention(self.now());

@@ -10,8 +10,10 @@ use fulmar_commands::QUEUE_BYTES_MAX;
 use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::command::Eval;
-use fulmar_shard::{Access, Budget, Held, Steps, Waiter};
-use fulmar_shard::{Databases, Now, Outcome, Placement, ScanPart, Shard, ShardSet, ValueSink};
+use fulmar_shard::{
+    Access, Budget, Databases, Held, Now, Outcome, Placement, ScanPart, Shard, ShardSet, Steps,
+    ValueSink, Waiter,
+};
 
 use super::token::Tokens;
 use crate::admin::{ClientState, Endpoint};
@@ -45,6 +47,7 @@ pub(crate) struct HeldShards<'t, 'n> {
     /// A command on a large collection leaves its rest in `steps`. Otherwise it keeps the core until it ends.
     pub(crate) may_take_steps: bool,
     pub(crate) steps: Option<Steps>,
+    pub(crate) has_shortage: bool,
     /// A command that finds no element waits as this. Otherwise it replies with null.
     pub(crate) waiter: Option<Arc<Waiter>>,
 }
@@ -83,6 +86,14 @@ impl ShardSet for HeldShards<'_, '_> {
     fn reply_bytes_max(&self) -> usize {
         let config = &self.publisher.process.config;
         config.client_buffer_bytes_max.max(QUEUE_BYTES_MAX)
+    }
+
+    fn note_shortage(&mut self) {
+        self.has_shortage = true;
+    }
+
+    fn take_shortage(&mut self) -> bool {
+        std::mem::take(&mut self.has_shortage)
     }
 
     fn visible(&self) -> Range<usize> {

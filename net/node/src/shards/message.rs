@@ -14,6 +14,7 @@ use crate::connection::output::ReplyId;
 use crate::connection::replies::Replies;
 use crate::connection::segment::Segment;
 use crate::host::ConnectionId;
+use crate::shards::dispatch::LargeWrites;
 
 /// The most batches that one core may have at another.
 pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 8;
@@ -125,6 +126,10 @@ pub(crate) struct Batch {
     pub(crate) sender: usize,
     /// The index of the shard's core.
     pub(crate) home: usize,
+    /// Its commands have used up a time slice.
+    pub(crate) is_slow: bool,
+    /// The replies that must be held until the replicas have their writes.
+    pub(crate) large_writes: Vec<((ConnectionId, ReplyId), LargeWrites)>,
     requests: Vec<Request>,
     /// The arguments, each after its length.
     bytes: Vec<u8>,
@@ -142,7 +147,7 @@ pub(crate) enum Attempt {
     Done,
     /// It was not executed: its keys are on another node.
     NotOwned,
-    /// It was not executed: the writes of its keys are paused for a moment.
+    /// It was not executed: the writes of its keys are paused for a moment, or the turn is over.
     Paused,
 }
 
@@ -159,6 +164,8 @@ impl Batch {
         Self {
             sender,
             home: sender,
+            is_slow: false,
+            large_writes: Vec::new(),
             requests: Vec::new(),
             bytes: Vec::new(),
             bytes_read: 0,
@@ -236,6 +243,7 @@ impl Batch {
             start = end;
             passed += request.args_count;
         }
+        self.is_slow = false;
         self.requests.clear();
         self.bytes.clear();
         self.bytes_read = 0;

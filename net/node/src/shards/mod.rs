@@ -6,3 +6,4 @@ pub(crate) mod dispatch;
 pub(crate) mod held_shards;
 pub(crate) mod message;
 pub(crate) mod token;
+pub(crate) mod write_gate;

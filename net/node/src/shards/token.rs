@@ -76,6 +76,10 @@ impl<T> TokenCell<T> {
     }
 
     fn release(&self) {
+        debug_assert!(
+            self.taken.load(Ordering::Relaxed),
+            "only its holder releases a token"
+        );
         self.taken.store(false, Ordering::Release);
     }
 }
@@ -153,6 +157,19 @@ impl<'n, T> Tokens<'n, T> {
     pub(crate) fn held(&self) -> impl Iterator<Item = ShardIndex> {
         let all = (0..).map(ShardIndex).take(self.cells.len());
         all.filter(|&shard| self.holds(shard))
+    }
+
+    /// Visits each shard whose token is held.
+    #[inline]
+    pub(crate) fn for_each(&mut self, mut visit: impl FnMut(&mut T)) {
+        for index in 0..self.words_used {
+            let mut word = self.held[index];
+            while word != 0 {
+                let shard = u16::try_from(index * 64 + word.trailing_zeros() as usize);
+                visit(self.shard(ShardIndex(shard.expect("at most 1,024 shards"))));
+                word &= word - 1;
+            }
+        }
     }
 
     /// Tells others for how long the held tokens are taken.

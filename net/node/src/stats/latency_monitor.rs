@@ -18,6 +18,8 @@ pub(crate) const SAMPLED: u64 = 16;
 
 /// A command of a fast kind takes less than this, unless it copies a long value.
 const FAST_US_MAX: u64 = 999;
+/// With more arguments, no command is fast.
+const FAST_ARGS_MAX: usize = 64;
 
 /// The limits, and the commands that exceeded them.
 pub(crate) struct LatencyMonitor {
@@ -66,7 +68,10 @@ impl LatencyMonitor {
                 spec.id,
                 CommandId::SET | CommandId::SETEX | CommandId::PSETEX
             );
-        !is_fast || !argv.staged.is_empty() || self.is_slow(FAST_US_MAX)
+        !is_fast
+            || argv.args.len() > FAST_ARGS_MAX
+            || !argv.staged.is_empty()
+            || self.is_slow(FAST_US_MAX)
     }
 
     /// Whether LATENCY includes it.

@@ -229,6 +229,12 @@ impl Access {
             let (reason, advice) = (reason(&error), self.host.access_advice(path, &error));
             format!("Error loading ACLs, opening file '{shown}': {reason}{advice}")
         })?;
+        let mut lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
+        if lines.all(|line| line.is_empty() || line.starts_with(b"#")) {
+            tracing::warn!(
+                "the ACL file {shown} is empty, so there is only the default user, who has all rights"
+            );
+        }
         let mut users = Users::clone(&self.users());
         let loaded = users.load(&text);
         loaded.map(|()| users).map_err(|errors| {

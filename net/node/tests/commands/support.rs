@@ -300,7 +300,7 @@ impl Rig {
     }
 
     /// Calls `run` with exactly these shards held.
-    fn hold<R>(&mut self, mask: &ShardMask, run: impl FnOnce(&mut dyn ShardSet, Now) -> R) -> R {
+    fn hold<R>(&mut self, mask: &ShardMask, run: impl FnOnce(&mut Held<'_, '_>, Now) -> R) -> R {
         let wanted = self
             .shards
             .iter_mut()
@@ -341,13 +341,18 @@ struct Answerer<'a> {
     now: Now,
 }
 
-impl Replay for Answerer<'_> {
+impl<Shards> Replay<Shards> for Answerer<'_> {
     fn permit(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
         let checked = permit(spec, args, self.state, &mut TestNode, self.now);
         checked.map_err(CommandError::NoLongerPermitted)
     }
 
-    fn answer(&mut self, command: &ConnectionCommand<'_>, reply: &mut dyn ReplySink) -> Outcome {
+    fn answer(
+        &mut self,
+        command: &ConnectionCommand<'_>,
+        _: &mut Shards,
+        reply: &mut dyn ReplySink,
+    ) -> Outcome {
         execute_connection(command, self.state, &mut TestNode, self.now, reply)
     }
 

@@ -8,11 +8,18 @@ use fulmar_node::host::Delivery;
 #[derive(Default)]
 #[repr(C)]
 struct TcpInfo {
-    _before: [u32; 6],
+    _before: [u32; 4],
+    segment_bytes: u32,
+    _received_segment_bytes: u32,
     unacknowledged_segments: u32,
     _between: [u32; 19],
     _rates: [u64; 2],
     acknowledged_bytes: u64,
+    _counts: [u32; 4],
+    unsent_bytes: u32,
+    _behind: [u32; 20],
+    /// Stays 0 before Linux 5.4.
+    window_bytes: u32,
 }
 
 pub(crate) fn delivery(socket: &impl AsFd) -> Option<Delivery> {
@@ -28,5 +35,6 @@ pub(crate) fn delivery(socket: &impl AsFd) -> Option<Delivery> {
     (result == 0).then_some(Delivery {
         acknowledged_bytes: info.acknowledged_bytes,
         is_in_flight: info.unacknowledged_segments > 0,
+        is_receiver_full: info.unsent_bytes > 0 && info.window_bytes < info.segment_bytes,
     })
 }

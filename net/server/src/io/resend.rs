@@ -63,8 +63,8 @@ mod tests {
     #[test]
     fn both_ends_of_a_connection_between_nodes_send_early_again() {
         let ip = Ipv4Addr::LOCALHOST.into();
-        let (mut listeners, _udp, port) = bind(ip, 0, 1).expect("a free port");
-        let listener = TcpListener::from(listeners.remove(0));
+        let (listener, _udp, port) = bind(ip, 0).expect("a free port");
+        let listener = TcpListener::from(listener);
         let address = SocketAddr::new(ip, port);
         let connecting = socket_for(address).expect("a socket");
         connecting.set_nonblocking(false).expect("it waits");

@@ -13,6 +13,7 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, getpeername, getsockname,
     recvmsg, send, shutdown,
 };
+use socket2::SockRef;
 
 use super::delivery::delivery;
 use super::listener;
@@ -60,6 +61,10 @@ impl Socket for KernelSocket {
 
     fn delivery(&self) -> Option<Delivery> {
         delivery(&self.0)
+    }
+
+    fn set_send_timeout(&self, ms: u64) {
+        let _ = SockRef::from(&self.0).set_tcp_user_timeout(Some(Duration::from_millis(ms)));
     }
 
     fn drop_unsent_at_close(&self) {

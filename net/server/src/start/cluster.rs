@@ -1,7 +1,7 @@
 //! The cluster's part in the start of a server: its ports and its directory.
 
 use fulmar_cluster::NodeId;
-use fulmar_node::{ClusterConfig, Config, MemberParts, Port};
+use fulmar_node::{ClusterConfig, Config, Listener, MemberParts, Port};
 
 use super::error::StartError;
 use super::listeners::Listeners;
@@ -24,8 +24,11 @@ pub(super) fn prepare(
     };
     let replica_port = listeners.add(wanted, Port::Replica)?;
     let bind = config.bind.first().ip();
-    let prepared = Prepared::new(cluster, bind, usize::from(config.shards), fresh)?;
-    listeners.give(prepared.listeners, Port::Node, false);
+    let prepared = Prepared::new(cluster, bind, fresh)?;
+    listeners.for_control = vec![Listener::new(
+        Box::new(KernelSocket(prepared.listener)),
+        Port::Node,
+    )];
     // With mapped ports, this additional port may not be mapped.
     let is_mapped = cluster.announce_port.is_some();
     let wanted = cluster.client_port.or_else(|| is_mapped.then_some(0));

@@ -16,6 +16,7 @@ use crate::io::unix_socket::SocketFile;
 pub(super) struct Listeners {
     pub(super) places: Vec<Place>,
     pub(super) by_core: Vec<Vec<Listener>>,
+    pub(super) for_control: Vec<Listener>,
 }
 
 impl Listeners {
@@ -32,6 +33,7 @@ impl Listeners {
         }
         Ok(Self {
             places,
+            for_control: Vec::new(),
             by_core: (0..config.shards).map(|_| Vec::new()).collect(),
         })
     }
@@ -153,7 +155,7 @@ impl Listeners {
     }
 
     /// Gives each core one of these sockets.
-    pub(super) fn give(&mut self, sockets: Vec<OwnedFd>, service: Port, is_encrypted: bool) {
+    fn give(&mut self, sockets: Vec<OwnedFd>, service: Port, is_encrypted: bool) {
         for (core, socket) in self.by_core.iter_mut().zip(sockets) {
             let socket = Box::new(KernelSocket(socket));
             core.push(match is_encrypted {

@@ -164,7 +164,9 @@ impl Server {
             addresses: listeners.places.iter().map(|place| place.ip).collect(),
         };
         let node = Arc::new(boot.finish(shards, threads.io, member)?);
-        let works = listeners.by_core.into_iter().enumerate();
+        let works = (listeners.by_core.into_iter())
+            .chain([listeners.for_control])
+            .enumerate();
         let cores = threads.serve(works.map(|(index, listeners)| Work {
             node: Arc::clone(&node),
             index,
@@ -224,15 +226,17 @@ pub fn base_bytes_max(shards: u16) -> u64 {
     BASE_BYTES_MAX + u64::from(shards) * BASE_BYTES_MAX_PER_SHARD
 }
 
-/// The CPUs on which each shard's thread may run.
+/// The CPUs on which each thread may run. The control thread may use those of all cores.
 fn cpus_of_threads(config: &Config) -> Vec<Vec<usize>> {
     let count = usize::from(config.shards);
-    match config.are_pinned {
+    let mut cpus = match config.are_pinned {
         true => { config.cpus.iter().cycle().take(count) }
             .map(|&cpu| vec![cpu])
             .collect(),
         false => numa::cpus_beside_shards(count, &config.cpus),
-    }
+    };
+    cpus.resize(config.threads_count(), config.cpus.clone());
+    cpus
 }
 
 /// Creates each shard on the socket of its core, since its tables are allocated close to the CPU that uses

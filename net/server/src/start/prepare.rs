@@ -56,10 +56,10 @@ pub enum ClusterStartError {
 pub(crate) struct Prepared {
     pub(crate) state: State,
     pub(crate) directory: Directory,
-    /// One listener per core, for other nodes.
-    pub(crate) listeners: Vec<OwnedFd>,
+    /// For other nodes.
+    pub(crate) listener: OwnedFd,
     pub(crate) udp: UdpSocket,
-    /// The port of the listeners and the datagram socket.
+    /// The port of the listener and the datagram socket.
     pub(crate) port: u16,
 }
 
@@ -72,7 +72,6 @@ impl Prepared {
     pub(crate) fn new(
         config: &ClusterConfig,
         ip: IpAddr,
-        cores_count: usize,
         fresh: NodeId,
     ) -> Result<Self, ClusterStartError> {
         let path = &config.directory;
@@ -88,38 +87,35 @@ impl Prepared {
         let stored = directory.load().map_err(refuse)?;
         let state = State::for_start(stored.as_deref(), fresh)
             .ok_or_else(|| ClusterStartError::NoState(path.clone()))?;
-        let (listeners, udp, port) = bind(ip, config.port, cores_count)
+        let (listener, udp, port) = bind(ip, config.port)
             .map_err(|(address, error)| ClusterStartError::Listen { address, error })?;
         directory.store(&state.encode()).map_err(refuse)?;
         Ok(Self {
             state,
             directory,
-            listeners,
+            listener,
             udp,
             port,
         })
     }
 }
 
-/// Creates listeners and a datagram socket with the same port.
+/// Creates a listener and a datagram socket with the same port.
 pub(crate) fn bind(
     ip: IpAddr,
     port: u16,
-    count: usize,
-) -> Result<(Vec<OwnedFd>, UdpSocket, u16), (SocketAddr, io::Error)> {
+) -> Result<(OwnedFd, UdpSocket, u16), (SocketAddr, io::Error)> {
     let mut attempts = 0;
     loop {
         let refused = |error| (SocketAddr::new(ip, port), error);
-        let (listeners, bound) = listen(ip, port, count).map_err(refused)?;
+        let (mut sockets, bound) = listen(ip, port, 1).map_err(refused)?;
+        let listener = sockets.remove(0);
         attempts += 1;
         match UdpSocket::bind(SocketAddr::new(ip, bound)) {
             Ok(udp) => {
                 udp.set_nonblocking(true).map_err(refused)?;
-                listeners
-                    .iter()
-                    .try_for_each(resend_early)
-                    .map_err(refused)?;
-                return Ok((listeners, udp, bound));
+                resend_early(&listener).map_err(refused)?;
+                return Ok((listener, udp, bound));
             }
             // The port that the kernel has chosen for TCP may be in use for UDP.
             Err(_) if port == 0 && attempts < PORT_ATTEMPTS => {}

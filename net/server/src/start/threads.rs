@@ -204,16 +204,18 @@ fn run<B: Backend>(
         backend.close();
         return Ok(());
     };
-    // If a core ends, whatever the reason, the others must not wait for it.
-    let _stop = StopAtEnd(&work.node);
-    work.node.core(work.index, backend, work.listeners).run()
+    let mut guard = AbortOnFailure(Some(&work.node));
+    work.node.core(work.index, backend, work.listeners).run()?;
+    // The control thread ends before the last snapshot is written.
+    guard.0.take();
+    Ok(())
 }
 
-/// Stops the node when a core ends, even by a panic or an error.
-struct StopAtEnd<'n>(&'n Node);
+/// Stops the node when a core ends by a panic or an error, so that the others don't wait for it.
+struct AbortOnFailure<'n>(Option<&'n Node>);
 
-impl Drop for StopAtEnd<'_> {
+impl Drop for AbortOnFailure<'_> {
     fn drop(&mut self) {
-        self.0.abort();
+        self.0.inspect(|node| node.abort());
     }
 }

@@ -46,6 +46,8 @@ impl Running {
             rebuild_delay: Duration::ZERO,
             repeats_writes: false,
             drain_timeout: Duration::from_secs(20),
+            hang_timeout: Duration::from_secs(60),
+            replica_lag_ms_max: 250,
             format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: b"secret".to_vec(),
         };

@@ -109,6 +109,8 @@ pub(crate) fn config(secret: &[u8], join: Vec<SocketAddr>, directory: &Path) -> 
             rebuild_delay: Duration::from_secs(60),
             repeats_writes: false,
             drain_timeout: Duration::from_secs(20),
+            hang_timeout: Duration::from_secs(60),
+            replica_lag_ms_max: 250,
             format_level: fulmar_cluster::FormatLevel::NEWEST,
             secret: secret.to_vec(),
         }),

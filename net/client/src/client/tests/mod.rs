@@ -83,7 +83,12 @@ async fn a_write_whose_outcome_is_unknown_is_sent_again_only_if_that_does_no_har
     let map = Map::default();
     let node = map.node(|_| Action::Close).await;
     map.set_all(1, &node.address);
-    let client = connect(&node, options().retries_max(3)).await;
+    // A time-out on a busy machine would use up retries.
+    let patient = options()
+        .timeout(300 * SHORT)
+        .connect_timeout(100 * SHORT)
+        .reply_timeout(100 * SHORT);
+    let client = connect(&node, patient.retries_max(3)).await;
     let error = client.increment("n", 1).await.expect_err("it closes");
     assert!(error.may_have_been_applied());
     assert!(

@@ -134,6 +134,7 @@ impl ClusterView {
             ("hot_copy_reads", counts.hot_copy_reads),
             ("elections", counts.elections),
             ("lost_ranges", counts.lost_ranges),
+            ("writes_given_up", counts.writes_given_up),
             ("divergences", counts.divergences),
             ("abandoned_decisions", counts.abandoned_decisions),
             ("aborted_hand_overs", counts.aborted_hand_overs),

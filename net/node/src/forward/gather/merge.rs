@@ -80,6 +80,11 @@ impl Whole {
             ([(_, error), ..], ..) if is_begun && says_not_executed(error) => {
                 return out.extend([PARTLY_EXECUTED, &error[1..]].concat());
             }
+            ([], [(_, reply)], _) if reply.len() > out.len() => {
+                // A long reply is not copied.
+                let before = std::mem::replace(out, replies.swap_remove(0).1);
+                return drop(out.splice(..0, before));
+            }
             ([(_, reply), ..], ..)
             | ([], [(_, reply)], _)
             | ([], [(_, reply), ..], Some(Merge::Ok)) => {

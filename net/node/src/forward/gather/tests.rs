@@ -6,13 +6,13 @@ use fulmar_protocol::resp::RespVersion;
 
 use super::{FORWARD_MS_MAX, Gather, Next, Part};
 use crate::forward::forwards::{Destination, Failure, Forward, Reply, Target};
-use crate::host::{ConnectionId, Sabotage};
+use crate::host::ConnectionId;
 use crate::request::pending::Pending;
 use crate::request::place::route::tests::view;
 use crate::shards::message::ReplyForm;
 
 fn gather(is_queue: bool, commands: &[&str]) -> Gather {
-    let mut gather = Gather::new(is_queue, Time(0), Sabotage::default());
+    let mut gather = Gather::new(is_queue, Time(0));
     for command in commands {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         gather.add(lookup(&args).expect("a command"), Pending::of(&args));

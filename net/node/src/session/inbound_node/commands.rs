@@ -12,19 +12,19 @@ use fulmar_protocol::node::{
     MoreArguments, OutOfStep, PART_BYTES_MAX, Part, ReplyForm, Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
+use fulmar_shard::Bug;
 
 use super::deferred::{DeferredCommand, State, ranges_of};
 use super::{Context, InboundNodeSession, Phase, Stop};
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
 use crate::forward::hot_copies::may_be_copied;
+use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
-use crate::host::Bug;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::process::cluster::Serving;
-use crate::request::survey;
-use crate::request::{Attempt, Client, Event, Halt, Origin, Request, news};
-use crate::shards::dispatch::with_sink;
+use crate::request::{Attempt, Client, Ending, Event, Halt, Origin, Request, news, survey};
+use crate::shards::dispatch::{FrameOf, with_sink};
 use crate::shards::message::{self, Keep};
 use crate::stats::overview::Overview;
 
@@ -158,7 +158,7 @@ impl InboundNodeSession {
         );
         (context.dispatcher.memory).admit_frame(
             holder,
-            (PART_BYTES_MAX, false),
+            (PART_BYTES_MAX, FrameOf::Command),
             context.tokens,
             now,
         )
@@ -172,6 +172,10 @@ impl InboundNodeSession {
     /// A complete command is the next to be executed.
     fn end(&mut self, place: usize) {
         if self.assemblies[place].is_complete() {
+            debug_assert!(
+                self.complete.is_none(),
+                "the command before it has been executed"
+            );
             self.complete = Some(self.assemblies.swap_remove(place));
         }
     }
@@ -223,7 +227,7 @@ impl InboundNodeSession {
         let is_next =
             self.deferred.is_empty() || !self.deferred.delays(&ranges_of(args, context.dispatcher));
         let mut state = State::Waiting;
-        if is_next || context.dispatcher.has_bug(Bug::OvertakesDeferred) {
+        if is_next || Bug::OvertakesDeferred.is_on() {
             match self.attempt(&forwarded, args, context) {
                 Ok(Some(begun)) => state = begun,
                 answered => return answered.err(),
@@ -246,13 +250,21 @@ impl InboundNodeSession {
         if !is_busy && now.ms_since(self.tried.0) < RETRY_MS && scripted_count == self.tried.1 {
             return None;
         }
+        let is_node_busy =
+            (context.dispatcher.nodes()).is_some_and(|nodes| nodes.is_slow(nodes.shared().own));
         let mut stop = None;
         for mut command in self.deferred.take() {
             let is_delayed = self.deferred.delays(&command.ranges);
+            let gap_ms = now.ms_since(std::mem::replace(&mut command.looked_at, now));
             let is_served = command.state.is_busy() || is_delayed && self.deferred.is_busy();
             if is_served && now.ms_since(command.since) >= WORKING_MS {
                 put_status(command.head.request, ForwardStatus::Working, epoch, context);
                 command.since = now;
+            } else if is_node_busy && !is_served {
+                // Its time counts only while nothing else keeps it waiting.
+                command.since = now;
+            } else if gap_ms >= TURN_GAP_MS_MAX {
+                command.since = command.since.plus_ms(gap_ms);
             }
             let answered = match stop {
                 _ if now.ms_since(command.since) >= DEFERRED_MS_MAX => {
@@ -267,6 +279,7 @@ impl InboundNodeSession {
                 Some(stop) => Err(stop),
                 None if is_delayed => Ok(false),
                 None if context.output.is_full() => Err(Stop::Wait),
+                None if context.dispatcher.is_slice_over() => Err(Stop::Again),
                 None => self.resume(&mut command, context),
             };
             stop = stop.or_else(|| answered.err());
@@ -289,7 +302,7 @@ impl InboundNodeSession {
     ) -> Result<bool, Stop> {
         if let State::Replying(reply) = &mut command.state {
             match reply.step(context) {
-                Ok(false) => self.client.reads_at_once = true,
+                Ok(Ending::GivenUp) => self.client.reads_at_once = true,
                 stepped => return Ok(stepped.is_ok()),
             }
             command.state = State::Waiting;
@@ -313,7 +326,7 @@ impl InboundNodeSession {
         context: &mut Context<'_, '_>,
     ) -> Result<Option<State>, Stop> {
         if !{ self.generation.as_ref() }.is_some_and(ConnectionGeneration::is_current)
-            && !context.dispatcher.has_bug(Bug::ExecutesLateCommands)
+            && !Bug::ExecutesLateCommands.is_on()
         {
             return Err(Stop::Close);
         }
@@ -441,6 +454,11 @@ impl InboundNodeSession {
             }
             _ => (None, args),
         };
+        debug_assert!(self.is_authenticated());
+        debug_assert!(
+            !self.client.transaction.is_open(),
+            "nothing is left of another client's command"
+        );
         let ForwardHead { fence, options, .. } = forwarded.head;
         let (epoch, is_local, chains) = (Epoch(fence.epoch), options.is_local, &mut Vec::new());
         let origin = Origin::Node { epoch, is_local };

@@ -28,6 +28,7 @@ pub(super) struct DeferredCommand<H> {
     pub(super) args: Pending,
     pub(super) ranges: RangeSet,
     pub(super) since: Time,
+    pub(super) looked_at: Time,
     pub(super) state: State,
     pub(super) contender: Contender,
 }
@@ -104,6 +105,7 @@ impl<H> Deferred<H> {
                 args,
                 ranges,
                 since,
+                looked_at: since,
                 state,
                 contender: contender(),
             });

@@ -128,6 +128,7 @@ impl<'n> Dispatcher<'n> {
         {
             return Err(Event::Reply);
         }
+        debug_assert_ne!(shard, self.own, "a core sends itself no batch");
         let core = self.own.index();
         let outbox = &mut self.outboxes.by_core[shard.index()];
         let batch = outbox.batch.get_or_insert_with(|| {
@@ -175,6 +176,11 @@ impl<'n> Dispatcher<'n> {
             let Some(batch) = backlog.get_mut(place) else {
                 return;
             };
+            debug_assert_eq!(
+                batch.home,
+                self.own.index(),
+                "a batch goes to its shard's core"
+            );
             if !tokens.try_take(self.own) {
                 if !tokens.is_blocked(self.own) {
                     return;
@@ -202,9 +208,17 @@ impl<'n> Dispatcher<'n> {
     /// Executes the next commands of a batch on its shard, whose token must be held. False if one has to
     /// wait.
     fn execute_some(&mut self, batch: &mut Batch, tokens: &mut Tokens<'n>) -> bool {
+        if self.is_slice_over() {
+            return false;
+        }
+        if self.postpones(batch) {
+            self.wait_for_replicas(ConnectionId::NOBODY);
+            return false;
+        }
         // The batch may have been sent after this turn began. With the older time a relative TTL would end
         // early.
         self.clock.read();
+        self.memory.is_full = self.process.budget.is_full();
         let home = ShardIndex(u16::try_from(batch.home).expect("at most 1,024 shards"));
         let next = batch.remaining().iter().take(PREFETCH_KEYS_MAX);
         if next.len() > 1 {
@@ -215,9 +229,43 @@ impl<'n> Dispatcher<'n> {
             }
             tokens.shard(home).cache.prefetch(keys[..count].iter());
         }
-        batch.execute(PREFETCH_KEYS_MAX, |request, args, replies| {
-            self.execute_one(request, args, home, tokens, replies)
-        })
+        let mut large_writes = Vec::new();
+        let goes_on = batch.execute(PREFETCH_KEYS_MAX, |request, args, replies| {
+            if self.is_slice_over() {
+                return Attempt::Paused;
+            }
+            let attempt = self.execute_one(request, args, home, tokens, replies);
+            if self.nodes.is_some()
+                && let Some(end) = tokens.shard(home).take_large_write()
+            {
+                large_writes.push(((request.connection, request.reply_id), vec![(home, end)]));
+            }
+            attempt
+        });
+        batch.large_writes.append(&mut large_writes);
+        batch.is_slow |= self.detect_slow_client() || self.is_slice_over();
+        goes_on
+    }
+
+    /// Whether a batch waits for replication. Its writes have passed the gate, but that may be long ago.
+    fn postpones(&self, batch: &Batch) -> bool {
+        let gate = &self.process.cores[batch.home].gate;
+        let is_held_back = |next: &Request| {
+            let range = Range::from_index(next.key(b"").range());
+            next.id.spec().is_write() && gate.holds_back(range)
+        };
+        batch.is_slow && (self.is_resting() || batch.remaining().first().is_some_and(is_held_back))
+    }
+
+    /// Whether some sender's first batch can go on.
+    #[inline]
+    pub(crate) fn can_execute(&self, backlog: &VecDeque<Batch>) -> bool {
+        let waits = |sender| {
+            backlog
+                .iter()
+                .any(|batch| batch.sender == sender && self.postpones(batch))
+        };
+        backlog.iter().any(|batch| !waits(batch.sender))
     }
 
     fn execute_one(
@@ -267,6 +315,15 @@ impl<'n> Dispatcher<'n> {
 
     /// Takes a batch back after its replies have been read.
     pub(crate) fn take_back(&mut self, batch: Batch) {
+        debug_assert_eq!(
+            batch.sender,
+            self.own.index(),
+            "a batch returns to its sender"
+        );
+        debug_assert!(
+            self.outboxes.by_core[batch.home].credits < BATCHES_IN_FLIGHT_MAX,
+            "it has taken a credit"
+        );
         self.outboxes.by_core[batch.home].credits += 1;
         self.outboxes.spare.push(batch);
     }

@@ -22,7 +22,7 @@ pub(super) struct Timing {
 
 impl Dispatcher<'_> {
     #[inline]
-    pub(super) fn commands(&self) -> &CommandCounters {
+    pub(crate) fn commands(&self) -> &CommandCounters {
         &self.handle.commands
     }
 
@@ -70,6 +70,7 @@ impl Dispatcher<'_> {
             timing.or_else(|| (reply.len() > SLOW_REPLY_BYTES).then(estimate))
         {
             let us = self.host().clock_us().saturating_sub(since_us);
+            self.spend(us);
             self.commands().record_duration(call.spec.id, us, calls);
             self.log_if_slow(call.spec.id, call.argv.args, us, call.client());
         }

@@ -60,7 +60,10 @@ impl<'n> Dispatcher<'n> {
                 let eviction = self.process.tuning.eviction();
                 tokens.shard(self.own).cache.set_eviction(eviction);
             }
-            if self.nodes.is_some() {
+            if let Some(replication) = tokens.shard(self.own).replication() {
+                self.counters()
+                    .lacks_room
+                    .set(replication.lacks_room().into());
                 let is_frozen = self.process.is_frozen(self.now());
                 tokens.shard(self.own).set_frozen(is_frozen, self.now());
             }
@@ -80,7 +83,12 @@ impl<'n> Dispatcher<'n> {
     /// Updates the memory that is used for other nodes.
     pub(crate) fn account_nodes(&mut self) {
         let heap_bytes = self.nodes.as_ref().map_or(0, |nodes| nodes.heap_bytes());
-        self.memory.account_nodes(heap_bytes);
+        let held_bytes: usize = self
+            .held_replies
+            .iter()
+            .map(|held| held.reply.bytes.len())
+            .sum();
+        self.memory.account_nodes(heap_bytes + held_bytes);
     }
 
     /// Reclaims expired items and fields. Returns when there will be more: now if there already are, or if the shard is

@@ -11,8 +11,6 @@ const MISPLACED_MAX: usize = 1_024;
 /// It is filled while commands are executed. The code that acts on a field also resets it.
 #[derive(Default)]
 pub(crate) struct Wakeups {
-    /// There is a message for the coordinator.
-    pub(crate) has_sent_to_control: bool,
     /// A follower has acknowledged writes, for which connections of any core may be waiting.
     pub(crate) has_acks: bool,
     /// Connections to serve again when there is an acknowledgement, or at the time that they request.

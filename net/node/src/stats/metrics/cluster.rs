@@ -92,6 +92,11 @@ pub(super) fn register(process: &Process, registry: &mut Registry) {
             "Writes that copies on this node knew they lacked when a failover promoted them",
             replication.writes_behind,
         ),
+        (
+            "writes_given_up",
+            "Confirmed writes that the next primaries had not acknowledged when this node was deposed",
+            counts.writes_given_up,
+        ),
     ] {
         let counter = Counter::<u64, AtomicU64>::default();
         counter.inc_by(value);

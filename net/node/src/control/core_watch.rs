@@ -1,0 +1,99 @@
+//! Tells a busy core from a hung one.
+//!
+//! Heartbeats don't depend on the cores. So a node with a busy core announces that, and the others wait for its replies.
+//! A node with a core that has not finished a turn within `--hang-timeout` falls silent, and is replaced.
+
+use fulmar_cluster::coordinator::timing::PAUSE_MS;
+use fulmar_cluster::datagram::DatagramKind;
+use fulmar_cluster::{NodeId, Time};
+use fulmar_shard::Bug;
+
+use super::Control;
+use crate::process::cluster::Serving;
+
+/// A core is busy if its turn has lasted this long. An idle one turns at each tick.
+const LONG_TURN_MS: u64 = 200;
+/// The least time between two announcements.
+const ANNOUNCE_MS: u64 = 250;
+
+/// What the control thread has seen of the cores.
+#[derive(Default)]
+pub(super) struct CoreWatch {
+    checked_at: Time,
+    /// Since when this thread has run without a break. A stall of the whole process is no core's fault.
+    running_since: Time,
+    /// The last check at which commands were waiting for a core.
+    backlog_at: Option<Time>,
+    announced_at: Time,
+    has_hung_core: bool,
+}
+
+impl Control<'_> {
+    pub(crate) fn has_hung_core(&self) -> bool {
+        self.core_watch.has_hung_core
+    }
+
+    /// To be called once a tick.
+    pub(crate) fn watch_cores(&mut self, now: Time) {
+        let (watch, cores) = (&mut self.core_watch, &self.process.cores);
+        let last_check = std::mem::replace(&mut watch.checked_at, now);
+        if now.ms_since(last_check) > PAUSE_MS && !watch.has_hung_core {
+            watch.running_since = now;
+        }
+        let starts = cores.iter().map(|core| Time(core.counters.turn_at.get()));
+        let (start, core) = starts.zip(0..).min().expect("a node has a core");
+        let turn_ms = now.ms_since(start.max(watch.running_since));
+        let has_backlog = (cores.iter()).any(|core| core.counters.backlog_at.get() >= last_check.0);
+        let stays_behind = has_backlog
+            && (watch.backlog_at.replace(now))
+                .is_some_and(|at| now.ms_since(at) < 2 * LONG_TURN_MS);
+        let hangs = turn_ms > self.shared.config.hang_ms()
+            || turn_ms >= LONG_TURN_MS && Bug::BusyNodeFallsSilent.is_on();
+        match (std::mem::replace(&mut watch.has_hung_core, hangs), hangs) {
+            (false, true) => self.fall_silent(core, turn_ms),
+            (true, false) => tracing::warn!("all cores run again"),
+            _ => {}
+        }
+        if !hangs && (turn_ms >= LONG_TURN_MS || stays_behind) {
+            self.announce_busy(now);
+        }
+        self.shared.busy.expire(now);
+    }
+
+    fn fall_silent(&self, core: usize, turn_ms: u64) {
+        tracing::error!(
+            core,
+            "a core has been stuck for {} s, so this node gives up its ranges; if a command may take that long, \
+             raise --hang-timeout",
+            turn_ms / 1_000
+        );
+        self.shared.set_serving(Serving::Unconfirmed);
+        self.shared.set_down(true);
+    }
+
+    fn announce_busy(&mut self, now: Time) {
+        let own = self.shared.own;
+        self.shared.busy.insert(own, now);
+        if now.ms_since(self.core_watch.announced_at) < ANNOUNCE_MS {
+            return;
+        }
+        self.core_watch.announced_at = now;
+        let members = self.newest.iter().flat_map(|topology| topology.members());
+        for member in members.filter(|member| member.id != own) {
+            self.send_datagram(member.id, DatagramKind::Busy, &own.0.to_le_bytes());
+        }
+    }
+
+    /// Handles another node's announcement.
+    pub(super) fn handle_busy(&self, payload: &[u8], now: Time) {
+        let node = payload
+            .first_chunk()
+            .map(|id| NodeId(u64::from_le_bytes(*id)));
+        if let Some((node, topology)) = node.zip(self.newest.as_ref())
+            && topology.member(node).is_some()
+            && !Bug::GivesUpOnBusyNode.is_on()
+        {
+            self.shared.busy.insert(node, now);
+        }
+    }
+}
