@@ -17,8 +17,8 @@ mod plan;
 mod report;
 mod world;
 
-pub use checkers::Finding;
-pub use fulmar_node::host::Bug;
+pub use checkers::{Excuse, Finding, Tally};
+pub use fulmar_shard::Bug;
 pub use plan::{BUGS, Plan, shrink};
 pub use report::{Report, trace};
 pub use world::run;

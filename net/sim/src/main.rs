@@ -1,10 +1,15 @@
 //! `fulmar-sim`: runs seeds until one has a finding, and shrinks it.
 
 use std::process::ExitCode;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use fulmar_sim::{BUGS, Bug, Plan, Report, run, shrink, trace};
+use fulmar_sim::{BUGS, Bug, Plan, Report, Tally, run, shrink, trace};
+
+const SEEDS_PER_BUG_MAX: u64 = 2_000;
+/// The CPU time of an ordinary run is about a second.
+const RUN_MAX: Duration = Duration::from_secs(120);
 
 /// Runs whole nodes of Fulmar with their clients and faults, in virtual time.
 #[derive(Parser)]
@@ -21,6 +26,9 @@ struct Arguments {
     /// Put a mended bug back; a wrong name lists them
     #[arg(long, value_parser = bug_named)]
     bug: Option<Bug>,
+    /// Put each bug back in turn, and fail if one is not found within 2,000 seeds
+    #[arg(long, conflicts_with = "bug")]
+    find_bugs: bool,
     /// Run only the seeds whose plan mentions this, such as StopAll or Guard
     #[arg(long, value_name = "WORD")]
     with: Option<String>,
@@ -43,11 +51,22 @@ struct Totals {
     simulated_ms: u64,
     turns: u64,
     replies: u64,
+    tally: Tally,
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if !has_checks() {
+        eprintln!(
+            "this build has no debug assertions or no overflow checks; run it with `cargo sim`"
+        );
+        return ExitCode::from(2);
+    }
     let first = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 48));
+    if arguments.find_bugs {
+        let missed_count = BUGS.into_iter().filter(|&bug| !finds(bug, first)).count();
+        return ExitCode::from(u8::from(missed_count > 0));
+    }
     let count = (arguments.seeds).unwrap_or_else(|| arguments.minutes.map_or(1, |_| u64::MAX));
     let limit = (arguments.minutes).map_or(Duration::MAX, |minutes| {
         Duration::from_secs(minutes.saturating_mul(60))
@@ -67,14 +86,59 @@ fn main() -> ExitCode {
         }
     }
     totals.print(first, started.elapsed());
-    ExitCode::from(u8::from(totals.findings > 0))
+    let is_usual = arguments.with.is_none() && arguments.busy.is_none();
+    let idle = totals
+        .tally
+        .idle_checkers(if is_usual { totals.seeds } else { 0 });
+    if !idle.is_empty() {
+        println!("these checkers have judged next to nothing: {idle:?}");
+    }
+    ExitCode::from(u8::from(totals.findings > 0 || !idle.is_empty()))
+}
+
+/// Stable Rust has no `cfg` for overflow checks, so this tries one.
+fn has_checks() -> bool {
+    let hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(|_| {}));
+    let overflow = std::panic::catch_unwind(|| std::hint::black_box(u8::MAX) + 1);
+    std::panic::set_hook(hook);
+    cfg!(debug_assertions) && overflow.is_err()
+}
+
+/// Looks for a seed that has a finding with the bug, and none without it.
+fn finds(bug: Bug, first: u64) -> bool {
+    for step in 0..SEEDS_PER_BUG_MAX {
+        let seed = first.wrapping_add(step);
+        let mut plan = Plan::new(seed);
+        plan.bug = Some(bug);
+        if let Some(finding) = run_or_exit(&plan, seed).finding
+            && run(&Plan::new(seed)).finding.is_none()
+        {
+            println!("{bug:?}: found in run {}, seed {seed}: {finding}", step + 1);
+            return true;
+        }
+    }
+    println!("{bug:?}: not found from seed {first} on");
+    false
+}
+
+/// An endless loop within one turn stops the virtual clock, so only another thread can report it.
+fn run_or_exit(plan: &Plan, seed: u64) -> Report {
+    let (_running, ended) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        if ended.recv_timeout(RUN_MAX) == Err(RecvTimeoutError::Timeout) {
+            println!("seed {seed}: it has not ended within {RUN_MAX:?}");
+            std::process::exit(1);
+        }
+    });
+    run(plan)
 }
 
 fn run_seed(seed: u64, arguments: &Arguments) -> Report {
     let busy = |seconds: u64| Plan::busy(seed, seconds.saturating_mul(1_000));
     let mut plan = arguments.busy.map_or_else(|| Plan::new(seed), busy);
     plan.bug = arguments.bug;
-    let report = run(&plan);
+    let report = run_or_exit(&plan, seed);
     let mut shown = report.finding.clone();
     if let Some(finding) = &report.finding {
         println!("seed {seed}: {finding}");
@@ -97,6 +161,7 @@ fn run_seed(seed: u64, arguments: &Arguments) -> Report {
 impl Totals {
     fn add(&mut self, report: &Report) {
         self.seeds += 1;
+        self.tally.add(&report.tally);
         self.findings += u64::from(report.finding.is_some());
         self.simulated_ms += report.simulated_ms;
         self.turns += report.turns_count;
@@ -111,6 +176,7 @@ impl Totals {
             replies,
             ..
         } = self;
+        println!("{}", self.tally);
         let (simulated, real) = (self.simulated_ms as f64 / 1e3, elapsed.as_secs_f64());
         println!(
             "{seeds} seeds from {first} on, {findings} with a finding: {replies} replies, {turns} turns"

@@ -6,7 +6,7 @@ use std::fmt;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 
-use crate::checkers::Finding;
+use crate::checkers::{Finding, Tally};
 use crate::kernel::Kernel;
 
 thread_local! {
@@ -27,6 +27,8 @@ pub struct Report {
     pub replies_count: u64,
     /// A hash of all bytes that were sent, with their times.
     pub trace_hash: u64,
+    /// What was judged and excused.
+    pub tally: Tally,
 }
 
 pub(crate) fn follow_clock(kernel: &Kernel) {

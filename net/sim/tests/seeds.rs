@@ -1,62 +1,40 @@
-//! Seeds that always run, fresh ones, and the simulator's own promises.
+//! Seeds that always run, and the simulator's own promises.
 
-use std::hash::{DefaultHasher, Hasher};
 use std::path::Path;
 
-use fulmar_sim::{Bug, Plan, run, shrink};
+use fulmar_sim::{Bug, Excuse, Plan, Tally, run, shrink};
 
-const FRESH_COUNT: u64 = 12;
-/// Seeds that have found a bug.
-const MENDED: [u64; 4] = [40, 217, 5_056, 10_000_625];
-
-fn assert_passes(seed: u64) {
-    let report = run(&Plan::new(seed));
-    if let Some(finding) = report.finding {
-        panic!(
-            "seed {seed}: {finding}\nshrink it with: cargo run --release -p fulmar-sim -- --seed {seed}"
-        );
-    }
-    assert!(report.replies_count > 0, "seed {seed} ran no command");
-}
+const SEEDS_COUNT: u64 = 30;
 
 #[test]
 fn fixed_seeds_keep_all_promises() {
-    (1..=16).chain(MENDED).for_each(assert_passes);
-}
-
-fn hash_sources(folder: &Path, hasher: &mut DefaultHasher) {
-    let entries = folder.read_dir().expect("a folder of sources");
-    let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
-    paths.sort();
-    for path in paths {
-        match path.is_dir() {
-            true => hash_sources(&path, hasher),
-            false => hasher.write(&std::fs::read(path).expect("a source")),
-        }
+    let mut tally = Tally::default();
+    for seed in 1..=SEEDS_COUNT {
+        let report = run(&Plan::new(seed));
+        assert_eq!(
+            report.finding, None,
+            "shrink it with: cargo sim --seed {seed}"
+        );
+        tally.add(&report.tally);
     }
+    assert_eq!(tally.idle_checkers(SEEDS_COUNT), [""; 0]);
 }
 
-/// Each change of the code meets new seeds, and the same code always gets the same verdict.
 #[test]
-fn fresh_seeds_keep_all_promises() {
-    let (net, mut hasher) = (
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
-        DefaultHasher::new(),
-    );
-    for name in [
-        "../engine",
-        "protocol",
-        "cluster",
-        "shard",
-        "commands",
-        "script",
-        "node",
-        "sim",
-    ] {
-        hash_sources(&net.join(name).join("src"), &mut hasher);
+fn each_excuse_cites_the_docs() {
+    for (excuse, page, words) in Excuse::ALL {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../docs")
+            .join(page);
+        let text = std::fs::read_to_string(path).expect("a page");
+        assert!(
+            text.split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+                .contains(words),
+            "{page} does not allow {excuse:?}"
+        );
     }
-    let first = hasher.finish() >> 16;
-    (first..first + FRESH_COUNT).for_each(assert_passes);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::history::Outcome;
 use super::timeline::Timeline;
-use super::{Verdict, require};
+use super::{Case, Verdict, require};
 use crate::clients::Reply;
 
 /// Keys that one client each increments.
@@ -35,6 +35,7 @@ impl Counters {
         reply: &Reply,
         outcome: Outcome,
         timeline: &Timeline,
+        now: u64,
     ) -> Verdict {
         let counter = self.0.get_mut(key).expect("it was begun");
         counter.sent -= i64::from(outcome == Outcome::NotExecuted);
@@ -46,7 +47,7 @@ impl Counters {
             format!("{key} is {value} after {sent} increments")
         })?;
         require(
-            value > last || !timeline.keeps_all_since(counter.first_sent_at),
+            value > last || timeline.excuses_loss(&Case::of_key(key, counter.first_sent_at..now)),
             || format!("{key} went from {last} to {value}"),
         )
     }

@@ -4,29 +4,33 @@
 //! pipeline, that nothing old comes back, WAIT, and the bounds of hot copies and replicas. Also, nobody ever sees a
 //! write that was reported as not executed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use fulmar_cluster::Range;
 use fulmar_cluster::coordinator::timing::{BACKOFF_MAX_MS, SEAL_MS};
+use fulmar_node::Port;
 
 use super::timeline::{Access, Timeline};
-use super::{Verdict, require};
+use super::{Case, Excuse, Verdict, require};
 use crate::clients::Reply;
 use crate::kernel::{MS, StreamId};
 
 /// After a fault, a replica may ignore a primary that was accused in vain, until a decision ends the seal.
 const SEALED_US_MAX: u64 = (SEAL_MS + BACKOFF_MAX_MS) * MS;
 
-/// The writes of each key. The first has the number 1.
 #[derive(Default)]
-pub(crate) struct History(BTreeMap<String, Vec<Write>>);
+pub(crate) struct History {
+    /// The writes of each key. The first has the number 1.
+    writes: BTreeMap<String, Vec<Write>>,
+    /// The keys with a recent write that was reported as not executed.
+    refused: BTreeSet<String>,
+}
 
 /// Who sent a command, where, and when.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender {
     pub(crate) connection: StreamId,
     pub(crate) machine: usize,
-    pub(crate) follows_map: bool,
+    pub(crate) port: Port,
     pub(crate) at: u64,
 }
 
@@ -45,7 +49,7 @@ struct Write {
     outcome: Outcome,
     /// When somebody first knew that it was executed: by its reply, or by reading it.
     known_at: Option<u64>,
-    /// WAIT has said that all replicas have it.
+    /// WAIT has said that a replica has it.
     is_confirmed: bool,
 }
 
@@ -62,6 +66,14 @@ pub(crate) struct Read {
     pub(crate) is_at_replica: bool,
 }
 
+impl Read {
+    fn case(&self, now: u64) -> Case {
+        Case::of_key(&self.key, self.sender.at..now)
+            .through(self.sender.machine)
+            .extended(self.stale_us)
+    }
+}
+
 impl Write {
     fn access(&self) -> Access {
         Access {
@@ -74,23 +86,23 @@ impl Write {
     /// elsewhere. A cluster client's write is never forwarded, so it can't follow that client to another node.
     fn may_follow(&self, newer: &Self) -> bool {
         let (own, other) = (self.sender, newer.sender);
-        let stays = own.follows_map && own.machine != other.machine;
+        let stays = own.port == Port::ClusterClient && own.machine != other.machine;
         self.outcome == Outcome::Unknown && own.connection != other.connection && !stays
     }
 }
 
 impl History {
     pub(crate) fn add_key(&mut self, key: &str) {
-        self.0.entry(key.to_owned()).or_default();
+        self.writes.entry(key.to_owned()).or_default();
     }
 
     pub(crate) fn keys(&self) -> Vec<String> {
-        self.0.keys().cloned().collect()
+        self.writes.keys().cloned().collect()
     }
 
     /// Returns the number of the write.
     pub(crate) fn begin_write(&mut self, key: &str, sender: Sender, is_deletion: bool) -> u64 {
-        let writes = self.0.get_mut(key).expect("the key was added");
+        let writes = self.writes.get_mut(key).expect("the key was added");
         writes.push(Write {
             sender,
             is_deletion,
@@ -108,6 +120,9 @@ impl History {
         outcome: Outcome,
         now: u64,
     ) -> Verdict {
+        if outcome == Outcome::NotExecuted {
+            self.refused.insert(key.to_owned());
+        }
         let write = self.write(key, number).expect("it was begun");
         write.outcome = outcome;
         if outcome == Outcome::Done {
@@ -119,6 +134,10 @@ impl History {
         )
     }
 
+    pub(crate) fn take_refused(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.refused)
+    }
+
     pub(crate) fn confirm(&mut self, key: &str, number: u64) {
         self.write(key, number).expect("it was begun").is_confirmed = true;
     }
@@ -127,7 +146,7 @@ impl History {
         Read {
             key: key.to_owned(),
             sender,
-            writes_count: self.0[key].len() as u64,
+            writes_count: self.writes[key].len() as u64,
             stale_us: 0,
             is_at_replica: false,
         }
@@ -140,9 +159,6 @@ impl History {
         timeline: &Timeline,
         now: u64,
     ) -> Verdict {
-        if reply.failure().is_some() {
-            return Ok(());
-        }
         let key = &read.key;
         if *reply != Reply::Null {
             let number = reply.number().unwrap_or(0);
@@ -163,7 +179,15 @@ impl History {
             // A read whose link broke is sent again, after the writes behind it.
             let is_later =
                 write.sender.connection == read.sender.connection && number > read.writes_count;
-            require(!is_later || !timeline.was_calm(read.sender.at..now), || {
+            let may_be_repeated = || {
+                let case = &read.case(now);
+                timeline.excuse(
+                    Excuse::RepeatedRead,
+                    case,
+                    timeline.was_struck(case) || timeline.was_moving(case),
+                )
+            };
+            require(!is_later || may_be_repeated(), || {
                 format!("write {number} of {key} has overtaken a read of its connection")
             })?;
             write.known_at.get_or_insert(now);
@@ -179,26 +203,10 @@ impl History {
         timeline: &Timeline,
         now: u64,
     ) -> Verdict {
-        let (key, writes) = (&read.key, &self.0[&read.key]);
-        let (range, span) = (
-            Range::of(key.as_bytes()),
-            read.sender.at.saturating_sub(read.stale_us)..now,
-        );
-        let with_seals = span.start.saturating_sub(SEALED_US_MAX)..now;
-        if read.is_at_replica && (timeline.is_memory_full || !timeline.was_harmless(with_seals)) {
-            return Ok(());
-        }
-        let access = Access {
+        let (key, writes, case) = (&read.key, &self.writes[&read.key], &read.case(now));
+        let access = &Access {
             machine: read.sender.machine,
-            span: span.clone(),
-        };
-        let is_due = |number: u64, write: &Write| {
-            let is_own =
-                write.sender.connection == read.sender.connection && number <= read.writes_count;
-            write.known_at.is_some_and(|known_at| {
-                let is_before = known_at < span.start || is_own && write.outcome == Outcome::Done;
-                is_before && !timeline.may_lose(range, &write.access(), write.is_confirmed, &access)
-            })
+            span: case.span.clone(),
         };
         let numbered = || {
             writes
@@ -206,30 +214,89 @@ impl History {
                 .enumerate()
                 .map(|(index, write)| (index as u64 + 1, write))
         };
-        let Some((due_number, due)) = numbered().rfind(|&(number, write)| is_due(number, write))
-        else {
+        let is_seen = |&(number, write): &(u64, &Write)| {
+            write.outcome != Outcome::NotExecuted
+                && value
+                    .number()
+                    .map_or(write.is_deletion, |seen| seen == number)
+        };
+        let seen_number = numbered().rfind(is_seen).map_or(0, |(number, _)| number);
+        let is_due = |&(number, write): &(u64, &Write)| {
+            let is_own =
+                write.sender.connection == read.sender.connection && number <= read.writes_count;
+            write
+                .known_at
+                .is_some_and(|at| at < case.span.start || is_own && write.outcome == Outcome::Done)
+        };
+        let mut missed = numbered()
+            .rev()
+            .take_while(|&(number, _)| number > seen_number)
+            .filter(is_due)
+            .peekable();
+        if missed.peek().is_none() {
+            return Ok(());
+        }
+        let Some((number, due)) = missed.find(|(_, write)| {
+            !timeline.may_lose(key, &write.access(), write.is_confirmed, access)
+        }) else {
+            timeline.excuse(Excuse::Failover, case, true);
             return Ok(());
         };
-        let mut possible = numbered().filter(|&(number, write)| {
-            write.outcome != Outcome::NotExecuted && (number >= due_number || write.may_follow(due))
-        });
-        let is_possible = match value.number() {
-            Some(seen) => possible.any(|(number, _)| number == seen),
-            None => {
-                possible.any(|(_, write)| write.is_deletion)
-                    || timeline.may_be_empty(range, &due.access(), &access)
-            }
+        let since = &Case {
+            span: due.sender.at..now,
+            ..case.clone()
         };
-        require(is_possible, || {
+        let (excuse, is_gone) = (
+            |excuse, applies| timeline.excuse(excuse, since, applies),
+            *value == Reply::Null,
+        );
+        let has_failed = |(other, write): (u64, &Write)| {
+            write.sender.port == Port::Memcached
+                && write.outcome != Outcome::Done
+                && (other > number || write.may_follow(due))
+        };
+        let is_excused = excuse(
+            Excuse::LateWrite,
+            numbered()
+                .filter(is_seen)
+                .any(|(_, write)| write.may_follow(due)),
+        ) || excuse(Excuse::Evicted, is_gone && timeline.was_evicted(since))
+            || excuse(
+                Excuse::LostRange,
+                is_gone && timeline.may_be_empty(key, &due.access(), access),
+            )
+            || excuse(
+                Excuse::FailedStore,
+                is_gone && timeline.was_full(since) && numbered().any(has_failed),
+            )
+            || excuse(
+                Excuse::OldSnapshot,
+                timeline.setup.restores_protected_keys() && timeline.has_failed_over(since),
+            )
+            || read.is_at_replica && may_lag(since, read.stale_us, timeline);
+        require(is_excused, || {
             let (machine, known_ms) = (read.sender.machine, due.known_at.unwrap_or(0) / MS);
             format!(
-                "node {machine} says that {key} is {value:?}, but write {due_number} was executed by {known_ms} ms"
+                "node {machine} says that {key} is {value:?}, but write {number} was executed by {known_ms} ms"
             )
         })
     }
 
     fn write(&mut self, key: &str, number: u64) -> Option<&mut Write> {
         let index = usize::try_from(number.checked_sub(1)?).ok()?;
-        self.0.get_mut(key)?.get_mut(index)
+        self.writes.get_mut(key)?.get_mut(index)
     }
+}
+
+/// Whether a replica may lack a write from the beginning of `case`.
+fn may_lag(case: &Case, lag_us_max: u64, timeline: &Timeline) -> bool {
+    timeline.excuse(
+        Excuse::LaggingReplica,
+        case,
+        timeline.was_copy_struck(&case.extended(SEALED_US_MAX)),
+    ) || timeline.excuse(
+        Excuse::FullReplica,
+        case,
+        timeline.was_full(case) && !timeline.setup.eviction.may_lose(false),
+    ) || timeline.excuses_delay(case, case.span.end - case.span.start, lag_us_max)
 }

@@ -1,31 +1,76 @@
 //! A node's memory stays within its limit, and all of it returns when the clients have left and the keys are deleted.
 
+use fulmar_engine::Stats;
 use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_node::admin::NodeStats;
 
 use super::replicas::content;
-use super::{Verdict, require};
+use super::timeline::Timeline;
+use super::{Case, Verdict, require};
+use crate::kernel::MS;
 use crate::world::Process;
 
 /// What a core's idle links may keep.
 const LINKS_BYTES_MAX: u64 = 256 << 10;
 
-pub(crate) fn check_limit(process: &Process<'_>) -> Verdict {
+/// How long a node may take to say that its replicas don't fit.
+const TELLING_US_MAX: u64 = 1_000 * MS;
+
+pub(crate) fn items_bytes(stats: &Stats) -> u64 {
+    stats.pages_in_use * PAGE_BYTES as u64 + stats.index_bytes
+}
+
+/// A node whose replicas don't fit says so.
+pub(crate) fn check_told(
+    process: &mut Process,
+    machine: usize,
+    timeline: &Timeline,
+    now: u64,
+) -> Verdict {
+    let lacks_room = |index| {
+        Some(
+            process
+                .node
+                .take_shard(index)?
+                .get()
+                .replication()?
+                .lacks_room(),
+        )
+    };
+    let lacks_room = process
+        .shards()
+        .any(|index| lacks_room(index) == Some(true));
+    process.lacks_room_since = lacks_room.then(|| process.lacks_room_since.unwrap_or(now));
+    let since = process.lacks_room_since.unwrap_or(now);
+    let is_told = now - since <= TELLING_US_MAX
+        || process.is_draining
+        || timeline.was_stopping(&Case::of_machine(machine, now..now))
+        || process.node.waiting_for().is_some()
+        || timeline.excuses_delay(
+            &Case::of_machine(machine, since..now),
+            now - since,
+            TELLING_US_MAX,
+        );
+    require(is_told, || {
+        format!("node {machine} does not say that its replicas lack room")
+    })
+}
+
+pub(crate) fn check_limit(process: &Process, published: &NodeStats) -> Verdict {
     let (mut items_bytes, mut reserved_bytes) = (0, 0);
     for index in process.shards() {
         let Some(mut shard) = process.node.take_shard(index) else {
             return Ok(());
         };
         let stats = shard.get().cache.stats();
-        items_bytes += stats.pages_in_use * PAGE_BYTES as u64 + stats.index_bytes;
+        items_bytes += self::items_bytes(&stats);
         reserved_bytes += stats.reserved_bytes;
     }
     let limit = process.memory_bytes_max;
     require(items_bytes + reserved_bytes <= limit, || {
         format!("a node's items take {items_bytes} B and its logs {reserved_bytes} B of {limit}")
     })?;
-    let buffers_bytes = process
-        .node
-        .stats()
+    let buffers_bytes = published
         .shards
         .engine
         .reserved_bytes
@@ -42,7 +87,7 @@ pub(crate) fn check_limit(process: &Process<'_>) -> Verdict {
 }
 
 /// Says what a node still holds.
-pub(crate) fn check_returned(process: &Process<'_>) -> Result<(), String> {
+pub(crate) fn check_returned(process: &Process) -> Result<(), String> {
     let (stats, links_bytes) = (
         process.node.stats(),
         process.shards().count() as u64 * LINKS_BYTES_MAX,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::timeline::Timeline;
-use super::{Verdict, require};
+use super::{Case, Excuse, Verdict, require};
 use crate::kernel::MS;
 
 /// A message is at most this old when its subscriber looks at it.
@@ -37,21 +37,19 @@ impl Messages {
         number: u64,
         timeline: &Timeline,
     ) -> Verdict {
-        // While a range is handed over, its former primary answers reads until it has the new topology.
-        if timeline.is_calm() {
-            self.overtaken.insert((key.to_owned(), number));
-        }
+        self.overtaken.insert((key.to_owned(), number));
         self.check(&(key.to_owned(), number), timeline)
     }
 
     fn check(&self, write: &(String, u64), timeline: &Timeline) -> Verdict {
-        let is_kept = self
+        let sent_at = self
             .written
             .get(write)
-            .is_some_and(|&at| timeline.keeps_all_since(at));
-        require(!is_kept || !self.overtaken.contains(write), || {
-            format!("a message has overtaken its write {write:?}")
-        })
+            .filter(|_| self.overtaken.contains(write));
+        require(
+            sent_at.is_none_or(|&at| timeline.excuses_loss(&Case::of_key(&write.0, at..u64::MAX))),
+            || format!("a message has overtaken its write {write:?}"),
+        )
     }
 }
 
@@ -64,16 +62,24 @@ impl Subscription {
         &mut self,
         publisher: &str,
         number: u64,
+        machines: u16,
         timeline: &Timeline,
         now: u64,
     ) -> Verdict {
         let Some((last, at)) = self.0.insert(publisher.to_owned(), (number, now)) else {
             return Ok(());
         };
-        let span = at.saturating_sub(AGE_US_MAX)..now;
-        let may_miss = !timeline.was_harmless(span.clone()) || !timeline.was_calm(at..now);
-        require(number == last + 1 || number > last && may_miss, || {
-            format!("message {number} of {publisher} follows {last}")
-        })
+        let case = &Case {
+            keys: Some(Vec::new()),
+            machines,
+            span: at..now,
+        }
+        .extended(AGE_US_MAX);
+        let may_miss = || timeline.was_struck(case) || timeline.was_changing(case);
+        require(
+            number == last + 1
+                || number > last && timeline.excuse(Excuse::LostMessage, case, may_miss()),
+            || format!("message {number} of {publisher} follows {last}"),
+        )
     }
 }

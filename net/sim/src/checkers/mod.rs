@@ -1,10 +1,14 @@
 //! The promises, one a file. Clients and the world call them as things happen, and the first violation ends a run.
 //!
-//! What is promised depends on what has gone wrong, which `timeline` records.
+//! A violation passes only by one of the `excuses`, which rest on what `timeline` has recorded.
 
+pub(crate) mod batches;
 pub(crate) mod counters;
+mod excuses;
+pub(crate) mod expiry;
 pub(crate) mod guard;
 pub(crate) mod history;
+pub(crate) mod losses;
 pub(crate) mod memory;
 pub(crate) mod messages;
 mod queues;
@@ -14,6 +18,8 @@ pub(crate) mod replies;
 pub(crate) mod rights;
 pub(crate) mod scan;
 pub(crate) mod settling;
+pub(crate) mod snapshots;
+mod tally;
 mod timeline;
 pub(crate) mod tracking;
 pub(crate) mod transactions;
@@ -21,11 +27,15 @@ pub(crate) mod transactions;
 use std::fmt;
 
 use self::counters::Counters;
+pub(crate) use self::excuses::Case;
+pub use self::excuses::Excuse;
 use self::guard::Guard;
 use self::history::History;
+use self::losses::Losses;
 use self::messages::Messages;
 use self::queues::Queues;
-use self::timeline::Timeline;
+pub use self::tally::Tally;
+pub(crate) use self::timeline::Timeline;
 use self::transactions::Transactions;
 use crate::plan::Plan;
 
@@ -57,6 +67,7 @@ pub(crate) struct Checkers {
     pub(crate) history: History,
     pub(crate) counters: Counters,
     pub(crate) guard: Guard,
+    pub(crate) losses: Losses,
     pub(crate) messages: Messages,
     pub(crate) queues: Queues,
     pub(crate) transactions: Transactions,
@@ -65,7 +76,8 @@ pub(crate) struct Checkers {
 impl Checkers {
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
-            timeline: Timeline::new(plan),
+            timeline: Timeline::new(&plan.setup),
+            losses: Losses::default(),
             history: History::default(),
             counters: Counters::default(),
             guard: Guard::default(),
@@ -76,6 +88,6 @@ impl Checkers {
     }
 }
 
-fn require(holds: bool, text: impl FnOnce() -> String) -> Verdict {
+pub(crate) fn require(holds: bool, text: impl FnOnce() -> String) -> Verdict {
     holds.then_some(()).ok_or_else(|| Violation(text()))
 }

@@ -3,18 +3,24 @@
 use std::collections::BTreeMap;
 
 use fulmar_cluster::Range;
-use fulmar_engine::{Collection, Database, Eviction, Item, Time};
+use fulmar_engine::{Collection, Database, Item, Time};
 
-use crate::plan::Setup;
+use super::timeline::Timeline;
+use super::{Case, Excuse};
 use crate::world::Process;
 
-type Content = BTreeMap<Vec<u8>, Vec<u8>>;
+/// A TTL is sent as a duration, so a copy's deadline is later by the time on the way. No fault lasts this long.
+const DEADLINE_GAP_MS_MAX: u64 = 30_000;
 
-/// Says where they still differ. Each node evicts by itself, so then only keys that both have are compared.
-pub(crate) fn compare(processes: &[&Process<'_>], setup: &Setup) -> Result<(), String> {
-    let may_evict = setup
-        .full_memory
-        .is_some_and(|policy| policy != Eviction::Never);
+/// Each key's value, and its deadline in the time of the run.
+type Content = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
+
+/// Says where they still differ.
+pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> Result<(), String> {
+    let may_be_missing = |key: &[u8]| {
+        let case = &Case::of_key(&String::from_utf8_lossy(key), 0..now);
+        timeline.excuse(Excuse::Evicted, case, timeline.was_evicted(case))
+    };
     let mut contents = BTreeMap::new();
     for process in processes {
         if let Some(view) = process.node.cluster() {
@@ -25,24 +31,30 @@ pub(crate) fn compare(processes: &[&Process<'_>], setup: &Setup) -> Result<(), S
         }
     }
     for (node, (content, view)) in &contents {
-        for (key, value) in content {
+        for (key, (value, deadline)) in content {
+            let is_close = |other: Option<u64>| match deadline.zip(other) {
+                Some((one, other)) => {
+                    one.abs_diff(other) <= DEADLINE_GAP_MS_MAX || timeline.has_clock_jumped()
+                }
+                None => *deadline == other,
+            };
             let copies = view.topology().copies(Range::of(key));
             let is_equal = |other| {
                 contents
                     .get(&other)
                     .and_then(|(other, _)| other.get(key))
-                    .map_or(may_evict, |other| other == value)
+                    .map_or_else(
+                        || may_be_missing(key),
+                        |other| other.0 == *value && is_close(other.1),
+                    )
             };
             if !copies.is_held_by(*node) || !copies.nodes().all(is_equal) {
                 let shown = |(content, _): &(Content, _)| {
-                    Some(
-                        content
-                            .get(key)?
-                            .escape_ascii()
-                            .take(300)
-                            .map(char::from)
-                            .collect(),
-                    )
+                    let (value, deadline) = content.get(key)?;
+                    Some(format!(
+                        "{:.300} until {deadline:?}",
+                        value.escape_ascii().to_string()
+                    ))
                 };
                 let all: Vec<Option<String>> = contents.values().map(shown).collect();
                 return Err(format!(
@@ -56,13 +68,16 @@ pub(crate) fn compare(processes: &[&Process<'_>], setup: &Setup) -> Result<(), S
 }
 
 /// All keys of a node, including those that have expired and are not reclaimed yet.
-pub(super) fn content(process: &Process<'_>) -> Option<Content> {
+pub(super) fn content(process: &Process) -> Option<Content> {
     let mut content = Content::new();
     let mut add = |item: Item<'_>| {
         let value = item
             .collection()
             .map_or_else(|| item.value().to_vec(), |all| describe(&all));
-        content.insert(item.key().to_vec(), value);
+        let deadline = item
+            .deadline()
+            .map(|at| at.0.saturating_sub(process.boot_ms));
+        content.insert(item.key().to_vec(), (value, deadline));
     };
     for index in process.shards() {
         let (mut shard, mut cursor) = (process.node.take_shard(index)?, 0);

@@ -1,52 +1,62 @@
 //! Each command gets exactly one reply, in time; and without a reason no error and no disconnection.
 
-use std::ops::Range;
+use std::collections::BTreeSet;
+
+use fulmar_cluster::Slot;
 
 use super::timeline::Timeline;
-use super::{Verdict, require};
-use crate::clients::{Failure, Reply, SCRIPT_US_MAX};
+use super::{Case, Excuse, Verdict, require};
+use crate::clients::{Failure, Reply};
 use crate::kernel::MS;
 
-/// The promised 3 s, and some time for a busy machine.
-const REPLY_US_MAX: u64 = 3_200 * MS;
+/// The promised 3 s, and some time for the network.
+pub(crate) const REPLY_US_MAX: u64 = 3_200 * MS;
 /// Behind commands that have waited in vain, a command gets a short chance with each node, but no second full wait.
 const PIPELINE_US_MAX: u64 = 5_000 * MS;
 
-/// How long a client has waited for a reply.
-#[derive(Clone, Copy)]
-pub(crate) struct Wait {
-    pub(crate) machine: usize,
-    pub(crate) sent_at: u64,
-    /// Since the reply before it.
-    pub(crate) alone_us: u64,
-    /// Including the waits for those before it that failed, since it was sent.
-    pub(crate) total_us: u64,
+/// What decides which errors a command may get. For EXEC it is about the whole transaction.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Traits {
+    /// Redis would refuse it, too, when memory is full.
+    pub(crate) stores: bool,
+    /// Its reply may be longer than all memory.
+    pub(crate) asks_too_much: bool,
+    /// Its client knows the slot map.
+    pub(crate) follows_map: bool,
+    pub(crate) is_at_replica: bool,
+    pub(crate) is_scan: bool,
+    pub(crate) is_watching: bool,
+    /// A command of its transaction was refused.
+    pub(crate) is_aborted: bool,
 }
 
-pub(crate) fn check_wait(timeline: &Timeline, wait: Wait, now: u64) -> Verdict {
-    let Wait {
-        machine,
-        sent_at,
-        alone_us,
-        total_us,
-    } = wait;
-    let excused_us = timeline.stalled_us(machine, sent_at..now)
-        + u64::from(timeline.has_long_scripts) * SCRIPT_US_MAX;
-    // Then one command waits for the paused writes, and the next for a node that is gone.
-    let total_us_max = if timeline.was_stopping(sent_at..now) {
+/// `alone_us` is the time since the reply before it. `total_us` adds the waits of those before it that have failed.
+pub(crate) fn check_wait(
+    timeline: &Timeline,
+    case: &Case,
+    alone_us: u64,
+    total_us: u64,
+) -> Verdict {
+    let is_within = |us, us_max| us <= us_max || timeline.excuses_delay(case, us, us_max);
+    // At a stop, one command waits for the paused writes, and the next for a node that is gone.
+    let pipeline_us_max = if timeline.was_stopping(case) {
         2 * REPLY_US_MAX
     } else {
         PIPELINE_US_MAX
     };
-    require(
-        alone_us <= REPLY_US_MAX + excused_us && total_us <= total_us_max + excused_us,
-        || {
-            let (sent_ms, alone_ms) = (sent_at / MS, alone_us / MS);
-            format!(
-                "node {machine} has not answered a command of {sent_ms} ms, which is the oldest for {alone_ms} ms"
-            )
-        },
-    )
+    let is_in_time = is_within(total_us, REPLY_US_MAX)
+        || timeline.excuse(
+            Excuse::FailingPipeline,
+            case,
+            is_within(alone_us, REPLY_US_MAX) && is_within(total_us, pipeline_us_max),
+        );
+    require(is_in_time, || {
+        format!(
+            "no reply for {} ms, {} ms with those before it: {case:?}",
+            alone_us / MS,
+            total_us / MS
+        )
+    })
 }
 
 /// `echo` is the reply to an ECHO at the end of a pipeline.
@@ -56,24 +66,75 @@ pub(crate) fn check_mark(mark: &str, echo: &Reply) -> Verdict {
     })
 }
 
-pub(crate) fn check_error(timeline: &Timeline, reply: &Reply, span: Range<u64>) -> Verdict {
-    let has_reason = match reply.failure() {
-        Some(Failure::Unavailable) => !timeline.was_calm(span) || timeline.has_long_scripts,
-        // Some nodes had room for their part of it.
-        Some(Failure::Unknown) if matches!(reply, Reply::Error(text) if text.contains("OOM")) => {
-            timeline.is_memory_full
+pub(crate) fn check_errors(
+    timeline: &Timeline,
+    reply: &Reply,
+    traits: Traits,
+    case: &Case,
+) -> Verdict {
+    let Reply::Error(text) = reply else {
+        return (reply.items().iter())
+            .try_for_each(|item| check_errors(timeline, item, traits, case));
+    };
+    let excuse = |excuse, applies| timeline.excuse(excuse, case, applies);
+    let is_full = || excuse(Excuse::FullMemory, traits.stores && timeline.was_full(case));
+    let is_slow_move = || {
+        excuse(
+            Excuse::SlowHandOver,
+            timeline.was_moving(case)
+                && timeline.busy_us(&case.extended(REPLY_US_MAX)) > 1_000 * MS,
+        )
+    };
+    let is_disturbed = || timeline.was_struck(case) || timeline.was_changing(case);
+    let has_long_script = || excuse(Excuse::BusyScript, timeline.had_long_script(case));
+    let has_reason = match (reply.failure(), text.split(' ').next()) {
+        (Some(Failure::Unavailable), _) => {
+            excuse(Excuse::Unavailable, is_disturbed())
+                || excuse(
+                    Excuse::LapsedReservation,
+                    traits.is_watching && timeline.busy_us(case) > 1_000 * MS,
+                )
+                || excuse(
+                    Excuse::MissedByScan,
+                    traits.is_scan && timeline.was_moving(case),
+                )
+                || is_slow_move()
         }
-        Some(Failure::Unknown) => !timeline.was_harmless(span) || timeline.has_long_scripts,
-        Some(Failure::OutOfMemory) => timeline.is_memory_full,
-        Some(Failure::Refused | Failure::Own) | None => true,
+        // Some nodes had room for their part of it.
+        (Some(Failure::Unknown), _) if text.contains("OOM") => is_full(),
+        (Some(Failure::Unknown), _) if text.contains("BUSY") => has_long_script(),
+        (Some(Failure::Unknown), _) if text.contains("Script ended") => {
+            excuse(
+                Excuse::EndedScript,
+                timeline.was_moving(case) || timeline.was_stopping(case),
+            ) || has_long_script()
+        }
+        (Some(Failure::Unknown), _) => {
+            excuse(Excuse::UnknownOutcome, timeline.was_struck(case)) || is_slow_move()
+        }
+        (Some(Failure::OutOfMemory), _) => {
+            excuse(Excuse::LongReply, traits.asks_too_much) || is_full()
+        }
+        (_, Some("BUSY")) => has_long_script(),
+        (_, Some("MOVED")) => {
+            traits.is_at_replica || traits.follows_map && timeline.was_elsewhere(case)
+        }
+        (_, Some("CROSSSLOT")) => timeline.setup.is_cluster && has_several_slots(case),
+        (_, Some("EXECABORT")) => traits.is_aborted || is_full(),
+        _ => true,
     };
     require(has_reason, || {
-        format!("without a fault, a command got {reply:?}")
+        format!("without a reason, a command got {reply:?}: {case:?}")
     })
 }
 
+fn has_several_slots(case: &Case) -> bool {
+    let slot = |key: &String| Slot::of(key.as_bytes()).number();
+    (case.keys.as_ref()).is_none_or(|keys| keys.iter().map(slot).collect::<BTreeSet<_>>().len() > 1)
+}
+
 pub(crate) fn check_disconnection(timeline: &Timeline, machine: usize, opened_at: u64) -> Verdict {
-    require(timeline.has_stopped(machine, opened_at), || {
+    require(timeline.stopped_at[machine] >= Some(opened_at), || {
         format!("node {machine} runs, but has closed a connection")
     })
 }

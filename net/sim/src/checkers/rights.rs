@@ -1,7 +1,7 @@
 //! A user can do what its rights allow, and nothing else, from the moment that a change was acknowledged.
 
 use super::timeline::Timeline;
-use super::{Verdict, require};
+use super::{Case, Excuse, Verdict, require};
 use crate::clients::{Failure, Reply};
 use crate::kernel::MS;
 
@@ -12,12 +12,12 @@ const SPREAD_US: u64 = 1_000 * MS;
 #[derive(Clone, Copy)]
 pub(crate) struct Attempt {
     pub(crate) is_granted: bool,
-    pub(crate) changed_at: u64,
     /// A script reads it, perhaps on another node.
     pub(crate) is_script: bool,
 }
 
-pub(crate) fn check(attempt: Attempt, reply: &Reply, timeline: &Timeline, now: u64) -> Verdict {
+/// `case` begins with the last change of the rights.
+pub(crate) fn check(attempt: Attempt, reply: &Reply, timeline: &Timeline, case: &Case) -> Verdict {
     let is_allowed = match reply {
         Reply::Error(text) if text.starts_with("NOPERM") || text.contains("can't access") => false,
         _ if reply
@@ -30,16 +30,20 @@ pub(crate) fn check(attempt: Attempt, reply: &Reply, timeline: &Timeline, now: u
     };
     let is_right = is_allowed == attempt.is_granted && (!is_allowed || *reply == Reply::Null);
     // A node that was not heard at the time of a change learns of it later.
+    let case = &case.extended(SPREAD_US);
     let may_lag =
-        attempt.is_script && !timeline.was_calm(attempt.changed_at.saturating_sub(SPREAD_US)..now);
-    require(is_right || may_lag, || {
-        format!(
-            "a user whose right is {} got {reply:?}",
-            if attempt.is_granted {
-                "granted"
-            } else {
-                "withdrawn"
-            }
-        )
-    })
+        || attempt.is_script && (timeline.was_struck(case) || timeline.was_changing(case));
+    require(
+        is_right || timeline.excuse(Excuse::LateRights, case, may_lag()),
+        || {
+            format!(
+                "a user whose right is {} got {reply:?}",
+                if attempt.is_granted {
+                    "granted"
+                } else {
+                    "withdrawn"
+                }
+            )
+        },
+    )
 }

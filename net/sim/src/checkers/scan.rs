@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::timeline::Timeline;
-use super::{Verdict, require};
+use super::{Case, Excuse, Verdict, require};
 
 type Keys = BTreeSet<Vec<u8>>;
 
@@ -13,9 +13,13 @@ pub(crate) fn check(
     (found, span): (&Keys, Range<u64>),
     timeline: &Timeline,
 ) -> Verdict {
-    let must_find_all = timeline.was_calm(span) && timeline.keeps_all_since(written_at);
+    let may_be_missed = |key: &Vec<u8>| {
+        let case = &Case::of_key(&String::from_utf8_lossy(key), span.clone());
+        timeline.excuses_loss(&case.extended(span.start - written_at))
+            || timeline.excuse(Excuse::MissedByScan, case, timeline.was_moving(case))
+    };
     require(
-        found.is_subset(written) && (!must_find_all || found == written),
+        found.is_subset(written) && written.difference(found).all(may_be_missed),
         || format!("SCAN has found {} keys of {}", found.len(), written.len()),
     )
 }

@@ -6,7 +6,7 @@ use crate::plan::Setup;
 use crate::world::Process;
 
 /// Says what is still missing.
-pub(crate) fn check(processes: &[&Process<'_>], setup: &Setup) -> Result<(), String> {
+pub(crate) fn check(processes: &[&Process], setup: &Setup) -> Result<(), String> {
     if !setup.is_cluster {
         return Ok(());
     }

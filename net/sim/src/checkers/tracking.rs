@@ -1,7 +1,7 @@
 //! No value that a client with tracking keeps stays outdated.
 
 use super::history::Read;
-use super::{Checkers, Verdict};
+use super::{Case, Checkers, Excuse, Verdict, require};
 use crate::clients::Reply;
 use crate::kernel::MS;
 
@@ -15,14 +15,19 @@ pub(crate) fn check_kept(read: &Read, value: &Reply, checkers: &Checkers, now: u
         ..read.clone()
     };
     again.sender.at = now;
-    match checkers
-        .timeline
-        .was_harmless(now.saturating_sub(INVALIDATION_US_MAX)..now)
-        && now > read.sender.at + INVALIDATION_US_MAX
-    {
-        true => checkers
-            .history
-            .check_age(&again, value, &checkers.timeline, now),
-        false => Ok(()),
+    if now <= read.sender.at + INVALIDATION_US_MAX {
+        return Ok(());
     }
+    let timeline = &checkers.timeline;
+    checkers
+        .history
+        .check_age(&again, value, timeline, now)
+        .or_else(|violation| {
+            let case = &Case::of_key(&read.key, now - INVALIDATION_US_MAX..now)
+                .through(read.sender.machine);
+            let may_be_late =
+                timeline.excuse(Excuse::LateInvalidation, case, timeline.was_struck(case))
+                    || timeline.excuses_delay(case, INVALIDATION_US_MAX, INVALIDATION_US_MAX / 2);
+            require(may_be_late, || violation.0)
+        })
 }

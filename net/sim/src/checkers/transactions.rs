@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::timeline::Timeline;
-use super::{Verdict, require};
+use super::{Case, Excuse, Verdict, require};
+use crate::kernel::MS;
 
 /// The values from which an increment has succeeded, and when it began.
 #[derive(Default)]
@@ -11,18 +12,19 @@ pub(crate) struct Transactions(BTreeMap<u64, u64>);
 
 impl Transactions {
     /// Joins and drains never make a node leave out its part.
-    pub(crate) fn note_partial(span: std::ops::Range<u64>, timeline: &Timeline) -> Verdict {
-        let may_be_late = timeline.has_long_scripts || timeline.is_memory_full;
-        require(may_be_late || !timeline.was_harmless(span), || {
-            "a transaction was executed in part".to_owned()
-        })
+    pub(crate) fn note_partial(case: &Case, timeline: &Timeline) -> Verdict {
+        let may_be_late = timeline.was_struck(case) || timeline.busy_us(case) > 1_000 * MS;
+        require(
+            timeline.excuse(Excuse::PartialTransaction, case, may_be_late),
+            || "a transaction was executed in part".to_owned(),
+        )
     }
 
-    pub(crate) fn claim(&mut self, value: u64, since: u64, timeline: &Timeline) -> Verdict {
-        let other = self.0.insert(value, since);
-        require(
-            other.is_none_or(|other| !timeline.keeps_all_since(other.min(since))),
-            || format!("two transactions have incremented {value}"),
-        )
+    pub(crate) fn claim(&mut self, value: u64, mut case: Case, timeline: &Timeline) -> Verdict {
+        let other = self.0.insert(value, case.span.start);
+        case.span.start = case.span.start.min(other.unwrap_or(u64::MAX));
+        require(other.is_none() || timeline.excuses_loss(&case), || {
+            format!("two transactions have incremented {value}")
+        })
     }
 }

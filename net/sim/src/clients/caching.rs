@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fulmar_node::Port;
 
 use super::keys::{begin_read, end_read};
-use super::{Client, Reply, command};
+use super::{Client, Reply, command, in_transaction};
 use crate::checkers::history::Read;
 use crate::checkers::tracking;
 use crate::plan::pick;
@@ -52,7 +52,7 @@ pub(super) async fn read_and_keep(client: &mut Client) -> Option<()> {
         }
         let is_transaction = client.one_in(3);
         if is_transaction {
-            commands = [vec![command!["MULTI"]], commands, vec![command!["EXEC"]]].concat();
+            commands = in_transaction(commands);
         }
         let read = begin_read(client, &connection, &key);
         connection.send(&commands);

@@ -9,7 +9,8 @@ use crate::plan::pick;
 const CHANNEL: &str = "news";
 
 pub(super) async fn publish(client: &mut Client) -> Option<()> {
-    let (mut connection, key) = (client.connect(Port::Resp)?, client.fresh_name("announced"));
+    let mut connection = client.connect(Port::Resp)?;
+    let key = format!("{}@{}", client.fresh_name("announced"), connection.machine);
     let mut number = 0;
     while client.pause().await {
         let numbers = number + 1..=number + pick(&mut client.rng, &[1, 1, 5]);
@@ -61,8 +62,10 @@ pub(super) async fn subscribe(client: &mut Client) -> Option<()> {
             if kind.text().ends_with(b"message") {
                 let text = String::from_utf8_lossy(payload.text()).into_owned();
                 let (key, number) = (text.split_once(' ')?.1.to_owned(), payload.number()?);
+                let machines =
+                    1 << connection.machine | 1 << key.split_once('@')?.1.parse::<u16>().ok()?;
                 client.scene.judge("messages", |checkers, now| {
-                    subscription.check(&key, number, &checkers.timeline, now)
+                    subscription.check(&key, number, machines, &checkers.timeline, now)
                 });
                 latest = Some((key, number));
             }

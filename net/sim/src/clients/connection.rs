@@ -6,11 +6,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::Poll;
 
+use fulmar_commands::table::CommandId;
 use fulmar_node::Port;
 
 use super::reply::shorten;
-use super::{Command, Reply, Scene, command, http, memcached, port_number};
-use crate::checkers::replies::{self, Wait};
+use super::sent::{Mode, Sent};
+use super::{Command, Reply, Scene, command, http, memcached};
+use crate::checkers::Case;
+use crate::checkers::replies::{self, REPLY_US_MAX, Traits};
 use crate::kernel::{Due, MS, Received, StreamId};
 
 /// How often a client that waits looks at its clock.
@@ -26,7 +29,12 @@ pub(crate) struct Connection {
     opened_at: u64,
     hang_up_at: u64,
     input: Vec<u8>,
-    unanswered: VecDeque<Unanswered>,
+    unanswered: VecDeque<Sent>,
+    mode: Mode,
+    /// A command has failed since the last EXEC.
+    has_failed: bool,
+    /// Its next replies may be longer than all memory.
+    pub(super) asks_too_much: bool,
     waited_us: u64,
     look_at: u64,
     /// How long its commands are meant to block.
@@ -35,22 +43,15 @@ pub(crate) struct Connection {
     pub(super) pushes: Vec<Reply>,
 }
 
-/// A command that was sent.
-struct Unanswered {
-    sent_at: u64,
-    /// How long its connection had waited for errors by then.
-    waited_before_us: u64,
-}
-
 impl Connection {
     pub(super) fn open(
         scene: &Rc<Scene>,
         client: usize,
         machine: usize,
-        port: Port,
+        (port, number): (Port, u16),
     ) -> Option<Self> {
         let mut state = scene.kernel.lock();
-        let address = SocketAddr::new(state.machines[machine].ip, port_number(port));
+        let address = SocketAddr::new(state.machines[machine].ip, number);
         let stream = state.connect_client(client, address)?;
         tracing::debug!("connects to {machine} at {port:?}");
         Some(Self {
@@ -64,6 +65,9 @@ impl Connection {
             input: Vec::new(),
             unanswered: VecDeque::new(),
             waited_us: 0,
+            mode: Mode::default(),
+            has_failed: false,
+            asks_too_much: false,
             look_at: 0,
             blocks_us: 0,
             pushes: Vec::new(),
@@ -91,9 +95,10 @@ impl Connection {
                 Port::Memcached => memcached::encode(command, &mut bytes),
                 _ => encode(command, &mut bytes),
             }
-            self.unanswered.push_back(Unanswered {
-                sent_at: now,
+            self.unanswered.push_back(Sent {
+                at: now,
                 waited_before_us: self.waited_us,
+                ..self.mode.describe(command)
             });
         }
         let mut state = self.scene.kernel.lock();
@@ -108,36 +113,65 @@ impl Connection {
 
     /// The reply to the oldest command that has none.
     pub(super) async fn reply(&mut self) -> Option<Reply> {
-        let Unanswered {
-            sent_at,
-            waited_before_us,
-        } = self.unanswered.pop_front().expect("a command was sent");
-        let since = self.scene.kernel.now();
+        let sent = self.unanswered.pop_front().expect("a command was sent");
+        let (since, mut judged_at) = (self.scene.kernel.now(), 0);
+        let mut case = Case {
+            keys: sent.keys.clone(),
+            machines: 1 << self.machine,
+            span: sent.at..since,
+        };
         let reply = poll_fn(|_| {
-            let now = self
-                .scene
-                .kernel
-                .now()
-                .saturating_sub(self.blocks_us)
-                .max(since);
-            let wait = Wait {
-                machine: self.machine,
-                sent_at,
-                alone_us: now - since,
-                total_us: self.waited_us - waited_before_us + now - since,
-            };
-            self.scene.judge("replies", |checkers, now| {
-                replies::check_wait(&checkers.timeline, wait, now)
-            });
-            self.poll_reply()
+            let (reply, now) = (self.poll_reply(), self.scene.kernel.now());
+            let alone_us = (now - since).saturating_sub(self.blocks_us);
+            let total_us = self.waited_us - sent.waited_before_us + alone_us;
+            case.span.end = now;
+            if total_us > REPLY_US_MAX && (reply.is_ready() || now > judged_at + REPLY_US_MAX) {
+                judged_at = now;
+                self.scene.judge("replies", |checkers, _| {
+                    replies::check_wait(&checkers.timeline, &case, alone_us, total_us)
+                });
+            }
+            reply
         });
         let reply = reply.await?;
-        self.waited_us += u64::from(reply.is_disturbed()) * (self.scene.kernel.now() - since);
+        if reply.is_disturbed() {
+            // The commands behind it share its fate, since their time is spent.
+            self.waited_us += case.span.end - since;
+            if case.span.end - since > LOOK_US {
+                self.unanswered
+                    .iter_mut()
+                    .for_each(|later| later.add_keys(&sent));
+            }
+        }
+        if !reply.is_disturbed() && sent.id.is_some_and(|id| id.spec().blocks.is_some()) {
+            // After a blocking command, a node counts its client's waits anew.
+            self.unanswered
+                .iter_mut()
+                .for_each(|later| later.waited_before_us = self.waited_us);
+        }
         self.scene.replies_count.update(|count| count + 1);
-        self.scene.judge("replies", |checkers, now| {
-            replies::check_error(&checkers.timeline, &reply, sent_at..now)
+        let traits = Traits {
+            asks_too_much: self.asks_too_much,
+            follows_map: sent.traits.follows_map || self.port == Port::ClusterClient,
+            is_at_replica: self.port == Port::Replica,
+            is_aborted: self.has_failed,
+            ..sent.traits
+        };
+        self.has_failed =
+            sent.id != Some(CommandId::EXEC) && (self.has_failed || reply.has_error());
+        self.scene.judge("replies", |checkers, _| {
+            replies::check_errors(&checkers.timeline, &reply, traits, &case)
         });
         Some(reply)
+    }
+
+    /// Skips all replies up to the one with this text, which must be the last.
+    pub(super) async fn skip_to(&mut self, mark: &str) -> Option<()> {
+        while poll_fn(|_| self.poll_reply()).await?.text() != mark.as_bytes() {
+            self.scene.replies_count.update(|count| count + 1);
+        }
+        self.unanswered.clear();
+        Some(())
     }
 
     /// The replies to the next `count` commands.
@@ -213,7 +247,11 @@ impl Connection {
         if let Some(reply) = decode(&mut rest) {
             tracing::debug!("{} -> {reply:?}", self.machine);
             self.input.drain(..self.input.len() - rest.len());
-            return Poll::Ready(Some(reply));
+            // Another client may have redirected its invalidations here.
+            return match reply.items().get(1).map(Reply::text) {
+                Some(b"__redis__:invalidate") => self.poll_message(),
+                _ => Poll::Ready(Some(reply)),
+            };
         }
         match received {
             Received::Bytes(_) => self.poll_message(),
@@ -221,6 +259,7 @@ impl Connection {
             Received::Nothing if !self.scene.kernel.lock().is_other_end_gone(self.stream) => {
                 Poll::Pending
             }
+            _ if self.scene.setup.is_unruly => Poll::Ready(None),
             _ => {
                 tracing::debug!("is disconnected by {}", self.machine);
                 self.scene.judge("replies", |checkers, _| {

@@ -2,7 +2,8 @@
 
 use fulmar_node::Port;
 
-use super::{Client, command, memcached};
+use super::{Client, Failure, command, memcached};
+use crate::checkers::Case;
 use crate::checkers::guard::PERIOD_MS;
 use crate::kernel::MS;
 use crate::plan::pick;
@@ -39,7 +40,9 @@ pub(super) async fn read_or_compute(client: &mut Client) -> Option<()> {
         };
         if is_chosen {
             client.scene.judge("guard", |checkers, now| {
-                checkers.guard.choose(since..now, &checkers.timeline)
+                checkers
+                    .guard
+                    .choose(&Case::of_key(KEY, since..now), &checkers.timeline)
             });
             // Some take too long, and some die.
             let us = client.rng.u64(..PERIOD_MS * MS * 5 / 4);
@@ -51,7 +54,10 @@ pub(super) async fn read_or_compute(client: &mut Client) -> Option<()> {
                 Port::Resp => command!["SETITEM", KEY, "value", "PX", period, "GRACE", grace],
                 _ => command!["ms", KEY, "value", "T1"],
             };
-            connection.call(store).await?;
+            client.checkers().guard.doubtful_stores_count += 1;
+            if !connection.call(store).await?.has(Failure::OutOfMemory) {
+                client.checkers().guard.doubtful_stores_count -= 1;
+            }
         }
     }
     Some(())

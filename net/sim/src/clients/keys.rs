@@ -6,17 +6,17 @@
 use fulmar_node::Port;
 
 use super::slot_map::{SlotMap, is_redirection};
-use super::{Client, Command, Connection, Failure, Reply, command};
+use super::{Client, Command, Connection, Failure, Reply, command, in_transaction};
 use crate::checkers::history::{Outcome, Read, Sender};
 use crate::kernel::MS;
-use crate::plan::pick;
+use crate::plan::{REPLICA_LAG_MS_MAX, pick};
 
 /// The keys that each client writes.
 const KEYS_COUNT: usize = 5;
 /// Beyond the first length a value is a chain, is streamed, and is replicated in parts.
 const LONG_BYTES: [usize; 3] = [5_000, 20_000, 90_000];
 /// How far a replica may be behind without faults.
-const REPLICA_LAG_US: u64 = 1_000 * MS;
+const REPLICA_LAG_US: u64 = REPLICA_LAG_MS_MAX as u64 * MS;
 
 const SET_SCRIPT: &str = "return redis.call('SET', KEYS[1], ARGV[1])";
 /// It is not known to use only its declared keys, so it holds all shards.
@@ -96,7 +96,7 @@ pub(super) async fn by_map(client: &mut Client) -> Option<()> {
     let (session, mut map) = (Session::new(client), SlotMap::fetch(client).await?);
     while client.pause().await {
         let key = pick(&mut client.rng, &session.own);
-        let is_beside = |other: &String| map.machine_of(other) == map.machine_of(&key);
+        let is_beside = |other: &String| map.endpoint_of(other) == map.endpoint_of(&key);
         let others: Vec<String> = client
             .checkers()
             .history
@@ -131,8 +131,7 @@ pub(super) async fn at_replicas(client: &mut Client) -> Option<()> {
 
 pub(super) async fn read_all(client: &mut Client) {
     let keys = client.checkers().history.keys();
-    let machine = client.any_machine().expect("all nodes are back");
-    let mut connection = client.connect_to(machine, Port::Resp).expect("it listens");
+    let mut connection = client.connect_for_good();
     for key in keys {
         let read = begin_read(client, &connection, &key);
         if let Some(reply) = connection.call(command!["MGET", key]).await {
@@ -170,10 +169,11 @@ async fn round(
         judge(client, step, replies.last()?, &mut written);
     }
     if connection.speaks_resp() && session.replicas > 0 && !written.is_empty() && client.one_in(3) {
+        let wanted = client.rng.u8(1..=session.replicas);
         let reply = connection
-            .call(command!["WAIT", session.replicas.to_string(), "200"])
+            .call(command!["WAIT", wanted.to_string(), "200"])
             .await?;
-        if reply == Reply::Integer(session.replicas.into()) {
+        if reply.count() > Some(0) {
             written
                 .iter()
                 .for_each(|(key, number)| client.checkers().history.confirm(key, *number));
@@ -347,7 +347,7 @@ impl StepMaker<'_> {
         let count = self.client.rng.usize(1..4);
         let (queue, accesses): (Vec<_>, _) = (0..count).map(|_| self.single()).unzip();
         Step {
-            commands: [vec![command!["MULTI"]], queue, vec![command!["EXEC"]]].concat(),
+            commands: in_transaction(queue),
             accesses,
             has_elements: true,
         }
@@ -358,7 +358,7 @@ fn sender(client: &Client, connection: &Connection) -> Sender {
     Sender {
         connection: connection.stream,
         machine: connection.machine,
-        follows_map: connection.port == Port::ClusterClient,
+        port: connection.port,
         at: client.now(),
     }
 }
@@ -378,6 +378,9 @@ fn begin_write(client: &Client, connection: &Connection, key: &str, is_deletion:
 }
 
 pub(super) fn end_read(client: &Client, read: &Read, reply: &Reply) {
+    if reply.failure().is_some() {
+        return;
+    }
     client.scene.judge("history", |checkers, now| {
         checkers
             .history
@@ -411,10 +414,10 @@ fn judge(client: &Client, step: Step, last: &Reply, written: &mut Vec<(String, u
                 continue;
             }
             Access::Increment(key) => {
-                client.scene.judge("counters", |checkers, _| {
+                client.scene.judge("counters", |checkers, now| {
                     checkers
                         .counters
-                        .end(&key, reply, outcome, &checkers.timeline)
+                        .end(&key, reply, outcome, &checkers.timeline, now)
                 });
                 continue;
             }

@@ -6,9 +6,6 @@ use super::{Client, command};
 use crate::kernel::MS;
 use crate::plan::pick;
 
-/// How long a script of [`long_scripts`] holds its shards at most, beside busy cores.
-pub(crate) const SCRIPT_US_MAX: u64 = 600 * MS;
-
 const LOOP: &str = "for _ = 1, tonumber(ARGV[1]) do end return redis.call('INCR', KEYS[1])";
 /// It holds all shards.
 const WIDE_LOOP: &str =
@@ -48,7 +45,16 @@ pub(super) async fn fill(client: &mut Client) -> Option<()> {
     let mut connection = client.connect(Port::Resp)?;
     while client.pause().await {
         let bytes = pick(&mut client.rng, &[3_000, 15_000, 100_000, 600_000]);
-        let count = (usize::try_from(client.pause_ms).ok()? * 2_000).div_ceil(bytes);
+        let setup = &client.scene.setup;
+        let all_bytes = setup.shard_bytes(false) * u64::from(setup.cores.iter().sum::<u16>());
+        let copies_count = (setup.cores.len() as u64).min(u64::from(setup.replicas) + 1);
+        // The first round fills all nodes.
+        let round_bytes = if client.names_count == 0 {
+            all_bytes / copies_count
+        } else {
+            client.pause_ms * 1_000
+        };
+        let count = usize::try_from(round_bytes).ok()?.div_ceil(bytes);
         let set = |_| {
             command![
                 "SET",
@@ -60,13 +66,14 @@ pub(super) async fn fill(client: &mut Client) -> Option<()> {
         };
         let commands: Vec<_> = (0..count).map(set).collect();
         connection.pipeline(&commands).await?;
+        // A disk that is slower than the writes is not sound.
+        client.sleep(bytes as u64 / 3).await;
     }
     Some(())
 }
 
 pub(super) async fn flush(client: &mut Client) {
-    let machine = client.any_machine().expect("all nodes are back");
-    let mut connection = client.connect_to(machine, Port::Resp).expect("it listens");
+    let mut connection = client.connect_for_good();
     let reply = connection.call(command!["FLUSHALL"]).await;
     if !reply.as_ref().is_some_and(super::Reply::is_ok) {
         client

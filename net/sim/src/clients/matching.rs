@@ -3,6 +3,7 @@
 use fulmar_node::Port;
 
 use super::{Client, Command, Reply, command};
+use crate::checkers::{Case, Excuse, require};
 use crate::kernel::MS;
 
 /// DELMATCH outlasts most faults.
@@ -44,9 +45,14 @@ pub(super) async fn write_and_delete(client: &mut Client) -> Option<()> {
             .filter(|key| fulmar_cluster::Range::of(key.as_bytes()).index() % parts_count == part)
         {
             let is_left = connection.call(command!["EXISTS", key]).await? == Reply::Integer(1);
-            if is_left && !client.checkers().timeline.may_bring_back(since) {
-                client.scene.fail("matching", format!("{key} is left"));
-            }
+            client.scene.judge("matching", |checkers, now| {
+                let (timeline, case) = (&checkers.timeline, &Case::of_key(key, since..now));
+                let may_be_back = || {
+                    timeline.excuse(Excuse::OtherSide, case, timeline.had_two_sides(case))
+                        || timeline.excuse(Excuse::LostRange, case, timeline.has_lost_copies(case))
+                };
+                require(!is_left || may_be_back(), || format!("{key} is left"))
+            });
         }
     }
     Some(())

@@ -1,9 +1,15 @@
 //! Clients. Each is an `async` function that the world polls when bytes have arrived for it or its pause is over.
 
+mod arguments;
+mod audit;
+mod batches;
 mod caching;
 mod channels;
 mod connection;
+mod events;
+mod expiry;
 mod guard;
+mod heavy;
 mod http;
 mod keys;
 mod load;
@@ -15,10 +21,13 @@ mod reply;
 mod rights;
 mod scan;
 mod scene;
+mod sent;
 mod slot_map;
 mod table;
 mod transactions;
+#[cfg(test)]
 mod trial;
+mod witnesses;
 
 use std::cell::RefMut;
 use std::future::poll_fn;
@@ -30,7 +39,7 @@ use fastrand::Rng;
 use fulmar_node::Port;
 
 pub(crate) use self::connection::{Connection, describe};
-pub(crate) use self::load::SCRIPT_US_MAX;
+pub(crate) use self::operator::Order;
 pub(crate) use self::reply::{Failure, Reply};
 pub(crate) use self::scene::Scene;
 use crate::checkers::Checkers;
@@ -48,6 +57,22 @@ macro_rules! command {
     ($($word:expr),+ $(,)?) => { vec![$(AsRef::<[u8]>::as_ref(&$word).to_vec()),+] };
 }
 use command;
+
+/// Makes a [`Command`] of the words of a text, some of which stand for others.
+fn spell(text: &str, meanings: &[(&str, &str)]) -> Command {
+    let meant = |word: &str| {
+        meanings
+            .iter()
+            .find(|(name, _)| *name == word)
+            .map_or(word, |&(_, meaning)| meaning)
+            .into()
+    };
+    text.split_whitespace().map(meant).collect()
+}
+
+fn in_transaction(commands: Vec<Command>) -> Vec<Command> {
+    [vec![command!["MULTI"]], commands, vec![command!["EXEC"]]].concat()
+}
 
 /// What a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,8 +111,23 @@ pub(crate) enum Workload {
     LongScripts,
     /// Keeps the memory full.
     Filler,
-    /// Stops all nodes at once.
-    StopAll,
+    /// Fills a key, and takes batches out of it.
+    Batches,
+    /// Sends pipelines of heavy commands.
+    Heavy,
+    SlidingTtl,
+    KeyEvents,
+    /// Blocks on a stream.
+    StreamReader,
+    /// Waits for its keys to expire.
+    Expiry,
+    /// Looks for the writes that others were refused.
+    Audit,
+    /// Sends any command of the table.
+    Unruly,
+    Operator(Order),
+    /// At the start, writes the keys that show a loss.
+    FirstWrites,
     /// At the end, reads all keys that were written.
     LastReads,
     /// Then deletes everything.
@@ -96,7 +136,7 @@ pub(crate) enum Workload {
 
 impl Workload {
     /// Those that any run may have.
-    pub(crate) const USUAL: [Self; 17] = [
+    pub(crate) const USUAL: [Self; 20] = [
         Self::Keys,
         Self::KeysByMap,
         Self::KeysByHttp,
@@ -114,16 +154,39 @@ impl Workload {
         Self::Scan,
         Self::Producer,
         Self::Consumer,
+        Self::Batches,
+        Self::StreamReader,
+        Self::Expiry,
     ];
+
+    /// Whether it needs neither collections nor versions, which came with format level 2.
+    pub(crate) fn works_at_first_level(self) -> bool {
+        matches!(
+            self,
+            Self::Keys
+                | Self::KeysByMap
+                | Self::KeysByHttp
+                | Self::Matching
+                | Self::ReplicaReads
+                | Self::OtherCommands
+                | Self::Publisher
+                | Self::Subscriber
+                | Self::Caching
+                | Self::Rights
+                | Self::Scan
+                | Self::LongScripts
+                | Self::KeyEvents
+        )
+    }
 
     pub(crate) fn start(self, mut client: Client) -> Task {
         Box::pin(async move {
             let client = &mut client;
-            match self {
-                Self::LastReads => return keys::read_all(client).await,
-                Self::Flush => return load::flush(client).await,
-                Self::StopAll => return operator::stop_all(client).await.unwrap_or(()),
-                _ => {}
+            if matches!(
+                self,
+                Self::Operator(_) | Self::FirstWrites | Self::LastReads | Self::Flush
+            ) {
+                return self.session(client).await.unwrap_or(());
             }
             while client.pause().await {
                 self.session(client).await;
@@ -153,7 +216,25 @@ impl Workload {
             Self::Consumer => queues::consume(client).await,
             Self::LongScripts => load::long_scripts(client).await,
             Self::Filler => load::fill(client).await,
-            Self::StopAll | Self::LastReads | Self::Flush => None,
+            Self::Batches => batches::fill_and_take(client).await,
+            Self::Heavy => heavy::copy_sets(client).await,
+            Self::SlidingTtl => heavy::slide_ttl(client).await,
+            Self::KeyEvents => events::hear_key_events(client).await,
+            Self::StreamReader => events::follow_stream(client).await,
+            Self::Expiry => expiry::outlive_keys(client).await,
+            Self::Audit => audit::look_for_refused_writes(client).await,
+            Self::Unruly => table::unruly_commands(client).await,
+            Self::Operator(order) => operator::give(client, order).await,
+            Self::FirstWrites => witnesses::write(client).await,
+            Self::LastReads => {
+                keys::read_all(client).await;
+                witnesses::read(client).await?;
+                queues::take_rest(client).await
+            }
+            Self::Flush => {
+                load::flush(client).await;
+                None
+            }
         }
     }
 }
@@ -227,13 +308,17 @@ impl Client {
     async fn pause(&mut self) -> bool {
         let us = self.rng.u64(..=self.pause_ms * MS);
         self.sleep(us).await;
+        self.has_time()
+    }
+
+    fn has_time(&self) -> bool {
         self.now() < self.scene.end_at.get()
     }
 
     /// Any machine on which a node runs.
     fn any_machine(&mut self) -> Option<usize> {
         let state = self.scene.kernel.lock();
-        let running = (0..REFERENCE).filter(|&index| state.machines[index].first_core.is_some());
+        let running = (0..REFERENCE).filter(|&index| state.machines[index].control.is_some());
         self.rng.choice(running.collect::<Vec<_>>())
     }
 
@@ -248,6 +333,12 @@ impl Client {
     }
 
     fn connect_to(&mut self, machine: usize, port: Port) -> Option<Connection> {
-        Connection::open(&self.scene, self.index, machine, port)
+        Connection::open(&self.scene, self.index, machine, (port, port_number(port)))
+    }
+
+    /// Connects to any node, while there is no fault.
+    fn connect_for_good(&mut self) -> Connection {
+        let machine = self.any_machine().expect("a node runs");
+        self.connect_to(machine, Port::Resp).expect("it listens")
     }
 }

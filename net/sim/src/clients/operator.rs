@@ -1,14 +1,64 @@
-//! An operator who stops all nodes, as `fulmar cluster stop` does.
+//! An operator who sends what `fulmar cluster` does.
 
 use fulmar_node::Port;
 
-use super::{Client, Reply, command};
+use super::{Client, Reply, command, spell};
 use crate::kernel::MS;
 
 /// It waits at most this many rounds for the replicas.
 const ROUNDS_MAX: u32 = 50;
 
-pub(super) async fn stop_all(client: &mut Client) -> Option<()> {
+/// What the operator wants, and of which machine's node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    StopAll,
+    Drain(usize),
+    FailOver(usize),
+    Adopt(usize),
+    CancelMoves,
+    ResumeMoves,
+}
+
+pub(super) async fn give(client: &mut Client, order: Order) -> Option<()> {
+    let (machine, port, text) = match order {
+        Order::StopAll => return stop_all(client).await,
+        Order::Drain(machine) => (machine, Port::Resp, "CLUSTER DRAIN"),
+        Order::FailOver(machine) => (machine, Port::Replica, "CLUSTER FAILOVER"),
+        Order::CancelMoves => (
+            client.any_machine()?,
+            Port::Resp,
+            "CLUSTER REBALANCE CANCEL",
+        ),
+        Order::Adopt(machine) => {
+            while !send(client, machine, Port::Resp, "CLUSTER ADOPT")
+                .await?
+                .is_ok()
+            {
+                client.sleep(100 * MS).await;
+            }
+            return Some(());
+        }
+        // The node that is asked may be about to leave.
+        Order::ResumeMoves => {
+            while !client.checkers().timeline.is_calm() {
+                let machine = client.any_machine()?;
+                send(client, machine, Port::Resp, "CLUSTER REBALANCE").await;
+                client.sleep(1_000 * MS).await;
+            }
+            return Some(());
+        }
+    };
+    send(client, machine, port, text).await.map(drop)
+}
+
+async fn send(client: &mut Client, machine: usize, port: Port, text: &str) -> Option<Reply> {
+    client
+        .connect_to(machine, port)?
+        .call(spell(text, &[]))
+        .await
+}
+
+async fn stop_all(client: &mut Client) -> Option<()> {
     let (count, is_cluster) = (
         client.scene.setup.cores.len(),
         client.scene.setup.is_cluster,

@@ -2,7 +2,8 @@
 
 use fulmar_node::Port;
 
-use super::{Client, Reply, command};
+use super::{Client, Failure, Reply, command};
+use crate::checkers::Case;
 use crate::kernel::MS;
 use crate::plan::pick;
 
@@ -19,7 +20,10 @@ pub(super) async fn produce(client: &mut Client) -> Option<()> {
             true => command!["ZADD", pick(&mut client.rng, &SORTED_SETS), "1", job],
             false => command!["LPUSH", pick(&mut client.rng, &LISTS), job],
         };
-        client.checkers().queues.begin_push(&job, since);
+        client
+            .checkers()
+            .queues
+            .begin_push(&String::from_utf8_lossy(&push[1]), &job, since);
         if let Reply::Integer(_) = connection.call(push).await? {
             let now = client.now();
             client.checkers().queues.end_push(&job, now);
@@ -52,15 +56,50 @@ pub(super) async fn consume(client: &mut Client) -> Option<()> {
         let since = client.now();
         let reply = connection
             .call(words.iter().map(|word| word.as_bytes().to_vec()).collect())
-            .await?;
-        let wait = since..client.now();
+            .await;
+        let keys = Some(keys.into_iter().map(String::from).collect());
+        let wait = Case {
+            keys,
+            machines: 1 << connection.machine,
+            span: since..client.now(),
+        };
+        let Some(reply) = reply.filter(|reply| !reply.has(Failure::Unknown)) else {
+            client.checkers().queues.give_up(wait);
+            return None;
+        };
         match reply.items() {
-            [key, job, ..] => client.scene.judge("queues", |checkers, _| {
-                (checkers.queues).take((key.text(), job.text()), wait, &checkers.timeline)
-            }),
-            _ if reply == Reply::Null => client.checkers().queues.time_out(&keys, wait, TIMEOUT.1),
+            [_, job, ..] => take(client, job, &wait),
+            _ if reply == Reply::Null => client.checkers().queues.time_out(wait, TIMEOUT.1),
             _ => {}
         }
     }
     Some(())
+}
+
+/// Reads the jobs that are left at the end.
+pub(super) async fn take_rest(client: &mut Client) -> Option<()> {
+    let mut connection = client.connect_for_good();
+    for (read, key) in LISTS
+        .map(|key| ("LRANGE", key))
+        .into_iter()
+        .chain(SORTED_SETS.map(|key| ("ZRANGE", key)))
+    {
+        for job in connection
+            .call(command![read, key, "0", "-1"])
+            .await?
+            .items()
+        {
+            take(client, job, &Case::of_key(key, client.now()..client.now()));
+        }
+    }
+    client.scene.judge("queues", |checkers, now| {
+        checkers.queues.check_delivered(&checkers.timeline, now)
+    });
+    Some(())
+}
+
+fn take(client: &Client, job: &Reply, wait: &Case) {
+    client.scene.judge("queues", |checkers, _| {
+        checkers.queues.take(job.text(), wait, &checkers.timeline)
+    });
 }

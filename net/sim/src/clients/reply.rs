@@ -94,6 +94,24 @@ impl Reply {
         self.text() == b"OK"
     }
 
+    /// An integer that is not negative.
+    pub(crate) fn count(&self) -> Option<usize> {
+        match *self {
+            Self::Integer(count) => count.try_into().ok(),
+            _ => None,
+        }
+    }
+
+    /// Whether it or an element is an error.
+    pub(crate) fn has_error(&self) -> bool {
+        self.failure().is_some() || self.items().iter().any(Self::has_error)
+    }
+
+    /// The same for one kind of error.
+    pub(crate) fn has(&self, failure: Failure) -> bool {
+        self.failure() == Some(failure) || self.items().iter().any(|item| item.has(failure))
+    }
+
     /// A string's number.
     pub(crate) fn number(&self) -> Option<u64> {
         let digits = self.text().split(|byte| !byte.is_ascii_digit()).next()?;

@@ -3,6 +3,7 @@
 use fulmar_node::Port;
 
 use super::{Client, command};
+use crate::checkers::Case;
 use crate::checkers::rights::{Attempt, check};
 use crate::kernel::MS;
 
@@ -56,11 +57,15 @@ pub(super) async fn change_and_use(client: &mut Client) -> Option<()> {
         let reply = user.call(command).await?;
         let attempt = Attempt {
             is_granted,
-            changed_at,
             is_script,
         };
         client.scene.judge("rights", |checkers, now| {
-            check(attempt, &reply, &checkers.timeline, now)
+            check(
+                attempt,
+                &reply,
+                &checkers.timeline,
+                &Case::of_key(&secret, changed_at..now).through(machine),
+            )
         });
     }
     Some(())

@@ -40,7 +40,12 @@ impl Scene {
         checker: &'static str,
         check: impl FnOnce(&mut Checkers, u64) -> Verdict,
     ) {
-        let verdict = check(&mut self.checkers(), self.kernel.now());
+        let checkers = &mut *self.checkers();
+        let excuses_count = checkers.timeline.tally.get_mut().excuses_count();
+        let verdict = check(checkers, self.kernel.now());
+        let tally = checkers.timeline.tally.get_mut();
+        *tally.judged.entry(checker).or_default() +=
+            u64::from(tally.excuses_count() == excuses_count);
         if let Err(Violation(text)) = verdict {
             self.fail(checker, text);
         }
@@ -63,6 +68,7 @@ impl Scene {
     pub(crate) fn report(&self, turns_count: u64) -> Report {
         Report {
             finding: self.finding.take(),
+            tally: self.checkers().timeline.tally.take(),
             simulated_ms: self.kernel.now() / MS,
             turns_count,
             replies_count: self.replies_count.get(),

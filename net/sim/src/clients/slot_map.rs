@@ -6,13 +6,13 @@ use std::collections::btree_map::Entry;
 use fulmar_cluster::Slot;
 use fulmar_node::Port;
 
-use super::{Client, Connection, Reply, command};
+use super::{Client, Connection, Reply, command, port_number};
 
 /// The map as it was when a client connected. A client that is redirected starts again.
 pub(super) struct SlotMap {
-    /// The last slot of each span, and its primary's machine. Empty without a cluster.
-    spans: BTreeMap<i64, usize>,
-    connections: BTreeMap<usize, Connection>,
+    /// The last slot of each span, and its primary's machine and port. Empty without a cluster.
+    spans: BTreeMap<i64, (usize, u16)>,
+    connections: BTreeMap<(usize, u16), Connection>,
 }
 
 impl SlotMap {
@@ -23,7 +23,7 @@ impl SlotMap {
         };
         if client.scene.setup.is_cluster {
             let slots = client
-                .connect(Port::Resp)?
+                .connect(Port::ClusterClient)?
                 .call(command!["CLUSTER", "SLOTS"])
                 .await?;
             for span in slots.items() {
@@ -32,20 +32,25 @@ impl SlotMap {
                 };
                 // The last byte of an address is its machine. A member that was not heard yet has none.
                 let host = String::from_utf8_lossy(primary.items()[0].text()).into_owned();
-                map.spans
-                    .insert(*last, host.rsplit('.').next()?.parse().ok()?);
+                map.spans.insert(
+                    *last,
+                    (
+                        host.rsplit('.').next()?.parse().ok()?,
+                        primary.items()[1].count()?.try_into().ok()?,
+                    ),
+                );
             }
             map.spans.first_key_value()?;
         }
         Some(map)
     }
 
-    pub(super) fn machine_of(&self, key: &str) -> usize {
+    pub(super) fn endpoint_of(&self, key: &str) -> (usize, u16) {
         let slot = i64::from(Slot::of(key.as_bytes()).number());
         self.spans
             .range(slot..)
             .next()
-            .map_or(0, |(_, &machine)| machine)
+            .map_or_else(|| (0, port_number(Port::Resp)), |(_, &endpoint)| endpoint)
     }
 
     pub(super) fn connection(&mut self, client: &mut Client, key: &str) -> Option<&mut Connection> {
@@ -54,10 +59,15 @@ impl SlotMap {
         } else {
             Port::ClusterClient
         };
-        let machine = self.machine_of(key);
-        Some(match self.connections.entry(machine) {
+        let (machine, number) = self.endpoint_of(key);
+        Some(match self.connections.entry((machine, number)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => place.insert(client.connect_to(machine, port)?),
+            Entry::Vacant(place) => place.insert(Connection::open(
+                &client.scene,
+                client.index,
+                machine,
+                (port, number),
+            )?),
         })
     }
 }

@@ -1,37 +1,25 @@
-//! Commands made from the command table, so that a new one is sent without anybody remembering it.
-//!
-//! A command gets keys and values where the table has them, and words from a list elsewhere. That is tried again until
-//! the command accepts its arguments, or a few times for the sake of the errors.
+//! Clients that draw their commands from the command table, so that a new one is sent without anybody remembering it.
 
-use fulmar_commands::table::{COMMANDS, CommandId, CommandSpec, Division, Flags, Scope};
+use fulmar_commands::table::{COMMANDS, CommandSpec, Flags, Group, Scope};
 use fulmar_node::Port;
 
-use super::{Client, Command, command, trial};
-use crate::checkers::reference;
+use super::arguments::generate;
+use super::{Client, Command, Reply, command, in_transaction};
+use crate::checkers::{Case, reference};
 use crate::plan::pick;
 use crate::world::REFERENCE;
 
-/// Commands that would disturb other clients, or that don't have exactly one reply. Other workloads send most of them.
-const LEFT_OUT: &str = "acl|deluser acl|setuser client|kill client|pause client|unblock cluster|adopt cluster|drain cluster|failover cluster|freeze save \
-    cluster|keyversion cluster|release cluster|reserve cluster|rebalance cluster|delstep config|set debug delmatch discard exec flushall flushdb guard mcflush monitor multi psubscribe punsubscribe \
-    quit reset ssubscribe sunsubscribe script|flush shutdown client|reply script|kill \
-    subscribe swapdb unsubscribe wait watch";
-
-const NUMBERS: [&str; 6] = ["0", "-1", "-7", "100000", "250000", "9223372036854775807"];
-/// Times that are over or too far away. No other time to live ends within a run.
-const LIMITS: [&str; 4] = ["0", "-1", "-7", "9223372036854775807"];
-/// For commands without times.
-const SMALL_NUMBERS: [&str; 5] = ["1", "2", "7", "1.5", "#3"];
-const OPTIONS: &str = "NX XX GT LT GET KEEPTTL EX PX PERSIST IFEQ REPLACE BYTE BIT AND OR XOR NOT SET INCRBY OVERFLOW SAT FAIL u8 i5 LEN \
-    IDX WITHMATCHLEN MATCH COUNT TYPE string * ON OFF YES BCAST NOLOOP OPTIN get default memory LEFT RIGHT MIN MAX BEFORE \
-    WITHSCORES BYSCORE BYLEX REV LIMIT WEIGHTS - + (1 [a STREAMS MKSTREAM MAXLEN MINID ~ $ > 1-1 5-* GROUP NOACK FORCE JUSTID KM";
-const VALUES: [&str; 5] = ["", "7", "-3", "1.25", "a value"];
-const LIBRARY: &str = "#!lua name=counting\nredis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)";
-const TRIES_MAX: usize = 200;
+/// They change the cluster, so the operator sends them as a plan's faults.
+const OPERATORS: &str =
+    "cluster|adopt cluster|drain cluster|failover cluster|freeze cluster|rebalance shutdown";
+/// They disturb other clients, or don't have exactly one reply. Only unruly clients send them.
+const UNRULY: &str = "client|kill client|pause client|reply client|unblock cluster|delstep cluster|reserve config|set delmatch exec \
+    flushall flushdb mcflush monitor multi psubscribe punsubscribe quit save script|flush script|kill ssubscribe subscribe \
+    sunsubscribe swapdb unsubscribe acl|deluser acl|setuser";
 
 /// Any command of the table on a connection's own keys, to a node and to the reference.
 pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
-    let specs = specs(is_compared);
+    let (specs, is_cluster) = (family(client, is_compared), client.scene.setup.is_cluster);
     let mut connection = client.connect(Port::Resp)?;
     let mut twin = client.connect_to(REFERENCE, Port::Resp)?;
     let hello = command!["HELLO", pick(&mut client.rng, &["2", "3"])];
@@ -39,83 +27,136 @@ pub(super) async fn key_commands(client: &mut Client) -> Option<()> {
     twin.call(hello).await?;
     let (since, name) = (client.now(), client.fresh_name("table"));
     // Keys of one group are on one node.
-    let group = |tag| ["a", "b", "c"].map(|key| format!("{{{name}.{tag}}}{key}"));
-    let groups = [0, 1, 2].map(group);
+    let groups = [0, 1, 2].map(|tag| ["a", "b", "c"].map(|key| format!("{{{name}.{tag}}}{key}")));
     while client.pause().await {
         let count = pick(&mut client.rng, &[1, 1, 4, 12]);
-        let commands: Vec<Command> = (0..count)
-            .flat_map(|_| key_step(client, &specs, &groups))
+        let steps = (0..count).map(|_| key_step(client, &specs, &groups));
+        let commands: Vec<Command> = steps
+            .filter(|step| !is_cluster || !step.iter().any(needs_one_server))
+            .flatten()
             .collect();
         let replies = connection.pipeline(&commands).await?;
         let expected = twin.pipeline(&commands).await?;
         // From then on the two sides may differ, so the next connection takes new keys.
-        if replies.iter().any(super::Reply::is_disturbed)
-            || commands.iter().any(has_pattern)
-            || !client.checkers().timeline.keeps_all_since(since)
-        {
-            return None;
-        }
-        client.scene.judge("reference", |_, _| {
-            reference::compare(&commands, &replies, &expected)
+        (!replies.iter().any(Reply::is_disturbed)).then_some(())?;
+        let verdict = reference::compare(&commands, &replies, &expected);
+        let is_equal = verdict.is_ok();
+        client.scene.judge("reference", |checkers, now| {
+            checkers.timeline.unless_lost(
+                verdict,
+                &Case {
+                    keys: Some(groups.concat()),
+                    machines: 0,
+                    span: since..now,
+                },
+            )
         });
+        is_equal.then_some(())?;
     }
     Some(())
 }
 
-/// All other commands. Only their replies' number and time are checked, and that no node panics.
+/// The other commands. Only the number, time and errors of their replies are checked, and that the copies agree.
 pub(super) async fn other_commands(client: &mut Client) -> Option<()> {
-    let specs = specs(|spec| !is_compared(spec));
-    let port = pick(
-        &mut client.rng,
-        &[Port::Resp, Port::Resp, Port::ClusterClient, Port::Replica],
-    );
+    let specs = family(client, |spec| !is_compared(spec));
+    let port = any_port(client);
     let mut connection = client.connect(port)?;
     let (keys, hash) = ([client.fresh_name("other")], client.fresh_name("fields"));
     while client.pause().await {
-        let mut any = || {
-            let spec = pick(&mut client.rng, &specs);
-            generate(client, spec, &keys)
-        };
+        let mut any = || generate(pick(&mut client.rng, &specs), &keys, &mut client.rng);
         let mut commands = vec![any(), any()];
         if client.one_in(3) {
-            // Random words hardly ever name fields. The copies of this hash must agree in the end.
-            let [one, two] = [(); 2].map(|()| pick(&mut client.rng, &SMALL_NUMBERS));
+            // No generated TTL ends within a run.
+            let [one, two] = [(); 2].map(|()| client.rng.u8(..5).to_string());
             let ms = pick(&mut client.rng, &["1", "300", "900000000"]);
             commands.push(command!["HSETEX", hash, "PX", ms, "FIELDS", "1", one, ms]);
             commands.push(command!["HPEXPIRE", hash, ms, "FIELDS", "2", one, two]);
         }
-        if client.one_in(10) {
-            // Nor do they make a library.
-            commands.push(command!["FUNCTION", "LOAD", "REPLACE", LIBRARY]);
-            commands.push(command!["FCALL", "count", "1", keys[0]]);
-        }
-        if client.one_in(5) {
-            commands = [vec![command!["MULTI"]], commands, vec![command!["EXEC"]]].concat();
-        }
-        connection.pipeline(&commands).await?;
+        connection
+            .pipeline(&if client.one_in(5) {
+                in_transaction(commands)
+            } else {
+                commands
+            })
+            .await?;
     }
     Some(())
 }
 
-/// A cluster has no databases, and says so in its own words. Random choices, versions and the ids of entries differ from node to node.
-fn is_compared(spec: &CommandSpec) -> bool {
-    let is_random = spec.name == "spop" || spec.name.contains("rand") || spec.name.starts_with('x');
-    let has_version = spec.name.ends_with("item");
-    spec.scope == Scope::Keys && spec.id != CommandId::MOVE && !is_random && !has_version
+/// Any commands in any order on shared keys, some of them cut short. After RESET, the connection must answer again.
+pub(super) async fn unruly_commands(client: &mut Client) -> Option<()> {
+    let families = [
+        family(client, |_| true),
+        specs(|spec| is_in(UNRULY, spec)),
+        specs(|spec| !is_in(OPERATORS, spec)),
+    ];
+    let (port, keys) = (
+        any_port(client),
+        ["{one}a", "{one}b", "{one}c", "two"].map(String::from),
+    );
+    let mut connection = client.connect(port)?;
+    while client.pause().await {
+        for _ in 0..client.rng.u8(1..12) {
+            let specs = &families[pick(&mut client.rng, &[0, 0, 0, 1, 2, 2])];
+            let spec = pick(&mut client.rng, specs);
+            let mut command = generate(spec, &keys, &mut client.rng);
+            if client.one_in(20) && spec.blocks.is_none() {
+                command.truncate(client.rng.usize(1..=command.len()));
+            }
+            connection.send(&[command]);
+        }
+        client.pause().await;
+        let mark = client.fresh_name("mark");
+        connection.send(&[command!["RESET"], command!["ECHO", mark]]);
+        connection.skip_to(&mark).await?;
+    }
+    Some(())
 }
 
-/// A cluster refuses SORT with a pattern that may name keys of other nodes.
-fn has_pattern(command: &Command) -> bool {
-    command.iter().any(|word| word.starts_with(b"sort")) && command.iter().any(|word| word == b"*")
+fn any_port(client: &mut Client) -> Port {
+    pick(
+        &mut client.rng,
+        &[Port::Resp, Port::Resp, Port::ClusterClient, Port::Replica],
+    )
+}
+
+/// Random choices, versions, dumps and the ids of entries differ from node to node. WATCH goes by versions.
+fn is_compared(spec: &CommandSpec) -> bool {
+    let differs = ["spop", "rand", "item", "guard", "dump", "watch"]
+        .iter()
+        .any(|part| spec.name.contains(part));
+    spec.scope == Scope::Keys && !matches!(spec.group, Group::Stream | Group::Cluster) && !differs
+}
+
+/// A cluster has one database, and refuses SORT with a pattern that may name keys of other nodes.
+fn needs_one_server(command: &Command) -> bool {
+    let has = |is_so: fn(&[u8]) -> bool| command.iter().any(|word| is_so(word));
+    has(|word| matches!(word, b"move" | b"DB" | b"SELECT"))
+        || has(|word| word.starts_with(b"sort")) && has(|word| matches!(word, b"BY" | b"GET"))
+}
+
+fn is_in(names: &str, spec: &CommandSpec) -> bool {
+    names.split(' ').any(|name| name == spec.name)
 }
 
 fn specs(is_wanted: impl Fn(&CommandSpec) -> bool) -> Vec<&'static CommandSpec> {
-    let is_sent = |spec: &&CommandSpec| {
-        is_wanted(spec)
-            && !spec.is_container()
-            && !LEFT_OUT.split(' ').any(|name| name == spec.name)
-    };
-    COMMANDS.iter().filter(is_sent).collect()
+    COMMANDS
+        .iter()
+        .filter(|spec| !spec.is_container() && is_wanted(spec))
+        .collect()
+}
+
+/// The wanted commands, most of all those of one type. Otherwise nearly all would get WRONGTYPE.
+fn family(client: &mut Client, is_wanted: fn(&CommandSpec) -> bool) -> Vec<&'static CommandSpec> {
+    let mut all = specs(|spec| is_wanted(spec) && !is_in(OPERATORS, spec) && !is_in(UNRULY, spec));
+    let group = pick(&mut client.rng, &all).group;
+    let same: Vec<_> = all
+        .iter()
+        .copied()
+        .filter(|spec| spec.group == group)
+        .collect();
+    all.extend(same.repeat(3 * all.len() / same.len()));
+    all
 }
 
 /// A command by itself, in a script, or with others in a transaction.
@@ -126,7 +167,7 @@ fn key_step(
 ) -> Vec<Command> {
     let any = |client: &mut Client| {
         let (spec, keys) = (pick(&mut client.rng, specs), pick(&mut client.rng, groups));
-        let command = generate(client, spec, &keys);
+        let command = generate(spec, &keys, &mut client.rng);
         if !client.one_in(8) || spec.flags.contains(Flags::NO_SCRIPT) || reference::is_timed(spec) {
             return command;
         }
@@ -137,14 +178,10 @@ fn key_step(
         ]
         .concat()
     };
-    match client.rng.u8(..12) {
-        0 => {
-            let count = client.rng.usize(1..4);
-            let queue = (0..count).map(|_| any(client)).collect();
-            [vec![command!["MULTI"]], queue, vec![command!["EXEC"]]].concat()
-        }
+    match client.rng.u8(..24) {
+        0 | 1 => in_transaction((0..client.rng.usize(1..4)).map(|_| any(client)).collect()),
         // Commands that are split over nodes.
-        1 => {
+        2 | 3 => {
             let name = pick(
                 &mut client.rng,
                 &["MGET", "DEL", "UNLINK", "EXISTS", "TOUCH", "SUNION"],
@@ -157,95 +194,7 @@ fn key_step(
                 groups[0][1]
             ]]
         }
+        4 => vec![command!["SELECT", client.rng.u8(..3).to_string()]],
         _ => vec![any(client)],
     }
-}
-
-fn generate(client: &mut Client, spec: &'static CommandSpec, keys: &[String]) -> Command {
-    let tries = if client.one_in(20) { 1 } else { TRIES_MAX };
-    let mut command = Vec::new();
-    for _ in 0..tries {
-        command = any_arguments(client, spec, keys);
-        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        if trial::accepts(spec, &args) {
-            break;
-        }
-    }
-    shorten_timeout(spec, &mut command);
-    for position in spec.values.positions(command.len()) {
-        if client.one_in(30) {
-            command[position] = vec![b'v'; client.rng.usize(3_000..40_000)];
-        }
-    }
-    command
-}
-
-/// Nobody else writes to the keys, so a blocking command would wait until its end.
-fn shorten_timeout(spec: &CommandSpec, command: &mut Command) {
-    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-    let blocks = spec.blocks.filter(|_| spec.takes(args.len()));
-    match blocks
-        .and_then(|blocks| blocks(&args).ok()?)
-        .map(|one| one.division)
-    {
-        Some(Division::Plain) => *command.last_mut().expect("it has a timeout") = b"0.01".into(),
-        Some(Division::Counted) => command[1] = b"0.01".into(),
-        Some(Division::None) => unreachable!("BLOCK is not among the options"),
-        None => {}
-    }
-}
-
-fn any_arguments(client: &mut Client, spec: &CommandSpec, keys: &[String]) -> Command {
-    let mut command: Command = spec
-        .name
-        .split('|')
-        .map(|word| word.as_bytes().to_vec())
-        .collect();
-    let more = if spec.arity < 0 {
-        client.rng.usize(..5)
-    } else {
-        0
-    };
-    let (first, count) = (command.len(), usize::from(spec.arity.unsigned_abs()) + more);
-    let mut has_times =
-        reference::is_timed(spec) || spec.name.contains("ex") || spec.name.starts_with("restore");
-    let keys_count = pick(&mut client.rng, &["1", "2"]);
-    let positions =
-        |word: &'static str| spec.key_positions(&vec![word.as_bytes(); count]).collect();
-    let (key_positions, fixed): (Vec<_>, Vec<_>) = (positions(keys_count), positions(""));
-    let first_counted = key_positions
-        .get(fixed.len())
-        .filter(|_| spec.scope == Scope::Keys);
-    for position in first..count {
-        let follows_unit = matches!(&command[position - 1][..], b"EX" | b"PX");
-        let word = match client.rng.u8(..3) {
-            _ if first_counted == Some(&(position + 1)) => keys_count,
-            _ if key_positions.contains(&position) && first_counted.is_some()
-                || fixed.contains(&position) =>
-            {
-                &keys[client.rng.usize(..keys.len())]
-            }
-            // The table takes the time of MSETEX for another value.
-            _ if !follows_unit && spec.values.positions(count).any(|other| other == position) => {
-                pick(&mut client.rng, &VALUES)
-            }
-            0 if !has_times => pick(&mut client.rng, &SMALL_NUMBERS),
-            // With the same time twice, GT and LT depend on whether a millisecond has passed.
-            0 | 1 if has_times && client.one_in(3) => {
-                &client.rng.u32(100_000..100_000_000).to_string()
-            }
-            0 | 1 if has_times => pick(&mut client.rng, &LIMITS),
-            0 | 1 => pick(&mut client.rng, &NUMBERS),
-            _ => {
-                let count = OPTIONS.split(' ').count();
-                OPTIONS
-                    .split(' ')
-                    .nth(client.rng.usize(..count))
-                    .unwrap_or_default()
-            }
-        };
-        has_times |= matches!(word, "EX" | "PX");
-        command.push(word.into());
-    }
-    command
 }

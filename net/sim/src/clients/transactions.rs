@@ -4,6 +4,7 @@ use fulmar_node::Port;
 
 use super::slot_map::{SlotMap, is_redirection};
 use super::{Client, Reply, command, memcached};
+use crate::checkers::Case;
 use crate::checkers::transactions::Transactions;
 
 const KEY: &str = "guarded";
@@ -40,7 +41,12 @@ pub(super) async fn increment(client: &mut Client) -> Option<()> {
                 command!["EXEC"],
             ])
             .await?;
-        judge(client, &replies[2], (value, since));
+        judge(
+            client,
+            &replies[2],
+            value,
+            &Case::of_key(KEY, since..client.now()).through(connection.machine),
+        );
         if replies.iter().any(is_redirection) {
             return None;
         }
@@ -68,10 +74,17 @@ async fn increment_through_any_node(client: &mut Client) -> Option<()> {
             command!["SET", other, "1"],
             command!["EXEC"],
         ];
+        let replies = connection.pipeline(&queue).await?;
+        let keys = Some(vec![KEY.to_owned(), other.clone()]);
         judge(
             client,
-            &connection.pipeline(&queue).await?[3],
-            (value, since),
+            &replies[3],
+            value,
+            &Case {
+                keys,
+                machines: 1 << connection.machine,
+                span: since..client.now(),
+            },
         );
     }
     Some(())
@@ -97,25 +110,29 @@ async fn increment_by_version(client: &mut Client) -> Option<()> {
             .call(command!["ms", KEY, (value + 1).to_string(), condition])
             .await?;
         if stored.text() == b"HD" {
-            client.scene.judge("transactions", |checkers, _| {
-                (checkers.transactions).claim(value, since, &checkers.timeline)
-            });
+            claim(client, value, since);
         }
     }
     Some(())
 }
 
-fn judge(client: &Client, executed: &Reply, (value, since): (u64, u64)) {
+fn judge(client: &Client, executed: &Reply, value: u64, case: &Case) {
     if { executed.items().iter() }
         .any(|one| matches!(one, Reply::Error(text) if text.starts_with("ERR not executed")))
     {
-        client.scene.judge("transactions", |checkers, now| {
-            Transactions::note_partial(since..now, &checkers.timeline)
+        client.scene.judge("transactions", |checkers, _| {
+            Transactions::note_partial(case, &checkers.timeline)
         });
     }
     if executed.items().first().is_some_and(Reply::is_ok) {
-        client.scene.judge("transactions", |checkers, _| {
-            (checkers.transactions).claim(value, since, &checkers.timeline)
-        });
+        claim(client, value, case.span.start);
     }
+}
+
+fn claim(client: &Client, value: u64, since: u64) {
+    client.scene.judge("transactions", |checkers, now| {
+        checkers
+            .transactions
+            .claim(value, Case::of_key(KEY, since..now), &checkers.timeline)
+    });
 }

@@ -45,7 +45,15 @@ pub(super) fn accepts(spec: &CommandSpec, args: &[&[u8]]) -> bool {
             for key in spec.keys_in(args) {
                 Keyspace::new(shards, NOW).entry(key).delete();
             }
-            !reply.starts_with(b"-") || reply.starts_with(b"-ERR no such key")
+            let text = String::from_utf8_lossy(&reply).to_lowercase();
+            // These errors are about the shard, which is empty and alone.
+            let causes = [
+                "no such key",
+                "key to exist",
+                "are the same",
+                "cluster support",
+            ];
+            !text.starts_with('-') || causes.iter().any(|cause| text.contains(cause))
         }),
     }
 }

@@ -12,7 +12,7 @@ use fulmar_node::host::{
 use super::sockets::SimSocket;
 use super::tcp::{RESET, Reader};
 use super::{
-    CoreId, Event, Kernel, MS, Received, State, StreamId, completion, index, number, signal,
+    CoreId, Event, Kernel, MS, Received, State, StreamId, completion, index, number, signal, thread,
 };
 
 const BUFFER_BYTES: usize = 64 << 10;
@@ -186,6 +186,7 @@ impl Backend for SimBackend {
     }
 
     fn send(&mut self, fd: Descriptor, id: ConnectionId, replies: Replies) {
+        thread::catch_up();
         let length = replies.len();
         if length > SHORT_BYTES_MAX {
             return self.send_rest(fd, id, replies, 0);
@@ -204,6 +205,7 @@ impl Backend for SimBackend {
     }
 
     fn send_rest(&mut self, fd: Descriptor, id: ConnectionId, replies: Replies, offset: usize) {
+        thread::catch_up();
         self.keep(id, replies);
         let kernel = self.kernel.clone();
         self.send_or_block(&mut kernel.lock(), StreamId(index(fd)), id, offset);
@@ -230,7 +232,7 @@ impl Backend for SimBackend {
         state.schedule(us, Event::Connect(StreamId(index(fd)), self.core, id));
     }
 
-    /// A machine's datagrams and the results of its disk always go to its first core.
+    /// A machine's datagrams and the results of its disk always go to its control thread.
     fn receive_datagrams(&mut self, _fd: Descriptor) {}
 
     fn watch(&mut self, _event_fd: Descriptor) {}

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fulmar_node::host::{
-    Addresses, Bug, Clocks, Descriptor, Disk, Files, Host, Machine, NewSnapshot, ProcessFacts,
-    ReadAt, Sabotage, SnapshotFiles, Socket, Written,
+    Addresses, Clocks, Descriptor, Disk, Files, Host, Machine, NewSnapshot, ProcessFacts, ReadAt,
+    SnapshotFiles, Socket, Written,
 };
+use fulmar_shard::snapshot::read_id;
 
 use super::snapshots::SimSnapshot;
 use super::sockets::SimSocket;
-use super::{CoreId, Due, Kernel, MS, number};
+use super::{CoreId, DISK_BYTES_PER_US_MIN, Due, Kernel, MS, number, thread};
 
 /// The name that stands for all nodes that run.
 pub(crate) const CLUSTER_NAME: &str = "cache";
@@ -27,23 +28,16 @@ pub(crate) struct SimHost {
     machine: usize,
     first_core: CoreId,
     boot_ms: u64,
-    bug: Option<Bug>,
 }
 
 impl SimHost {
-    pub(crate) fn new(
-        kernel: &Kernel,
-        machine: usize,
-        first_core: CoreId,
-        bug: Option<Bug>,
-    ) -> Self {
+    pub(crate) fn new(kernel: &Kernel, machine: usize, first_core: CoreId) -> Self {
         let boot_ms = kernel.lock().machines[machine].boot_ms;
         Self {
             kernel: kernel.clone(),
             machine,
             first_core,
             boot_ms,
-            bug,
         }
     }
 }
@@ -62,19 +56,16 @@ impl Host for SimHost {
 
     /// The world asks the cores instead.
     fn note_stopping(&self) {}
-
-    fn sabotage(&self) -> Sabotage {
-        Sabotage(self.bug)
-    }
 }
 
 impl Clocks for SimHost {
     fn boot_ms(&self) -> u64 {
+        thread::catch_up();
         self.boot_ms + self.kernel.now() / MS
     }
 
     fn clock_us(&self) -> u64 {
-        self.boot_ms * MS + self.kernel.spend(READ_US)
+        self.boot_ms * MS + self.kernel.now() + thread::owe(READ_US)
     }
 
     fn unix_time(&self) -> Duration {
@@ -128,17 +119,21 @@ impl SnapshotFiles for SimHost {
     fn create_snapshot(
         &self,
         path: &Path,
-        keep_as: Option<&Path>,
+        replaces: Option<u64>,
     ) -> io::Result<Box<dyn NewSnapshot>> {
         let mut state = self.kernel.lock();
         let is_full = state.machines[self.machine].may_fill_disk && state.rng.u8(..8) == 0;
+        let machine = &mut state.machines[self.machine];
+        machine.full_disks_count += u64::from(is_full);
+        let id = machine.files.get(path).and_then(|file| read_id(file).ok());
+        machine.has_replaced_damaged_file |=
+            machine.is_file_damaged && id.is_some_and(|(id, _)| Some(id) == replaces);
         Ok(Box::new(SimSnapshot {
             kernel: self.kernel.clone(),
             machine: self.machine,
             first_core: self.first_core,
             path: path.to_owned(),
-            keep_as: keep_as.map(Path::to_owned),
-            bytes_per_us: 10 << state.rng.u8(..8),
+            bytes_per_us: DISK_BYTES_PER_US_MIN << state.rng.u8(..8),
             bytes_max: if is_full {
                 state.rng.usize(..100_000)
             } else {
@@ -159,7 +154,7 @@ impl Addresses for SimHost {
             return Err(io::ErrorKind::NotFound.into());
         }
         let state = self.kernel.lock();
-        let running = state.machines.iter().filter(|one| one.first_core.is_some());
+        let running = state.machines.iter().filter(|one| one.control.is_some());
         Ok(running.map(|one| SocketAddr::new(one.ip, 0)).collect())
     }
 

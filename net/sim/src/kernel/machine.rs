@@ -22,16 +22,20 @@ pub(crate) struct Machine {
     pub(crate) ip: IpAddr,
     /// Without power it does not even refuse connections.
     pub(crate) has_power: bool,
-    /// The first core of its process, if one runs.
-    pub(crate) first_core: Option<CoreId>,
+    /// The last event loop of its process, if one runs. In a cluster that is the control thread.
+    pub(crate) control: Option<CoreId>,
     /// Its clocks when the run began.
-    pub(super) boot_ms: u64,
+    pub(crate) boot_ms: u64,
     pub(crate) unix_ms: i64,
     /// What faults add to the time of its packets, and of its writes to the disk.
     pub(crate) delay_us: u64,
     pub(crate) disk_delay_us: u64,
     /// Some of its snapshots find the disk full.
     pub(crate) may_fill_disk: bool,
+    pub(crate) full_disks_count: u64,
+    /// Its snapshot is damaged; and its node has asked to replace such a one without keeping it.
+    pub(super) is_file_damaged: bool,
+    pub(crate) has_replaced_damaged_file: bool,
     /// The node's directory.
     pub(crate) state: Option<Vec<u8>>,
     pub(crate) members: String,
@@ -47,12 +51,15 @@ impl Machine {
         Self {
             ip: [10, 0, 0, u8::try_from(index).expect("a few machines")].into(),
             has_power: true,
-            first_core: None,
+            control: None,
             boot_ms: rng.u64(10_000..1_000_000_000),
             unix_ms: UNIX_START_MS + rng.i64(0..50),
             delay_us: 0,
             disk_delay_us: 0,
             may_fill_disk: false,
+            full_disks_count: 0,
+            is_file_damaged: false,
+            has_replaced_damaged_file: false,
             state: None,
             members: String::new(),
             files: BTreeMap::new(),
@@ -98,7 +105,7 @@ impl State {
 
     pub(super) fn deliver_datagram(&mut self, to: SocketAddr, bytes: Vec<u8>) {
         let machine = self.machine_at(to.ip());
-        if let Some(core) = machine.and_then(|index| self.machines[index].first_core) {
+        if let Some(core) = machine.and_then(|index| self.machines[index].control) {
             self.cores[core.0].datagrams.push(bytes);
             self.wake(core);
         }
@@ -111,7 +118,7 @@ impl State {
 
     fn begin_write(&mut self, index: usize) {
         let machine = &mut self.machines[index];
-        if let (Some(core), None) = (machine.first_core, &machine.writing)
+        if let (Some(core), None) = (machine.control, &machine.writing)
             && let Some(write) = machine.next_write.take()
         {
             machine.writing = Some(write);
@@ -137,7 +144,7 @@ impl State {
             machine.state = Some(state);
         }
         (machine.next_write, machine.written) = (None, None);
-        (machine.first_core, machine.has_power) = (None, has_power);
+        (machine.control, machine.has_power) = (None, has_power);
         for core in self.cores.iter_mut().filter(|core| core.machine == index) {
             core.is_alive = false;
         }

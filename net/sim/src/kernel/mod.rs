@@ -8,6 +8,7 @@ mod machine;
 mod snapshots;
 mod sockets;
 mod tcp;
+pub(crate) mod thread;
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -22,6 +23,7 @@ use rustc_hash::FxHasher;
 pub(crate) use self::backend::SimBackend;
 pub(crate) use self::host::{CLUSTER_NAME, SimDisk, SimHost};
 pub(crate) use self::machine::{CLIENTS, MACHINES_MAX, Machine};
+pub(crate) use self::snapshots::DISK_BYTES_PER_US_MIN;
 pub(crate) use self::sockets::{SimDatagrams, SimListener};
 use self::tcp::{Listening, Stream};
 pub(crate) use self::tcp::{Received, StreamId};
@@ -47,9 +49,8 @@ pub(crate) enum Event {
 
 /// An event that runs the code of a node or of a client.
 pub(crate) enum Due {
+    /// This core goes on.
     Turn(CoreId),
-    /// The time that a turn took is over.
-    TurnEnd(CoreId),
     /// Background work of the node to which this core belongs.
     Job(CoreId, Box<dyn FnOnce() + Send>),
     Client(usize),
@@ -126,11 +127,6 @@ impl Kernel {
 
     pub(crate) fn now(&self) -> u64 {
         self.clock.load(Ordering::Relaxed)
-    }
-
-    /// Lets time pass within a turn. Returns the new time.
-    fn spend(&self, us: u64) -> u64 {
-        self.clock.fetch_add(us, Ordering::Relaxed) + us
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {

@@ -9,13 +9,14 @@ use fulmar_node::host::NewSnapshot;
 use super::{CoreId, Due, Kernel, MS, State};
 
 const SECTOR_BYTES: usize = 512;
+/// The speed of the slowest disk.
+pub(crate) const DISK_BYTES_PER_US_MIN: u64 = 10;
 
 pub(super) struct SimSnapshot {
     pub(super) kernel: Kernel,
     pub(super) machine: usize,
     pub(super) first_core: CoreId,
     pub(super) path: PathBuf,
-    pub(super) keep_as: Option<PathBuf>,
     pub(super) bytes_per_us: u64,
     /// The disk is full at this length.
     pub(super) bytes_max: usize,
@@ -50,11 +51,7 @@ impl NewSnapshot for SimSnapshot {
     /// The file takes its place in one step, unless the process ends before.
     fn close(&self, is_whole: bool) {
         let (kernel, machine, bytes_max) = (self.kernel.clone(), self.machine, self.bytes_max);
-        let (path, keep_as, written) = (
-            self.path.clone(),
-            self.keep_as.clone(),
-            Arc::clone(&self.written),
-        );
+        let (path, written) = (self.path.clone(), Arc::clone(&self.written));
         let left_us = self.backlog_bytes() as u64 / self.bytes_per_us;
         let finish = move || {
             let written = &mut *written.lock().expect("no panic");
@@ -62,9 +59,11 @@ impl NewSnapshot for SimSnapshot {
                 return;
             }
             if is_whole {
-                let files = &mut kernel.lock().machines[machine].files;
-                let old = files.insert(path, std::mem::take(&mut written.bytes));
-                files.extend(keep_as.zip(old));
+                let machine = &mut kernel.lock().machines[machine];
+                machine.is_file_damaged = false;
+                machine
+                    .files
+                    .insert(path, std::mem::take(&mut written.bytes));
             }
             written.outcome = Some(Ok(()));
         };
@@ -92,10 +91,12 @@ impl State {
             let start = self.rng.usize(..bytes.len()) / SECTOR_BYTES * SECTOR_BYTES;
             start..bytes.len().min(start + SECTOR_BYTES)
         });
+        let before = bytes.clone();
         match self.rng.u8(..3) {
             0 => bytes.truncate(one.start),
             1 if one.len() <= other.len() => bytes.copy_within(one, other.start),
             _ => bytes[one].fill(0),
         }
+        self.machines[machine].is_file_damaged |= *bytes != before;
     }
 }

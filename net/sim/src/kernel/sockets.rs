@@ -7,13 +7,17 @@ use fulmar_node::admin::ClientAddress;
 use fulmar_node::host::{DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
 
 use super::tcp::Listening;
-use super::{Kernel, StreamId, number};
+use super::{Kernel, MS, StreamId, number};
 
 pub(super) struct SimSocket(pub(super) Kernel, pub(super) StreamId);
 
 impl Socket for SimSocket {
     fn descriptor(&self) -> Descriptor {
         number(self.1.0)
+    }
+
+    fn set_send_timeout(&self, ms: u64) {
+        self.0.lock().streams[self.1.0].patience_us = ms * MS;
     }
 
     fn address(&self) -> ClientAddress {
@@ -40,7 +44,7 @@ impl Socket for SimSocket {
     }
 
     fn delivery(&self) -> Option<Delivery> {
-        Some(self.0.lock().streams[self.1.0].delivery())
+        Some(self.0.lock().delivery(self.1))
     }
 
     fn drop_unsent_at_close(&self) {

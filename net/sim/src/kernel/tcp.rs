@@ -81,7 +81,7 @@ pub(super) struct Stream {
     acknowledged_bytes: u64,
     /// Since when the other end has not answered, and for how long it may.
     unanswered_since: Option<u64>,
-    patience_us: u64,
+    pub(super) patience_us: u64,
 }
 
 /// A core's socket for one port.
@@ -93,13 +93,6 @@ pub(super) struct Listening {
 }
 
 impl Stream {
-    pub(super) fn delivery(&self) -> Delivery {
-        Delivery {
-            acknowledged_bytes: self.acknowledged_bytes,
-            is_in_flight: self.is_delivering || self.unanswered_since.is_some(),
-        }
-    }
-
     pub(super) fn is_readable(&self) -> bool {
         !self.inbox.is_empty() || self.has_ended || self.phase > Phase::Open
     }
@@ -139,6 +132,18 @@ impl State {
             patience_us: SILENT_MS_MAX * MS,
         });
         StreamId(self.streams.len() - 1)
+    }
+
+    pub(super) fn delivery(&self, id: StreamId) -> Delivery {
+        let stream = &self.streams[id.0];
+        let other = stream.other.map(|other| &self.streams[other.0]);
+        let is_receiver_full = !stream.outbox.is_empty()
+            && other.is_some_and(|other| other.inbox.len() >= other.buffer_bytes);
+        Delivery {
+            acknowledged_bytes: stream.acknowledged_bytes,
+            is_in_flight: stream.is_delivering || stream.unanswered_since.is_some(),
+            is_receiver_full,
+        }
     }
 
     /// The machine that a stream's packets reach now, and whether its answers come back.

@@ -1,6 +1,7 @@
 //! What goes wrong in a run, and what operators do.
 
 use fastrand::Rng;
+use fulmar_node::Minority;
 
 use super::{Setup, pick};
 use crate::kernel::CLIENTS;
@@ -41,6 +42,21 @@ pub(crate) enum FaultKind {
     },
     /// Its cores don't run, but its kernel does.
     Stall {
+        node: usize,
+    },
+    /// One of its cores does not run, which looks like one long command.
+    CoreStall {
+        node: usize,
+        core: usize,
+    },
+    /// An operator makes it the primary of all ranges that it has.
+    FailOver {
+        node: usize,
+    },
+    /// An operator cancels the moves of ranges, and resumes them afterwards.
+    PauseMoves,
+    /// All nodes but this one are lost for good. Afterwards an operator makes its branch a cluster.
+    Adopt {
         node: usize,
     },
     /// Nothing passes between the nodes whose bits are set and the others; if `is_one_way`, nothing from them.
@@ -87,11 +103,13 @@ impl Fault {
 }
 
 impl FaultKind {
-    /// Whether it may cost no write and no replica's place.
-    pub(crate) fn is_harmless(self) -> bool {
-        matches!(
+    pub(crate) fn moves_ranges(self) -> bool {
+        !matches!(
             self,
-            Self::Join { .. } | Self::Drain { .. } | Self::ClockJump { .. }
+            Self::ClockJump { .. }
+                | Self::CoreStall { .. }
+                | Self::Reset { .. }
+                | Self::SlowDisk { .. }
         )
     }
 }
@@ -104,10 +122,28 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
         faults: Vec::new(),
     };
     match (setup.is_cluster, chooser.rng.u8(..20)) {
+        // They would disconnect an operator.
+        _ if setup.is_unruly => chooser.add_any(1_200),
+        _ if setup.is_upgraded && setup.cores.len() <= 3 && chooser.rng.bool() => {
+            chooser.add_rolling_restart();
+        }
         _ if setup.snapshot_ms.is_some() && chooser.rng.u8(..4) == 0 => chooser.add_stop(setup),
-        (_, 0) | (false, 1..10) => {}
+        (true, 0) if setup.minority == Minority::Serve && setup.cores.len() > 2 => {
+            let kind = FaultKind::Adopt {
+                node: chooser.node(),
+            };
+            chooser.faults.push(Fault {
+                at_ms: 1_000,
+                for_ms: 2_500,
+                kind,
+            });
+        }
+        (false, 6..16) if setup.restores_protected_keys() => chooser.add_crashes(),
+        (_, 0) | (false, 1..6) => {}
         (false, _) => chooser.add_for_one_node(500),
         (true, 1..6) => chooser.add_changes(),
+        (true, 6) if setup.cores.len() > 2 => chooser.add_kill_beside_lag(),
+        (true, 6..8) if setup.cores.len() == 2 => chooser.add_lost_replies(),
         (true, 6..13) => {
             let mut at_ms = 1_200;
             for _ in 0..chooser.rng.u8(1..=2) {
@@ -169,6 +205,25 @@ impl Chooser<'_> {
             self.add_change(at_ms, returns);
             at_ms += self.rng.u64(100..2_500);
         }
+        let (at_ms, node) = (self.rng.u64(..at_ms), self.node());
+        match self.rng.u8(..6) {
+            0 | 1 => self.add(at_ms, FaultKind::FailOver { node }),
+            2 => self.add(at_ms, FaultKind::PauseMoves),
+            _ => {}
+        }
+    }
+
+    fn add_rolling_restart(&mut self) {
+        for (node, at_ms) in (0..self.nodes_count).zip((300..).step_by(3_000)) {
+            self.faults.push(Fault {
+                at_ms,
+                for_ms: 800,
+                kind: FaultKind::Drain {
+                    node,
+                    returns: true,
+                },
+            });
+        }
     }
 
     fn add_change(&mut self, at_ms: u64, returns: bool) {
@@ -198,7 +253,10 @@ impl Chooser<'_> {
             self.rng.u64(500..3_000),
             self.rng.usize(..2 * self.nodes_count),
         );
-        let is_roomy = setup.full_memory.is_none();
+        let (is_roomy, is_damaged_first) = (
+            !setup.is_memory_full,
+            damaged < self.nodes_count && self.rng.u8(..3) == 0,
+        );
         for (node, &cores) in setup.cores.iter().enumerate() {
             let kind = FaultKind::StopAll {
                 node,
@@ -213,10 +271,66 @@ impl Chooser<'_> {
                     && self.nodes_count > 1,
             };
             let most_ms = pick(self.rng, &[500, 500, 3_000, 16_000]);
-            let for_ms = self.rng.u64(..most_ms);
+            let for_ms = match is_damaged_first && node != damaged {
+                true => self.rng.u64(11_000..16_000),
+                false => self.rng.u64(..most_ms),
+            };
             self.faults.push(Fault {
                 at_ms,
                 for_ms,
+                kind,
+            });
+        }
+    }
+
+    fn add_kill_beside_lag(&mut self) {
+        let node = self.node();
+        let (kill, other) = (self.kill(node), (node + 1) % self.nodes_count);
+        let cut = FaultKind::Cut {
+            from: node,
+            to: other,
+            is_one_way: false,
+            is_tcp_only: true,
+            delivers_late: false,
+        };
+        let lag = pick(
+            self.rng,
+            &[
+                FaultKind::CoreStall {
+                    node: other,
+                    core: 0,
+                },
+                cut,
+                cut,
+            ],
+        );
+        self.add(1_200, lag);
+        self.add(1_300, kill);
+    }
+
+    /// Forwarded commands are executed, but their replies are lost and they can't be sent again.
+    fn add_lost_replies(&mut self) {
+        let kind = FaultKind::Cut {
+            from: 1,
+            to: 0,
+            is_one_way: true,
+            is_tcp_only: true,
+            delivers_late: false,
+        };
+        self.faults.push(Fault {
+            at_ms: 1_200,
+            for_ms: 3_500,
+            kind,
+        });
+        self.add(1_400, FaultKind::Reset { one: 0, other: 1 });
+    }
+
+    fn add_crashes(&mut self) {
+        for at_ms in [1_200, 3_600, 6_000] {
+            let kind = self.kill(0);
+            self.faults.push(Fault {
+                at_ms,
+                for_ms: 1_200,
                 kind,
             });
         }
@@ -231,8 +345,12 @@ impl Chooser<'_> {
 
     fn add_for_one_node(&mut self, at_ms: u64) {
         let node = self.node();
-        let kind = match self.rng.u8(..8) {
+        let kind = match self.rng.u8(..11) {
             0..4 => self.kill(node),
+            7..10 => FaultKind::CoreStall {
+                node,
+                core: self.rng.usize(..4),
+            },
             4..7 => FaultKind::Stall { node },
             _ => FaultKind::ClockJump {
                 node,

@@ -7,15 +7,15 @@ use std::fmt;
 
 use fastrand::Rng;
 use fulmar_engine::Eviction;
-use fulmar_node::host::Bug;
 use fulmar_node::{Dispatch, Minority};
+use fulmar_shard::Bug;
 
 pub(crate) use self::faults::{Fault, FaultKind};
 pub use self::shrink::shrink;
 use crate::clients::Workload;
 
 /// All bugs that can be put back.
-pub const BUGS: [Bug; 13] = [
+pub const BUGS: [Bug; 24] = [
     Bug::WaitsForQuorumForEver,
     Bug::WaitsAddUp,
     Bug::ForwardsClusterWrites,
@@ -29,7 +29,22 @@ pub const BUGS: [Bug; 13] = [
     Bug::ForwardsDigestOnly,
     Bug::RefusesWatch,
     Bug::IgnoresCachingInMulti,
+    Bug::BusyNodeFallsSilent,
+    Bug::GivesUpOnBusyNode,
+    Bug::WritesAfterRefusedRead,
+    Bug::RefusesDrainWhenFull,
+    Bug::TrimsByCountOnly,
+    Bug::RewritesSlidingKeys,
+    Bug::DropsProtectedKeys,
+    Bug::OverwritesRefusedSnapshot,
+    Bug::ForgetsClusterStop,
+    Bug::ReportsFalseLoss,
+    Bug::HidesLackOfRoom,
 ];
+
+/// `--drain-timeout` and `--max-replica-lag-ms`.
+pub(crate) const DRAIN_MS_MAX: u64 = 10_000;
+pub(crate) const REPLICA_LAG_MS_MAX: u32 = 250;
 
 /// The nodes, clients and faults of a run. `Display` shows them.
 #[derive(Clone, Debug)]
@@ -57,8 +72,17 @@ pub(crate) struct Setup {
     pub(crate) replicas: u8,
     pub(crate) minority: Minority,
     pub(crate) dispatch: Dispatch,
-    /// The policy of nodes whose memory a client keeps full; `None`: there is plenty.
-    pub(crate) full_memory: Option<Eviction>,
+    pub(crate) eviction: Eviction,
+    /// There is little memory, and a client keeps it full.
+    pub(crate) is_memory_full: bool,
+    /// What reading or writing an element costs. With a high cost, thousands of elements stand for millions.
+    pub(crate) element_us: u64,
+    pub(crate) has_core_ports: bool,
+    pub(crate) has_key_events: bool,
+    /// The first nodes begin at format level 1, and are upgraded when they restart.
+    pub(crate) is_upgraded: bool,
+    /// Clients send anything, also what flushes the keys or kills other clients.
+    pub(crate) is_unruly: bool,
     pub(crate) hot_copy_ms: u16,
     /// `busy-reply-threshold`.
     pub(crate) busy_ms: u64,
@@ -90,7 +114,7 @@ impl Plan {
         let last_ms = faults.iter().map(Fault::end_ms).max();
         Self {
             seed: rng.u64(..),
-            clients: choose_clients(&setup, rng),
+            clients: choose_clients(&setup, &faults, rng),
             duration_ms: last_ms.map_or(3_000, |ms| ms + 1_500),
             setup,
             faults,
@@ -113,7 +137,9 @@ impl Plan {
                 cores: vec![2; 3],
                 is_cluster: true,
                 replicas: 1,
-                full_memory: None,
+                is_memory_full: false,
+                is_upgraded: false,
+                is_unruly: false,
                 snapshot_ms: None,
                 ..Setup::new(rng)
             },
@@ -128,13 +154,15 @@ impl Setup {
     fn new(rng: &mut Rng) -> Self {
         let nodes_count = pick(
             rng,
-            &[1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7],
+            &[
+                1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7,
+            ],
         );
         let cores_max = pick(rng, &[1, 2, 2, 4]);
-        let policies = [Eviction::Lru, Eviction::S3Fifo, Eviction::Never];
+        let (is_cluster, kind) = (nodes_count > 1 || rng.u8(..3) == 0, rng.u8(..16));
         Self {
             cores: (0..nodes_count).map(|_| rng.u16(1..=cores_max)).collect(),
-            is_cluster: nodes_count > 1 || rng.u8(..3) == 0,
+            is_cluster,
             has_name: rng.bool(),
             replicas: pick(rng, &[0, 1, 1, 1, 1, 1, 2, 2]),
             minority: pick(rng, &[Minority::Serve, Minority::Refuse]),
@@ -142,23 +170,51 @@ impl Setup {
                 rng,
                 &[Dispatch::Borrow, Dispatch::Borrow, Dispatch::Message],
             ),
-            full_memory: (rng.u8(..10) == 0).then(|| pick(rng, &policies)),
+            eviction: if rng.u8(..4) == 0 {
+                Eviction::Never
+            } else {
+                pick(rng, &Eviction::ALL)
+            },
+            is_memory_full: kind < 3 && nodes_count <= 3,
+            element_us: pick(rng, &[1, 1, 10, 60]),
+            has_core_ports: is_cluster && rng.u8(..4) == 0,
+            has_key_events: rng.u8(..3) == 0,
+            is_upgraded: kind == 3 && is_cluster,
+            is_unruly: kind == 4,
             hot_copy_ms: pick(rng, &[0, 0, 50, 250]),
             busy_ms: pick(rng, &[50, 5_000, 5_000]),
             snapshot_ms: rng.bool().then(|| pick(rng, &[0, 1, 500])),
             loads_after_crash: false,
         }
     }
+
+    /// Whether a crash leaves the keys without a TTL as they were in the last snapshot.
+    pub(crate) fn restores_protected_keys(&self) -> bool {
+        !self.is_cluster && self.snapshot_ms.is_some() && !self.eviction.may_lose(false)
+    }
+
+    /// The memory for each shard. A full node that can evict comes back with less.
+    pub(crate) fn shard_bytes(&self, is_restart: bool) -> u64 {
+        match self.is_memory_full {
+            true if is_restart || self.eviction == Eviction::Never => 5 << 20,
+            true => 6 << 20,
+            false => 48 << 20,
+        }
+    }
 }
 
 /// Some kinds of clients, several of each. With all kinds in each run, the disturbing ones would hide the others' bugs.
-fn choose_clients(setup: &Setup, rng: &mut Rng) -> Vec<Client> {
-    let mut workloads = vec![Workload::Keys];
+fn choose_clients(setup: &Setup, faults: &[Fault], rng: &mut Rng) -> Vec<Client> {
+    let mut workloads = vec![Workload::Keys, Workload::Audit];
     for workload in Workload::USUAL {
         let count = pick(rng, &[0, 0, 0, 1, 1, 2]);
         workloads.extend(std::iter::repeat_n(workload, count));
     }
     workloads.extend((rng.u8(..3) == 0).then_some(Workload::LongScripts));
+    // It takes many writers to hit the moment between two faults.
+    if matches!(faults, [one, next] if (1..=200).contains(&(next.at_ms - one.at_ms))) {
+        workloads.extend([Workload::Keys, Workload::KeysByMap, Workload::KeysByHttp].repeat(4));
+    }
     // One alone has nobody to conflict with.
     workloads.extend(
         workloads
@@ -168,7 +224,16 @@ fn choose_clients(setup: &Setup, rng: &mut Rng) -> Vec<Client> {
     if workloads.contains(&Workload::Producer) {
         workloads.extend([Workload::Consumer; 2]);
     }
-    workloads.extend(setup.full_memory.map(|_| Workload::Filler));
+    workloads.extend((rng.u8(..4) == 0).then_some(Workload::Heavy));
+    workloads.extend(
+        (rng.u8(..10) == 0 || setup.restores_protected_keys()).then_some(Workload::SlidingTtl),
+    );
+    workloads.extend(setup.has_key_events.then_some(Workload::KeyEvents));
+    workloads.extend(setup.is_memory_full.then_some(Workload::Filler));
+    workloads.retain(|workload| !setup.is_upgraded || workload.works_at_first_level());
+    if setup.is_unruly {
+        workloads = vec![Workload::Unruly; 5];
+    }
     let client = |workload| Client {
         workload,
         seed: rng.u64(..),

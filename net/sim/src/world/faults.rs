@@ -1,8 +1,8 @@
 //! Begins and ends the faults of a plan.
 
-use super::World;
 use super::process::snapshot_config;
-use crate::clients::Workload;
+use super::{REFERENCE, World};
+use crate::clients::{Order, Workload};
 use crate::kernel::{CLIENTS, Due, MS};
 use crate::plan::{Fault, FaultKind};
 
@@ -55,9 +55,7 @@ impl World<'_> {
                 false,
             ) => {
                 if is_damaged {
-                    kernel
-                        .lock()
-                        .damage(node, &snapshot_config(&self.plan.setup, 0).file());
+                    self.damage_snapshot(node);
                 }
                 self.cores[node] = cores;
                 self.start(node);
@@ -81,24 +79,48 @@ impl World<'_> {
             ) => {
                 self.kill(node, !loses_power);
                 if loses_power && kernel.lock().rng.bool() {
-                    kernel
-                        .lock()
-                        .damage(node, &snapshot_config(&self.plan.setup, 0).file());
+                    self.damage_snapshot(node);
                 }
                 if changes_address {
                     kernel.lock().machines[node].change_address();
                 }
             }
-            (FaultKind::Stall { node }, true) => {
-                if let Some(process) = &mut self.processes[node] {
-                    process.stalled_until = process.stalled_until.max(kernel.now() + for_ms * MS);
-                    self.scene
-                        .checkers()
-                        .timeline
-                        .note_stall(node, kernel.now()..process.stalled_until);
-                }
-            }
+            (FaultKind::Stall { node }, true) => self.stall(node, None, for_ms),
+            (FaultKind::CoreStall { node, core }, true) => self.stall(node, Some(core), for_ms),
+            (FaultKind::Adopt { node }, true) => (0..REFERENCE)
+                .filter(|&other| other != node)
+                .for_each(|other| self.kill(other, false)),
+            (FaultKind::Adopt { node }, false) => self.order(Order::Adopt(node)),
+            (FaultKind::FailOver { node }, true) => self.order(Order::FailOver(node)),
+            (FaultKind::PauseMoves, true) => self.order(Order::CancelMoves),
+            (FaultKind::PauseMoves, false) => self.order(Order::ResumeMoves),
             _ => self.change_machines(kind, begins),
+        }
+    }
+
+    pub(super) fn order(&mut self, order: Order) {
+        let seed = self.scene.kernel.lock().rng.u64(..);
+        self.spawn(Workload::Operator(order), seed, 0);
+    }
+
+    fn damage_snapshot(&self, node: usize) {
+        self.scene.checkers().losses.is_snapshot_damaged = true;
+        self.scene
+            .kernel
+            .lock()
+            .damage(node, &snapshot_config(&self.plan.setup, 0).file());
+    }
+
+    fn stall(&mut self, node: usize, core: Option<usize>, ms: u64) {
+        let (now, timeline) = (self.scene.kernel.now(), &mut self.scene.checkers().timeline);
+        if let Some(process) = &mut self.processes[node] {
+            process.stall(core, now + ms * MS);
+            let spans = if core.is_some() {
+                &mut timeline.busy
+            } else {
+                &mut timeline.stalled
+            };
+            spans.add(node, now..now + ms * MS);
         }
     }
 
@@ -163,7 +185,7 @@ impl World<'_> {
             _ => false,
         };
         if self.plan.faults.iter().any(needs_replicas) || self.scene.kernel.lock().rng.bool() {
-            return self.spawn(Workload::StopAll, 0, 0);
+            return self.order(Order::StopAll);
         }
         (self.processes.iter().flatten()).for_each(|process| process.node.leave());
     }

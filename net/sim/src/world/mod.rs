@@ -5,20 +5,23 @@
 //! ```
 
 mod faults;
+mod inspection;
 mod process;
 
-use std::cell::OnceCell;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Waker};
 
+use fulmar_engine::probe;
 use fulmar_node::{Dispatch, Node, Port};
 
 use self::process::Launch;
 pub(crate) use self::process::Process;
-use crate::checkers::{memory, replicas, settling};
-use crate::clients::{Client, Scene, Task, Workload, port_number};
+use crate::checkers::{Timeline, memory, replicas, settling};
+use crate::clients::{Client, Order, Scene, Task, Workload, port_number};
+use crate::kernel::thread::Break;
 use crate::kernel::{CLIENTS, CoreId, Due, Kernel, MS};
 use crate::plan::{Plan, Setup};
 use crate::report::{Report, follow_clock};
@@ -26,6 +29,8 @@ use crate::report::{Report, follow_clock};
 /// The machine of a node with one shard and no faults, whose answers count as right.
 pub(crate) const REFERENCE: usize = CLIENTS - 1;
 
+/// With less free memory a node counts as full, since it may refuse the longest value.
+const FULL_BYTES: usize = 2 << 20;
 const INSPECT_US: u64 = 100 * MS;
 /// How long the world waits for the cluster to settle, or for clients to end.
 const PATIENCE_US: u64 = 60_000 * MS;
@@ -34,10 +39,8 @@ struct World<'n> {
     plan: &'n Plan,
     scene: Rc<Scene>,
     /// By machine.
-    processes: Vec<Option<Process<'n>>>,
+    processes: Vec<Option<Process>>,
     cores: [u16; CLIENTS],
-    /// Where nodes live, since their cores borrow them.
-    places: std::slice::Iter<'n, OnceCell<Node>>,
     /// `None` for clients that have ended.
     tasks: Vec<Option<Task>>,
     faults_left: usize,
@@ -48,14 +51,12 @@ struct World<'n> {
 pub fn run(plan: &Plan) -> Report {
     let kernel = Kernel::new(plan.seed);
     follow_clock(&kernel);
-    let starts_max = plan.setup.cores.len() + plan.faults.len() + 1;
-    let places: Vec<OnceCell<Node>> = (0..starts_max).map(|_| OnceCell::new()).collect();
+    probe::take_evicted();
     let mut world = World {
         plan,
         scene: Rc::new(Scene::new(&kernel, plan)),
         processes: (0..CLIENTS).map(|_| None).collect(),
         cores: std::array::from_fn(|node| plan.setup.cores.get(node).copied().unwrap_or(0)),
-        places: places.iter(),
         tasks: Vec::new(),
         faults_left: 0,
         turns_count: 0,
@@ -72,14 +73,35 @@ pub fn run(plan: &Plan) -> Report {
     report
 }
 
-impl<'n> World<'n> {
+/// Records what may keep a node from serving, after one of its threads has run.
+fn note_load(
+    timeline: &mut Timeline,
+    (machine, node): (usize, &Node),
+    why: Option<Break>,
+    now: u64,
+) {
+    if let Some(Break::Work(us)) = why {
+        timeline.busy.add(machine, now..now + us);
+    }
+    if node.has_long_script() {
+        timeline.busy.add(machine, now..now + 2 * MS);
+        timeline.scripting.add(machine, now..now + 2 * MS);
+    }
+    if node.free_bytes() < FULL_BYTES {
+        timeline.full.add(machine, now..now + 2 * INSPECT_US);
+    }
+}
+
+impl World<'_> {
     /// `None` after a finding.
     fn run(&mut self) -> Option<()> {
         let kernel = self.scene.kernel.clone();
         (0..self.plan.setup.cores.len()).for_each(|node| self.start(node));
         let alone = Setup {
             is_cluster: false,
-            full_memory: None,
+            is_memory_full: false,
+            has_core_ports: false,
+            element_us: 0,
             busy_ms: 0,
             snapshot_ms: None,
             dispatch: Dispatch::Borrow,
@@ -90,12 +112,15 @@ impl<'n> World<'n> {
             &Launch {
                 machine: REFERENCE,
                 cores: 1,
+                is_restart: false,
                 seed: None,
                 bug: None,
             },
         );
         kernel.lock().after(INSPECT_US, Due::Inspect);
         self.settle()?;
+        self.spawn(Workload::FirstWrites, 0, 0);
+        self.await_clients()?;
         self.schedule_faults();
         self.scene
             .end_at
@@ -106,11 +131,18 @@ impl<'n> World<'n> {
         self.run_until(|world| world.faults_left == 0 && kernel.now() >= world.scene.end_at.get())?;
         self.await_clients()?;
         self.settle()?;
-        self.spawn(Workload::LastReads, 0, 0);
+        if !self.plan.setup.is_unruly {
+            self.spawn(Workload::LastReads, 0, 0);
+        }
         self.await_clients()?;
         self.wait_for("replicas", |world| {
-            replicas::compare(&world.members(), &world.plan.setup)
+            replicas::compare(
+                &world.members(),
+                &world.scene.checkers().timeline,
+                kernel.now(),
+            )
         })?;
+        self.check_integrity();
         self.spawn(Workload::Flush, 0, 0);
         self.await_clients()?;
         self.wait_for("memory", |world| {
@@ -153,7 +185,9 @@ impl<'n> World<'n> {
                 true
             }
             result => result.is_ok(),
-        })
+        })?;
+        self.scene.judge(checker, |_, _| Ok(()));
+        Some(())
     }
 
     /// Handles events until `is_done`, which is asked at each inspection.
@@ -166,7 +200,6 @@ impl<'n> World<'n> {
                 .expect("an inspection is always due")
             {
                 Due::Turn(core) => self.turn(core),
-                Due::TurnEnd(core) => self.end_turn(core),
                 Due::Job(core, job) => {
                     if self.machine(core).is_some() {
                         job();
@@ -186,24 +219,8 @@ impl<'n> World<'n> {
     }
 
     /// The running nodes, without the reference.
-    fn members(&self) -> Vec<&Process<'n>> {
+    fn members(&self) -> Vec<&Process> {
         self.processes[..REFERENCE].iter().flatten().collect()
-    }
-
-    fn inspect(&self) {
-        let (kernel, members) = (&self.scene.kernel, self.members());
-        kernel.lock().after(INSPECT_US, Due::Inspect);
-        for process in &members {
-            self.scene
-                .judge("memory", |_, _| memory::check_limit(process));
-        }
-        let timeline = &mut self.scene.checkers().timeline;
-        if !timeline.is_calm() {
-            timeline.note_state(
-                settling::check(&members, &self.plan.setup).is_ok(),
-                kernel.now(),
-            );
-        }
     }
 
     // --- nodes ---
@@ -218,45 +235,47 @@ impl<'n> World<'n> {
             return;
         };
         let process = self.processes[machine].as_mut().expect("its core is alive");
-        if let Some(us @ 1..) = process.stalled_until.checked_sub(kernel.now()) {
-            let mut state = kernel.lock();
-            let us = us + state.jitter(100);
-            return state.after(us, Due::Turn(core));
+        let (_span, now) = (
+            tracing::error_span!("node", machine).entered(),
+            kernel.now(),
+        );
+        let why = process.resume(kernel, core);
+        match why {
+            Some(Break::Work(us) | Break::Idle(us)) => kernel.lock().after(us, Due::Turn(core)),
+            Some(Break::Sleep) => kernel.lock().sleep(core),
+            None => {}
         }
-        let _span = tracing::error_span!("node", machine).entered();
-        process.turn(kernel, core);
         self.turns_count += 1;
+        note_load(
+            &mut self.scene.checkers().timeline,
+            (machine, &process.node),
+            why,
+            now,
+        );
+        for item in probe::take_evicted() {
+            self.scene.judge("memory", |checkers, _| {
+                checkers.timeline.note_eviction(item, now)
+            });
+        }
         if process.node.is_stopping() {
-            self.scene
-                .checkers()
-                .timeline
-                .note_stop(machine, kernel.now());
+            self.scene.checkers().timeline.stopped_at[machine] = Some(now);
         }
-        if let Some(view) = process.node.cluster() {
-            self.scene
-                .checkers()
-                .timeline
-                .note_view(machine, &view, kernel.now());
+        if let Some(view) = process.node.cluster()
+            && !process
+                .view
+                .as_ref()
+                .is_some_and(|seen| Arc::ptr_eq(seen, &view))
+        {
+            self.scene.judge("members", |checkers, _| {
+                checkers.timeline.note_view(machine, &view, now)
+            });
+            process.view = Some(view);
         }
-    }
-
-    fn end_turn(&mut self, core: CoreId) {
-        let Some(machine) = self.machine(core) else {
-            return;
-        };
-        let process = self.processes[machine].as_mut().expect("its core is alive");
-        process.end_turn(&self.scene.kernel, core);
         if process.has_ended() {
-            let has_lost = process.node.report_drain().is_some();
-            let is_member = |view: &fulmar_node::admin::ClusterView| {
-                view.topology().member(view.own()).is_some()
-            };
-            if has_lost || process.node.cluster().is_some_and(|view| is_member(&view)) {
-                self.scene
-                    .checkers()
-                    .timeline
-                    .note_failed_drain(self.scene.kernel.now());
-            }
+            self.scene.checkers().losses.is_reported |= process
+                .node
+                .report_drain()
+                .is_some_and(|lost| lost.ranges > 0);
             self.kill(machine, true);
         }
     }
@@ -266,7 +285,7 @@ impl<'n> World<'n> {
         if self.processes[machine].is_some() || self.cores[machine] == 0 {
             return;
         }
-        let stays = |one: &Option<Process<'_>>| one.as_ref().is_some_and(|one| !one.is_draining);
+        let stays = |one: &Option<Process>| one.as_ref().is_some_and(|one| !one.is_draining);
         let seed = self.processes[..REFERENCE].iter().position(stays);
         let seed = seed.map(|seed| {
             SocketAddr::new(
@@ -274,12 +293,16 @@ impl<'n> World<'n> {
                 port_number(Port::Node),
             )
         });
-        let plan = self.plan;
+        let (plan, is_restart) = (
+            self.plan,
+            self.scene.checkers().timeline.stopped_at[machine].is_some(),
+        );
         self.launch(
             &plan.setup,
             &Launch {
                 machine,
                 cores: self.cores[machine],
+                is_restart,
                 seed,
                 bug: plan.bug,
             },
@@ -287,18 +310,15 @@ impl<'n> World<'n> {
     }
 
     fn launch(&mut self, setup: &Setup, launch: &Launch) {
-        let place = self
-            .places
-            .next()
-            .expect("each fault starts one node at most");
-        self.processes[launch.machine] =
-            Some(Process::start(&self.scene.kernel, setup, launch, place));
+        let process = Process::start(&self.scene.kernel, setup, launch);
+        self.scene.checkers().timeline.names[launch.machine] = process.name;
+        self.processes[launch.machine] = Some(process);
     }
 
     fn drain(&mut self, machine: usize) {
         let others_count = self.members().iter().filter(|one| !one.is_draining).count();
         // The last member takes all keys with it, even if another node is about to join.
-        let is_last = |process: &Process<'_>| {
+        let is_last = |process: &Process| {
             process
                 .node
                 .cluster()
@@ -309,7 +329,12 @@ impl<'n> World<'n> {
             .filter(|process| others_count > 1 && !is_last(process))
         {
             process.is_draining = true;
-            process.node.leave();
+            self.scene.checkers().timeline.drained_at[machine] = Some(self.scene.kernel.now());
+            // Beside other faults the command might not arrive.
+            match self.plan.faults.len() {
+                1 => self.order(Order::Drain(machine)),
+                _ => process.node.leave(),
+            }
         }
     }
 
@@ -317,11 +342,10 @@ impl<'n> World<'n> {
         let kernel = &self.scene.kernel;
         if let Some(process) = self.processes[machine].take() {
             kernel.lock().end_process(machine, has_power);
+            self.scene.checkers().losses.is_reported |=
+                process.node.stats().cluster.lost_ranges > 0;
             drop(process);
-            self.scene
-                .checkers()
-                .timeline
-                .note_stop(machine, kernel.now());
+            self.scene.checkers().timeline.stopped_at[machine] = Some(kernel.now());
         }
     }
 

@@ -1,79 +1,75 @@
 //! A node's process: how it is started, and how its cores turn.
 
-use std::cell::OnceCell;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fulmar_cluster::{FormatLevel, NodeId, ShardIndex, Zone};
-use fulmar_engine::Eviction;
-use fulmar_node::admin::ConfigChange;
-use fulmar_node::host::Bug;
+use fulmar_node::admin::{ClusterView, ConfigChange};
 use fulmar_node::{
     Boot, ClusterConfig, Config, Core, Endpoint, Io, Listener, MemberParts, Node, Pause, Port,
     Ports, SnapshotConfig, State, TakenShard,
 };
+use fulmar_shard::Bug;
 
+use crate::checkers::snapshots::Snapshots;
 use crate::clients::port_number;
+use crate::kernel::thread::{self, BUSY_US_MIN, Break, Thread};
 use crate::kernel::{
     CLUSTER_NAME, CoreId, Due, Kernel, MS, SimBackend, SimDatagrams, SimDisk, SimHost, SimListener,
 };
-use crate::plan::Setup;
+use crate::plan::{DRAIN_MS_MAX, REPLICA_LAG_MS_MAX, Setup};
 
-/// The memory for each shard, if it is to be full, and otherwise.
-const FULL_SHARD_BYTES: u64 = 5 << 20;
-const SHARD_BYTES: u64 = 48 << 20;
 /// A core that finds no news waits twice as long each time before its next turn, up to this.
 const IDLE_POLL_US_MAX: u64 = 2 * MS;
 
 /// One start of a node.
-pub(crate) struct Process<'n> {
-    pub(crate) node: &'n Node,
+pub(crate) struct Process {
+    pub(crate) node: Rc<Node>,
+    pub(super) name: Option<NodeId>,
     pub(crate) memory_bytes_max: u64,
+    /// What its clock has shown at the start of the run.
+    pub(crate) boot_ms: u64,
     /// It was asked to leave.
     pub(crate) is_draining: bool,
-    pub(super) stalled_until: u64,
+    /// The last view that the checkers were shown.
+    pub(super) view: Option<Arc<ClusterView>>,
+    pub(super) snapshots: Snapshots,
+    /// Since when its replicas lack room.
+    pub(crate) lacks_room_since: Option<u64>,
     first_core: CoreId,
-    /// `None` for those that have ended.
-    cores: Vec<Option<SimCore<'n>>>,
-}
-
-struct SimCore<'n> {
-    core: Core<'n, SimBackend>,
-    /// A turn has all its effects at its start. For the time that it takes, this stands for the tokens that it used.
-    token: Option<TakenShard<'n>>,
-    poll_us: u64,
+    shards_count: usize,
+    bug: Option<Bug>,
+    /// The cores and the control thread; `None` for those that have ended.
+    threads: Vec<Option<Thread>>,
+    stalled_until: Vec<u64>,
 }
 
 /// What differs between the nodes of a setup.
 pub(super) struct Launch {
     pub(super) machine: usize,
     pub(super) cores: u16,
+    pub(super) is_restart: bool,
     /// The address of a running node, if there is one. Nodes that join later use the cluster's name.
     pub(super) seed: Option<SocketAddr>,
     pub(super) bug: Option<Bug>,
 }
 
-impl<'n> Process<'n> {
-    /// Starts a node, which lives in `place`.
-    pub(super) fn start(
-        kernel: &Kernel,
-        setup: &Setup,
-        launch: &Launch,
-        place: &'n OnceCell<Node>,
-    ) -> Self {
+impl Process {
+    pub(super) fn start(kernel: &Kernel, setup: &Setup, launch: &Launch) -> Self {
         let Launch {
             machine,
             cores,
             bug,
             ..
         } = *launch;
-        let ids: Vec<CoreId> = (0..cores)
+        let ids: Vec<CoreId> = (0..cores + u16::from(setup.is_cluster))
             .map(|_| kernel.lock().add_core(machine))
             .collect();
         let ip = {
             let machine = &mut kernel.lock().machines[machine];
-            (machine.has_power, machine.first_core) = (true, Some(ids[0]));
+            (machine.has_power, machine.control) = (true, ids.last().copied());
             machine.ip
         };
         let config = config(setup, launch, SocketAddr::new(ip, 0));
@@ -83,111 +79,147 @@ impl<'n> Process<'n> {
             http: config.http_port,
             ..Ports::default()
         };
-        let host = Arc::new(SimHost::new(kernel, machine, ids[0], bug));
+        Bug::put_back(bug);
+        let host = Arc::new(SimHost::new(kernel, machine, ids[0]));
         let member = setup.is_cluster.then(|| member(kernel, machine));
         let own = member.as_ref().map(|member| member.state.node);
         let boot = Boot::new(config, ports, own, host).expect("there are no certificates");
         let shards = (0..cores).map(|index| boot.shard(ShardIndex(index)).expect("address space"));
         let shards = shards.collect();
-        let node = place.get_or_init(|| {
+        let node = Rc::new(
             boot.finish(shards, Io::Uring, member)
-                .expect("its files are its own")
-        });
-        let ports = [
-            Port::Resp,
-            Port::Http,
-            Port::Memcached,
-            Port::Replica,
-            Port::ClusterClient,
-            Port::Node,
-        ];
-        let ports = &ports[..if setup.is_cluster { ports.len() } else { 3 }];
-        let cores = ids.iter().enumerate().map(|(index, &id)| {
-            let listen = |&port| {
-                Listener::new(
-                    Box::new(SimListener::new(
-                        kernel,
-                        SocketAddr::new(ip, port_number(port)),
-                    )),
-                    port,
-                )
-            };
-            let core = node.core(
-                index,
-                SimBackend::new(kernel, id),
-                ports.iter().map(listen).collect(),
-            );
+                .expect("its files are its own"),
+        );
+        let threads = (0..).zip(&ids).map(|(index, &id)| {
+            let listeners = listeners(kernel, setup, ip, (index < cores).then_some(index));
+            let (node, kernel) = (Rc::clone(&node), kernel.clone());
             kernel.lock().after(0, Due::Turn(id));
-            Some(SimCore {
-                core,
-                token: None,
-                poll_us: 1,
-            })
+            let mut thread = Thread::new(setup.element_us, move || {
+                let core = node.core(index.into(), SimBackend::new(&kernel, id), listeners);
+                // All cores are open before the first one turns.
+                thread::give_way(Break::Idle(0));
+                run_core(core, &kernel, id, || {
+                    let rng = &mut kernel.lock().rng;
+                    let shard = ShardIndex(if rng.bool() { index } else { rng.u16(..cores) });
+                    (cores > 1 && index < cores && rng.bool()).then(|| node.take_shard(shard))?
+                });
+            });
+            thread.resume();
+            Some(thread)
         });
         Self {
-            cores: cores.collect(),
+            threads: threads.collect(),
+            stalled_until: vec![0; ids.len()],
             node,
+            name: own,
+            boot_ms: kernel.lock().machines[machine].boot_ms,
             memory_bytes_max,
             is_draining: false,
-            stalled_until: 0,
+            view: None,
+            snapshots: Snapshots::default(),
+            lacks_room_since: None,
             first_core: ids[0],
+            shards_count: cores.into(),
+            bug,
         }
     }
 
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardIndex> + use<> {
-        (0..).map(ShardIndex).take(self.cores.len())
+        (0..).map(ShardIndex).take(self.shards_count)
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.cores.iter().all(Option::is_none)
+        self.threads.iter().all(Option::is_none)
     }
 
-    pub(super) fn turn(&mut self, kernel: &Kernel, id: CoreId) {
-        let (index, count) = (id.0 - self.first_core.0, self.cores.len());
-        let Some(own) = &mut self.cores[index] else {
-            return;
-        };
-        let has_news = kernel.lock().has_news(id);
-        own.poll_us = if has_news {
-            10
-        } else {
-            IDLE_POLL_US_MAX.min(2 * own.poll_us)
-        };
-        own.core.turn();
-        let mut state = kernel.lock();
-        if count > 1 && state.rng.bool() {
-            let shard = if state.rng.bool() {
-                index
-            } else {
-                state.rng.usize(..count)
-            };
-            own.token = self
-                .node
-                .take_shard(ShardIndex(u16::try_from(shard).expect("a few cores")));
+    /// Keeps one core, or all its threads, from running.
+    pub(super) fn stall(&mut self, core: Option<usize>, until: u64) {
+        for (index, stalled_until) in self.stalled_until.iter_mut().enumerate() {
+            if core.is_none_or(|core| core % self.shards_count == index) {
+                *stalled_until = until.max(*stalled_until);
+            }
         }
-        let us = state.jitter(30);
-        state.after(us, Due::TurnEnd(id));
     }
 
-    pub(super) fn end_turn(&mut self, kernel: &Kernel, id: CoreId) {
-        let place = &mut self.cores[id.0 - self.first_core.0];
-        if let Some(ended) = place.take_if(|own| own.core.is_over()) {
-            drop(ended.token);
-            return ended.core.close();
+    /// Runs a thread up to its next break; `None` if it has ended.
+    pub(super) fn resume(&mut self, kernel: &Kernel, id: CoreId) -> Option<Break> {
+        let index = id.0 - self.first_core.0;
+        if let Some(us @ 1..) = self.stalled_until[index].checked_sub(kernel.now()) {
+            return Some(Break::Idle(us + kernel.lock().jitter(100)));
         }
-        let Some(own) = place else {
-            return;
-        };
-        own.token = None;
-        match own.core.pause() {
-            Pause::Poll => kernel.lock().after(own.poll_us, Due::Turn(id)),
-            Pause::Sleep => kernel.lock().sleep(id),
-        }
+        Bug::put_back(self.bug);
+        let why = self.threads[index].as_mut()?.resume();
+        self.threads[index].take_if(|_| why.is_none());
+        why
     }
 }
 
+/// A short turn has all its effects at once. For the time that it takes, `any_token` stands for the tokens that it has used.
+fn run_core<'n>(
+    mut core: Core<'n, SimBackend>,
+    kernel: &Kernel,
+    id: CoreId,
+    any_token: impl Fn() -> Option<TakenShard<'n>>,
+) {
+    let mut poll_us = 1;
+    loop {
+        let (has_news, start) = (kernel.lock().has_news(id), kernel.now());
+        core.turn();
+        let (token, work_us) = (any_token(), thread::take_owed_us());
+        let is_busy = kernel.now() - start + work_us >= BUSY_US_MIN;
+        poll_us = if has_news || is_busy {
+            10
+        } else {
+            IDLE_POLL_US_MAX.min(2 * poll_us)
+        };
+        let us = work_us + kernel.lock().jitter(30);
+        thread::give_way(if is_busy {
+            Break::Work(us)
+        } else {
+            Break::Idle(us)
+        });
+        drop(token);
+        if core.is_over() {
+            return core.close();
+        }
+        thread::give_way(match core.pause() {
+            Pause::Poll => Break::Idle(poll_us),
+            Pause::Sleep => Break::Sleep,
+        });
+    }
+}
+
+/// The listeners of a core, or else of the control thread.
+fn listeners(kernel: &Kernel, setup: &Setup, ip: IpAddr, core: Option<u16>) -> Vec<Listener> {
+    let listen = |port, offset| {
+        Listener::new(
+            Box::new(SimListener::new(
+                kernel,
+                SocketAddr::new(ip, port_number(port) + offset),
+            )),
+            port,
+        )
+    };
+    let Some(core) = core else {
+        return vec![listen(Port::Node, 0)];
+    };
+    let mut ports = vec![Port::Resp, Port::Http, Port::Memcached];
+    if setup.is_cluster {
+        ports.extend([Port::Replica, Port::ClusterClient]);
+    }
+    let own = setup.has_core_ports.then(|| listen(Port::Core, core));
+    ports
+        .into_iter()
+        .map(|port| listen(port, 0))
+        .chain(own)
+        .collect()
+}
+
 fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
-    let shard_bytes = setup.full_memory.map_or(SHARD_BYTES, |_| FULL_SHARD_BYTES);
+    let events = ConfigChange::parse(
+        "notify-keyspace-events",
+        if setup.has_key_events { "K$" } else { "" },
+    );
     let busy = ConfigChange::parse("busy-reply-threshold", &setup.busy_ms.to_string());
     Config {
         bind: address.ip().into(),
@@ -204,11 +236,11 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         shards: launch.cores,
         cpus: vec![0],
         are_pinned: false,
-        databases: 1,
-        memory_bytes_max: shard_bytes * u64::from(launch.cores),
+        databases: if setup.is_cluster { 1 } else { 3 },
+        memory_bytes_max: setup.shard_bytes(launch.is_restart) * u64::from(launch.cores),
         return_after_ms: Some(1_000),
         value_bytes_max: 1 << 20,
-        eviction: setup.full_memory.unwrap_or(Eviction::Lru),
+        eviction: setup.eviction,
         prefix_separators: Some(":".to_owned()),
         hot_key_rps: 10,
         hot_copy_ms: setup.hot_copy_ms,
@@ -219,7 +251,7 @@ fn config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Config {
         cluster: setup
             .is_cluster
             .then(|| cluster_config(setup, launch, address)),
-        parameters: vec![busy.expect("a number")],
+        parameters: vec![busy.expect("a number"), events.expect("known classes")],
         file: None,
         log: None,
         sentinel_port: None,
@@ -234,6 +266,7 @@ pub(super) fn snapshot_config(setup: &Setup, every_ms: u64) -> SnapshotConfig {
     SnapshotConfig {
         directory: "snapshots".into(),
         every: (every_ms > 0).then(|| Duration::from_millis(every_ms)),
+        loads_protected_keys: setup.restores_protected_keys(),
         age_max: if setup.loads_after_crash {
             Duration::MAX
         } else {
@@ -254,7 +287,7 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
         announce_host: address.ip().to_string(),
         announce_port: None,
         client_port: None,
-        has_core_ports: false,
+        has_core_ports: setup.has_core_ports,
         join: match launch.seed {
             Some(seed) if !setup.has_name && is_founder => vec![seed.into()],
             None if !setup.has_name && is_founder => Vec::new(),
@@ -268,8 +301,14 @@ fn cluster_config(setup: &Setup, launch: &Launch, address: SocketAddr) -> Cluste
         minority: setup.minority,
         rebuild_delay: Duration::from_secs(2),
         repeats_writes: false,
-        drain_timeout: Duration::from_secs(10),
-        format_level: FormatLevel::NEWEST,
+        drain_timeout: Duration::from_millis(DRAIN_MS_MAX),
+        hang_timeout: Duration::from_secs(60),
+        replica_lag_ms_max: REPLICA_LAG_MS_MAX,
+        format_level: if setup.is_upgraded && is_founder && !launch.is_restart {
+            FormatLevel::FIRST
+        } else {
+            FormatLevel::NEWEST
+        },
         secret: b"secret".to_vec(),
     }
 }

@@ -1,0 +1,211 @@
+//! What has happened to the keys and nodes of a case.
+
+use std::ops::Range as Span;
+
+use fulmar_cluster::{Range, Topology};
+
+use super::period::Period;
+use super::{Access, Timeline};
+use crate::checkers::Case;
+use crate::kernel::MS;
+use crate::plan::FaultKind;
+use crate::plan::REPLICA_LAG_MS_MAX;
+
+impl Timeline {
+    fn periods_in(&self, span: &Span<u64>) -> impl Iterator<Item = &Period> {
+        self.periods.iter().filter(|period| period.overlaps(span))
+    }
+
+    /// The topologies that some node may have used then.
+    fn topologies_in(&self, span: &Span<u64>) -> impl Iterator<Item = &Topology> {
+        let start = self
+            .periods_in(span)
+            .fold(span.start, |start, period| start.min(period.span.start));
+        let first = self
+            .topologies
+            .iter()
+            .rposition(|(at, _)| *at < start)
+            .unwrap_or(0);
+        self.topologies[first..]
+            .iter()
+            .take_while(|(at, _)| *at <= span.end)
+            .map(|(_, one)| &**one)
+    }
+
+    /// The machines that have had the primaries of its keys, or any copies.
+    fn holders(&self, case: &Case, with_followers: bool) -> u16 {
+        if case.keys.is_none() || !self.setup.is_cluster {
+            return u16::MAX;
+        }
+        let (ranges, mut machines) = (case.ranges(), 0);
+        for copies in self
+            .topologies_in(&case.span)
+            .flat_map(|one| ranges.iter().map(|&range| one.copies(range)))
+        {
+            let nodes = copies
+                .nodes()
+                .filter(|&node| with_followers || node == copies.primary);
+            machines = nodes.fold(machines, |bits, node| bits | self.machine_of(node));
+        }
+        machines
+    }
+
+    /// Whether its keys have had a primary on another machine than its client's.
+    pub(crate) fn was_elsewhere(&self, case: &Case) -> bool {
+        self.holders(case, false) & !case.machines != 0
+    }
+
+    /// Whether a fault has struck its client's node, or a primary of its keys.
+    pub(crate) fn was_struck(&self, case: &Case) -> bool {
+        let machines = case.machines | self.holders(case, false);
+        self.periods_in(&case.span)
+            .any(|period| period.struck & machines != 0)
+    }
+
+    /// The same for any of their copies.
+    pub(crate) fn was_copy_struck(&self, case: &Case) -> bool {
+        let machines = case.machines | self.holders(case, true);
+        self.periods_in(&case.span)
+            .any(|period| period.struck & machines != 0)
+    }
+
+    /// Whether its client's node was joining or leaving.
+    pub(crate) fn was_changing(&self, case: &Case) -> bool {
+        self.periods_in(&case.span)
+            .any(|period| period.changed & case.machines != 0)
+    }
+
+    /// Whether ranges were being moved.
+    pub(crate) fn was_moving(&self, case: &Case) -> bool {
+        self.setup.is_cluster
+            && self
+                .periods_in(&case.span)
+                .any(|period| period.faults.iter().any(|one| one.moves_ranges()))
+    }
+
+    /// Whether a wall clock was ever set, which shifts the deadlines in snapshots.
+    pub(crate) fn has_clock_jumped(&self) -> bool {
+        self.periods
+            .iter()
+            .flat_map(|period| &period.faults)
+            .any(|fault| matches!(fault, FaultKind::ClockJump { .. }))
+    }
+
+    /// Whether all nodes were being stopped.
+    pub(crate) fn was_stopping(&self, case: &Case) -> bool {
+        self.periods_in(&case.span).any(Period::is_planned_stop)
+    }
+
+    /// Whether its client's node, or one with a copy of its keys, was nearly full.
+    pub(crate) fn was_full(&self, case: &Case) -> bool {
+        self.full.us(
+            case.machines | self.holders(case, true),
+            &case.extended(1).span,
+        ) > 0
+    }
+
+    /// How long those nodes were busy, and as long again: slow clients rest, and replicas catch up.
+    pub(crate) fn busy_us(&self, case: &Case) -> u64 {
+        let with_rest = case.extended(case.span.end - case.span.start).span;
+        2 * self
+            .busy
+            .us(case.machines | self.holders(case, true), &with_rest)
+    }
+
+    /// How long other clients' writes may have held up its link, since their replicas were busy.
+    pub(crate) fn held_back_us(&self, case: &Case) -> u64 {
+        match self.setup.replicas > 0 && self.was_elsewhere(case) {
+            true => self.busy.us(u16::MAX, &case.span),
+            false => 0,
+        }
+    }
+
+    /// Whether its client's node, or one with a copy of its keys, ran a long script.
+    pub(crate) fn had_long_script(&self, case: &Case) -> bool {
+        self.scripting.us(
+            case.machines | self.holders(case, true),
+            &case.extended(1).span,
+        ) > 0
+    }
+
+    /// How long its client's node did not run.
+    pub(crate) fn stalled_us(&self, case: &Case) -> u64 {
+        self.stalled.us(case.machines, &case.span)
+    }
+
+    pub(crate) fn was_evicted(&self, case: &Case) -> bool {
+        (case.keys.iter().flatten())
+            .any(|key| self.evicted_at.get(key.as_bytes()) >= Some(&case.span.start))
+    }
+
+    fn failovers(&self, range: Range) -> impl Iterator<Item = &Period> {
+        self.periods
+            .iter()
+            .filter(move |period| period.failed_over.contains(range))
+    }
+
+    fn any_failover(&self, case: &Case, is_so: fn(&Period) -> bool) -> bool {
+        let mut periods = case
+            .ranges()
+            .into_iter()
+            .flat_map(|range| self.failovers(range));
+        periods.any(|period| period.overlaps(&case.span) && is_so(period))
+    }
+
+    pub(crate) fn has_failed_over(&self, case: &Case) -> bool {
+        self.any_failover(case, |_| true)
+    }
+
+    /// Whether all complete copies of one of its keys may have been lost.
+    pub(crate) fn has_lost_copies(&self, case: &Case) -> bool {
+        self.any_failover(case, |period| !period.keeps_replicas())
+    }
+
+    /// Whether one of its keys may have had two primaries.
+    pub(crate) fn had_two_sides(&self, case: &Case) -> bool {
+        self.any_failover(case, Period::has_two_sides)
+    }
+
+    /// Whether a read may miss a write. `is_confirmed`: WAIT has said that a replica has it.
+    pub(in crate::checkers) fn may_lose(
+        &self,
+        key: &str,
+        write: &Access,
+        is_confirmed: bool,
+        read: &Access,
+    ) -> bool {
+        self.failovers(Range::of(key.as_bytes())).any(|period| {
+            let is_safe = is_confirmed
+                && period.keeps_replicas()
+                && !(period.has_two_sides() && period.overlaps(&read.span));
+            let is_unreplicated = || {
+                let case = Case::of_key(
+                    key,
+                    write.span.end.min(period.span.start)..period.span.start,
+                );
+                let lag_us = u64::from(REPLICA_LAG_MS_MAX) * MS + self.busy_us(&case);
+                case.span.end - case.span.start <= lag_us
+                    || self.was_full(&case) && !self.setup.eviction.may_lose(false)
+            };
+            write.span.start <= period.span.end
+                && !is_safe
+                && !period.is_over_for(write, read)
+                && is_unreplicated()
+        })
+    }
+
+    /// Whether a read may find nothing of a key, although a write was on all its replicas.
+    pub(in crate::checkers) fn may_be_empty(
+        &self,
+        key: &str,
+        write: &Access,
+        read: &Access,
+    ) -> bool {
+        self.failovers(Range::of(key.as_bytes()))
+            .any(|period| match period.keeps_replicas() {
+                _ if period.is_over_for(write, read) => false,
+                true => period.has_two_sides() && period.overlaps(&read.span),
+                false => period.span.end >= write.span.start,
+            })
+    }
+}
