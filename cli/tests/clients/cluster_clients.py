@@ -219,6 +219,9 @@ def maps_agree(context):
         for i in range(7):
             owner.call("SET", f"{{tag}}{i}", "v")
         equal(owner.call("CLUSTER", "COUNTKEYSINSLOT", slot_of("{tag}")), 7)
+        with owner.connect() as link:
+            link.ok("MULTI"), link.ok("CLUSTER", "COUNTKEYSINSLOT", slot_of("{tag}"))
+            equal(link.call("EXEC"), [7])
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))

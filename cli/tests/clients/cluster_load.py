@@ -21,7 +21,7 @@ import multiprocessing
 import time
 
 from cluster import RANGE_SLOTS, SLOTS, slot_of
-from cluster_load_loop import run_load
+from cluster_load_loop import TIMEOUT_SECONDS, run_load
 from harness import require
 
 
@@ -34,6 +34,7 @@ class Result:
     redirections: int
     hits: int
     misses: int
+    stalls: list
 
     def windows(self, ranges, since, until=float("inf")):
         """Each range's error window in seconds: from its first failure to its next lasting success.
@@ -61,14 +62,16 @@ class Result:
                 and (ranges is None or sample.range in ranges)]
 
     def require_answered(self, context, when, since=0.0, until=float("inf"), ranges=None):
-        """Requires that no request failed. A stalled machine causes some timeouts, so they count only as a
-        missed target, as long as most requests of each range were answered."""
+        """Requires that no request failed. A time-out passes if the machine stalled around it. One in twenty may
+        have another cause, since a node can starve alone. With `--long` none passes."""
         failures = self.failures(since, until, ranges)
         errors = [sample for sample in failures if sample.failure not in ("late", "no answer")]
         require(not errors, f"{len(errors)} errors {when}: {errors[:3]}")
         asked = collections.Counter(sample.range for sample in self.samples if since <= sample.due < until)
-        for number, count in collections.Counter(sample.range for sample in failures).items():
-            require(2 * count <= asked[number], f"range {number}: {count} of {asked[number]} timed out {when}")
+        unexplained = [sample.range for sample in failures if not any(
+            start - TIMEOUT_SECONDS <= sample.due <= end + TIMEOUT_SECONDS for start, end in self.stalls)]
+        for number, count in collections.Counter(unexplained).items():
+            require(20 * count <= asked[number], f"range {number}: {count} of {asked[number]} timed out {when}")
         context.target(not failures, f"{len(failures)} time-outs {when}: {failures[:3]}")
 
     def unserved(self, ranges, since, until=float("inf")):

@@ -26,6 +26,8 @@ REDIRECTIONS_MAX = 5
 FLAWS_MAX = 20
 # The probe interval. An unresponsive node gets no requests until it answers a probe.
 PROBE_SECONDS = 0.1
+# If the load itself is this late, the machine has stalled.
+STALL_SECONDS = 0.1
 
 
 @dataclasses.dataclass
@@ -210,9 +212,11 @@ class _Loop:
         """Runs until told to stop."""
         self.warm()
         interval, self.next_due = 1.0 / self.rate, time.monotonic()
-        next_sweep = 0.0
+        next_sweep, self.stalls = 0.0, []
         while not self.is_over:
             now = time.monotonic()
+            if now - self.next_due > STALL_SECONDS:
+                self.stalls.append((self.next_due, now))
             while self.next_due <= now:
                 self.issue(self.next_due)
                 self.next_due += interval
@@ -246,7 +250,7 @@ class _Loop:
         elif message[0] == "stop":
             self.is_over = True
             answer = dict(samples=self.samples, flaws=self.flaws, redirections=self.redirections,
-                          hits=self.hits, misses=self.misses)
+                          hits=self.hits, misses=self.misses, stalls=self.stalls)
         self.pipe.send((True, answer))
 
     def warm(self):

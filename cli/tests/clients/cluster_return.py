@@ -260,6 +260,7 @@ def alone_and_serving(context):
         wait_until(lambda: node.status()["cluster"] != name and not node.provisional(), 10, "a new cluster", 0.1)
         cluster.wait_ready()
         require(node.call("MGET", questions.own, questions.foreign) == [b"kept"] * 2, "the branch's writes are lost")
+        require(node.status()["lost_ranges"] > 0, "the ranges of the other side do not count as lost")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)

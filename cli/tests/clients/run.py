@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the black-box checks of a server binary, one process per check and configuration.
 
-    run.py --server target/release/fulmar                  all checks, all configurations
+    run.py --server target/release/fulmar                  all checks, each in one configuration
     run.py --server target/release/fulmar ttl order_check  those whose name contains a word
     run.py --server /usr/bin/redis-server differential     the referee against itself
     run.py --list
@@ -36,8 +36,7 @@ SKIP_EXIT_CODE = 77
 POLL_SECONDS = 0.02
 # For checks that run alongside cluster checks: a third of the default scheduling weight.
 NICENESS = 5
-# In the short form, a check with this timeout or more runs in its last configuration only.
-SLOW_SECONDS = 120
+SLOW = pathlib.Path(__file__).with_name("slow.txt")
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
 
 
@@ -46,6 +45,10 @@ def parse_options(arguments):
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("words", nargs="*", help="parts of check names (default: all)")
     parser.add_argument("--skip", action="append", default=[], help="part of names to leave out")
+    parser.add_argument("--skip-slow", action="store_true", help="leave out the checks in slow.txt")
+    parser.add_argument("--part", default="1/1", help="only the I-th of N equal shares, as I/N")
+    parser.add_argument("--configurations", choices=("one", "all"), default="one",
+                        help="for each check; which one depends on its name and the seed")
     parser.add_argument("--server", default=os.path.join(ROOT, "target/release/fulmar"))
     parser.add_argument("--referee", default=shutil.which("redis-server"))
     parser.add_argument("--shards", default="1,2,4", help="shard counts, comma-separated")
@@ -74,39 +77,29 @@ def modules():
 
 
 def configurations(options):
-    """Each shard count in each dispatch mode; a single shard needs only one mode.
-
-    The short form runs the last shard count in the first mode only.
-    """
+    """Each shard count in each dispatch mode; a single shard needs only one mode."""
     modes, counts = options.dispatch.split(","), [int(n) for n in options.shards.split(",")]
     for shards in counts:
-        is_last = len(counts) > 2 and shards == counts[-1] and not options.long
-        for mode in modes[:1] if shards == 1 or is_last else modes:
+        for mode in modes[:1] if shards == 1 else modes:
             yield Configuration(shards, mode)
 
 
 def selected(options, module):
-    """The (check, configuration) pairs to run, in order.
-
-    In the short form, unrestricted checks skip two shards in borrow mode: four shards cover that mode. They also
-    skip one of the other three configurations, which depends on their name and the seed.
-    """
+    """The (check, configuration) pairs to run, in order."""
     redis = is_redis(options.server)
     wanted = [Configuration(1, "none")] if redis else list(configurations(options))
-    spared = Configuration(2, "borrow") if len(wanted) > 3 and not options.long else None
+    slow = SLOW.read_text().splitlines() if options.skip_slow else []
     for check in REGISTRY.values():
         if not check.name.startswith(f"{module}." if module else ""):
             continue  # registered by an import only
         if options.words and not any(word in check.name for word in options.words):
             continue
-        if any(word in check.name for word in options.skip):
+        if check.name in slow or any(word in check.name for word in options.skip):
             continue
-        is_unrestricted = check.shards is None and check.dispatch is None
-        chosen = [one for one in wanted if check.wants(one, redis) and not (is_unrestricted and one == spared)]
-        if is_unrestricted and spared and check.timeout < SLOW_SECONDS:
-            del chosen[(zlib.crc32(check.name.encode()) + options.seed) % len(chosen)]
-        is_slow = check.timeout >= SLOW_SECONDS and not options.long
-        yield from ((check, configuration) for configuration in (chosen[-1:] if is_slow else chosen))
+        chosen = [one for one in wanted if check.wants(one, redis)]
+        if chosen and options.configurations == "one":
+            chosen = [chosen[(zlib.crc32(check.name.encode()) + options.seed) % len(chosen)]]
+        yield from ((check, configuration) for configuration in chosen)
 
 
 class Job:
@@ -248,7 +241,8 @@ def main(arguments=None, module=None):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     for name in [module] if module else modules():
         importlib.import_module(name)
-    pairs = list(selected(options, module))
+    part, parts_count = map(int, options.part.split("/"))
+    pairs = list(selected(options, module))[part - 1::parts_count]
     if options.list:
         print("\n".join(title_of(*pair) for pair in pairs))
         return 0

@@ -331,7 +331,7 @@ def transaction_across_a_closing_pipeline(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
 def replies_are_bounded(context: Context) -> None:
-    """Beyond the limit for a client's buffers, reads of a transaction get an error. Its writes are executed."""
+    """Beyond the limit for a client's buffers, reads of a transaction get an error. The writes behind them are skipped."""
     too_long, value = "ERR reply is too long", bytes(1_000)
     with (context.serve(max_memory="512MiB", client_output_buffer_limit="64MiB") as server,
           Connection(server.port, timeout=30) as link):
@@ -342,7 +342,7 @@ def replies_are_bounded(context: Context) -> None:
             require(old == too_long, f"GETSET: {old!r}")
             replies = replies if len(reads) > 1 else replies[0]
             require(len(replies) == 80_000 and 60_000 < replies.index(too_long) < 70_000, "about 64 MiB are sent")
-            require(written == link.ok("DEL", "n") == 1, f"the write is made in its database: {written}")
+            require("not executed" in written and link.ok("DEL", "n") == 0, f"a write was made: {written}")
             link.ok("SELECT", 0)
 
 

@@ -134,3 +134,5 @@ def a_replica_lists_its_own_keys(context):
             with Connection(node.replica_port) as replica:
                 equal([sorted(replica.ok("KEYS", "*")), sorted(replica.ok("SCAN", 0, "COUNT", 10_000)[1])], [own, own], "keys")
                 require(replica.ok("DBSIZE") == len(own) and replica.ok("RANDOMKEY") in own, "DBSIZE and RANDOMKEY")
+                foreign = next(key for key in keys if node not in holders[slot_of(key)])
+                equal(pipeline(replica, ("MULTI",), ("DBSIZE",), ("GET", foreign), ("EXEC",))[-1], [len(own), b"1"], "beside a forwarded read")

@@ -123,7 +123,7 @@ def through_another_node(context):
         other, = set(cluster.nodes) - {owner}
         large = Large(context, lambda: owner.connect(120))
         large.copy_and_read(["{large}a", "{large}b"], lambda: other.connect(120))
-        context.target(not any(node.log_lines("considered dead") for node in cluster.nodes), "a node has stalled")
+        require(not any(node.log_lines("considered dead") for node in cluster.nodes), "a node has stalled")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
@@ -164,7 +164,7 @@ def moved_while_written(context):
             require(primary.server.wait(300) == 0, "the drain has failed")
             cluster.wait_ready(300)
             context.note(f"moved in {time.monotonic() - started:.1f} s; writes waited at most {large.longest * 1000:.0f} ms")
-        context.target(not any(node.log_lines("considered dead") for node in cluster.nodes), "there was a failover")
+        require(not any(node.log_lines("considered dead") for node in cluster.nodes), "there was a failover")
         cluster.verify()
         owner = cluster.owner_of(HASH)
         large.connect, sent, rounds = lambda: owner.connect(60), bytes_between(cluster), large.rounds

@@ -12,7 +12,7 @@ import time
 from checks import check
 from cluster import Cluster
 from cluster_clients import run_tool
-from harness import require, wait_until
+from harness import Skip, require, wait_until
 from insight.prefixes import fill
 from memcached.wire import ONCE
 from redis_py import equal
@@ -76,7 +76,7 @@ def while_nodes_fail_and_leave(context):
 def a_million_of_ten(context):
     """A benchmark, so only in the long form."""
     if not context.long:
-        return
+        raise Skip("only with --long")
     with context.serve(max_memory="2GiB", cpus="0") as server, Connection(server.port, 60) as link:
         for digit in range(10):
             fill(link, f"p{digit}:%d", range(1_000_000), bytes(32))

@@ -11,7 +11,7 @@ import urllib.request
 
 from checks import check
 from cluster import Cluster
-from harness import require, wait_until
+from harness import Skip, require, wait_until
 from memcached.wire import ONCE
 from redis_py import equal
 from resp import Connection, ErrorReply, encode
@@ -75,7 +75,7 @@ def twenty_patterns(context):
 def curve(context):
     """Against servers with half and twice the memory. A shard's test has the short form."""
     if not context.long:
-        return
+        raise Skip("only with --long")
     count, script = 2_000_000, "for _, key in ipairs(ARGV) do if not redis.call('GET', key) then redis.call('SET', key, KEYS[1]) end end"
     weights = list(itertools.accumulate((rank + 1) ** -0.9 for rank in range(count)))
     for name, shift in (("zipf", 0), ("shifting", 150)):
@@ -109,7 +109,8 @@ def all_nodes_within_a_users_rights(context):
         link.call("HGETALL", cluster.key_of(first) + "secret")
 
         def keys(*asked):
-            return collections.Counter({one["prefix"]: one["keys"] for one in page(second, *asked)["prefixes"]})
+            # If the miss above was sampled, its pattern is listed without keys.
+            return +collections.Counter({one["prefix"]: one["keys"] for one in page(second, *asked)["prefixes"]})
 
         wait_until(lambda: keys() == {"open:*": 900, 'secret"\\n:*': 90}, 15, "each key is counted once", 0.2)
         require(0 < keys("prefixes?scope=node")["open:*"] < 500, "one node's share")
