@@ -7,8 +7,8 @@
     instructions.py --record BINARY                  writes that file
 
 The counts repeat to a fraction of a percent on any machine, so they show changes that no timing does. The recorded ones
-are those of the build that .ci/run makes, and hold for one compiler and architecture. They are without
-samples, whose number depends on the clock.
+are those of a release build with default settings, and hold for one compiler and architecture. Measure on an idle machine,
+since the server takes its samples by the clock.
 """
 
 import argparse
@@ -172,8 +172,6 @@ def main() -> int:
     for mode in ("--cluster", "--check", "--record"):
         modes.add_argument(mode, action="store_true")
     options = parser.parse_args()
-    if options.check or options.record:
-        os.environ["FULMAR_SAMPLING"] = "no"
     folder = Path(tempfile.mkdtemp(prefix="fulmar-instructions-"))
     counts = (measure_cluster if options.cluster else measure)(options.binary, folder)
     print(*(f"{load}: {count}" for load, count in counts.items()), f"profiles: {folder}", sep="\n")
