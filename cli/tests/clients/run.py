@@ -31,6 +31,7 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
 from checks import REGISTRY, Configuration, Context  # noqa: E402
 from harness import CheckFailed, Skip, is_redis, require  # noqa: E402
+from long_form import has_long_form  # noqa: E402
 
 SKIP_EXIT_CODE = 77
 POLL_SECONDS = 0.02
@@ -46,6 +47,7 @@ def parse_options(arguments):
     parser.add_argument("words", nargs="*", help="parts of check names (default: all)")
     parser.add_argument("--skip", action="append", default=[], help="part of names to leave out")
     parser.add_argument("--skip-slow", action="store_true", help="leave out the checks in slow.txt")
+    parser.add_argument("--skip-short", action="store_true", help="leave out the checks that --long does not change")
     parser.add_argument("--part", default="1/1", help="only the I-th of N equal shares, as I/N")
     parser.add_argument("--configurations", choices=("one", "all"), default="one",
                         help="for each check; which one depends on its name and the seed")
@@ -95,6 +97,8 @@ def selected(options, module):
         if options.words and not any(word in check.name for word in options.words):
             continue
         if check.name in slow or any(word in check.name for word in options.skip):
+            continue
+        if options.skip_short and not has_long_form(check.function):
             continue
         chosen = [one for one in wanted if check.wants(one, redis)]
         if chosen and options.configurations == "one":
