@@ -1145,6 +1145,24 @@ mod tests {
     }
 
     #[test]
+    fn a_resent_write_that_is_refused_may_have_been_executed() {
+        let mut forwards = Forwards::new(1_000_000);
+        for part in 0..2 {
+            let mut write = forward(part, true);
+            write.id = CommandId::named("set");
+            insert(&mut forwards, write);
+        }
+        break_link(&mut forwards, NODE, true);
+        let ids = send_again(&mut forwards, Time(100), 5, true);
+        assert_eq!(forwards.handle_reply(ids[0], b"-OOM\r\n", true), Ok(()));
+        forwards.handle_status(&status(ids[1], ForwardStatus::Down, 5), Epoch(5), Time(100));
+        assert_eq!(
+            filled(&mut forwards),
+            [(0, Err(Failure::Unknown)), (1, Err(Failure::Unknown))]
+        );
+    }
+
+    #[test]
     fn what_a_link_that_never_opened_took_was_not_executed() {
         let mut forwards = Forwards::new(1_000_000);
         insert(&mut forwards, forward(1, false));
