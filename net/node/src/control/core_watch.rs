@@ -9,7 +9,7 @@ use fulmar_cluster::{NodeId, Time};
 use fulmar_shard::Bug;
 
 use super::Control;
-use crate::process::cluster::Serving;
+use crate::process::serving::Serving;
 
 /// A core is busy if its turn has lasted this long. An idle one turns at each tick.
 const LONG_TURN_MS: u64 = 200;
@@ -67,7 +67,7 @@ impl Control<'_> {
              raise --hang-timeout",
             turn_ms / 1_000
         );
-        self.shared.set_serving(Serving::Unconfirmed);
+        self.shared.lease.set(Serving::Unconfirmed);
         self.shared.set_down(true);
     }
 

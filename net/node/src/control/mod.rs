@@ -44,8 +44,9 @@ use crate::forward::forwards::LINGER_MS;
 use crate::host::{DatagramSocket, Descriptor, Disk};
 use crate::link::links::Remote;
 use crate::process::Process;
-use crate::process::cluster::{Serving, Shared};
+use crate::process::cluster::Shared;
 use crate::process::locks::lock;
+use crate::process::serving::Serving;
 use crate::process::view::View;
 use crate::shards::dispatch::Dispatcher;
 use crate::users::exchange::UsersExchange;
@@ -234,7 +235,7 @@ impl<'n> Control<'n> {
         self.take_restored(now);
         self.coordinator
             .set_frozen(self.shared.admin.is_frozen(now));
-        if self.shared.take_asleep() {
+        if self.shared.lease.take_stall() {
             self.woken_at = Some(now);
             self.coordinator.confirm(now);
         }
@@ -262,7 +263,7 @@ impl<'n> Control<'n> {
             self.follow_coordinator(now, dispatcher);
         }
         self.publish_state(now);
-        self.shared.confirm_serving(now);
+        self.shared.lease.renew(now);
         self.publish_status(now);
         if self.shared.is_starting.load(Ordering::Relaxed) && !self.has_work() {
             self.shared.is_starting.store(false, Ordering::Release);

@@ -16,7 +16,7 @@ use crate::admin::sentinel::Instance;
 use crate::admin::{ClusterStatus, ClusterView, MemberPorts, MemberView};
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::process::Process;
-use crate::process::cluster::Serving;
+use crate::process::serving::Serving;
 use crate::process::view::View;
 
 /// After this time clients are sent to a new owner even if it has not shown that it has the topology.
@@ -146,7 +146,7 @@ impl Control<'_> {
             .is_some_and(|since| now.ms_since(since) >= DEFERRED_MS_MAX);
         self.shared.set_down(is_down);
         if self.shared.serving() != serving {
-            self.shared.set_serving(serving);
+            self.shared.lease.set(serving);
             self.is_view_old = true;
         }
         if std::mem::take(&mut self.is_view_old)

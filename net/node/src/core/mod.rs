@@ -280,6 +280,8 @@ impl<'n, B: Backend> Core<'n, B> {
         self.handle.wake_up();
         self.handle.set_in_kernel(false);
         self.handle.counters.turns.add(1);
+        // Input is taken before the clock is read, so that a stall is noticed before the commands that came during it.
+        self.network.completions(&mut self.completions);
         self.dispatcher.start_turn();
         self.handle_completions();
         if self.control.is_some() {
@@ -312,7 +314,6 @@ impl<'n, B: Backend> Core<'n, B> {
 
     fn handle_completions(&mut self) {
         let mut completions = std::mem::take(&mut self.completions);
-        self.network.completions(&mut completions);
         for some in completions.chunks(PREFETCH_KEYS_MAX) {
             let mut keys = [None; PREFETCH_KEYS_MAX];
             if some

@@ -2,8 +2,8 @@
 
 use super::{Core, TICK_MS};
 use crate::host::{Backend, Operation};
-use crate::process::cluster::Serving;
 use crate::process::locks::lock;
+use crate::process::serving::Serving;
 
 /// A tick comes at most this much earlier than usual.
 const TICK_SHIFT_MS_MAX: u64 = 10;

@@ -28,7 +28,8 @@ use crate::link::greeting::LocalNode;
 use crate::link::links::{BUSY_MS_MAX, Ended, LinkAction, LinkName, Links, Remote};
 use crate::link::relays::Relays;
 use crate::link::replicate::{Broken, replicate};
-use crate::process::cluster::{Serving, Shared};
+use crate::process::cluster::Shared;
+use crate::process::serving::Serving;
 use crate::process::view::{CachedView, Owner, View};
 
 /// The other nodes, as one core sees them.
@@ -171,7 +172,7 @@ impl<'n> RemoteNodes<'n> {
     #[inline]
     pub(crate) fn start_turn(&mut self, now: Time) {
         debug_assert!(now >= self.now, "a core's time never goes back");
-        self.shared.detect_sleep(now);
+        self.shared.lease.detect_stall(now);
         self.shared
             .busy
             .refresh(&mut self.links.busy, &mut self.busy_version);

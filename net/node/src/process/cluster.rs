@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use fulmar_cluster::coordinator::timing::PAUSE_MS;
 use fulmar_cluster::{ClusterId, ClusterSecret, Incarnation, NodeId, Time};
 
 use super::Counter;
 use super::busy::BusyNodes;
 use super::locks::lock;
+use super::serving::{Serving, ServingLease};
 use super::view::Views;
 use crate::admin::MemberView;
 use crate::config::cluster::ClusterConfig;
@@ -28,31 +28,6 @@ const MESSAGES_MAX: usize = 1_024;
 
 /// The time between two warnings of the same kind in the log.
 const WARNING_INTERVAL_MS: u64 = 10_000;
-
-/// Which commands this node may execute.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Serving {
-    /// None: it is not a member, or not since its last start.
-    Outside,
-    /// All that the topology assigns to it.
-    Everything,
-    /// Only reads: there is no quorum, and it is configured to refuse writes.
-    Reads,
-    /// None for now: the machine was asleep, and the node does not know yet what has changed.
-    Unconfirmed,
-}
-
-impl Serving {
-    /// Whether a command on keys of this node may be executed.
-    pub(crate) fn executes(self, is_write: bool) -> bool {
-        match self {
-            Self::Everything => true,
-            Self::Reads => !is_write,
-            Self::Outside | Self::Unconfirmed => false,
-        }
-    }
-}
 
 /// A message for the coordinator.
 #[derive(Debug)]
@@ -79,15 +54,11 @@ pub(crate) struct Shared {
     /// This node as clients see it.
     pub(crate) member_view: MemberView,
     cluster: Mutex<Option<ClusterId>>,
-    serving: AtomicU8,
-    /// When the control thread last checked `serving`.
-    confirmed_at: AtomicU64,
+    pub(crate) lease: ServingLease,
     /// It has served nothing for so long that commands no longer wait for it.
     is_down: AtomicBool,
     /// The topology that the node has started with, if any, is not published yet.
     pub(crate) is_starting: AtomicBool,
-    /// A core noticed that the machine was asleep, and control does not know it yet.
-    was_asleep: AtomicBool,
     /// How much longer than usual to wait for other nodes, since this one is running late.
     pub(crate) overload_ms: AtomicU64,
     messages: (Sender<ControlMessage>, Receiver<ControlMessage>),
@@ -123,13 +94,11 @@ impl Shared {
             busy: BusyNodes::default(),
             replicating_at: Counter::default(),
             news_due: Mutex::default(),
-            confirmed_at: AtomicU64::new(0),
             member_view,
             cluster: Mutex::default(),
-            serving: AtomicU8::new(Serving::Outside as u8),
+            lease: ServingLease::default(),
             is_down: AtomicBool::new(false),
             is_starting: AtomicBool::new(true),
-            was_asleep: AtomicBool::new(false),
             overload_ms: AtomicU64::new(0),
             messages: bounded(MESSAGES_MAX),
             generations: ConnectionGenerations::default(),
@@ -143,16 +112,7 @@ impl Shared {
 
     #[inline]
     pub(crate) fn serving(&self) -> Serving {
-        match self.serving.load(Ordering::Acquire) {
-            0 => Serving::Outside,
-            1 => Serving::Everything,
-            2 => Serving::Reads,
-            _ => Serving::Unconfirmed,
-        }
-    }
-
-    pub(crate) fn set_serving(&self, serving: Serving) {
-        self.serving.store(serving as u8, Ordering::Release);
+        self.lease.get()
     }
 
     /// Whether this node has served nothing for so long that commands no longer wait for it.
@@ -162,27 +122,6 @@ impl Shared {
 
     pub(crate) fn set_down(&self, is_down: bool) {
         self.is_down.store(is_down, Ordering::Relaxed);
-    }
-
-    /// The control thread has found [`serving`](Self::serving) to be right at this time.
-    pub(crate) fn confirm_serving(&self, now: Time) {
-        self.confirmed_at.store(now.0, Ordering::Release);
-    }
-
-    /// Stops all commands if the control thread has not run for so long that other nodes may have taken over. They go on
-    /// when it knows the state of the cluster.
-    #[inline]
-    pub(crate) fn detect_sleep(&self, now: Time) {
-        let confirmed_at = Time(self.confirmed_at.load(Ordering::Acquire));
-        if now.ms_since(confirmed_at) > PAUSE_MS && self.serving().executes(false) {
-            self.was_asleep.store(true, Ordering::SeqCst);
-            self.set_serving(Serving::Unconfirmed);
-        }
-    }
-
-    /// Whether a sleep was detected since the last call.
-    pub(crate) fn take_asleep(&self) -> bool {
-        self.was_asleep.swap(false, Ordering::SeqCst)
     }
 
     /// A follower has acknowledged something, or the view has changed: a WAIT may be complete.
@@ -203,7 +142,7 @@ impl Shared {
 
     /// Whether there are messages for control.
     pub(crate) fn has_messages(&self) -> bool {
-        !self.messages.1.is_empty() || self.was_asleep.load(Ordering::SeqCst)
+        !self.messages.1.is_empty() || self.lease.has_stalled()
     }
 
     pub(crate) fn take_message(&self) -> Option<ControlMessage> {

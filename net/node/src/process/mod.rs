@@ -3,6 +3,7 @@
 mod busy;
 pub(crate) mod cluster;
 pub(crate) mod locks;
+pub(crate) mod serving;
 pub(crate) mod view;
 
 use std::sync::atomic::{

@@ -14,7 +14,7 @@ use self::route::{ClusterRoute, route_in_cluster};
 use super::{Attempt, Client, Event, Halt, Origin, Request};
 use crate::forward::forwards::Redirection;
 use crate::forward::remote_nodes::RemoteNodes;
-use crate::process::cluster::Serving;
+use crate::process::serving::Serving;
 use crate::process::view::{Owner, View};
 use crate::shards::dispatch::Dispatcher;
 

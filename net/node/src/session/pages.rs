@@ -3,7 +3,7 @@
 use fulmar_protocol::http::{ContentType, Encoder, OPENAPI, Options, Page, ReplyForm, Status};
 
 use crate::process::Process;
-use crate::process::cluster::Serving;
+use crate::process::serving::Serving;
 use crate::request::{Client, Context};
 use crate::shards::message;
 use crate::stats::metrics;

@@ -22,7 +22,7 @@ use crate::forward::hot_copies::may_be_copied;
 use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::link::connection_generations::ConnectionGeneration;
-use crate::process::cluster::Serving;
+use crate::process::serving::Serving;
 use crate::request::{Attempt, Client, Ending, Event, Halt, Origin, Request, news, survey};
 use crate::shards::dispatch::{FrameOf, with_sink};
 use crate::shards::message::{self, Keep};

@@ -19,7 +19,7 @@ use crate::connection::output::Output;
 use crate::connection::replies::Replies;
 use crate::host::ConnectionId;
 use crate::process::Process;
-use crate::process::cluster::Serving;
+use crate::process::serving::Serving;
 use crate::request::{Event, Halt};
 use crate::shards::message::{Attempt, BATCHES_IN_FLIGHT_MAX, Batch, Message, ReplyForm, Request};
 use crate::shards::token::Tokens;

@@ -8,7 +8,7 @@ use fulmar_shard::Waiter;
 
 use super::Dispatcher;
 use crate::host::ConnectionId;
-use crate::process::cluster::Serving;
+use crate::process::serving::Serving;
 use crate::push::pushes::Notice;
 
 /// What decides where a command is executed.
