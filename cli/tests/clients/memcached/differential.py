@@ -100,8 +100,12 @@ class Commands:
             flags.append(flags.pop(flags.index(b"t")))
         if not self.random.randrange(10):
             # memcached remembers how a key was written, so these are keys of their own. N, MA and MP make it forget.
+            is_counter = key.startswith(b"count")
             key, flags = base64.b64encode(key[:20] + b" \n\0"), [*flags, b"b"]
             flags = [flag for flag in flags if flag not in (b"C", b"I", b"MA", b"MP", creates)]
+            if verb == b"mg" and is_counter:
+                # So does `ma`, while memcached holds the item for a reply.
+                flags = [flag for flag in flags if flag != b"k"]
         head, tail = ([verb, key, b"%d" % len(value)], value + b"\r\n") if verb == b"ms" else ([verb, key], b"")
         return [b" ".join(head + [b"C%d" % own if flag == b"C" else flag for flag in flags]) + b"\r\n" + tail for own in version]
 
