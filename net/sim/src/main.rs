@@ -64,7 +64,10 @@ fn main() -> ExitCode {
     }
     let first = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 48));
     if arguments.find_bugs {
-        let missed_count = BUGS.into_iter().filter(|&bug| !finds(bug, first)).count();
+        let missed_count = BUGS
+            .into_iter()
+            .filter(|&(bug, word)| !finds(bug, word, first))
+            .count();
         return ExitCode::from(u8::from(missed_count > 0));
     }
     let count = (arguments.seeds).unwrap_or_else(|| arguments.minutes.map_or(1, |_| u64::MAX));
@@ -106,15 +109,15 @@ fn has_checks() -> bool {
 }
 
 /// Looks for a seed that has a finding with the bug, and none without it.
-fn finds(bug: Bug, first: u64) -> bool {
-    for step in 0..SEEDS_PER_BUG_MAX {
-        let seed = first.wrapping_add(step);
+fn finds(bug: Bug, word: &str, first: u64) -> bool {
+    for seed in (0..SEEDS_PER_BUG_MAX).map(|step| first.wrapping_add(step)) {
         let mut plan = Plan::new(seed);
         plan.bug = Some(bug);
-        if let Some(finding) = run_or_exit(&plan, seed).finding
+        if plan.to_string().contains(word)
+            && let Some(finding) = run_or_exit(&plan, seed).finding
             && run(&Plan::new(seed)).finding.is_none()
         {
-            println!("{bug:?}: found in run {}, seed {seed}: {finding}", step + 1);
+            println!("{bug:?}: found by seed {seed}: {finding}");
             return true;
         }
     }
@@ -189,8 +192,9 @@ impl Totals {
 }
 
 fn bug_named(name: &str) -> Result<Bug, String> {
-    let found = BUGS
+    let bugs = BUGS.map(|(bug, _)| bug);
+    let found = bugs
         .into_iter()
         .find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
-    found.ok_or_else(|| format!("expected one of {BUGS:?}"))
+    found.ok_or_else(|| format!("expected one of {bugs:?}"))
 }

@@ -134,7 +134,16 @@ impl History {
         )
     }
 
-    pub(crate) fn take_refused(&mut self) -> BTreeSet<String> {
+    /// The keys with a recent write that was refused, or whose reply is late.
+    pub(crate) fn take_doubtful(&mut self, now: u64) -> BTreeSet<String> {
+        let is_late = |write: &Write| {
+            write.known_at.is_none() && (30 * MS..200 * MS).contains(&(now - write.sender.at))
+        };
+        let late = self
+            .writes
+            .iter()
+            .filter(|(_, writes)| writes.last().is_some_and(is_late));
+        self.refused.extend(late.map(|(key, _)| key.clone()));
         std::mem::take(&mut self.refused)
     }
 

@@ -1,4 +1,4 @@
-//! A client that looks at all nodes for the writes that were reported as not executed, before the next ones hide them.
+//! A client that looks at all nodes for the writes that are or may be reported as not executed, before the next ones hide them.
 
 use fulmar_node::Port;
 
@@ -8,7 +8,10 @@ use crate::kernel::MS;
 use crate::world::REFERENCE;
 
 pub(super) async fn look_for_refused_writes(client: &mut Client) -> Option<()> {
-    let (keys, mut asked) = (client.checkers().history.take_refused(), Vec::new());
+    let (keys, mut asked) = (
+        client.checkers().history.take_doubtful(client.now()),
+        Vec::new(),
+    );
     for machine in (0..REFERENCE).filter(|_| !keys.is_empty()) {
         // At this port nothing is answered from a hot copy.
         if let Some(mut connection) = client.connect_to(machine, Port::ClusterClient) {

@@ -142,8 +142,10 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
         (_, 0) | (false, 1..6) => {}
         (false, _) => chooser.add_for_one_node(500),
         (true, 1..6) => chooser.add_changes(),
-        (true, 6) if setup.cores.len() > 2 => chooser.add_kill_beside_lag(),
-        (true, 6..8) if setup.cores.len() == 2 => chooser.add_lost_replies(),
+        (true, 6..10) if setup.cores.len() > 2 && setup.replicas > 1 => {
+            chooser.add_kill_beside_lag()
+        }
+        (true, 6..9) if setup.cores.len() == 2 => chooser.add_lost_replies(),
         (true, 6..13) => {
             let mut at_ms = 1_200;
             for _ in 0..chooser.rng.u8(1..=2) {
@@ -310,19 +312,26 @@ impl Chooser<'_> {
 
     /// Forwarded commands are executed, but their replies are lost and they can't be sent again.
     fn add_lost_replies(&mut self) {
-        let kind = FaultKind::Cut {
-            from: 1,
-            to: 0,
+        let node = self.node();
+        let cut = FaultKind::Cut {
+            from: node,
+            to: 1 - node,
             is_one_way: true,
             is_tcp_only: true,
             delivers_late: false,
         };
-        self.faults.push(Fault {
-            at_ms: 1_200,
-            for_ms: 3_500,
-            kind,
-        });
-        self.add(1_400, FaultKind::Reset { one: 0, other: 1 });
+        let reset = FaultKind::Reset { one: 0, other: 1 };
+        for (at_ms, for_ms, kind) in [
+            (1_200, 200, cut),
+            (1_390, 10, reset),
+            (1_400, 3_500, self.kill(node)),
+        ] {
+            self.faults.push(Fault {
+                at_ms,
+                for_ms,
+                kind,
+            });
+        }
     }
 
     fn add_crashes(&mut self) {

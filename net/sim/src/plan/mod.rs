@@ -14,32 +14,32 @@ pub(crate) use self::faults::{Fault, FaultKind};
 pub use self::shrink::shrink;
 use crate::clients::Workload;
 
-/// All bugs that can be put back.
-pub const BUGS: [Bug; 24] = [
-    Bug::WaitsForQuorumForEver,
-    Bug::WaitsAddUp,
-    Bug::ForwardsClusterWrites,
-    Bug::ExecutesLateCommands,
-    Bug::RepeatsAtNewOwner,
-    Bug::RepeatsRefusedWrites,
-    Bug::OvertakesDetour,
-    Bug::OvertakesDeferred,
-    Bug::HidesPartialWrites,
-    Bug::PublishOvertakes,
-    Bug::ForwardsDigestOnly,
-    Bug::RefusesWatch,
-    Bug::IgnoresCachingInMulti,
-    Bug::BusyNodeFallsSilent,
-    Bug::GivesUpOnBusyNode,
-    Bug::WritesAfterRefusedRead,
-    Bug::RefusesDrainWhenFull,
-    Bug::TrimsByCountOnly,
-    Bug::RewritesSlidingKeys,
-    Bug::DropsProtectedKeys,
-    Bug::OverwritesRefusedSnapshot,
-    Bug::ForgetsClusterStop,
-    Bug::ReportsFalseLoss,
-    Bug::HidesLackOfRoom,
+/// All bugs that can be put back. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
+pub const BUGS: [(Bug, &str); 24] = [
+    (Bug::WaitsForQuorumForEver, "Refuse"),
+    (Bug::WaitsAddUp, ""),
+    (Bug::ForwardsClusterWrites, "KeysByMap"),
+    (Bug::ExecutesLateCommands, "delivers_late: true"),
+    (Bug::RepeatsAtNewOwner, "Drain"),
+    (Bug::RepeatsRefusedWrites, "Refuse"),
+    (Bug::OvertakesDetour, "Cut"),
+    (Bug::OvertakesDeferred, ""),
+    (Bug::HidesPartialWrites, ""),
+    (Bug::PublishOvertakes, "Publisher"),
+    (Bug::ForwardsDigestOnly, ""),
+    (Bug::RefusesWatch, "LongScripts"),
+    (Bug::IgnoresCachingInMulti, "Caching"),
+    (Bug::BusyNodeFallsSilent, ""),
+    (Bug::GivesUpOnBusyNode, "CoreStall"),
+    (Bug::WritesAfterRefusedRead, ""),
+    (Bug::RefusesDrainWhenFull, "Filler"),
+    (Bug::TrimsByCountOnly, ""),
+    (Bug::RewritesSlidingKeys, "SlidingTtl"),
+    (Bug::DropsProtectedKeys, "is_cluster: false"),
+    (Bug::OverwritesRefusedSnapshot, "snapshot_ms: Some"),
+    (Bug::ForgetsClusterStop, "is_damaged: true"),
+    (Bug::ReportsFalseLoss, ""),
+    (Bug::HidesLackOfRoom, "Filler"),
 ];
 
 /// `--drain-timeout` and `--max-replica-lag-ms`.
@@ -212,7 +212,7 @@ fn choose_clients(setup: &Setup, faults: &[Fault], rng: &mut Rng) -> Vec<Client>
     }
     workloads.extend((rng.u8(..3) == 0).then_some(Workload::LongScripts));
     // It takes many writers to hit the moment between two faults.
-    if matches!(faults, [one, next] if (1..=200).contains(&(next.at_ms - one.at_ms))) {
+    if matches!(faults, [one, next, ..] if (1..=200).contains(&(next.at_ms - one.at_ms))) {
         workloads.extend([Workload::Keys, Workload::KeysByMap, Workload::KeysByHttp].repeat(4));
     }
     // One alone has nobody to conflict with.
