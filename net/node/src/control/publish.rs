@@ -117,6 +117,7 @@ impl Control<'_> {
         // The decision that admits a restarted node may still be waiting for a shard.
         let (own, incarnation) = (self.shared.own, self.shared.incarnation);
         let mut serving_state = match &self.installed {
+            _ if self.is_being_deposed() => ServingState::Unconfirmed,
             Some(topology) if topology.is_life_of(own, incarnation) => self.coordinator.serves(now),
             _ => ServingState::Outside,
         };

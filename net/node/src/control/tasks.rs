@@ -231,6 +231,17 @@ impl Control<'_> {
         }
     }
 
+    /// Whether this node knows that it was removed, while some shard may still take itself for a primary.
+    pub(super) fn is_being_deposed(&self) -> bool {
+        let (own, incarnation) = (self.shared.own, self.shared.incarnation);
+        let removes = |task: &Task| matches!(&*task.work, Work::Install(next) if !next.is_life_of(own, incarnation));
+        let has_primaries = |topology: &Topology| {
+            topology.is_life_of(own, incarnation)
+                && topology.ranges().any(|(_, copies)| copies.primary == own)
+        };
+        self.tasks.iter().any(removes) && self.installed.as_deref().is_some_and(has_primaries)
+    }
+
     /// Whether a task is waiting for the cores.
     pub(super) fn has_work(&self) -> bool {
         !self.tasks.is_empty()

@@ -119,7 +119,9 @@ impl Period {
 
     /// Whether a write came after all failovers, and neither it nor the read went through a node that was left out.
     pub(super) fn is_over_for(&self, write: &Access, read: &Access) -> bool {
-        let is_inside = |access: &Access| self.outsiders >> access.machine & 1 == 0;
+        // After a stall, a node asks the others before it executes anything.
+        let asks_first = self.has_reserve && matches!(self.faults[..], [FaultKind::Stall { .. }]);
+        let is_inside = |access: &Access| asks_first || self.outsiders >> access.machine & 1 == 0;
         write.span.start > self.failed_over_at.saturating_add(INFORMED_US)
             && is_inside(write)
             && (is_inside(read) || !self.overlaps(&read.span))
