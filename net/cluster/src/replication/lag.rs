@@ -58,7 +58,7 @@ impl Replication {
         &self,
         due: Time,
         now: Time,
-        is_awaited: impl Fn(NodeId, u64) -> bool,
+        mut is_awaited: impl FnMut(NodeId, u64) -> bool,
     ) -> Backlog {
         let mut backlog = Backlog {
             first_unsaved: self.log.head(),
@@ -96,6 +96,8 @@ impl Replication {
             if !copy.is_primary() || heir == Some(own) || copy.seq.0 == 0 {
                 continue;
             }
+            // If this node has missed topologies, the range may have moved on from the follower that took it over.
+            let heir = heir.filter(|_| next.is_some_and(|next| next.epoch() <= self.epoch.next()));
             let senders = self.senders.iter();
             let heirs = senders.filter(|one| heir.is_none_or(|heir| one.core().node == heir));
             let copies = heirs.filter_map(|sender| sender.of_place(place));

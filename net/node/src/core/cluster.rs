@@ -20,9 +20,10 @@ const UNAUTHENTICATED_MAX: usize = 64;
 impl<B: Backend> Core<'_, B> {
     /// Does the cluster's work of a turn, after the connections were served.
     pub(super) fn drive_cluster(&mut self) {
-        if self.dispatcher.nodes().is_none() {
+        let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
-        }
+        };
+        nodes.detect_stalls(|id| self.connections.get_mut(id)?.delivery());
         self.drive_nodes();
         self.drive_waits();
         if self.dispatcher.replicate() && self.process.control.notify() {

@@ -40,6 +40,7 @@ pub(crate) struct RemoteNodes<'n> {
     busy_version: u64,
     /// The last tick at which some member was busy.
     busy_at: Option<Time>,
+    stall_check_at: Option<Time>,
     links: Links,
     /// Connections of links that must be closed since the last tick.
     broken_connections: Vec<ConnectionId>,
@@ -66,6 +67,8 @@ pub(crate) struct RemoteNodes<'n> {
 
 /// Nobody waits for a replica that has not answered for this long. A busy one has said so by then.
 const REPLICA_SILENT_MS: u64 = 500;
+/// How often the links are checked while a replica's answer takes at least this long.
+const STALL_CHECK_MS: u64 = 10;
 /// An idle core turns more often than this. A longer gap was a long command or a stall, and counts for no deadline.
 pub(crate) const TURN_GAP_MS_MAX: u64 = 250;
 /// The interval at which parked connections are served again.
@@ -93,6 +96,7 @@ impl<'n> RemoteNodes<'n> {
             view: CachedView::default(),
             busy_version: 0,
             busy_at: None,
+            stall_check_at: None,
             links: Links::default(),
             broken_connections: Vec::new(),
             relays: Relays::default(),
@@ -280,6 +284,15 @@ impl<'n> RemoteNodes<'n> {
     /// Notes which links still deliver what was sent. To be called before [`tick`](Self::tick).
     pub(crate) fn note_delivery(&mut self, delivery: impl FnMut(ConnectionId) -> Option<Delivery>) {
         self.links.note_delivery(self.now, delivery);
+    }
+
+    /// Asks the kernel about the links to the replicas, if one of them is late.
+    #[inline]
+    pub(crate) fn detect_stalls(&mut self, delivery: impl FnMut(ConnectionId) -> Option<Delivery>) {
+        if self.stall_check_at.take_if(|at| *at <= self.now).is_some() {
+            let stall_ms = u64::from(self.shared.config.replica_lag_ms_max) / 4;
+            self.links.detect_stalls(stall_ms, self.now, delivery);
+        }
     }
 
     /// To be called once a tick: gives up expired commands. Returns the links that need something.
@@ -559,7 +572,7 @@ impl<'n> RemoteNodes<'n> {
 
     /// What the replicas that are alive and take data have yet to acknowledge.
     #[inline]
-    pub(crate) fn backlog(&self, replication: &Replication, now: Time) -> Backlog {
+    pub(crate) fn backlog(&mut self, replication: &Replication, now: Time) -> Backlog {
         let lag_ms_max = u64::from(self.shared.config.replica_lag_ms_max);
         let due = Time(now.0.saturating_sub(lag_ms_max / 2));
         // Two nodes that can't reach each other are both busy, with the writes that wait here.
@@ -571,7 +584,12 @@ impl<'n> RemoteNodes<'n> {
                     .any(|one| one == node)
         };
         replication.backlog(due, now, |node, silent_ms| {
-            lag_ms_max > 0 && (silent_ms < REPLICA_SILENT_MS || is_busy(node))
+            if silent_ms >= STALL_CHECK_MS {
+                self.stall_check_at
+                    .get_or_insert_with(|| now.plus_ms(STALL_CHECK_MS));
+            }
+            let takes_data = silent_ms < REPLICA_SILENT_MS && !self.links.has_stalled(node, now);
+            lag_ms_max > 0 && (takes_data || is_busy(node))
         })
     }
 

@@ -14,10 +14,12 @@
 //! direct link is tried again from time to time, and replaces the detour when it opens.
 
 mod detours;
+mod stalls;
 
 use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::Purpose;
 
+use self::stalls::StallWatch;
 use crate::host::{ConnectionId, Delivery};
 
 /// A link with this many waiting bytes, including those being sent, accepts no more frames.
@@ -154,6 +156,7 @@ struct Link {
     unanswered: Option<(Time, usize)>,
     /// As of the last tick, while an answer is missing.
     delivery: Option<Delivery>,
+    stalls: StallWatch,
     /// How much longer than usual it is probed, since its node is busy.
     grace_ms: u64,
     /// For a direct link that is replaced by a detour: the node through which that goes.
@@ -174,6 +177,8 @@ pub(crate) struct Links {
     detours_count: usize,
     /// The nodes that are busy.
     pub(crate) busy: Vec<NodeId>,
+    /// No link's stall counts after this time.
+    stalls_count_until: Time,
 }
 
 impl Links {
@@ -263,6 +268,7 @@ impl Links {
                 silent_ticks: 0,
                 unanswered: None,
                 delivery: None,
+                stalls: StallWatch::default(),
                 grace_ms: 0,
                 replaced_by: None,
                 failures: 0,
