@@ -7,13 +7,13 @@
 //! kB needed a third more CPU with 4 MiB of buffers than with 1 MiB. Each buffer is large, so that a long
 //! value needs few of them. Only some buffers are used at first, and more if the kernel runs out of them.
 
-use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::io;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use fulmar_node::host::BufferId;
 use io_uring::types::BufRingEntry;
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
 /// The number of buffers of one core; the kernel requires a power of two.
 pub(super) const BUFFERS_COUNT: u16 = 64;
@@ -46,9 +46,13 @@ pub(super) struct BufferRing {
 impl BufferRing {
     /// Reserves 4 MiB, which become resident as they are used.
     pub(super) fn new() -> io::Result<Self> {
-        // SAFETY: the layout's size is not zero.
-        let memory = unsafe { alloc_zeroed(layout()) };
-        let memory = NonNull::new(memory).ok_or(io::ErrorKind::OutOfMemory)?;
+        // The allocator would write zeros to all of it, since it must be aligned to a page.
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the kernel chooses the address, so nothing is replaced.
+        let memory = unsafe {
+            mmap_anonymous(std::ptr::null_mut(), TOTAL_BYTES, access, MapFlags::PRIVATE)
+        }?;
+        let memory = NonNull::new(memory.cast()).ok_or(io::ErrorKind::OutOfMemory)?;
         let mut ring = Self {
             memory,
             tail: 0,
@@ -135,16 +139,9 @@ impl BufferRing {
 
 impl Drop for BufferRing {
     fn drop(&mut self) {
-        // SAFETY: it was allocated in `new` with the same layout. The kernel does not use it any more, since
+        // SAFETY: it was mapped in `new` with the same length. The kernel does not use it any more, since
         // the ring is closed with nothing in flight.
-        unsafe { dealloc(self.memory.as_ptr(), layout()) };
-    }
-}
-
-const fn layout() -> Layout {
-    match Layout::from_size_align(TOTAL_BYTES, PAGE_BYTES) {
-        Ok(layout) => layout,
-        Err(_) => panic!("the sizes are constants"),
+        let _ = unsafe { munmap(self.memory.as_ptr().cast(), TOTAL_BYTES) };
     }
 }
 
