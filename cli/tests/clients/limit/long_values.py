@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from certificates import Certificates
 from checks import check
 from cluster import Cluster
-from harness import free_port, require, size_bytes, status_field
+from harness import Skip, free_port, require, size_bytes, status_field
 from resp import Connection, encode
 
 POLICIES = ("allkeys-lru", "allkeys-s3-fifo", "volatile-lru", "volatile-ttl", "noeviction")
@@ -161,6 +161,14 @@ def at_one_server(context):
                 judge(context, trial, ends, status_field(server.pid, "VmHWM"), size_bytes(limit) + server.base_bytes)
 
 
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_script_reads_a_string_beyond_the_room_for_replies(context):
+    with context.serve(max_memory="64MiB") as server:
+        value = b"v" * 10_000_000
+        fill(server.port, 64 << 20, "long", value)
+        require(Ways(server, value, "long").script()() == "done", "it was refused")
+
+
 @check(timeout=120, shards=(1,), only="fulmar")
 def by_a_crowd(context):
     """The short buffers of many clients add up, too."""
@@ -170,6 +178,18 @@ def by_a_crowd(context):
             fill(server.port, 96 << 20, "long", value)
             ends = move(Ways(server, value, "long"), trial[0], trial[2])
             judge(context, trial, ends, status_field(server.pid, "VmHWM"), (96 << 20) + server.base_bytes)
+
+
+@check(timeout=30, shards=(1,), only="fulmar")
+def idle_nodes_leave_room_in_their_base(context):
+    """Each of a node's two threads has 4 MiB of receive buffers, which must not be resident before they are used."""
+    with Cluster(context, 1) as cluster:
+        resident = status_field(cluster.nodes[0].pid, "RssAnon")
+        context.note(f"{resident >> 10} KiB")
+        with open("/sys/kernel/mm/transparent_hugepage/enabled") as setting:
+            if "[always]" in setting.read():
+                raise Skip("huge pages make untouched memory resident")
+        require(resident < 10 << 20, "that is too much")
 
 
 @check(timeout=600, shards=(1, 2, 8), dispatch=("borrow",), only="fulmar")

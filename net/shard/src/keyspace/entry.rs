@@ -273,7 +273,11 @@ impl<'s, 'k> Entry<'s, 'k> {
             return Ok(());
         }
         let bytes = reply.memory_for(range.len(), 1);
-        let _charge = is_long.then(|| self.reserve_reply(bytes)).transpose()?;
+        let _charge = match is_long.then(|| self.reserve_reply(bytes)).transpose() {
+            // One string gets room on its way out as it did on its way in.
+            Err(_) if bytes < usize::MAX && reply.written().is_empty() => self.reserve(bytes)?,
+            reserved => reserved?.flatten(),
+        };
         let (value, [before, behind]) = (self.peek_any().expect("the key is live"), around);
         let bytes_count = before.len() + range.len() + behind.len();
         reply.bulk_parts(
