@@ -100,7 +100,8 @@ class MoreCommands(Commands):
     # ---- places
 
     def point(self):
-        longitude, latitude, reach = ((13, 38, 0.1), (179.9, 0, 0.3), (-70, 84, 1.1), (0, 0, 85))[self.group]
+        # Redis misses some places in circles that reach a pole from near it, so the wide group keeps away from there.
+        longitude, latitude, reach = ((13, 38, 0.1), (179.9, 0, 0.3), (-70, 84, 1.1), (0, 0, 60))[self.group]
         return [f"{(middle + self.random.uniform(-reach, reach) + 180) % 360 - 180:.6f}" for middle in (longitude, latitude)]
 
     def places(self):
