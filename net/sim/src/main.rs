@@ -2,10 +2,11 @@
 
 use std::process::ExitCode;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Parser;
 use fulmar_sim::{BUGS, Bug, Plan, Report, Tally, run, shrink, trace};
+use rustix::time::{ClockId, clock_gettime};
 
 const SEEDS_PER_BUG_MAX: u64 = 2_000;
 /// The CPU time of an ordinary run is about a second.
@@ -20,7 +21,7 @@ struct Arguments {
     /// How many seeds to run [default: 1, or as many as --minutes allows]
     #[arg(long)]
     seeds: Option<u64>,
-    /// Stop after this time
+    /// Stop after this much CPU time
     #[arg(long)]
     minutes: Option<u64>,
     /// Put a mended bug back; a wrong name lists them
@@ -74,7 +75,7 @@ fn main() -> ExitCode {
     let limit = (arguments.minutes).map_or(Duration::MAX, |minutes| {
         Duration::from_secs(minutes.saturating_mul(60))
     });
-    let (started, mut totals) = (Instant::now(), Totals::default());
+    let mut totals = Totals::default();
     let is_wanted = |&seed: &u64| {
         (arguments.with.as_ref()).is_none_or(|word| Plan::new(seed).to_string().contains(word))
     };
@@ -84,11 +85,11 @@ fn main() -> ExitCode {
     {
         let report = run_seed(seed, &arguments);
         totals.add(&report);
-        if report.finding.is_some() && !arguments.keep_going || started.elapsed() >= limit {
+        if report.finding.is_some() && !arguments.keep_going || cpu_time() >= limit {
             break;
         }
     }
-    totals.print(first, started.elapsed());
+    totals.print(first, cpu_time());
     let is_usual = arguments.with.is_none() && arguments.busy.is_none();
     let idle = totals
         .tally
@@ -129,12 +130,22 @@ fn finds(bug: Bug, word: &str, first: u64) -> bool {
 fn run_or_exit(plan: &Plan, seed: u64) -> Report {
     let (_running, ended) = mpsc::channel::<()>();
     std::thread::spawn(move || {
-        if ended.recv_timeout(RUN_MAX) == Err(RecvTimeoutError::Timeout) {
-            println!("seed {seed}: it has not ended within {RUN_MAX:?}");
-            std::process::exit(1);
+        let began = cpu_time();
+        while ended.recv_timeout(RUN_MAX / 10) == Err(RecvTimeoutError::Timeout) {
+            if cpu_time() - began > RUN_MAX {
+                println!("seed {seed}: it has not ended within {RUN_MAX:?} of CPU time");
+                std::process::exit(1);
+            }
         }
     });
     run(plan)
+}
+
+/// Limits and figures go by this time, so that they mean the same on a busy machine.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime)
+        .try_into()
+        .expect("it is not negative")
 }
 
 fn run_seed(seed: u64, arguments: &Arguments) -> Report {
@@ -185,7 +196,7 @@ impl Totals {
             "{seeds} seeds from {first} on, {findings} with a finding: {replies} replies, {turns} turns"
         );
         println!(
-            "{simulated:.0} simulated seconds in {real:.1} s: {:.1} a second",
+            "{simulated:.0} simulated seconds in {real:.1} s of CPU: {:.1} a second",
             simulated / real
         );
     }
