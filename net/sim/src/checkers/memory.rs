@@ -86,6 +86,13 @@ pub(crate) fn check_limit(process: &Process, published: &NodeStats) -> Verdict {
     )
 }
 
+pub(crate) fn check_clients_gone(process: &Process) -> Result<(), String> {
+    match process.node.stats().clients {
+        0 => Ok(()),
+        count => Err(format!("a node still holds {count} clients")),
+    }
+}
+
 /// Says what a node still holds.
 pub(crate) fn check_returned(process: &Process) -> Result<(), String> {
     let (stats, links_bytes) = (

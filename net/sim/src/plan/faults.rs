@@ -143,7 +143,7 @@ pub(super) fn choose(setup: &Setup, rng: &mut Rng) -> Vec<Fault> {
         (false, _) => chooser.add_for_one_node(500),
         (true, 1..6) => chooser.add_changes(),
         (true, 6..10) if setup.cores.len() > 2 && setup.replicas > 1 => {
-            chooser.add_kill_beside_lag()
+            chooser.add_kill_beside_lag();
         }
         (true, 6..9) if setup.cores.len() == 2 => chooser.add_lost_replies(),
         (true, 6..13) => {

@@ -143,6 +143,13 @@ impl World<'_> {
             )
         })?;
         self.check_integrity();
+        // The commands of a client that has hung up are still executed.
+        self.wait_for("memory", |world| {
+            world
+                .members()
+                .into_iter()
+                .try_for_each(memory::check_clients_gone)
+        })?;
         self.spawn(Workload::Flush, 0, 0);
         self.await_clients()?;
         self.wait_for("memory", |world| {
