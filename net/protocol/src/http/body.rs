@@ -168,9 +168,7 @@ impl Visitor<'_> for TtlVisitor {
 #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^43")]
 pub(super) fn ttl_ms(seconds: f64) -> Option<i64> {
     let ms = (seconds * 1000.0).round();
-    (1.0..=f64::from(TTL_SECONDS_MAX) * 1000.0)
-        .contains(&ms)
-        .then_some(ms as i64)
+    (ms >= 1.0 && seconds <= f64::from(TTL_SECONDS_MAX)).then_some(ms as i64)
 }
 
 fn out_of_range<E: Error>() -> E {

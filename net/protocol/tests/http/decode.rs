@@ -283,7 +283,7 @@ fn bad_bodies_are_refused_and_the_connection_stays() {
         (r#"{"value":"v","ttl":-1}"#, "from 0.001"),
         (r#"{"value":"v","ttl":0.0004}"#, "from 0.001"),
         (r#"{"value":"v","ttl":4294967296}"#, "from 0.001"),
-        (r#"{"value":"v","ttl":4294967295.001}"#, "from 0.001"),
+        (r#"{"value":"v","ttl":4294967295.0000005}"#, "from 0.001"),
         (r#"{"value":"v","ttl":18446744073709551616}"#, "from 0.001"),
         (r#"{"value":"v","ttl":1e300}"#, "from 0.001"),
         (r#"{"value":"v","ttl":1e999}"#, "out of range"),
