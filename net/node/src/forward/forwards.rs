@@ -769,15 +769,18 @@ impl Forwards {
         }
     }
 
-    /// Gives more time to the commands that these nodes have yet to look at.
-    pub(crate) fn wait_for(&mut self, busy: &[NodeId], now: Time) {
+    /// Gives more time to the commands that these nodes have yet to look at. Each node comes with the relay of a link that
+    /// reaches it: what was sent another way may be lost.
+    pub(crate) fn wait_for(&mut self, busy: &[(NodeId, Option<NodeId>)], now: Time) {
         let sent = self
             .places
             .iter_mut()
-            .filter_map(|place| place.forward.as_mut());
+            .filter_map(|place| place.forward.as_mut())
+            .filter(|one| busy.contains(&(one.node, one.relay)));
         let unsent = (self.waiting.iter_mut())
-            .filter(|one| one.refused.is_none() && one.redirection.is_none());
-        for forward in sent.chain(unsent).filter(|one| busy.contains(&one.node)) {
+            .filter(|one| one.refused.is_none() && one.redirection.is_none())
+            .filter(|one| busy.iter().any(|&(node, _)| node == one.node));
+        for forward in sent.chain(unsent) {
             forward.busy_until = forward.busy_until.max(now.plus_ms(AFTER_BUSY_MS));
         }
     }
@@ -1160,6 +1163,19 @@ mod tests {
             filled(&mut forwards),
             [(0, Err(Failure::Unknown)), (1, Err(Failure::Unknown))]
         );
+    }
+
+    #[test]
+    fn a_command_on_a_lost_detour_does_not_wait_for_its_busy_node() {
+        let mut forwards = Forwards::new(1_000_000);
+        for (part, relay) in [(1, None), (2, Some(NodeId(9)))] {
+            let mut command = forward(part, false);
+            command.relay = relay;
+            insert(&mut forwards, command);
+        }
+        forwards.wait_for(&[(NODE, None)], Time(FORWARD_MS_MAX));
+        forwards.expire(Time(FORWARD_MS_MAX));
+        assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
     }
 
     #[test]

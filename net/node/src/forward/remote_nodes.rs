@@ -315,7 +315,7 @@ impl<'n> RemoteNodes<'n> {
         if !self.links.busy.is_empty() {
             self.busy_at = Some(self.now);
             let reached = self.links.reached(Purpose::Forward, self.now);
-            let slow: Vec<NodeId> = reached.filter(|&node| self.is_slow(node)).collect();
+            let slow: Vec<_> = reached.filter(|&(node, _)| self.is_slow(node)).collect();
             self.forwards.wait_for(&slow, self.now);
         }
         self.forwards.expire(self.now);
@@ -581,7 +581,7 @@ impl<'n> RemoteNodes<'n> {
                 && self
                     .links
                     .reached(Purpose::Replicate, now)
-                    .any(|one| one == node)
+                    .any(|(one, _)| one == node)
         };
         replication.backlog(due, now, |node, silent_ms| {
             if silent_ms >= STALL_CHECK_MS {

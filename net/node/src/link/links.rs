@@ -182,13 +182,19 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// The nodes to which a link for this purpose is open, and delivers what is sent.
-    pub(crate) fn reached(&self, purpose: Purpose, now: Time) -> impl Iterator<Item = NodeId> {
+    /// The nodes to which a link for this purpose is open, and delivers what is sent; each with that link's relay.
+    pub(crate) fn reached(
+        &self,
+        purpose: Purpose,
+        now: Time,
+    ) -> impl Iterator<Item = (NodeId, Option<NodeId>)> {
         self.links
             .iter()
             .filter(move |link| link.unanswered_ms(now).min(now.ms_since(link.heard_at)) < SLEPT_MS)
             .filter_map(move |link| match (link.name.remote, link.state) {
-                (Remote::Node(node), State::Open(_)) if link.name.purpose == purpose => Some(node),
+                (Remote::Node(node), State::Open(_)) if link.name.purpose == purpose => {
+                    Some((node, link.name.relay))
+                }
                 _ => None,
             })
     }
