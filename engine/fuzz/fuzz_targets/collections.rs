@@ -6,4 +6,6 @@ use libfuzzer_sys::fuzz_target;
 #[path = "../../tests/collections.rs"]
 mod collections;
 
-fuzz_target!(|data: &[u8]| _ = collections::run(data));
+fuzz_target!(|data: &[u8]| {
+    let _ = collections::run(data);
+});
