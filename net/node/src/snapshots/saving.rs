@@ -42,6 +42,8 @@ pub(super) struct Attempt {
     /// The cores that have not caught up yet for the first time. Until then the others wait: they would only write
     /// the same keys again and again.
     behind_count: AtomicUsize,
+    /// What the cores have appended since the backlog was last short.
+    overrun_bytes: AtomicUsize,
     are_caught_up: Box<[AtomicBool]>,
     is_closed: AtomicBool,
     ending: Mutex<Option<Ending>>,
@@ -53,8 +55,6 @@ pub(super) struct Attempt {
 pub(super) struct Writer {
     attempt: Arc<Attempt>,
     has_caught_up: bool,
-    /// What it has appended since the backlog was last short.
-    overrun_bytes: usize,
 }
 
 pub(super) fn backlog_bytes_kept(budget: &Budget) -> usize {
@@ -229,6 +229,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
         file,
         began: dispatcher.now().time,
         bytes_count: AtomicU64::new(0),
+        overrun_bytes: AtomicUsize::new(0),
         behind_count: AtomicUsize::new(process.cores.len()),
         are_caught_up: process
             .cores
@@ -281,7 +282,6 @@ impl Writer {
         Some(Self {
             attempt,
             has_caught_up: false,
-            overrun_bytes: 0,
         })
     }
 
@@ -305,19 +305,16 @@ impl Writer {
         let takes_step =
             has_room && (!self.has_caught_up || attempt.behind_count.load(Relaxed) == 0);
         let saved = tokens.shard(own).save_some(takes_step, now, |block| {
-            self.overrun_bytes = if has_room {
-                0
-            } else {
-                self.overrun_bytes + block.len()
-            };
+            match has_room {
+                true => attempt.overrun_bytes.store(0, Relaxed),
+                false => _ = attempt.overrun_bytes.fetch_add(block.len(), Relaxed),
+            }
             attempt.append(block);
         });
         let (least, most) = OVERRUN_BYTES;
         let overrun_max = (process.budget.limit() / OVERRUN_DIVISOR).clamp(least, most);
         let is_caught_up = match saved {
-            Ok(is_caught_up) if self.overrun_bytes <= overrun_max / process.cores.len() => {
-                is_caught_up
-            }
+            Ok(is_caught_up) if attempt.overrun_bytes.load(Relaxed) <= overrun_max => is_caught_up,
             failed => {
                 attempt.close(Err(failed.map_or(ENDLESS, |_| TOO_SLOW)));
                 return Some(Pace::Now);
