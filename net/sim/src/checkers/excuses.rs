@@ -55,6 +55,7 @@ excuses! {
     MissedByScan: "differences.md", "`SCAN`'s guarantee also needs unchanged members";
     LateRights: "security.md", "Other nodes get them when they return.";
     LateInvalidation: "differences.md", "may have missed changes while without a quorum, invalidates what its clients have read";
+    ClockJump: "types.md", "Deadlines are Unix times, so unlike those of keys they follow a jump of the wall clock.";
     JobOnItsWay: "queues.md", "a job that was on its way to it is lost";
 }
 

@@ -59,6 +59,7 @@ pub(super) async fn outlive_keys(client: &mut Client) -> Option<()> {
         };
         let seen = expiry::Seen {
             counts: [before.last()?.count()?, after[2].count()?],
+            is_field: read.starts_with("HEXISTS"),
             is_invalidated: pushes.iter().any(|push| names_key(&push.items()[1])),
             is_aborted: after[1] == Reply::Null,
         };

@@ -91,6 +91,13 @@ impl Timeline {
             .any(|fault| matches!(fault, FaultKind::ClockJump { .. }))
     }
 
+    /// Whether a wall clock was set, or set back, in that time.
+    pub(crate) fn was_clock_set(&self, case: &Case) -> bool {
+        self.periods_in(&case.span)
+            .flat_map(|period| &period.faults)
+            .any(|fault| matches!(fault, FaultKind::ClockJump { .. }))
+    }
+
     /// Whether all nodes were being stopped.
     pub(crate) fn was_stopping(&self, case: &Case) -> bool {
         self.periods_in(&case.span).any(Period::is_planned_stop)
