@@ -310,10 +310,10 @@ def what_a_deaf_node_asked_for(context):
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",))
 def a_third_of_all_packets(context):
-    """30 % loss between all nodes: no failover, no error, nothing lost. With a bound on the lag, writers would have to wait."""
+    """30 % loss between all nodes: no failover, no error, nothing lost."""
     seconds, generator = 60 if context.long else 10, random.Random(context.seed)
     network = Network()
-    with Cluster(context, 5, network=network, max_replica_lag_ms=0) as cluster:
+    with Cluster(context, 5, network=network) as cluster:
         before, epoch = cluster.slots(), cluster.nodes[0].cluster_info()["cluster_current_epoch"]
         with Load(cluster, generator.random(), rate=1000, waited_share=0.02) as load:
             time.sleep(1)

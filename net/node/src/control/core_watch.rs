@@ -22,8 +22,11 @@ pub(super) struct CoreWatch {
     checked_at: Time,
     /// Since when this thread has run without a break. A stall of the whole process is no core's fault.
     running_since: Time,
-    /// The last check at which commands were waiting for a core.
+    /// The last checks at which commands were waiting for a core, and for a core or for replicas.
     backlog_at: Option<Time>,
+    waiting_at: Option<Time>,
+    /// The last announcement said that this node has too much work.
+    was_overloaded: bool,
     announced_at: Time,
     has_hung_core: bool,
 }
@@ -44,9 +47,15 @@ impl Control<'_> {
         let (start, core) = starts.zip(0..).min().expect("a node has a core");
         let turn_ms = now.ms_since(start.max(watch.running_since));
         let has_backlog = (cores.iter()).any(|core| core.counters.backlog_at.get() >= last_check.0);
-        let stays_behind = has_backlog
-            && (watch.backlog_at.replace(now))
-                .is_some_and(|at| now.ms_since(at) < 2 * LONG_TURN_MS);
+        let holds_back = cores
+            .iter()
+            .any(|core| core.counters.held_back_at.get() >= last_check.0);
+        let recurs = |last: &mut Option<Time>| {
+            last.replace(now)
+                .is_some_and(|at| now.ms_since(at) < 2 * LONG_TURN_MS)
+        };
+        let is_overloaded = has_backlog && recurs(&mut watch.backlog_at) || turn_ms >= LONG_TURN_MS;
+        let keeps_waiting = (has_backlog || holds_back) && recurs(&mut watch.waiting_at);
         let hangs = turn_ms > self.shared.config.hang_ms()
             || turn_ms >= LONG_TURN_MS && Bug::BusyNodeFallsSilent.is_on();
         match (std::mem::replace(&mut watch.has_hung_core, hangs), hangs) {
@@ -54,9 +63,10 @@ impl Control<'_> {
             (true, false) => tracing::warn!("all cores run again"),
             _ => {}
         }
-        if !hangs && (turn_ms >= LONG_TURN_MS || stays_behind) {
-            self.announce_busy(now);
+        if !hangs && (is_overloaded || keeps_waiting) {
+            self.announce_busy(is_overloaded, now);
         }
+        self.shared.overloaded.expire(now);
         self.shared.busy.expire(now);
     }
 
@@ -71,16 +81,19 @@ impl Control<'_> {
         self.shared.set_down(true);
     }
 
-    fn announce_busy(&mut self, now: Time) {
+    fn announce_busy(&mut self, is_overloaded: bool, now: Time) {
         let own = self.shared.own;
         self.shared.busy.insert(own, now);
-        if now.ms_since(self.core_watch.announced_at) < ANNOUNCE_MS {
+        let watch = &mut self.core_watch;
+        let is_news = is_overloaded && !watch.was_overloaded;
+        if !is_news && now.ms_since(watch.announced_at) < ANNOUNCE_MS {
             return;
         }
-        self.core_watch.announced_at = now;
+        (watch.announced_at, watch.was_overloaded) = (now, is_overloaded);
+        let payload = [&own.0.to_le_bytes()[..], &[is_overloaded.into()]].concat();
         let members = self.newest.iter().flat_map(|topology| topology.members());
         for member in members.filter(|member| member.id != own) {
-            self.send_datagram(member.id, DatagramKind::Busy, &own.0.to_le_bytes());
+            self.send_datagram(member.id, DatagramKind::Busy, &payload);
         }
     }
 
@@ -93,6 +106,9 @@ impl Control<'_> {
             && topology.member(node).is_some()
             && !Bug::GivesUpOnBusyNode.is_on()
         {
+            if payload.get(size_of::<NodeId>()) != Some(&0) {
+                self.shared.overloaded.insert(node, now);
+            }
             self.shared.busy.insert(node, now);
         }
     }

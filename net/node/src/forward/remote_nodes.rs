@@ -575,16 +575,16 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn backlog(&mut self, replication: &Replication, now: Time) -> Backlog {
         let lag_ms_max = u64::from(self.shared.config.replica_lag_ms_max);
         let due = Time(now.0.saturating_sub(lag_ms_max / 2));
-        // Two nodes that can't reach each other are both busy, with the writes that wait here.
         let is_busy = |node| {
             self.links.busy.contains(&node)
+                && self.shared.overloaded.contains(node)
                 && self
                     .links
                     .reached(Purpose::Replicate, now)
                     .any(|(one, _)| one == node)
         };
         replication.backlog(due, now, |node, silent_ms| {
-            if silent_ms >= STALL_CHECK_MS {
+            if silent_ms >= STALL_CHECK_MS && lag_ms_max > 0 {
                 self.stall_check_at
                     .get_or_insert_with(|| now.plus_ms(STALL_CHECK_MS));
             }

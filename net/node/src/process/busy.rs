@@ -25,6 +25,10 @@ impl BusyNodes {
         }
     }
 
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        lock(&self.announced_at).contains_key(&node)
+    }
+
     pub(crate) fn expire(&self, now: Time) {
         let mut all = lock(&self.announced_at);
         let count = all.len();

@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) admin: Admin,
     pub(crate) board: Board,
     pub(crate) busy: BusyNodes,
+    /// Those of them that have too much work. The others only wait for their replicas, and answer as replicas in time.
+    pub(crate) overloaded: BusyNodes,
     /// When replication last had much to do on some core.
     pub(crate) replicating_at: Counter,
     /// The members that the first core has to tell what they may have missed.
@@ -92,6 +94,7 @@ impl Shared {
             admin: Admin::default(),
             board: Board::default(),
             busy: BusyNodes::default(),
+            overloaded: BusyNodes::default(),
             replicating_at: Counter::default(),
             news_due: Mutex::default(),
             member_view,

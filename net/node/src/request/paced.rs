@@ -16,7 +16,7 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         if context.dispatcher.nodes().is_some() && self.is_held_back(request, context) {
-            context.dispatcher.report_backlog();
+            context.dispatcher.report_held_back();
             return Err(Event::Replicas.into());
         }
         let start = (

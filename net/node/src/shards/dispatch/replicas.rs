@@ -100,9 +100,14 @@ impl Dispatcher<'_> {
         saved
     }
 
+    /// Tells the control thread that writes are waiting for replicas.
+    pub(crate) fn report_held_back(&self) {
+        self.counters().held_back_at.set(self.now().time.0);
+    }
+
     /// Has a connection served again in a moment.
     pub(crate) fn wait_for_replicas(&mut self, connection: ConnectionId) {
-        self.report_backlog();
+        self.report_held_back();
         if let Some(nodes) = &mut self.nodes {
             nodes.retry_soon(connection);
         }
