@@ -580,7 +580,8 @@ impl Transaction {
                     .set(written - start);
             }
             self.has_shortage |= shards.take_shortage();
-            let permitted = if written > bytes_max && may_reply_much(queued.spec, &args) {
+            let is_too_long = written > bytes_max || reply.memory_for(0, 0) == usize::MAX;
+            let permitted = if is_too_long && may_reply_much(queued.spec, &args) {
                 self.has_shortage = true;
                 Err(CommandError::ReplyTooLong)
             } else if self.has_shortage
@@ -638,16 +639,7 @@ fn may_reply_much(spec: &CommandSpec, args: &[&[u8]]) -> bool {
         Scope::Connection => {
             !spec.flags.contains(Flags::FAST) && !spec.flags.contains(Flags::NO_SCRIPT)
         }
-        Scope::Script => true,
-        _ if spec.id == CommandId::SET => args[3..]
-            .iter()
-            .any(|word| word.eq_ignore_ascii_case(b"GET")),
-        _ => {
-            !spec.is_write()
-                || ["get", "pop", "lmove", "read", "claim"]
-                    .iter()
-                    .any(|verb| spec.name.contains(verb))
-        }
+        _ => spec.returns_data(args),
     }
 }
 

@@ -20,11 +20,14 @@ pub(crate) const BYTES_MAX: usize = 64 << 20;
 pub(crate) fn answer(stack: &mut Stack<'_>) -> Result<Result<(), CommandError>, Raised> {
     let state = stack.state;
     let mut reply = state.recording.borrow_mut();
-    reply.reset(BYTES_MAX + state.extra_bytes.get());
+    reply.reset(BYTES_MAX);
     answer_at(stack, stack.top(), 0, &mut reply);
     match state.must_end() {
         true => Err(Raised::Limit),
-        false if reply.is_too_long() => Ok(Err(too_long())),
+        false if reply.is_too_long() => {
+            state.has_lacked_memory.set(true);
+            Ok(Err(too_long()))
+        }
         false => Ok(Ok(())),
     }
 }

@@ -28,6 +28,7 @@ pub(crate) fn failure(stack: &mut Stack<'_>, digest: Digest, raised: &Raised) ->
     let mut text = match (raised, stack.state.ending.get()) {
         (Raised::Top, None) => error_text(stack),
         (_, None | Some(OUT_OF_MEMORY)) => {
+            stack.state.has_lacked_memory.set(true);
             return CommandError::script(format!(
                 "ERR Error running script {name}, {OUT_OF_MEMORY}"
             ));

@@ -42,10 +42,6 @@ impl Heap {
         self.plan_collection();
     }
 
-    pub(crate) fn raise_limit(&self, bytes: usize) {
-        self.limit.set(self.limit.get().saturating_add(bytes));
-    }
-
     /// Until [`begin`](Self::begin) there is no limit, and no garbage is collected.
     pub(crate) fn lift_limit(&self) {
         self.limit.set(usize::MAX);

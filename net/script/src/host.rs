@@ -24,11 +24,21 @@ pub trait Host {
         true
     }
 
-    /// The most stored memory that the script's commands have freed at any time. The count begins with the first call,
-    /// and includes the command just before it, whose reply had `reply_bytes`.
-    fn removed_bytes(&mut self, reply_bytes: usize) -> usize {
-        let _ = reply_bytes;
+    /// Notes that the script holds about this much stored data, which it may go on to remove. Returns the memory that the
+    /// host needs by now to undo the script's writes.
+    fn hold(&mut self, bytes: usize) -> usize {
+        let _ = bytes;
         0
+    }
+
+    /// Whether all that the script has removed can be put back.
+    fn can_undo(&self) -> bool {
+        false
+    }
+
+    /// The script has ended. If it has failed for lack of memory, what it has removed is to be put back.
+    fn end(&mut self, is_out_of_memory: bool) {
+        let _ = is_out_of_memory;
     }
 
     /// The CPU time of the thread, for `os.clock`.

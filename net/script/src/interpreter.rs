@@ -112,13 +112,18 @@ impl Interpreter {
     /// If there is none.
     pub fn resume(&mut self, host: &mut dyn Host, reply: &mut dyn ValueSink) -> Option<Outcome> {
         let state = self.lua.state();
-        let result = state.host.lend(host, || self.fiber.resume())?;
+        let mut result = state.host.lend(host, || self.fiber.resume())?;
         state.running.set(None);
         state.ending.set(None);
         let mut recording = state.recording.borrow_mut();
+        if result.is_ok() && !recording.fits(reply) && host.can_undo() {
+            state.has_lacked_memory.set(true);
+            result = Err(CommandError::OutOfMemory);
+        }
         let is_error = recording.is_error();
         let result = result.map(|()| recording.replay(reply));
         recording.reset(0);
+        host.end((is_error || result.is_err()) && state.has_lacked_memory.get());
         let outcome = finish(result, reply);
         Some(if is_error { Outcome::Failed } else { outcome })
     }

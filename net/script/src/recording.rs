@@ -4,7 +4,7 @@
 //! being written. So these only copy from or to a recording.
 
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::ValueSink;
+use fulmar_shard::{LEASED_BYTES_MIN, ValueSink};
 
 use crate::answer;
 
@@ -50,8 +50,8 @@ pub(crate) struct Recording {
     pub(crate) is_resp3: bool,
     /// The script could remove what it reads.
     pub(crate) may_write: bool,
-    /// The script has the only copy of something. A refusal would end it, so its memory is charged afterwards instead.
-    pub(crate) holds_removed: bool,
+    /// Some part is the error `OOM`.
+    pub(crate) lacks_memory: bool,
 }
 
 impl Recording {
@@ -62,7 +62,7 @@ impl Recording {
         }
         self.parts.clear();
         self.bytes.clear();
-        (self.bytes_max, self.is_cut) = (bytes_max, false);
+        (self.bytes_max, self.is_cut, self.lacks_memory) = (bytes_max, false, false);
     }
 
     pub(crate) fn is_too_long(&self) -> bool {
@@ -76,6 +76,20 @@ impl Recording {
 
     pub(crate) fn is_error(&self) -> bool {
         matches!(self.parts.first(), Some(Part::Text(TextKind::Error, _)))
+    }
+
+    /// Whether it is more than a status, a number or an empty result.
+    pub(crate) fn has_data(&self) -> bool {
+        matches!(
+            self.parts[..],
+            [Part::Text(TextKind::Bulk | TextKind::Double, _)] | [_, _, ..]
+        )
+    }
+
+    /// Whether a sink can deliver it.
+    pub(crate) fn fits(&self, reply: &dyn ValueSink) -> bool {
+        self.bytes_count() < LEASED_BYTES_MIN
+            || reply.memory_for(self.bytes_count(), self.parts.len()) < usize::MAX
     }
 
     pub(crate) fn is_cut(&self) -> bool {
@@ -153,6 +167,7 @@ impl ReplySink for Recording {
     }
 
     fn error(&mut self, error: &CommandError) {
+        self.lacks_memory |= matches!(error, CommandError::OutOfMemory);
         self.add_text(TextKind::Error, |bytes| error.write_to(bytes));
     }
 
@@ -221,7 +236,6 @@ impl ValueSink for Recording {
         match in_lua.saturating_add(bytes / 8) <= self.bytes_max
             && (recorded <= answer::BYTES_MAX || !self.may_write)
         {
-            true if self.holds_removed => 0,
             true => recorded + in_lua,
             false => usize::MAX,
         }

@@ -20,12 +20,6 @@ const WORK_PER_CHECK: usize = 2_000;
 /// A script asks its host for memory in steps of this size. The first is free.
 const RESERVED_STEP_BYTES: usize = 2 << 20;
 
-/// Replies of this length are far below any limit.
-const FEW_BYTES: usize = 16 << 10;
-/// A reply takes up to this many times its length as Lua's values and as one text that is made of them.
-const LUA_FACTOR: usize = 4;
-/// Short elements take up to this many times their stored size in a reply.
-const STORED_FACTOR: usize = 8;
 /// Why a script ends whose memory has run out.
 pub(crate) const OUT_OF_MEMORY: &str = "not enough memory";
 
@@ -41,10 +35,12 @@ pub(crate) struct State {
     pub(crate) recording: RefCell<Recording>,
     /// The length of a command's reply, while that is converted.
     pub(crate) recorded_bytes: Cell<usize>,
-    /// The length of all replies that the running script has had.
+    /// The length of all replies with stored data that the running script has had.
     received_bytes: Cell<usize>,
-    /// What its limits for memory and for its reply have grown by.
-    pub(crate) extra_bytes: Cell<usize>,
+    /// What the host needs to undo its writes.
+    undo_bytes: Cell<usize>,
+    /// The script or one of its commands has been refused memory.
+    pub(crate) has_lacked_memory: Cell<bool>,
     /// The memory that the running script may use without asking its host.
     reserved_bytes: Cell<usize>,
     /// The script that has begun and not ended.
@@ -75,7 +71,8 @@ impl State {
             recording: RefCell::default(),
             recorded_bytes: Cell::default(),
             received_bytes: Cell::default(),
-            extra_bytes: Cell::default(),
+            undo_bytes: Cell::default(),
+            has_lacked_memory: Cell::default(),
             reserved_bytes: Cell::new(RESERVED_STEP_BYTES),
             running: Cell::default(),
             function: RefCell::default(),
@@ -97,31 +94,30 @@ impl State {
         self.is_resp3.set(false);
         self.recorded_bytes.set(0);
         self.received_bytes.set(0);
-        self.extra_bytes.set(0);
+        self.undo_bytes.set(0);
+        self.has_lacked_memory.set(false);
         self.reserved_bytes.set(RESERVED_STEP_BYTES);
         self.may_write.set(may_write);
         self.place.take();
     }
 
-    /// Counts a command's reply. What a script has removed exists nowhere else, so that must not end it.
+    /// Counts the stored data in a command's reply.
     #[inline]
     pub(crate) fn count_received(&self, bytes: usize) {
-        self.received_bytes.set(self.received_bytes.get() + bytes);
-        if self.received_bytes.get() > FEW_BYTES {
-            let removed_bytes = self
-                .host
-                .with(|host| host.removed_bytes(bytes))
-                .unwrap_or(0);
-            let extra_bytes =
-                LUA_FACTOR * self.received_bytes.get().min(STORED_FACTOR * removed_bytes);
-            self.heap
-                .raise_limit(extra_bytes.saturating_sub(self.extra_bytes.replace(extra_bytes)));
+        let earlier = self
+            .received_bytes
+            .replace(self.received_bytes.get() + bytes);
+        if earlier + bytes > 0 {
+            let held = bytes + earlier.min(self.heap.grown_bytes());
+            self.undo_bytes
+                .set(self.host.with(|host| host.hold(held)).unwrap_or(0));
         }
     }
 
     /// Whether the node has this much memory for the script. If not, the script must end.
     #[inline]
     pub(crate) fn can_afford(&self, bytes: usize) -> bool {
+        let bytes = bytes + self.undo_bytes.get();
         bytes <= self.reserved_bytes.get() || self.reserve(bytes)
     }
 

@@ -122,6 +122,7 @@ impl Shard {
         now: Now,
     ) -> Result<(), CommandError> {
         self.require_attributes()?;
+        self.undo_log.save_value(&self.cache, key, now.time);
         let item = self.cache.peek_any(key, now.time);
         let before = item.and_then(|item| self.stamp_of(&item, ENCODED_BYTES_MAX));
         if before.is_none() {

@@ -14,8 +14,8 @@ use fulmar_protocol::CommandError;
 
 use crate::copies::EFFECTS_BYTES_MAX;
 use crate::keyspace::failure;
-use crate::replica::{ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, Logged};
-use crate::{KeyEvent, Now, Shard};
+use crate::replica::{ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges, Logged};
+use crate::{KeyEvent, Now, Shard, UndoLog};
 
 /// One command's access to one collection. All that it changes reaches a copy at once.
 pub struct CollectionEdit<'a, 'c> {
@@ -23,6 +23,7 @@ pub struct CollectionEdit<'a, 'c> {
     /// `None` if there are no copies, or if the changes have become too long for an effect.
     changes: Option<ChangesEncoder<'a>>,
     changes_bytes_max: usize,
+    undo_log: Option<&'a mut UndoLog>,
     has_changed: bool,
 }
 
@@ -33,6 +34,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
             editor,
             changes: None,
             changes_bytes_max: 0,
+            undo_log: None,
             has_changed: false,
         }
     }
@@ -57,6 +59,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         value: &[u8],
         deadline: FieldDeadline,
     ) -> Result<Put, CommandError> {
+        self.save(|log, view| log.save_named(view, name));
         let put = (self.editor.put_until(name, value, deadline)).map_err(failure::store)?;
         if put != Put::Unchanged {
             let change = || ElementChange::Put(name.into(), value.into(), deadline);
@@ -71,6 +74,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         name: &[u8],
         deadline: FieldDeadline,
     ) -> Result<(), CommandError> {
+        self.save(|log, view| log.save_named(view, name));
         (self.editor.set_deadline(name, deadline)).map_err(failure::store)?;
         self.note(name.len(), || ElementChange::Expire(name.into(), deadline));
         Ok(())
@@ -87,6 +91,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
 
     /// Removes a name from anything but a list; false if it is not there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.save(|log, view| log.save_named(view, name));
         let is_removed = self.editor.remove(name);
         if is_removed {
             self.note(name.len(), || ElementChange::Remove(name.into()));
@@ -98,6 +103,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
     #[inline]
     pub fn insert(&mut self, rank: usize, element: &[u8]) -> Result<(), CommandError> {
         self.editor.insert(rank, element).map_err(failure::store)?;
+        self.save(|log, _| log.save_change(ElementChange::Cut { rank, count: 1 }));
         self.note(element.len(), || {
             ElementChange::Insert(rank, element.into())
         });
@@ -106,6 +112,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
 
     /// Replaces a list's element.
     pub fn replace(&mut self, rank: usize, element: &[u8]) -> Result<(), CommandError> {
+        self.save(|log, view| log.save_change(ElementChange::Replace(rank, view.at(rank).name)));
         self.editor.replace(rank, element).map_err(failure::store)?;
         self.note(element.len(), || {
             ElementChange::Replace(rank, element.into())
@@ -124,6 +131,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
                 self.remove(&name);
             }
         } else if count > 0 {
+            self.save(|log, view| log.save_elements(view, ranks.clone()));
             self.editor.remove_range(ranks);
             self.note(0, || ElementChange::Cut { rank, count });
         }
@@ -132,6 +140,29 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
     /// Lets the command count as a write, with its event, even if it changes nothing.
     pub fn count_as_write(&mut self) {
         self.has_changed = true;
+    }
+
+    /// Makes changes from the undo log.
+    pub(crate) fn apply(&mut self, encoded: &[u8]) -> Result<(), CommandError> {
+        let kind = self.view().kind();
+        let is_applied = ElementChanges { kind, encoded }.apply(self.editor);
+        self.has_changed = true;
+        match &mut self.changes {
+            Some(changes)
+                if is_applied && changes.0.len() + encoded.len() <= self.changes_bytes_max =>
+            {
+                changes.0.extend_from_slice(encoded);
+            }
+            _ => self.changes = None,
+        }
+        is_applied.then_some(()).ok_or(CommandError::OutOfMemory)
+    }
+
+    #[inline]
+    fn save(&mut self, save: impl FnOnce(&mut UndoLog, &Collection<'_>)) {
+        if let Some(log) = self.undo_log.as_mut().filter(|log| log.is_open()) {
+            save(log, &self.editor.view());
+        }
     }
 
     #[inline]
@@ -174,16 +205,24 @@ impl Shard {
         let is_new = self.is_observed && self.is_new(key, now);
         let (mut changes, is_copied) = (self.take_scratch(), self.copies.follow(key));
         let is_followed = before.is_some() || is_copied || self.saves_effects(key);
+        let undo_log = self.undo_log.is_open().then(|| {
+            self.undo_log.begin_edit(&self.cache, key, now.time);
+            &mut self.undo_log
+        });
         let edited = self.cache.edit_collection(key, kind, now.time, |editor| {
             let mut edit = CollectionEdit {
                 changes: is_followed.then_some(ChangesEncoder(&mut changes)),
                 changes_bytes_max: bytes_max.unwrap_or(EFFECTS_BYTES_MAX),
+                undo_log,
                 ..CollectionEdit::unlogged(editor)
             };
             edit.changes
                 .iter_mut()
                 .for_each(|changes| changes.collection(kind));
             let result = act(&mut edit);
+            if edit.has_changed {
+                edit.save(UndoLog::end_edit);
+            }
             let is_emptied = edit.has_changed && edit.view().is_empty();
             (result, edit.has_changed, edit.changes.is_some(), is_emptied)
         });
@@ -217,7 +256,7 @@ impl Shard {
         now: Now,
     ) -> Result<(), CommandError> {
         let is_new = self.is_observed && (event.is_none() || self.is_new(key, now));
-        self.pin_if_sending(key, now);
+        self.prepare_to_replace(key, now);
         (self.cache.set_draft(key, draft, expiry, now.time)).map_err(failure::store)?;
         self.note_write(key, (event, is_new), Logged::Whole, now);
         self.waiters.tell(key, &self.cache, now.time);
@@ -232,7 +271,8 @@ impl Shard {
         to: &Key<'_>,
         now: Now,
     ) -> Result<bool, CommandError> {
-        self.pin_if_sending(to, now);
+        self.undo_log.save_value(&self.cache, from, now.time);
+        self.prepare_to_replace(to, now);
         let is_renamed = (self.cache.rename_tree(from, to, now.time)).map_err(failure::store)?;
         if is_renamed {
             self.note_write(to, (None, true), Logged::Whole, now);

@@ -7,11 +7,12 @@ use crate::copies::EFFECTS_BYTES_MAX;
 use crate::key_events::KeyEvent;
 use crate::keyspace::failure;
 use crate::replica::{ChangesEncoder, Logged, WRITE_HEADER_BYTES};
-use crate::{Now, Shard};
+use crate::{Now, Shard, UndoLog};
 
 /// One command's access to one key. All that it changes reaches a copy at once.
 pub struct Edit<'a> {
     cache: &'a mut Cache,
+    undo_log: &'a mut UndoLog,
     key: &'a Key<'a>,
     time: Time,
     /// Set if the changes are logged as an effect.
@@ -48,6 +49,7 @@ impl Edit<'_> {
     /// # Errors
     /// There is no memory, or the value would be too long.
     pub fn write(&mut self, offset: usize, bytes: &[u8]) -> Result<usize, CommandError> {
+        self.save(offset, bytes.len());
         let bytes_count =
             (self.cache.set_range(self.key, offset, bytes, self.time)).map_err(failure::grow)?;
         self.note(|changes| changes.write(offset, bytes));
@@ -55,6 +57,7 @@ impl Edit<'_> {
     }
 
     pub(crate) fn append(&mut self, suffix: &[u8]) -> Result<usize, CommandError> {
+        self.save(0, 0);
         let bytes_count = self
             .cache
             .append(self.key, suffix, self.time)
@@ -64,6 +67,10 @@ impl Edit<'_> {
     }
 
     pub(crate) fn set_expiry(&mut self, expiry: Expiry) -> Result<(), CommandError> {
+        if self.undo_log.is_open() {
+            self.undo_log
+                .save_deadline(self.cache, self.key, expiry, self.time);
+        }
         if self
             .cache
             .set_expiry(self.key, expiry, self.time)
@@ -72,6 +79,14 @@ impl Edit<'_> {
             self.note(|changes| changes.deadline());
         }
         Ok(())
+    }
+
+    fn save(&mut self, offset: usize, count: usize) {
+        if self.undo_log.is_open() {
+            let item = self.cache.peek(self.key, self.time);
+            self.undo_log
+                .save_substring(self.key, item, offset..offset.saturating_add(count));
+        }
     }
 
     fn note(&mut self, encode: impl FnOnce(&mut ChangesEncoder<'_>)) {
@@ -101,6 +116,7 @@ impl Shard {
         let mut changes = self.take_scratch();
         let mut edit = Edit {
             cache: &mut self.cache,
+            undo_log: &mut self.undo_log,
             key,
             time: now.time,
             changes: is_effect.then_some(ChangesEncoder(&mut changes)),

@@ -27,6 +27,8 @@ pub(crate) fn move_in_pieces(
         .filter(|_| can_grow)
         .cloned()
         .ok_or(CommandError::OutOfMemory)?;
+    let shard = shards.at(source);
+    shard.undo_log.save_value(&shard.cache, &from.1, now.time);
     // With that no piece can fail. Little of it is used, since the source gives back as much as the target takes.
     let (_claim, available) = (budget.overdraw(bytes_max, shards), budget.available());
     let (mut draft, mut moved_count) = (shards.at(target).cache.draft_begin(kind), 0);
@@ -81,10 +83,11 @@ fn first_piece(collection: &Collection<'_>, moved_count: usize) -> (Vec<u8>, Vec
     let mut changes = ChangesEncoder(&mut piece);
     changes.collection(collection.kind());
     collection.visit(0..collection.len(), Direction::Forward, |one| {
-        changes.element(match collection.kind().is_list() {
-            true => ElementChange::Insert(moved_count + names.len(), one.name),
-            false => ElementChange::Put(one.name, one.value, one.deadline),
-        });
+        changes.element(ElementChange::adding(
+            collection.kind(),
+            moved_count + names.len(),
+            one,
+        ));
         names.push(one.name.bytes().into_owned());
         changes.0.len() < PIECE_BYTES
     });

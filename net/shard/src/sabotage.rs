@@ -35,6 +35,10 @@ pub enum Bug {
     GivesUpOnBusyNode,
     /// A transaction removes what its refused read has not delivered.
     WritesAfterRefusedRead,
+    /// A script that runs out of memory loses what it has removed.
+    SkipsUndo,
+    /// A reply evicts all that it can before it is refused.
+    EvictsForLongReply,
     /// XREADGROUP, SMOVE and RENAME get OOM when memory is full.
     RefusesDrainWhenFull,
     /// Approximate trimming keeps a hundred entries of any size.

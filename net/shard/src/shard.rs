@@ -17,6 +17,7 @@ use crate::key_events::{KeyEvent, KeyListener};
 use crate::replica::{Logged, Replica};
 use crate::snapshot::{Fit, Saver, Staged};
 use crate::survey::{Survey, Touch};
+use crate::undo::UndoLog;
 use crate::waiters::Waiters;
 use crate::watch::{WatchToken, Watches, WatchesFull};
 use crate::{Budget, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats};
@@ -32,6 +33,8 @@ const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 pub struct Shard {
     /// The engine.
     pub cache: Cache,
+    /// What the running script has changed.
+    pub undo_log: UndoLog,
     pub(crate) watches: Watches,
     /// The listener for key events.
     listener: Option<KeyListener>,
@@ -107,6 +110,7 @@ impl Shard {
         let value_bytes_max = config.value_bytes_max;
         Ok(Self {
             cache: Cache::new(config)?,
+            undo_log: UndoLog::default(),
             watches: Watches::default(),
             listener: None,
             changes: None,
@@ -329,6 +333,13 @@ impl Shard {
         self.note_observers();
     }
 
+    /// To be called before a key is replaced or deleted.
+    #[inline(always)]
+    pub(crate) fn prepare_to_replace(&mut self, key: &Key<'_>, now: Now) {
+        self.undo_log.save_value(&self.cache, key, now.time);
+        self.pin_if_sending(key, now);
+    }
+
     /// Stores a value; a chain is freed if that fails. Without an `event` the caller reports one.
     #[inline(always)]
     pub(crate) fn store(
@@ -341,7 +352,7 @@ impl Shard {
     ) -> Result<(), StoreError> {
         // A command without an event moves or restores a value, which always creates its key.
         let is_new = self.is_observed && (event.is_none() || self.is_new(key, now));
-        self.pin_if_sending(key, now);
+        self.prepare_to_replace(key, now);
         let may_be_chain = match content {
             Content::Bytes(bytes) => {
                 self.cache.set(key, bytes, expiry, now.time)?;
@@ -395,7 +406,7 @@ impl Shard {
     /// The same without an event, which the caller reports.
     #[inline]
     pub(crate) fn delete_silently(&mut self, key: &Key<'_>, now: Now) -> bool {
-        self.pin_if_sending(key, now);
+        self.prepare_to_replace(key, now);
         let was_there = self.cache.delete(key, now.time);
         self.hot_keys.note(Use::Write, key);
         self.survey.note(Touch::Write, key, &self.cache, now.time);
@@ -424,6 +435,7 @@ impl Shard {
         if one != two {
             self.watches
                 .bump_databases(databases, &self.cache, now.time);
+            self.undo_log.give_up();
             self.swap_labels(databases);
             self.cache.swap_databases(one, two);
             self.waiters.tell_all(&self.cache, now.time);
@@ -436,6 +448,7 @@ impl Shard {
             return self.flush(now);
         }
         self.renew_label(database);
+        self.undo_log.give_up();
         self.cache.flush_database(database);
         if self.cache.is_empty() {
             self.survey.reset(true);
@@ -450,6 +463,7 @@ impl Shard {
             replica.log_flush_all(now);
         }
         (0..self.cache.databases_count()).for_each(|number| self.renew_label(Database(number)));
+        self.undo_log.give_up();
         self.cache.flush();
         self.survey.reset(true);
         self.waiters.tell_all(&self.cache, now.time);
@@ -556,6 +570,7 @@ impl Shard {
     /// Adds `delta` to a key's integer.
     pub(crate) fn incr(&mut self, key: &Key<'_>, delta: i64, now: Now) -> Result<i64, IncrError> {
         let is_new = self.is_observed && self.is_new(key, now);
+        self.undo_log.save_value(&self.cache, key, now.time);
         let sum = self.cache.incr(key, delta, now.time)?;
         self.note_write(key, (Some(KeyEvent::IncrBy), is_new), Logged::Short, now);
         Ok(sum)

@@ -189,22 +189,21 @@ def approximate_trimming_goes_by_bytes(context):
 
 
 @check(timeout=60, **ONCE)
-def a_script_delivers_more_than_its_memory(context):
-    """It takes the jobs in small batches, so nothing can be refused in advance."""
-    batches = (
-        "local batch = {redis.call('lpop', KEYS[1])}",
-        "local batch = redis.call('lpop', KEYS[1], 1000) redis.call('incr', KEYS[2])",
-        "local batch = redis.call('lrange', KEYS[1], 0, 99) redis.call('ltrim', KEYS[1], 100, -1)",
-    )
-    jobs = [b"%01000d" % number for number in range(12_000)]
-    for batch in batches:
-        script = f"""local all = {{}}
-            while #all < {len(jobs)} do {batch} for _, job in ipairs(batch) do all[#all + 1] = job end end
-            return all"""
-        with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
-            pipeline(link, [("RPUSH", "jobs", job) for job in jobs])
-            pad(link, "", range(2_000))
-            require(link.call("EVAL", script, 2, "jobs", "count") == jobs, f"jobs are lost by: {batch}")
+def a_pop_is_refused_if_its_clients_node_has_no_room(context):
+    with Cluster(context, 2, replicas=0, max_memory="48MiB", max_value_size="32MiB", eviction="noeviction") as cluster:
+        near, far = (f"{{{cluster.key_of(node)}}}" for node in cluster.nodes)
+        with cluster.nodes[0].connect(timeout=30) as link, cluster.nodes[1].connect() as owner:
+            owner.ok("CONFIG", "SET", "maxmemory", "600mb")
+            pad(link, near, range(3_600))
+            pipeline(owner, [("SETRANGE", f"{far}text", 30_000_000, "t"), *[("RPUSH", far, "e" * 10_000)] * 3_000])
+            time.sleep(0.3)
+            takers = [("LPOP", far, 3_000), ("BLMPOP", 1, 1, far, "LEFT", "COUNT", 3_000), ("GETDEL", f"{far}text")]
+            for taker, way in itertools.product(takers, (alone, in_transaction, in_script)):
+                reply = way(link, [taker], (far, f"{far}text"))
+                require(has_error(reply) and "OOM" in str(reply), f"{way.__name__}, {taker}: {str(reply)[:80]}")
+                require(owner.ok("LLEN", far) == 3_000 and owner.ok("EXISTS", f"{far}text"), f"{taker} has removed")
+            batches = pipeline(link, [("LPOP", far, 500)] * 2)
+            require(len(leaves(batches)) == 1_000, "shorter replies are delivered")
 
 
 @check(timeout=60, **ONCE)

@@ -89,6 +89,16 @@ pub(crate) const fn container(name: &'static str, group: Group) -> CommandSpec {
     })
 }
 
+const fn contains(name: &str, verb: &str) -> bool {
+    match name.split_at_checked(verb.len()) {
+        Some((start, _)) => {
+            super::id::are_equal(start.as_bytes(), verb.as_bytes())
+                || contains(name.split_at(1).1, verb)
+        }
+        None => false,
+    }
+}
+
 const fn row(
     (name, arity): Signature,
     group: Group,
@@ -105,6 +115,11 @@ const fn row(
         repeat,
         keys: Keys::None,
         has_one_key: false,
+        is_taker: contains(name, "get")
+            || contains(name, "pop")
+            || contains(name, "lmove")
+            || contains(name, "read")
+            || contains(name, "claim"),
         may_take_steps: false,
         blocks: None,
         reads_other_keys: None,

@@ -107,7 +107,7 @@ impl fmt::Debug for CommandId {
     }
 }
 
-const fn are_equal(one: &[u8], other: &[u8]) -> bool {
+pub(super) const fn are_equal(one: &[u8], other: &[u8]) -> bool {
     match (one, other) {
         ([first, one @ ..], [same, other @ ..]) => *first == *same && are_equal(one, other),
         _ => one.is_empty() && other.is_empty(),

@@ -54,6 +54,8 @@ pub struct CommandSpec {
     pub(super) subcommands_count: u8,
     /// The first argument is the only key.
     pub has_one_key: bool,
+    /// If it is a write: it replies with stored data, as a pop does.
+    pub(super) is_taker: bool,
     /// It may handle very many elements, and then leaves [`Steps`](fulmar_shard::Steps) if it can.
     pub may_take_steps: bool,
     /// If it may wait for elements: checks its arguments, and says for what it waits with these.
@@ -127,6 +129,18 @@ pub enum Scope {
 }
 
 impl CommandSpec {
+    /// Whether a command on data may reply with what is stored.
+    #[inline]
+    pub fn returns_data(&self, args: &[&[u8]]) -> bool {
+        match self.id {
+            CommandId::SET => args
+                .iter()
+                .skip(3)
+                .any(|word| word.eq_ignore_ascii_case(b"GET")),
+            _ => self.is_taker || self.scope == Scope::Script || !self.is_write(),
+        }
+    }
+
     /// The subcommands of a container, else none.
     pub fn subcommands(&self) -> &'static [Self] {
         let start = self.id.index() + 1;

@@ -12,7 +12,7 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::Host;
-use fulmar_shard::{Now, ShardMask, ShardSet, Single, ValueSink};
+use fulmar_shard::{Bug, Now, ShardMask, ShardSet, Single, ValueSink};
 
 use super::memory::ScriptMemory;
 use super::priority::Contender;
@@ -68,7 +68,6 @@ impl TimeSlice {
 
 impl Host for Caller<'_, '_, '_> {
     fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) -> bool {
-        self.memory.was_last_write = false;
         match self.try_call(args, may_write, reply) {
             Ok(()) => {}
             Err(Stop::Refuse(error)) => reply.error(&error),
@@ -98,8 +97,22 @@ impl Host for Caller<'_, '_, '_> {
         self.memory.reserve(bytes, received_bytes, self.shards)
     }
 
-    fn removed_bytes(&mut self, reply_bytes: usize) -> usize {
-        self.memory.removed_bytes(reply_bytes)
+    fn hold(&mut self, bytes: usize) -> usize {
+        self.memory.undo.hold(bytes)
+    }
+
+    fn can_undo(&self) -> bool {
+        !self.memory.undo.is_incomplete
+    }
+
+    fn end(&mut self, is_out_of_memory: bool) {
+        if is_out_of_memory && !Bug::SkipsUndo.is_on() {
+            self.memory.release();
+            self.memory.undo.roll_back(self.shards, self.now);
+            self.shards.note_shortage();
+        } else {
+            self.memory.undo.commit(self.shards);
+        }
     }
 
     fn cpu_time(&mut self) -> std::time::Duration {
@@ -246,8 +259,12 @@ impl Caller<'_, '_, '_> {
         ) {
             return false;
         }
-        let before =
-            (self.memory.removed.is_some() && spec.is_write()).then(|| self.footprint(spec, args));
+        let shard = only.map(|(shard, _)| shard);
+        let is_recorded = spec.is_write()
+            && self
+                .memory
+                .undo
+                .begin_write(spec.returns_data(args), shard, self.shards);
         let shards: &mut dyn ShardSet = match &only {
             Some((shard, key)) => {
                 &mut Single::new(self.shards.tokens.shard(*shard), Some(key), &placement)
@@ -262,25 +279,10 @@ impl Caller<'_, '_, '_> {
             self.now,
             reply,
         );
-        if let Some(before) = before {
-            let after = self.footprint(spec, args);
-            (self.memory.removed.iter_mut()).for_each(|removed| removed.count(before, after));
+        if is_recorded {
+            self.memory.undo.end_write(shard, self.shards);
         }
         true
-    }
-
-    /// The memory of a command's keys.
-    #[cold]
-    fn footprint(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> usize {
-        let of_key = |key| {
-            let (shard, key) = self.shards.place(key);
-            self.shards
-                .tokens
-                .shard(shard)
-                .cache
-                .footprint(&key, self.now.time)
-        };
-        spec.keys_in(args).filter_map(of_key).sum()
     }
 
     /// Makes sure that a shard is held. A script that does not roam has all, unless it was proven to need fewer.

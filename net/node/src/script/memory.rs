@@ -5,6 +5,7 @@ use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, Script};
 use fulmar_shard::{Budget, Charge, Claim, ShardIndex};
 
+use super::undo::Undo;
 use crate::shards::held_shards::HeldShards;
 
 /// A script needs up to this many times the length of its commands' replies to return them.
@@ -15,28 +16,11 @@ pub(super) struct ScriptMemory {
     charge: Option<Charge>,
     /// It has asked for memory, with or without success.
     is_large: bool,
-    has_written: bool,
-    pub(super) was_last_write: bool,
-    /// Set once its commands have replied with much.
-    pub(super) removed: Option<Removed>,
+    pub(super) undo: Undo,
     /// What its keys and arguments need if they are stored.
     input_bytes: usize,
     /// Set by its first write.
     claim: Option<Claim>,
-}
-
-/// The memory that a script's writes have freed, less what they have stored.
-pub(super) struct Removed {
-    bytes: isize,
-    bytes_max: isize,
-}
-
-impl Removed {
-    /// Counts a write by the memory of its keys.
-    pub(super) fn count(&mut self, before: usize, after: usize) {
-        self.bytes += before.cast_signed() - after.cast_signed();
-        self.bytes_max = self.bytes_max.max(self.bytes);
-    }
 }
 
 impl ScriptMemory {
@@ -51,9 +35,7 @@ impl ScriptMemory {
             digest: script.digest,
             charge: None,
             is_large: false,
-            has_written: false,
-            was_last_write: false,
-            removed: None,
+            undo: Undo::default(),
             claim: None,
         }
     }
@@ -62,20 +44,9 @@ impl ScriptMemory {
         self.is_large
     }
 
-    /// See [`fulmar_script::Host::removed_bytes`].
-    pub(super) fn removed_bytes(&mut self, reply_bytes: usize) -> usize {
-        let bytes = if self.was_last_write {
-            reply_bytes.cast_signed()
-        } else {
-            0
-        };
-        self.removed
-            .get_or_insert(Removed {
-                bytes,
-                bytes_max: bytes,
-            })
-            .bytes_max
-            .unsigned_abs()
+    /// Gives back the memory of a script that has ended.
+    pub(super) fn release(&mut self) {
+        self.charge = None;
     }
 
     /// It has taken another shard.
@@ -95,8 +66,7 @@ impl ScriptMemory {
         let charge = self.charge.get_or_insert_with(|| budget.charge(0));
         let lacking = bytes.saturating_sub(charge.bytes());
         let more = match bytes <= REPLY_FACTOR * received_bytes {
-            // It may hold the only copy of what it has removed.
-            true if self.has_written => Ok(budget.force_reply(lacking, shards)),
+            true if self.undo.is_incomplete => Ok(budget.force_reply(lacking, shards)),
             true => budget
                 .reserve_reply_part(lacking, shards)
                 .or_else(|_| budget.reserve(lacking, shards)),
@@ -120,7 +90,6 @@ impl ScriptMemory {
     ) -> Result<(), CommandError> {
         let process = shards.publisher.process;
         let stores = spec.flags.contains(Flags::DENY_OOM);
-        (self.has_written, self.was_last_write) = (true, true);
         if self.claim.is_some() || !process.budget.has_reserve() {
             return Ok(());
         }

@@ -15,6 +15,7 @@ mod priority;
 mod roaming;
 mod run;
 mod suspended;
+mod undo;
 mod watchdog;
 
 pub(crate) use caller::{SLICE_US_MAX, SLICE_US_MIN};

@@ -86,7 +86,6 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     let mut reply = state.recording.borrow_mut();
     reply.reset(state.heap.room());
     (reply.is_resp3, reply.may_write) = (state.is_resp3.get(), state.may_write.get());
-    reply.holds_removed = state.extra_bytes.get() > 0;
     with_args(stack, |args| match args {
         Ok(args) => {
             let may_write = state.may_write.get();
@@ -102,7 +101,10 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
         return Err(Raised::Limit);
     }
     let bytes_count = reply.bytes_count();
-    state.count_received(bytes_count);
+    state.count_received(if reply.has_data() { bytes_count } else { 0 });
+    if reply.lacks_memory {
+        state.has_lacked_memory.set(true);
+    }
     if !state.can_afford(state.heap.grown_bytes() + 2 * bytes_count) {
         return Err(Raised::Limit);
     }

@@ -161,7 +161,7 @@ impl Entry<'_, '_> {
         let is_new = shard.is_observed
             && !attributes.is_hidden()
             && (event.is_none() || shard.is_new(key, now));
-        shard.pin_if_sending(key, now);
+        shard.prepare_to_replace(key, now);
         let stored = match content {
             Content::Bytes(bytes) => shard
                 .cache

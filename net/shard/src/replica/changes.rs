@@ -17,7 +17,9 @@
 //! ```
 
 use bytes::{Buf, BufMut};
-use fulmar_engine::{Cache, Chain, CollectionType, Editor, Expiry, FieldDeadline, Key, Text, Time};
+use fulmar_engine::{
+    Cache, Chain, CollectionType, Editor, Element, Expiry, FieldDeadline, Key, Text, Time,
+};
 
 use crate::attributes::Encoded;
 
@@ -54,6 +56,16 @@ pub(crate) enum ElementChange<T> {
     Insert(usize, T),
     Replace(usize, T),
     Cut { rank: usize, count: usize },
+}
+
+impl<'a> ElementChange<Text<'a>> {
+    /// The change that adds an element, in a list at this rank.
+    pub(crate) fn adding(kind: CollectionType, rank: usize, element: Element<'a>) -> Self {
+        match kind.is_list() {
+            true => Self::Insert(rank, element.name),
+            false => Self::Put(element.name, element.value, element.deadline),
+        }
+    }
 }
 
 /// Appends changes to a buffer.
@@ -203,7 +215,7 @@ fn text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 #[derive(Clone, Copy)]
 pub(crate) struct ElementChanges<'a> {
     pub(crate) kind: CollectionType,
-    encoded: &'a [u8],
+    pub(crate) encoded: &'a [u8],
 }
 
 impl<'a> ElementChanges<'a> {

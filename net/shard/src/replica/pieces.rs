@@ -45,18 +45,23 @@ pub(crate) fn encode_elements(
     (cursor, bytes_max): (u64, usize),
     out: &mut Vec<u8>,
 ) -> Option<(usize, u64)> {
-    let (is_list, mut changes) = (collection.kind().is_list(), ChangesEncoder(out));
+    let mut changes = ChangesEncoder(out);
     let (first, mut count) = (usize::try_from(cursor).ok().filter(|_| cursor != END)?, 0);
     changes.collection(collection.kind());
     let next = collection.scan(cursor, &mut |element| {
-        changes.element(match is_list {
-            true => ElementChange::Insert(first + count, element.name),
-            false => ElementChange::Put(element.name, element.value, element.deadline),
-        });
+        changes.element(ElementChange::adding(
+            collection.kind(),
+            first + count,
+            element,
+        ));
         count += 1;
         changes.0.len() + count * ELEMENT_COST_BYTES < bytes_max
     });
-    let end = if is_list { cursor + count as u64 } else { END };
+    let end = if collection.kind().is_list() {
+        cursor + count as u64
+    } else {
+        END
+    };
     (count > 0).then(|| (count, next.unwrap_or(end)))
 }
 

@@ -92,7 +92,11 @@ async fn take(
                     String::from_utf8_lossy(&command.join(&b"', '"[..]))
                 )
             };
-            let calls: Vec<_> = commands.iter().map(call).collect();
+            let mut calls: Vec<_> = commands.iter().map(call).collect();
+            if client.one_in(4) {
+                calls.push("string.rep('x', 2^30)".to_owned());
+                connection.asks_too_much = true;
+            }
             connection
                 .call(command![
                     "EVAL",

@@ -15,8 +15,8 @@ pub use self::shrink::shrink;
 use crate::clients::Workload;
 
 /// All bugs that can be put back. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 24] = [
-    (Bug::WaitsForQuorumForEver, "Refuse"),
+pub const BUGS: [(Bug, &str); 26] = [
+    (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
     (Bug::ForwardsClusterWrites, "KeysByMap"),
     (Bug::ExecutesLateCommands, "delivers_late: true"),
@@ -32,6 +32,8 @@ pub const BUGS: [(Bug, &str); 24] = [
     (Bug::BusyNodeFallsSilent, ""),
     (Bug::GivesUpOnBusyNode, "CoreStall"),
     (Bug::WritesAfterRefusedRead, ""),
+    (Bug::SkipsUndo, "Batches"),
+    (Bug::EvictsForLongReply, "Batches"),
     (Bug::RefusesDrainWhenFull, "Filler"),
     (Bug::TrimsByCountOnly, ""),
     (Bug::RewritesSlidingKeys, "SlidingTtl"),

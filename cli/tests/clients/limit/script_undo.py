@@ -1,0 +1,121 @@
+"""A script that runs out of memory loses nothing: its writes are undone, from the first stored data that it got."""
+
+import random
+
+from checks import check
+from cluster import Cluster
+from harness import require
+from limit.conservation import ONCE, SCRIPT, has_error, in_transaction, pad
+from limit.full_memory import pipeline
+from resp import Connection
+
+FAILING = SCRIPT.replace("return replies", "return string.rep('x', 2^30)")
+# Keys begin with `@`, and N is a small number.
+WRITES = """GETDEL @text; GETSET @text N; SET @text N EX 9000; APPEND @text more; APPEND @new N; SETRANGE @text N xy;
+    SETBIT @text 99999 1; BITFIELD @text SET u8 N 7 SET u8 800 7; INCR @number; INCRBYFLOAT @number 0.5; PFADD @new N;
+    MSET @text N @list N; GETEX @text PXAT 1; EXPIRE @set 7000; PERSIST @list; PEXPIRE @hash 0; DEL @zset @stream;
+    RENAME @list @new; RENAME @text @set; COPY @hash @new REPLACE; LPOP @list N; RPOP @list 999; LPUSH @list N N;
+    LTRIM @list N -3; LREM @list 0 N; LSET @list N x; LINSERT @list AFTER N x; LMOVE @list @new LEFT RIGHT;
+    SORT @list STORE @list; SPOP @set N; SADD @set xN; SMOVE @set @new N; SINTERSTORE @set @set @new; ZPOPMIN @zset N;
+    ZADD @zset 7 N 8 N; ZREMRANGEBYRANK @zset N -1; ZUNIONSTORE @zset 2 @zset @set; HSET @hash N x N y; HDEL @hash N;
+    HGETDEL @hash FIELDS 1 1; HEXPIRE @hash 8000 FIELDS 1 N; HPERSIST @hash FIELDS 1 1; XADD @stream MAXLEN N * f v;
+    XDEL @stream N; XREADGROUP GROUP g c COUNT N STREAMS @stream >; XACK @stream g 1; XGROUP DESTROY @stream g"""
+READS = """GET @text; GET @number; EXISTS @new; LRANGE @list 0 -1; SORT_RO @set ALPHA; ZRANGE @zset 0 -1 WITHSCORES;
+    HLEN @hash; HMGET @hash 1 2 3 4 5; HEXPIRETIME @hash FIELDS 5 1 2 3 4 5; XINFO STREAM @stream FULL COUNT 0"""
+NAMES = ("text", "number", "list", "set", "zset", "hash", "stream")
+
+
+def commands_of(text, tag):
+    return [one.replace("@", tag).split() for one in text.split(";")]
+
+
+def fill(link, tag, count):
+    adds = "APPEND @text some-text-N; INCR @number; RPUSH @list N; SADD @set N; ZADD @zset N N; HSET @hash N v; XADD @stream N f v"
+    ends = """EXPIRE @list 50000; EXPIRE @text 50000; HEXPIRE @hash 900 FIELDS 1 1; XGROUP CREATE @stream g 0;
+        XREADGROUP GROUP g c COUNT 2 STREAMS @stream >"""
+    text = ";".join(adds.replace(" N", f" {number}") for number in range(1, count + 1))
+    require(not has_error(pipeline(link, [("FLUSHALL",), *commands_of(f"{text};{ends}", tag)])), "the keys are made")
+
+
+def state_of(link, tag):
+    ttls = pipeline(link, [("TTL", tag + name) for name in NAMES])
+    return pipeline(link, commands_of(READS, tag)), [round(ttl, -3) for ttl in ttls]
+
+
+def fail_after_writes(link, tag, generator, after_each):
+    writes = commands_of(WRITES, tag)
+    for chosen in [[one] for one in writes] + [generator.choices(writes, k=5) for _ in range(100)]:
+        chosen = [[generator.randint(1, 5) if word == "N" else word for word in one] for one in chosen]
+        words = [word for one in [("GET", f"{tag}number"), *chosen] for word in (len(one), *one)]
+        reply = link.call("EVAL", FAILING.replace("redis.call", "redis.pcall"), 1, f"{tag}number", *words)
+        require("not enough memory" in reply, f"{chosen}: {reply}")
+        after_each(chosen)
+
+
+@check(timeout=60, **ONCE)
+def each_write_is_undone(context):
+    with context.serve() as server, Connection(server.port) as link:
+        for count in (6, 600):
+            fill(link, "", count)
+            before = state_of(link, "")
+
+            def compare(writes, before=before):
+                require(state_of(link, "") == before, f"not undone: {writes}")
+
+            fail_after_writes(link, "", random.Random(context.seed), compare)
+
+
+@check(timeout=60, **ONCE)
+def a_replica_follows_an_undo(context):
+    with Cluster(context, 2) as cluster, cluster.nodes[0].connect() as link, cluster.nodes[0].connect() as replica:
+        tag = f"{{{cluster.key_of(cluster.nodes[1])}}}"
+        fill(link, tag, 600)
+        before = state_of(link, tag)
+        replica.ok("READONLY")
+
+        def compare(writes):
+            require(link.ok("WAIT", 1, 5_000) == 1 and state_of(replica, tag) == before, f"the replica after {writes}")
+
+        fail_after_writes(link, tag, random.Random(context.seed), compare)
+
+
+@check(timeout=60, **ONCE)
+def a_job_stays_if_a_later_read_is_refused(context):
+    script = "local job = redis.call('lpop', KEYS[1]) return {job, redis.call('lrange', KEYS[2], 0, -1)}"
+    take = ("EVAL", script, 2, "jobs", "big")
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+        pipeline(link, [("RPUSH", "jobs", "job"), *[("RPUSH", "big", "e" * 10_000)] * 3_500])
+        require("OOM" in link.call(*take), "the read is refused")
+        require(has_error(in_transaction(link, [take, ("DEL", "jobs")], ())), "also in a transaction")
+        require(link.ok("LRANGE", "jobs", 0, -1) == [b"job"], "the job is lost")
+        require("mistake" in link.call("EVAL", "redis.call('lpop', KEYS[1]) error('mistake')", 1, "jobs"), "it fails")
+        require(link.ok("LLEN", "jobs") == 0, "other errors undo nothing, as in Redis")
+
+
+@check(timeout=60, **ONCE)
+def batches_that_outgrow_a_script_are_put_back(context):
+    """It takes the jobs a few at a time, so nothing can be refused in advance."""
+    batches = (
+        "local batch = {redis.call('lpop', KEYS[1])}",
+        "local batch = redis.call('lpop', KEYS[1], 1000) redis.call('incr', KEYS[2])",
+        "local batch = redis.call('lrange', KEYS[1], 0, 99) redis.call('ltrim', KEYS[1], 100, -1)",
+    )
+    jobs = [b"%01000d" % number for number in range(12_000)]
+    for batch in batches:
+        script = f"""local all = {{}}
+            while #all < tonumber(ARGV[1]) do {batch} for _, job in ipairs(batch) do all[#all + 1] = job end end
+            return all"""
+        with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port) as link:
+            pipeline(link, [("RPUSH", "jobs", job) for job in jobs])
+            pad(link, "", range(2_000))
+            require("memory" in link.call("EVAL", script, 2, "jobs", "count", len(jobs)), "it exceeds its limit")
+            taken = [job for _ in range(6) for job in link.ok("EVAL", script, 2, "jobs", "count", 2_000)]
+            require(taken == jobs, f"jobs are lost by: {batch}")
+
+
+@check(timeout=60, **ONCE)
+def a_script_that_keeps_nothing_drains_a_full_server(context):
+    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port, timeout=30) as link:
+        pipeline(link, [("RPUSH", "jobs", b"%010000d" % number) for number in range(3_500)])
+        link.ok("EVAL", "while redis.call('lpop', KEYS[1]) do end", 1, "jobs")
+        require(link.ok("DBSIZE") == 0, "jobs are left")
