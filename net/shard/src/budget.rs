@@ -87,6 +87,8 @@ pub struct Budget {
     has_reserve: AtomicBool,
     /// A shard may have much more than it uses.
     has_unused: AtomicBool,
+    /// What each shard could give back at the last tick.
+    unused: Box<[AtomicUsize]>,
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
@@ -129,6 +131,7 @@ impl Budget {
             has_reserve: AtomicBool::new(false),
             has_unused: AtomicBool::new(false),
             claimed: AtomicUsize::new(0),
+            unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             engines: OnceLock::new(),
         };
@@ -282,6 +285,9 @@ impl Budget {
             self.loan_bytes_max()
         };
         if bytes > (lent_max + evicted_max).saturating_add_signed(spare) {
+            if crate::Bug::EvictsForLongReply.is_on() {
+                let _ = self.make_room(self.limit().cast_signed(), usize::MAX, held);
+            }
             return Err(Shortage::Full);
         }
         let charge = self.borrow(bytes);
@@ -298,7 +304,9 @@ impl Budget {
         held: &mut dyn Held,
     ) -> Result<Charge, Shortage> {
         let is_modest = self.buffers_bytes() < self.loan_bytes_max() + self.limit() / REPLY_DIVISOR;
-        match is_modest || self.spare_bytes(0, held) > -self.loan_bytes_max().cast_signed() {
+        // The buffers of the link that brings it are not a part of the loan.
+        let owed_max = self.loan_bytes_max() + OVERDRAFT_BYTES_MIN / 2;
+        match is_modest || self.spare_bytes(0, held) > -owed_max.cast_signed() {
             true => self.reserve_reply(bytes, true, held),
             false => Err(Shortage::Full),
         }
@@ -317,6 +325,19 @@ impl Budget {
         }
         // After the limit was lowered, the items owe more than the buffers.
         spare.max(-self.buffers_bytes().cast_signed())
+    }
+
+    /// About the longest reply that could be reserved now. This asks no shard.
+    pub fn reply_room(&self) -> usize {
+        let unused: usize = self.unused.iter().map(|bytes| bytes.load(Relaxed)).sum();
+        let evictable = usize::from(!self.has_reserve()) * self.limit() / REPLY_DIVISOR;
+        (self.loan_bytes_max() + evictable + unused)
+            .saturating_add_signed(self.available())
+            .max(SHORT_REPLY_BYTES)
+    }
+
+    pub(crate) fn set_unused(&self, place: usize, bytes: usize) {
+        self.unused[place].store(bytes, Relaxed);
     }
 
     /// Counts a reply that has the only copy of something, whether there is room or not.

@@ -50,8 +50,18 @@ impl Replies {
     pub fn sink(&mut self, version: RespVersion) -> RespSink<'_> {
         RespSink {
             encoder: Encoder::new(&mut self.bytes, version),
-            segments: &mut self.segments,
+            segments: Some(&mut self.segments),
             values_bytes: &mut self.values_bytes,
+            bytes_max: usize::MAX,
+        }
+    }
+
+    /// The same without leases, for a reader with memory for `bytes_max`.
+    pub(crate) fn copying_sink(&mut self, version: RespVersion, bytes_max: usize) -> RespSink<'_> {
+        RespSink {
+            segments: None,
+            bytes_max,
+            ..self.sink(version)
         }
     }
 
@@ -60,6 +70,7 @@ impl Replies {
     pub(crate) fn with_frames<R>(
         &mut self,
         (request, version, keep_ms): (u32, RespVersion, Option<u16>),
+        bytes_max: usize,
         reply: impl FnOnce(&mut dyn ValueSink) -> R,
     ) -> R {
         let (mut encoder, mut segments) = (node::Encoder::new(&mut self.bytes), Vec::new());
@@ -67,7 +78,8 @@ impl Replies {
         let start = frame.payload().len();
         let result = reply(&mut RespSink {
             encoder: Encoder::new(frame.payload(), version),
-            segments: &mut segments,
+            segments: Some(&mut segments),
+            bytes_max: start + bytes_max,
             values_bytes: &mut 0,
         });
         if segments.is_empty() {
@@ -248,8 +260,11 @@ impl From<Vec<u8>> for Replies {
 /// Encodes RESP replies, with leases of long values.
 pub struct RespSink<'a> {
     encoder: Encoder<'a>,
-    segments: &'a mut Vec<Segment>,
+    /// `None` if all values are to be copied.
+    segments: Option<&'a mut Vec<Segment>>,
     values_bytes: &'a mut usize,
+    /// The length of the buffer and its values that the reader has memory for.
+    bytes_max: usize,
 }
 
 impl ReplySink for RespSink<'_> {
@@ -335,8 +350,15 @@ impl ValueSink for RespSink<'_> {
         self.encoder.buffer()
     }
 
+    fn memory_for(&self, bytes: usize, _: usize) -> usize {
+        match bytes.saturating_add(self.encoder.position() + *self.values_bytes) <= self.bytes_max {
+            true => bytes,
+            false => usize::MAX,
+        }
+    }
+
     fn takes_leases(&self) -> bool {
-        true
+        self.segments.is_some()
     }
 
     fn bulk_leased(&mut self, leased: Leased, [before, behind]: [&[u8]; 2]) {
@@ -345,7 +367,8 @@ impl ValueSink for RespSink<'_> {
             .bulk_begin(before.len() + source.len() + behind.len());
         self.encoder.bulk_part(before);
         *self.values_bytes += source.len();
-        self.segments.push(Segment {
+        let segments = self.segments.as_mut().expect("it takes leases");
+        segments.push(Segment {
             at: self.encoder.position(),
             source,
             coding: Coding::None,

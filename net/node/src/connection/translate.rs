@@ -22,7 +22,7 @@ pub(super) fn translate(
     budget: &Arc<Budget>,
 ) {
     match form {
-        ReplyForm::Resp(_) | ReplyForm::Part(_) => replies.bytes = reply,
+        ReplyForm::Resp(_) | ReplyForm::Part(_) | ReplyForm::Unframed(..) => replies.bytes = reply,
         ReplyForm::Http(_) | ReplyForm::Memcached(_) if reply.len() > LONG_REPLY_BYTES => {
             let shared = Shared::new(reply, budget);
             append(&shared.bytes, Some(&shared), form, replies);
@@ -51,7 +51,9 @@ fn append(reply: &[u8], shared: Option<&Arc<Shared>>, form: ReplyForm, replies: 
         }
     };
     match form {
-        ReplyForm::Resp(_) | ReplyForm::Part(_) => replies.bytes.extend_from_slice(reply),
+        ReplyForm::Resp(_) | ReplyForm::Part(_) | ReplyForm::Unframed(..) => {
+            replies.bytes.extend_from_slice(reply);
+        }
         ReplyForm::Silent => {}
         ReplyForm::Node { request, .. } => {
             NodeEncoder::new(&mut replies.bytes).whole_reply(request, reply);

@@ -25,7 +25,7 @@ use fulmar_commands::table::{CommandId, Group};
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::Bug;
+use fulmar_shard::{Budget, Bug};
 
 use super::short_replies::ShortReplies;
 use crate::admin::MapPorts;
@@ -180,6 +180,14 @@ impl Place {
     }
 }
 
+fn sent_in(places: &[Place]) -> impl Iterator<Item = &Forward> {
+    places.iter().filter_map(|place| place.forward.as_deref())
+}
+
+fn sent_in_mut(places: &mut [Place]) -> impl Iterator<Item = &mut Box<Forward>> {
+    places.iter_mut().filter_map(|place| place.forward.as_mut())
+}
+
 /// Numbers of forwarded commands of a core since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ForwardCounts {
@@ -277,6 +285,16 @@ impl Forward {
     /// Whether it may write. A transaction's queue is checked as a whole.
     pub(crate) fn may_write(&self) -> bool {
         self.id == CommandId::EXEC || self.id.spec().is_write()
+    }
+
+    /// Whether its owner must know how long a reply fits here, since the reply can't be refused once it is made.
+    #[inline]
+    pub(crate) fn needs_reply_room(&self, args: &[&[u8]], budget: &Budget) -> bool {
+        let spec = self.id.spec();
+        // One string evicts like a write.
+        self.may_write()
+            && spec.returns_data(args)
+            && (spec.group != Group::String || budget.has_reserve())
     }
 
     pub(crate) fn kind_of_reply(&self) -> FrameOf {
@@ -626,10 +644,7 @@ impl Forwards {
     fn give_up(&mut self, was_sent: bool, now: Time, is_lost: impl Fn(&Forward) -> bool) {
         // A write that is repeated must not come after a later one of its client that is not.
         let mut last_unrepeated = BTreeMap::new();
-        let sent = self
-            .places
-            .iter()
-            .filter_map(|place| place.forward.as_deref());
+        let sent = sent_in(&self.places);
         for Forward { destination, .. } in
             sent.filter(|forward| !forward.is_idempotent && is_lost(forward))
         {
@@ -673,10 +688,7 @@ impl Forwards {
     /// may be repeated. Otherwise they wait together, and so in their order, while a node that has left may answer.
     pub(crate) fn handle_members(&mut self, now: Time, is_member: impl Fn(NodeId) -> bool) {
         let is_orphaned = |forward: &Forward| !is_member(forward.node);
-        let sent = self
-            .places
-            .iter()
-            .filter_map(|place| place.forward.as_deref());
+        let sent = sent_in(&self.places);
         let awaited = sent.filter(|forward| !forward.is_idempotent && is_orphaned(forward));
         let clients: BTreeSet<_> = awaited
             .filter(|_| !Bug::RepeatsAtNewOwner.is_on())
@@ -685,8 +697,7 @@ impl Forwards {
         self.give_up(true, now, |forward| {
             is_orphaned(forward) && !clients.contains(&forward.destination.connection)
         });
-        let sent = self.places.iter_mut();
-        for forward in sent.filter_map(|place| place.forward.as_mut()) {
+        for forward in sent_in_mut(&mut self.places) {
             if is_orphaned(forward) {
                 forward
                     .answer_by
@@ -736,7 +747,7 @@ impl Forwards {
     /// the client's later commands must not be resent meanwhile.
     pub(crate) fn first_sent_before(&self, epoch: Epoch) -> BTreeMap<ConnectionId, Target> {
         let mut firsts = BTreeMap::new();
-        let sent = (self.places.iter()).filter_map(|place| place.forward.as_deref());
+        let sent = sent_in(&self.places);
         for Forward { destination, .. } in sent.filter(|one| one.epoch_sent < epoch) {
             let first = (firsts.entry(destination.connection)).or_insert(destination.target);
             *first = destination.target.min(*first);
@@ -772,11 +783,8 @@ impl Forwards {
     /// Gives more time to the commands that these nodes have yet to look at. Each node comes with the relay of a link that
     /// reaches it: what was sent another way may be lost.
     pub(crate) fn wait_for(&mut self, busy: &[(NodeId, Option<NodeId>)], now: Time) {
-        let sent = self
-            .places
-            .iter_mut()
-            .filter_map(|place| place.forward.as_mut())
-            .filter(|one| busy.contains(&(one.node, one.relay)));
+        let sent =
+            sent_in_mut(&mut self.places).filter(|one| busy.contains(&(one.node, one.relay)));
         let unsent = (self.waiting.iter_mut())
             .filter(|one| one.refused.is_none() && one.redirection.is_none())
             .filter(|one| busy.iter().any(|&(node, _)| node == one.node));
@@ -788,10 +796,7 @@ impl Forwards {
     /// Gives more time to all commands, since this core has not looked at its links for so long.
     #[cold]
     pub(crate) fn postpone(&mut self, ms: u64) {
-        let sent = self
-            .places
-            .iter_mut()
-            .filter_map(|place| place.forward.as_mut());
+        let sent = sent_in_mut(&mut self.places);
         for forward in sent.chain(&mut self.waiting) {
             forward.busy_until = forward.busy_until.max(forward.deadline).plus_ms(ms);
             forward.answer_by = forward.answer_by.map(|at| at.plus_ms(ms));
@@ -800,11 +805,7 @@ impl Forwards {
 
     /// Panics if its counts differ from its commands.
     pub(crate) fn check_integrity(&self) {
-        let sent = || {
-            self.places
-                .iter()
-                .filter_map(|place| place.forward.as_ref())
-        };
+        let sent = || sent_in(&self.places);
         assert_eq!(
             sent().count() + self.free.len(),
             self.places.len(),
@@ -815,7 +816,9 @@ impl Forwards {
             self.replies_bytes,
             sent().map(|one| one.reply.len()).sum::<usize>()
         );
-        let args_bytes = sent().chain(&self.waiting).map(|one| one.args.heap_bytes());
+        let args_bytes = sent()
+            .chain(self.waiting.iter().map(Box::as_ref))
+            .map(|one| one.args.heap_bytes());
         assert_eq!(self.args_bytes, args_bytes.sum::<usize>());
     }
 
@@ -1145,24 +1148,6 @@ mod tests {
         assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
         assert_eq!(forwards.take_waiting().len(), 1);
         assert!(!forwards.has_waiting());
-    }
-
-    #[test]
-    fn a_resent_write_that_is_refused_may_have_been_executed() {
-        let mut forwards = Forwards::new(1_000_000);
-        for part in 0..2 {
-            let mut write = forward(part, true);
-            write.id = CommandId::named("set");
-            insert(&mut forwards, write);
-        }
-        break_link(&mut forwards, NODE, true);
-        let ids = send_again(&mut forwards, Time(100), 5, true);
-        assert_eq!(forwards.handle_reply(ids[0], b"-OOM\r\n", true), Ok(()));
-        forwards.handle_status(&status(ids[1], ForwardStatus::Down, 5), Epoch(5), Time(100));
-        assert_eq!(
-            filled(&mut forwards),
-            [(0, Err(Failure::Unknown)), (1, Err(Failure::Unknown))]
-        );
     }
 
     #[test]

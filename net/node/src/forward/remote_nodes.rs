@@ -9,11 +9,11 @@ use fulmar_cluster::{Epoch, FormatLevel, NodeId, ShardIndex, Slot, Time};
 use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
-    ARGUMENTS_MAX, AS_USER, Fence, ForwardHead, ForwardOptions, HOPS_MAX, OutOfStep, Part, Purpose,
-    Reply, ReplyForm, Status,
+    ARGUMENTS_MAX, AS_USER, Encoder, Fence, ForwardHead, ForwardOptions, HOPS_MAX, OutOfStep, Part,
+    Purpose, Reply, ReplyForm, Status,
 };
 use fulmar_protocol::resp::RespVersion;
-use fulmar_shard::{Bug, Now, Shard};
+use fulmar_shard::{Budget, Bug, Now, Shard};
 
 use super::forwards::{
     Destination, FORWARD_MS_MAX, Failure, Filled, Forward, ForwardCounts, Forwards, RequestId,
@@ -35,6 +35,7 @@ use crate::process::view::{CachedView, Owner, View};
 /// The other nodes, as one core sees them.
 pub(crate) struct RemoteNodes<'n> {
     shared: &'n Shared,
+    budget: &'n Budget,
     view: CachedView,
     /// The version of the list of busy nodes that `links` has.
     busy_version: u64,
@@ -80,6 +81,7 @@ const TIMER_MS_MAX: u64 = 10;
 impl<'n> RemoteNodes<'n> {
     pub(crate) fn new(
         shared: &'n Shared,
+        budget: &'n Budget,
         core: ShardIndex,
         cores: u16,
         (value_bytes_max, shard_bytes): (usize, usize),
@@ -87,6 +89,7 @@ impl<'n> RemoteNodes<'n> {
         let bytes_max = command::core_bytes_max(value_bytes_max);
         Self {
             shared,
+            budget,
             core,
             cores,
             parked: Vec::new(),
@@ -510,6 +513,9 @@ impl<'n> RemoteNodes<'n> {
                 options,
                 copy_reads,
             };
+            if forward.needs_reply_room(argv.args, self.budget) {
+                Encoder::new(writer).reply_room(self.budget.reply_room() as u64);
+            }
             match &forward.user {
                 None => command::encode(writer, id.0, &head, argv.args),
                 Some(user) => {
@@ -855,7 +861,8 @@ mod tests {
     #[test]
     fn a_detour_that_never_opened_does_not_end_replication() {
         let shared = shared();
-        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, (1 << 20, 64 << 20));
+        let budget = fulmar_shard::Budget::new(64 << 20, 1, fulmar_engine::Eviction::Never);
+        let mut nodes = RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20));
         let direct = Remote::Node(OTHER).link_for(Purpose::Replicate);
         let by_three = LinkName {
             relay: Some(NodeId(3)),
@@ -874,7 +881,8 @@ mod tests {
     #[test]
     fn a_write_that_waits_to_be_sent_ends_the_copy() {
         let shared = shared();
-        let mut nodes = RemoteNodes::new(&shared, ShardIndex(0), 1, (1 << 20, 64 << 20));
+        let budget = fulmar_shard::Budget::new(64 << 20, 1, fulmar_engine::Eviction::Never);
+        let mut nodes = RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20));
         nodes.keep_hot_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
         let connection = ConnectionId::new(1, 0);
         let (key, now) = (b"bar", Time(1_000));

@@ -31,6 +31,7 @@ use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
 use crate::process::cluster::ControlMessage;
 use crate::request::{Context, Halt};
 use crate::shards::dispatch::{Dispatcher, Holding};
+use crate::shards::message::ReplyRoom;
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 256;
@@ -76,6 +77,8 @@ pub(crate) struct InboundNodeSession {
     tickets: Tickets,
     /// Commands that come in several frames.
     assemblies: Vec<Assembly>,
+    /// What the sender has announced for its next command.
+    reply_room: ReplyRoom,
     /// The first part of a message for channels.
     published: Vec<u8>,
     /// There was no memory for that message.
@@ -108,6 +111,7 @@ impl InboundNodeSession {
             waits: InboundWaits::default(),
             tickets: Tickets::default(),
             assemblies: Vec::new(),
+            reply_room: ReplyRoom::UNLIMITED,
             published: Vec::new(),
             is_message_dropped: false,
             holding: Holding::default(),
@@ -284,6 +288,10 @@ impl InboundNodeSession {
             }
             (Frame::Published { bytes, is_last }, Purpose::Forward) => {
                 self.handle_published(bytes, is_last, context)
+            }
+            (Frame::ReplyRoom { bytes }, Purpose::Forward) => {
+                self.reply_room = ReplyRoom::of(bytes);
+                None
             }
             (Frame::Forward(forward), Purpose::Forward) => self.handle_forward(&forward, context),
             (Frame::Arguments(more), Purpose::Forward) => self.handle_arguments(&more, context),

@@ -169,6 +169,7 @@ impl<'n> Dispatcher<'n> {
                 let value_bytes_max = config.value_bytes_max;
                 let mut nodes = RemoteNodes::new(
                     shared,
+                    &process.budget,
                     own,
                     config.shards,
                     (value_bytes_max, shard_bytes(process)),
@@ -348,12 +349,14 @@ impl<'n> Dispatcher<'n> {
                 request,
                 version,
                 keep: Keep::Asked { copy_reads },
+                room,
             } => {
                 let keep = self.decide_keep(key, copy_reads, shard);
                 decided = ReplyForm::Node {
                     request,
                     version,
                     keep,
+                    room,
                 };
                 &decided
             }
@@ -600,6 +603,8 @@ pub(crate) fn with_sink<R>(
             request,
             version,
             keep,
-        } => out.with_frames((request, version, keep.ms()), reply),
+            room,
+        } => out.with_frames((request, version, keep.ms()), room.bytes(), reply),
+        ReplyForm::Unframed(version, room) => reply(&mut out.copying_sink(version, room.bytes())),
     }
 }

@@ -35,6 +35,8 @@ pub(crate) enum ReplyForm {
     Resp(RespVersion),
     /// The same with all its bytes, for a reply that becomes a part of another.
     Part(RespVersion),
+    /// The same for a reply that gets its frames for another node later.
+    Unframed(RespVersion, ReplyRoom),
     /// None: the client has turned replies off.
     Silent,
     /// One HTTP response.
@@ -49,14 +51,37 @@ pub(crate) enum ReplyForm {
         version: RespVersion,
         /// Whether that node may reuse the reply.
         keep: Keep,
+        room: ReplyRoom,
     },
+}
+
+/// The longest reply that another node has memory for, in MiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReplyRoom(u16);
+
+impl ReplyRoom {
+    pub(crate) const UNLIMITED: Self = Self(u16::MAX);
+
+    pub(crate) fn of(bytes: u64) -> Self {
+        bytes
+            .div_ceil(1 << 20)
+            .try_into()
+            .map_or(Self::UNLIMITED, Self)
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        usize::from(self.0) << 20
+    }
 }
 
 impl ReplyForm {
     /// The version of RESP in which a reply is kept before it gets this form.
     pub(crate) fn version(self) -> RespVersion {
         match self {
-            Self::Resp(version) | Self::Part(version) | Self::Node { version, .. } => version,
+            Self::Resp(version)
+            | Self::Part(version)
+            | Self::Unframed(version, _)
+            | Self::Node { version, .. } => version,
             Self::Http(_) | Self::Memcached(_) | Self::Silent => RespVersion::Resp2,
         }
     }
@@ -64,7 +89,7 @@ impl ReplyForm {
     /// The form of a reply that is written in several steps. Another node's frame needs all its bytes.
     pub(crate) fn unframed(self) -> Self {
         match self {
-            Self::Node { version, .. } => Self::Part(version),
+            Self::Node { version, room, .. } => Self::Unframed(version, room),
             form => form,
         }
     }

@@ -100,6 +100,11 @@ pub enum Frame<'a> {
         /// The message is complete.
         is_last: bool,
     },
+    /// How long the reply to the next command may be, if that is a write.
+    ReplyRoom {
+        /// What the sender has memory for.
+        bytes: u64,
+    },
     /// Writes of one core for the copies of its ranges; encoded by `fulmar-cluster`.
     Batch(&'a [u8]),
     /// Messages of a follower's core to its primary's core; encoded by `fulmar-cluster`.
@@ -184,7 +189,9 @@ impl<'a> Frame<'a> {
             Kind::HelloReply => Self::HelloReply(HelloReply::decode(body)?),
             Kind::Control => Self::Control(body.rest()),
             // Without the flag an older node would close the connection.
-            Kind::Clock | Kind::Users | Kind::Published if !flags.contains(Flags::SKIPPABLE) => {
+            Kind::Clock | Kind::Users | Kind::Published | Kind::ReplyRoom
+                if !flags.contains(Flags::SKIPPABLE) =>
+            {
                 return Err(WireError::Malformed);
             }
             Kind::Users => Self::Users(body.rest()),
@@ -204,13 +211,14 @@ impl<'a> Frame<'a> {
                 body.finish()?;
                 Self::Goodbye(reason)
             }
-            Kind::Ping | Kind::Pong | Kind::Clock | Kind::Relay => {
+            Kind::Ping | Kind::Pong | Kind::Clock | Kind::Relay | Kind::ReplyRoom => {
                 let number = u64::from_le_bytes(body.array()?);
                 body.finish()?;
                 match kind {
                     Kind::Ping => Self::Ping { nonce: number },
                     Kind::Pong => Self::Pong { nonce: number },
                     Kind::Relay => Self::Relay { node: number },
+                    Kind::ReplyRoom => Self::ReplyRoom { bytes: number },
                     _ => Self::Clock { ms: number },
                 }
             }

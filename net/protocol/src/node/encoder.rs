@@ -138,6 +138,11 @@ impl<'o> Encoder<'o> {
         self.number(Kind::Clock, Flags::SKIPPABLE, ms);
     }
 
+    /// How long the reply to the next command may be, if that is a write.
+    pub fn reply_room(&mut self, bytes: u64) {
+        self.number(Kind::ReplyRoom, Flags::SKIPPABLE, bytes);
+    }
+
     fn number(&mut self, kind: Kind, flags: Flags, number: u64) {
         let mut draft = Draft::new(self.out);
         draft.out.extend_from_slice(&number.to_le_bytes());

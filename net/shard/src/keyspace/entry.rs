@@ -265,14 +265,14 @@ impl<'s, 'k> Entry<'s, 'k> {
     ) -> Result<(), CommandError> {
         let is_long = range.len() >= LEASED_BYTES_MIN
             || range.len() >= SHORT_VALUE_BYTES && reply.written().len() >= self.copied_bytes_max();
-        if is_long && reply.takes_leases() {
+        let bytes = reply.memory_for(range.len(), 1);
+        if is_long && bytes < usize::MAX && reply.takes_leases() {
             let mut lease = self.lease();
             lease.narrow(range);
             let shard = self.shard.index();
             reply.bulk_leased(Leased { shard, lease }, around);
             return Ok(());
         }
-        let bytes = reply.memory_for(range.len(), 1);
         let _charge = match is_long.then(|| self.reserve_reply(bytes)).transpose() {
             // One string gets room on its way out as it did on its way in.
             Err(_) if bytes < usize::MAX && reply.written().is_empty() => self.reserve(bytes)?,

@@ -25,7 +25,7 @@ use crate::link::connection_generations::ConnectionGeneration;
 use crate::process::serving::Serving;
 use crate::request::{Attempt, Client, Ending, Event, Halt, Origin, Request, news, survey};
 use crate::shards::dispatch::{FrameOf, with_sink};
-use crate::shards::message::{self, Keep};
+use crate::shards::message::{self, Keep, ReplyRoom};
 use crate::stats::overview::Overview;
 
 /// The most commands that can arrive in several frames at the same time.
@@ -40,6 +40,7 @@ const WORKING_MS: u64 = 500;
 pub(super) struct ForwardedCommand {
     request: u32,
     head: ForwardHead,
+    room: ReplyRoom,
 }
 
 impl ForwardedCommand {
@@ -61,6 +62,7 @@ impl ForwardedCommand {
                 ReplyForm::Resp3 => RespVersion::Resp3,
             },
             keep,
+            room: self.room,
         }
     }
 }
@@ -78,6 +80,7 @@ impl InboundNodeSession {
         let forwarded = ForwardedCommand {
             request: forward.request,
             head: forward.head,
+            room: self.reply_room,
         };
         let mut slices = Slices::new();
         forward.collect(&mut slices);
@@ -186,6 +189,7 @@ impl InboundNodeSession {
         let forwarded = ForwardedCommand {
             request: assembly.request,
             head: assembly.head,
+            room: self.reply_room,
         };
         match assembly.refusal {
             Some(Refusal::TooLong) => put_status(
@@ -215,6 +219,19 @@ impl InboundNodeSession {
 
     /// Executes a command. If this must stop before it, returns why.
     fn run(
+        &mut self,
+        forwarded: ForwardedCommand,
+        args: &[&[u8]],
+        context: &mut Context<'_, '_>,
+    ) -> Option<Stop> {
+        let stop = self.run_or_defer(forwarded, args, context);
+        if stop.is_none() {
+            self.reply_room = ReplyRoom::UNLIMITED;
+        }
+        stop
+    }
+
+    fn run_or_defer(
         &mut self,
         forwarded: ForwardedCommand,
         args: &[&[u8]],

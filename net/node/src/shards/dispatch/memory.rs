@@ -297,12 +297,22 @@ impl<'n> Memory<'n> {
     ) -> Attempt {
         let budget = &self.process.budget;
         let reserved = match frame {
-            FrameOf::WriteReply => Ok(budget.force_reply(bytes, held)),
+            FrameOf::WriteReply => budget.reserve_reply_part(bytes, held),
             _ if budget.in_transit_bytes() > budget.limit() / 4 => Err(Shortage::Full),
             FrameOf::Command | FrameOf::String => budget.reserve(bytes, held),
             FrameOf::ReadReply => budget.reserve_reply_part(bytes, held),
         };
         if reserved.map(|charge| self.keep(charge)).is_err() {
+            // Earlier replies get a moment to leave. The wait is not ended, so the next parts don't wait again.
+            let has_waited = holding
+                .waits_since
+                .is_some_and(|at| now.0 >= at.0 + TURN_MS);
+            if matches!(frame, FrameOf::WriteReply)
+                && (has_waited || budget.in_transit_bytes() == 0)
+            {
+                self.keep(budget.force_reply(bytes, held));
+                return Ok(());
+            }
             self.starve(now);
             return self.wait((id, holding), TURN_MS, now);
         }
