@@ -48,6 +48,8 @@ const GROWTH_BYTES_MIN: usize = 4 * PAGE_BYTES;
 const PLENTY_FACTOR: usize = 4;
 /// The most resident memory that goes back to the system in one call of [`Cache::give_up`].
 const GIVEN_UP_BYTES_MAX: usize = 4 << 20;
+/// About the most that one call of [`Cache::reclaim_dead`] frees.
+const RECLAIMED_BYTES_MAX: usize = 16 << 20;
 
 /// Free pages that may go back to the system.
 pub(super) struct Unneeded {
@@ -183,6 +185,17 @@ impl Cache {
         self.free_bytes()
             + self.slab.free_chunks_count(ClassId::NODE) / ClassId::NODE.chunks_per_page()
                 * PAGE_BYTES
+    }
+
+    /// The same, after it has freed what is left of deleted elements until `wanted` is unused.
+    pub fn reclaim_dead(&mut self, wanted: usize) -> usize {
+        // A step frees about a page.
+        for _ in 0..RECLAIMED_BYTES_MAX / PAGE_BYTES {
+            if self.unused_bytes() >= wanted || !self.free_some_dead() {
+                break;
+            }
+        }
+        self.unused_bytes()
     }
 
     /// Bytes that are in use and would be free without the items that may go.

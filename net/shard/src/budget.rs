@@ -318,8 +318,9 @@ impl Budget {
         while spare.saturating_sub_unsigned(wanted) < 0
             && let Some(place) = places.next()
         {
+            let lacking = spare.saturating_sub_unsigned(wanted).unsigned_abs();
             spare += self
-                .with(place, held, |cache| cache.unused_bytes())
+                .with(place, held, |cache| cache.reclaim_dead(lacking))
                 .unwrap_or(0)
                 .cast_signed();
         }

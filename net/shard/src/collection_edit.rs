@@ -160,7 +160,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
 
     #[inline]
     fn save(&mut self, save: impl FnOnce(&mut UndoLog, &Collection<'_>)) {
-        if let Some(log) = self.undo_log.as_mut().filter(|log| log.is_open()) {
+        if let Some(log) = &mut self.undo_log {
             save(log, &self.editor.view());
         }
     }
@@ -205,15 +205,13 @@ impl Shard {
         let is_new = self.is_observed && self.is_new(key, now);
         let (mut changes, is_copied) = (self.take_scratch(), self.copies.follow(key));
         let is_followed = before.is_some() || is_copied || self.saves_effects(key);
-        let undo_log = self.undo_log.is_open().then(|| {
-            self.undo_log.begin_edit(&self.cache, key, now.time);
-            &mut self.undo_log
-        });
+        let is_saved =
+            self.undo_log.is_open() && self.undo_log.begin_edit(&self.cache, key, now.time);
         let edited = self.cache.edit_collection(key, kind, now.time, |editor| {
             let mut edit = CollectionEdit {
                 changes: is_followed.then_some(ChangesEncoder(&mut changes)),
                 changes_bytes_max: bytes_max.unwrap_or(EFFECTS_BYTES_MAX),
-                undo_log,
+                undo_log: is_saved.then_some(&mut self.undo_log),
                 ..CollectionEdit::unlogged(editor)
             };
             edit.changes

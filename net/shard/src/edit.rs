@@ -83,9 +83,12 @@ impl Edit<'_> {
 
     fn save(&mut self, offset: usize, count: usize) {
         if self.undo_log.is_open() {
-            let item = self.cache.peek(self.key, self.time);
-            self.undo_log
-                .save_substring(self.key, item, offset..offset.saturating_add(count));
+            self.undo_log.save_substring(
+                self.cache,
+                self.key,
+                offset..offset.saturating_add(count),
+                self.time,
+            );
         }
     }
 

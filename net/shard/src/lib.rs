@@ -81,7 +81,7 @@ pub use shard::{Access, Content, Shard, StagedChain};
 pub use shard_mask::{SHARDS_COUNT_MAX, ShardMask};
 pub use shard_set::{Outcome, Placement, RangeOf, ShardSet, Single, Steps};
 pub use stats::{KeyCounts, ShardStats};
-pub use undo::UndoLog;
+pub use undo::{Recorded, UndoLog};
 pub use value_sink::{LEASED_BYTES_MIN, Leased, ValueSink};
 pub use waiters::Waiter;
 pub use watch::{WATCHED_BYTES_MAX, WATCHED_KEYS_MAX, WatchToken, WatchesFull};

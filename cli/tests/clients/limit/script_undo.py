@@ -114,8 +114,35 @@ def batches_that_outgrow_a_script_are_put_back(context):
 
 
 @check(timeout=60, **ONCE)
+def counters_beside_short_jobs_are_undone(context):
+    script = """local all = {}
+        for n = 1, 150000 do
+            all[n] = redis.call('lpop', 'jobs') redis.call('incr', 'count') redis.call('hincrby', 'counts', 'jobs', 1)
+        end
+        return all"""
+    with context.serve(max_memory="32MiB") as server, Connection(server.port, timeout=30) as link:
+        pipeline(link, [("RPUSH", "jobs", *range(first, first + 1_000)) for first in range(0, 150_000, 1_000)])
+        require("memory" in link.call("EVAL", script, 0), "it exceeds its limit")
+        require(link.ok("LLEN", "jobs") == 150_000 and link.ok("DBSIZE") == 1, "it was undone only in part")
+
+
+@check(timeout=60, **ONCE)
+def a_large_key_that_was_not_read_stays_as_it_is(context):
+    with context.serve() as server, Connection(server.port) as link:
+        pipeline(link, [("RPUSH", "jobs", "job"), ("SETRANGE", "big", 900_000, "b")])
+        link.call("EVAL", FAILING, 0, 2, "LPOP", "jobs", 3, "RENAME", "big", "moved")
+        require(sorted(link.ok("KEYS", "*")) == [b"jobs", b"moved"], "the pop is undone, and the rename is not")
+        link.call("EVAL", FAILING, 0, 2, "LPOP", "jobs", 3, "RENAME", "moved", "jobs")
+        require(link.call("STRLEN", "jobs") == 900_001, "an undo has overwritten the large value")
+
+
+@check(timeout=60, **ONCE)
 def a_script_that_keeps_nothing_drains_a_full_server(context):
-    with context.serve(max_memory="32MiB", eviction="noeviction") as server, Connection(server.port, timeout=30) as link:
-        pipeline(link, [("RPUSH", "jobs", b"%010000d" % number) for number in range(3_500)])
-        link.ok("EVAL", "while redis.call('lpop', KEYS[1]) do end", 1, "jobs")
-        require(link.ok("DBSIZE") == 0, "jobs are left")
+    for script in (
+        "while redis.call('lpop', 'jobs') do end",
+        "while redis.call('lpop', 'jobs', 200) do end",
+        "while #redis.call('lrange', 'jobs', 0, 199) > 0 do redis.call('ltrim', 'jobs', 200, -1) end",
+    ):
+        with context.serve(max_memory="48MiB", eviction="noeviction") as server, Connection(server.port, timeout=30) as link:
+            pipeline(link, [("RPUSH", "jobs", b"%010000d" % number) for number in range(5_200)])
+            require(link.call("EVAL", script, 0) is None and link.ok("DBSIZE") == 0, f"jobs are left by: {script}")

@@ -1,7 +1,8 @@
 //! Decides which writes of a script can be undone if it runs out of memory.
 //!
 //! Only what a script has received can be lost with its reply. So recording begins when it gets stored data, and the
-//! logs are bounded by how much of that it holds. A write that exceeds the bound is final, like all before it.
+//! logs are bounded by how much of that it holds. A command that exceeds the bound by itself is final. So are all
+//! before it, if they have changed one of its keys or exceed the bound together.
 
 use fulmar_shard::{Now, Shard, ShardIndex};
 
@@ -46,7 +47,7 @@ impl Undo {
         let room = if returns_data {
             usize::MAX
         } else {
-            self.bytes_max - self.bytes
+            self.bytes_max
         };
         for_each(only, shards, |shard| {
             self.bytes -= shard.undo_log.bytes_count();
@@ -56,12 +57,19 @@ impl Undo {
     }
 
     pub(super) fn end_write(&mut self, only: Option<ShardIndex>, shards: &mut HeldShards<'_, '_>) {
-        let mut is_recorded = true;
+        let (mut has_overflowed, mut overlaps) = (false, false);
         for_each(only, shards, |shard| {
-            is_recorded &= shard.undo_log.close();
+            let recorded = shard.undo_log.close();
+            has_overflowed |= recorded.has_overflowed;
+            overlaps |= recorded.overlaps;
+        });
+        for_each(only, shards, |shard| {
+            if has_overflowed && !overlaps {
+                shard.undo_log.forget_last();
+            }
             self.bytes += shard.undo_log.bytes_count();
         });
-        if !is_recorded {
+        if has_overflowed && overlaps {
             self.give_up(shards);
         }
     }
