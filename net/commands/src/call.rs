@@ -139,6 +139,13 @@ impl<'c> Call<'c> {
         self.keys.reserve_for(key, needed, Purpose::Reply)
     }
 
+    /// Refuses a reply of this length if its reader has no memory for it: a script, or another node.
+    pub(crate) fn require_reader_room(&self, bytes: usize) -> Replied {
+        (bytes < LEASED_BYTES_MIN || self.reply.memory_for(bytes, 0) < usize::MAX)
+            .then_some(())
+            .ok_or(CommandError::OutOfMemory)
+    }
+
     /// Checks a key that stands behind a keyword. Only the first such word counts for the shards and the rights, but
     /// it may be repeated, or be the value of another option.
     pub(crate) fn require_key(&self, key: &[u8]) -> Replied {

@@ -152,6 +152,7 @@ fn swap(call: &mut Call<'_>, expiry: Option<Expiry>) -> Replied {
     // The second copy is the reply.
     let _charge = entry.reserve_copies(2)?;
     let old = entry.read_string(|value| value.to_vec())?;
+    call.require_reader_room(old.as_ref().map_or(0, Vec::len))?;
     if let Some(expiry) = expiry {
         store(call, 2, expiry)?;
     }

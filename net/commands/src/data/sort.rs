@@ -264,6 +264,7 @@ fn deliver(call: &mut Call<'_>, target: Option<&[u8]>, values: &[Option<Vec<u8>>
                 })?;
         return call.reply_count(count);
     }
+    call.require_reader_room(values.iter().flatten().map(Vec::len).sum())?;
     call.reply.array(values.len());
     for value in values {
         match value {

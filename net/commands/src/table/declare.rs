@@ -119,7 +119,9 @@ const fn row(
             || contains(name, "pop")
             || contains(name, "lmove")
             || contains(name, "read")
-            || contains(name, "claim"),
+            || contains(name, "claim")
+            || contains(name, "sort")
+            || contains(name, "radius"),
         may_take_steps: false,
         blocks: None,
         reads_other_keys: None,

@@ -137,6 +137,12 @@ impl CommandSpec {
                 .iter()
                 .skip(3)
                 .any(|word| word.eq_ignore_ascii_case(b"GET")),
+            _ if self.is_taker && matches!(self.group, Group::Generic | Group::Geo) => {
+                !args.iter().skip(2).any(|word| {
+                    word.get(..5)
+                        .is_some_and(|start| start.eq_ignore_ascii_case(b"STORE"))
+                })
+            }
             _ => self.is_taker || self.scope == Scope::Script || !self.is_write(),
         }
     }

@@ -272,8 +272,12 @@ fn execute(call: &mut Call<'_>) -> Replied {
     })?;
     match algebra.output {
         Output::Store(event) => return result.store(call, algebra.kind, event),
-        _ => algebra.reply(&result, call.reply),
+        Output::Reply(_) => {
+            call.require_reader_room(result.iter().map(|(name, _)| name.len()).sum())?;
+        }
+        Output::Count(_) => {}
     }
+    algebra.reply(&result, call.reply);
     Ok(())
 }
 

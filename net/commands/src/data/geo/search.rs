@@ -330,6 +330,7 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
         .read_collection(SortedSet, |set| search.find(set))?
         .unwrap_or_default();
     let Some(target) = search.target else {
+        call.require_reader_room(all.len() * PLACE_BYTES)?;
         call.reply.array(all.len());
         all.iter().for_each(|found| search.reply(found, call.reply));
         return Ok(());
