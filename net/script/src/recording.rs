@@ -50,6 +50,8 @@ pub(crate) struct Recording {
     pub(crate) is_resp3: bool,
     /// The script could remove what it reads.
     pub(crate) may_write: bool,
+    /// What the script has reserved and does not use.
+    pub(crate) spare_bytes: usize,
     /// Some part is the error `OOM`.
     pub(crate) lacks_memory: bool,
 }
@@ -236,7 +238,7 @@ impl ValueSink for Recording {
         match in_lua.saturating_add(bytes / 8) <= self.bytes_max
             && (recorded <= answer::BYTES_MAX || !self.may_write)
         {
-            true => recorded + in_lua,
+            true => (recorded + in_lua).saturating_sub(self.spare_bytes),
             false => usize::MAX,
         }
     }

@@ -114,6 +114,14 @@ impl State {
         }
     }
 
+    /// What the script has reserved and does not use.
+    #[inline]
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.reserved_bytes
+            .get()
+            .saturating_sub(self.heap.grown_bytes() + self.undo_bytes.get())
+    }
+
     /// Whether the node has this much memory for the script. If not, the script must end.
     #[inline]
     pub(crate) fn can_afford(&self, bytes: usize) -> bool {

@@ -86,6 +86,7 @@ fn execute(stack: &mut Stack<'_>) -> Result<bool, Raised> {
     let mut reply = state.recording.borrow_mut();
     reply.reset(state.heap.room());
     (reply.is_resp3, reply.may_write) = (state.is_resp3.get(), state.may_write.get());
+    reply.spare_bytes = state.spare_bytes();
     with_args(stack, |args| match args {
         Ok(args) => {
             let may_write = state.may_write.get();
