@@ -3,6 +3,9 @@
 //! Run with `-dict=resp.dict`.
 #![no_main]
 
+#[expect(dead_code, reason = "it serves several tests")]
+#[path = "../../../commands/tests/store.rs"]
+mod store;
 #[path = "../../../commands/tests/support.rs"]
 mod support;
 
