@@ -84,7 +84,7 @@ impl Doubts {
         self.set_deadline(&(entry.database, entry.key.clone()), deadline);
     }
 
-    /// `replies` are those to EXISTS for each key, to the write, and to PEXPIRETIME for each key.
+    /// `replies` are those to TOUCH for each key, to the write, and to PEXPIRETIME for each key.
     pub(super) fn note_write(
         &mut self,
         Write {

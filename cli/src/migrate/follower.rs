@@ -229,7 +229,8 @@ impl<'p> Follower<'p> {
             return self.apply_alone(command, args);
         }
         let target = &mut self.loader.target;
-        (keys.iter()).try_for_each(|key| target.push(&[b"EXISTS", key]))?;
+        // Unlike EXISTS, this keeps the key from being evicted just before the write.
+        (keys.iter()).try_for_each(|key| target.push(&[b"TOUCH", key]))?;
         target.push(args)?;
         (keys.iter()).try_for_each(|key| target.push(&[b"PEXPIRETIME", key]))?;
         let names = keys
