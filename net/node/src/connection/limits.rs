@@ -8,6 +8,8 @@ use crate::shards::dispatch::{Dispatcher, Holding};
 
 /// Buffers for replies take this much in ordinary use.
 const USUAL_OUTPUT_BYTES: usize = 4 * OUTPUT_BYTES_MAX;
+/// A client that sends nothing more has at least this long to begin reading.
+const UNREAD_MS: u64 = 200;
 /// A client that has neither sent nor read anything for this long makes no progress.
 const STALLED_MS: u64 = 1_000;
 /// The same with NO-EVICT, so that those who have stopped a little later go first.
@@ -117,7 +119,9 @@ impl Connection {
         let is_stalled = now.0 >= self.progress_at.0 + stalled_ms
             && self.output.pending_count() == 0
             && !client.has_parts_in_flight();
+        // A tick may have come before a new reply was even sent.
         let is_growing = self.writes_first
+            && (self.unparsed_bytes() > 0 || now.0 >= self.progress_at.0 + UNREAD_MS)
             && (!may_have_taken || self.unparsed_bytes() > OUTPUT_BYTES_MAX)
             || self.output.pushed_bytes() > 0;
         let bytes = self.unsent_bytes() + self.unparsed_bytes() + self.session.arriving_bytes();
