@@ -79,6 +79,10 @@ fn main() -> ExitCode {
     let is_wanted = |&seed: &u64| {
         (arguments.with.as_ref()).is_none_or(|word| Plan::new(seed).to_string().contains(word))
     };
+    if !(0..count.min(SEEDS_PER_BUG_MAX)).any(|step| is_wanted(&first.wrapping_add(step))) {
+        eprintln!("no plan of these seeds matches; --with needs the spelling that --trace prints");
+        return ExitCode::from(2);
+    }
     for seed in (0..count)
         .map(|step| first.wrapping_add(step))
         .filter(is_wanted)

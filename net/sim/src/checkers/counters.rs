@@ -17,16 +17,15 @@ struct Counter {
     sent: i64,
     /// The last result.
     last: i64,
-    first_sent_at: u64,
+    /// When the newest increment was sent, and the one with the last result.
+    sent_at: u64,
+    last_sent_at: u64,
 }
 
 impl Counters {
     pub(crate) fn begin(&mut self, key: &str, now: u64) {
-        let first = Counter {
-            first_sent_at: now,
-            ..Counter::default()
-        };
-        self.0.entry(key.to_owned()).or_insert(first).sent += 1;
+        let counter = self.0.entry(key.to_owned()).or_default();
+        (counter.sent, counter.sent_at) = (counter.sent + 1, now);
     }
 
     pub(crate) fn end(
@@ -43,11 +42,12 @@ impl Counters {
             return Ok(());
         };
         let (sent, last) = (counter.sent, std::mem::replace(&mut counter.last, value));
+        let since = std::mem::replace(&mut counter.last_sent_at, counter.sent_at);
         require(value <= sent, || {
             format!("{key} is {value} after {sent} increments")
         })?;
         require(
-            value > last || timeline.excuses_loss(&Case::of_key(key, counter.first_sent_at..now)),
+            value > last || timeline.excuses_loss(&Case::of_key(key, since..now)),
             || format!("{key} went from {last} to {value}"),
         )
     }

@@ -39,6 +39,7 @@ excuses! {
     Unavailable: "differences.md", "follows moving keys for up to 3 s, then gets `TRYAGAIN`";
     SlowHandOver: "cluster.md", "clients get TRYAGAIN within 3 s while the pause continues";
     UnknownOutcome: "differences.md", "A write gets `ERR outcome is unknown` if it was forwarded and not answered";
+    TwoDrains: "differences.md", "It can also happen when the client's node and the key's node leave within a second of each other.";
     LateWrite: "differences.md", "Such a write may still be executed after those of its client's next connection.";
     RepeatedRead: "differences.md", "A forwarded read that is resent may see later writes of its own pipeline.";
     BusyScript: "scripts.md", "commands that need its shards get `BUSY`";
@@ -56,6 +57,7 @@ excuses! {
     LateRights: "security.md", "Other nodes get them when they return.";
     LateInvalidation: "differences.md", "may have missed changes while without a quorum, invalidates what its clients have read";
     ClockJump: "types.md", "Deadlines are Unix times, so unlike those of keys they follow a jump of the wall clock.";
+    ShiftedSnapshot: "snapshots.md", "A wall clock that is set between saving and loading shifts the TTLs.";
     JobOnItsWay: "queues.md", "a job that was on its way to it is lost";
 }
 

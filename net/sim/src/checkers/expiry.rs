@@ -23,7 +23,7 @@ pub(crate) fn check(seen: &Seen, case: &Case, timeline: &Timeline) -> Verdict {
             || timeline.excuse(Excuse::LateInvalidation, case, timeline.was_struck(case))
     };
     let is_right = seen.counts == [1, 0] && seen.is_aborted && is_told()
-        || seen.counts[0] == 1 && timeline.excuses_delay(case, LATE_US_MAX, LATE_US_MAX / 2)
+        || seen.counts == [1, 0] && timeline.excuses_delay(case, LATE_US_MAX, LATE_US_MAX / 2)
         || seen.is_field && timeline.excuse(Excuse::ClockJump, case, timeline.was_clock_set(case));
     timeline.unless_lost(
         require(is_right, || {

@@ -19,19 +19,22 @@ pub(crate) struct Guard {
 
 impl Guard {
     pub(crate) fn choose(&mut self, case: &Case, timeline: &Timeline) -> Verdict {
+        let uses_store = std::cell::Cell::new(false);
+        let follows_failed_store = |both: &Case| {
+            let applies = self.doubtful_stores_count > 0 && timeline.was_full(both);
+            uses_store.set(uses_store.get() || applies);
+            timeline.excuse(Excuse::FailedGuardStore, both, applies)
+        };
         let is_too_close = |&at: &u64| {
             let both = &case.extended(case.span.start.saturating_sub(at));
             both.span.end - both.span.start < (PERIOD_MS - SLACK_MS) * MS
                 && !timeline.excuses_loss(both)
-                && !timeline.excuse(
-                    Excuse::FailedGuardStore,
-                    both,
-                    self.doubtful_stores_count > 0 && timeline.was_full(both),
-                )
+                && !follows_failed_store(both)
         };
         let verdict = require(!self.asked_at.iter().any(is_too_close), || {
             "two callers were told to compute".to_owned()
         });
+        self.doubtful_stores_count -= u64::from(uses_store.get());
         self.asked_at.push(case.span.start);
         verdict
     }

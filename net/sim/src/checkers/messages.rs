@@ -10,6 +10,17 @@ use crate::kernel::MS;
 /// A message is at most this old when its subscriber looks at it.
 const AGE_US_MAX: u64 = 5_000 * MS;
 
+/// A confirmed message arrives within this time.
+const DELIVERY_US_MAX: u64 = 1_000 * MS;
+
+/// A message whose PUBLISH was confirmed.
+pub(crate) struct Published {
+    pub(crate) publisher: String,
+    pub(crate) number: u64,
+    /// Its publisher's machine, from the command to the reply.
+    pub(crate) case: Case,
+}
+
 /// Writes that were announced, by key and number.
 #[derive(Default)]
 pub(crate) struct Messages {
@@ -17,6 +28,7 @@ pub(crate) struct Messages {
     written: BTreeMap<(String, u64), u64>,
     /// Those that a subscriber did not find after their message.
     overtaken: BTreeSet<(String, u64)>,
+    pub(crate) published: Vec<Published>,
 }
 
 impl Messages {
@@ -53,11 +65,52 @@ impl Messages {
     }
 }
 
-/// The last number that one subscriber has of each publisher, and when it came.
+/// What one subscriber has received.
 #[derive(Default)]
-pub(crate) struct Subscription(BTreeMap<String, (u64, u64)>);
+pub(crate) struct Subscription {
+    /// The last number of each publisher, and when it came.
+    last: BTreeMap<String, (u64, u64)>,
+    pub(crate) confirmed_at: Option<u64>,
+    /// The published messages that were looked for.
+    checked_count: usize,
+}
 
 impl Subscription {
+    /// The messages that are due by now have come to the subscriber on `machine`.
+    pub(crate) fn check_arrived(
+        &mut self,
+        messages: &Messages,
+        machine: usize,
+        timeline: &Timeline,
+        now: u64,
+    ) -> Verdict {
+        let unchecked = messages.published[self.checked_count..].iter();
+        for one in unchecked.take_while(|one| one.case.span.end + DELIVERY_US_MAX < now) {
+            self.checked_count += 1;
+            let case = &Case {
+                span: one.case.span.start..now,
+                ..one.case.clone()
+            }
+            .through(machine);
+            require(
+                self.confirmed_at.is_none_or(|at| at > case.span.start)
+                    || self
+                        .last
+                        .get(&one.publisher)
+                        .is_some_and(|&(number, _)| number >= one.number)
+                    || excuses_missed(case, timeline)
+                    || timeline.excuses_delay(case, DELIVERY_US_MAX, DELIVERY_US_MAX / 2),
+                || {
+                    format!(
+                        "message {} of {} has not come: {case:?}",
+                        one.number, one.publisher
+                    )
+                },
+            )?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn check(
         &mut self,
         publisher: &str,
@@ -66,7 +119,7 @@ impl Subscription {
         timeline: &Timeline,
         now: u64,
     ) -> Verdict {
-        let Some((last, at)) = self.0.insert(publisher.to_owned(), (number, now)) else {
+        let Some((last, at)) = self.last.insert(publisher.to_owned(), (number, now)) else {
             return Ok(());
         };
         let case = &Case {
@@ -75,11 +128,17 @@ impl Subscription {
             span: at..now,
         }
         .extended(AGE_US_MAX);
-        let may_miss = || timeline.was_struck(case) || timeline.was_changing(case);
         require(
-            number == last + 1
-                || number > last && timeline.excuse(Excuse::LostMessage, case, may_miss()),
+            number == last + 1 || number > last && excuses_missed(case, timeline),
             || format!("message {number} of {publisher} follows {last}"),
         )
     }
+}
+
+fn excuses_missed(case: &Case, timeline: &Timeline) -> bool {
+    timeline.excuse(
+        Excuse::LostMessage,
+        case,
+        timeline.was_struck(case) || timeline.was_changing(case),
+    )
 }

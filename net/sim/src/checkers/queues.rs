@@ -133,8 +133,13 @@ impl Job {
     fn may_be_lost(&self, timeline: &Timeline, now: u64) -> bool {
         // A replica that has evicted a queue may lack later jobs, too.
         let ever = &Case::of_key(&self.key, 0..now);
-        timeline.excuses_loss(&Case::of_key(&self.key, self.pushed.start..now))
-            || timeline.excuse(Excuse::Evicted, ever, timeline.was_evicted(ever))
+        let since = &Case::of_key(&self.key, self.pushed.start..now);
+        timeline.excuses_loss(since)
+            || timeline.excuse(
+                Excuse::Evicted,
+                ever,
+                timeline.was_evicted(ever) && timeline.was_moving(since),
+            )
     }
 }
 

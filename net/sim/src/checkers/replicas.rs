@@ -21,6 +21,14 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
         let case = &Case::of_key(&String::from_utf8_lossy(key), 0..now);
         timeline.excuse(Excuse::Evicted, case, timeline.was_evicted(case))
     };
+    let may_be_shifted = |key: &[u8]| {
+        let case = &Case::of_key(&String::from_utf8_lossy(key), 0..now);
+        timeline.excuse(
+            Excuse::ShiftedSnapshot,
+            case,
+            timeline.setup.snapshot_ms.is_some() && timeline.was_clock_set(case),
+        )
+    };
     let mut contents = BTreeMap::new();
     for process in processes {
         if let Some(view) = process.node.cluster() {
@@ -34,7 +42,7 @@ pub(crate) fn compare(processes: &[&Process], timeline: &Timeline, now: u64) -> 
         for (key, (value, deadline)) in content {
             let is_close = |other: Option<u64>| match deadline.zip(other) {
                 Some((one, other)) => {
-                    one.abs_diff(other) <= DEADLINE_GAP_MS_MAX || timeline.has_clock_jumped()
+                    one.abs_diff(other) <= DEADLINE_GAP_MS_MAX || may_be_shifted(key)
                 }
                 None => *deadline == other,
             };

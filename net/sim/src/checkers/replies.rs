@@ -110,7 +110,9 @@ pub(crate) fn check_errors(
             ) || has_long_script()
         }
         (Some(Failure::Unknown), _) => {
-            excuse(Excuse::UnknownOutcome, timeline.was_struck(case)) || is_slow_move()
+            excuse(Excuse::UnknownOutcome, timeline.was_struck(case))
+                || excuse(Excuse::TwoDrains, timeline.were_both_leaving(case))
+                || is_slow_move()
         }
         (Some(Failure::OutOfMemory), _) => {
             excuse(Excuse::LongReply, traits.asks_too_much) || is_full()

@@ -3,7 +3,8 @@
 use fulmar_node::Port;
 
 use super::{Client, Command, command};
-use crate::checkers::messages::Subscription;
+use crate::checkers::Case;
+use crate::checkers::messages::{Published, Subscription};
 use crate::plan::pick;
 
 const CHANNEL: &str = "news";
@@ -34,6 +35,15 @@ pub(super) async fn publish(client: &mut Client) -> Option<()> {
             }
             // A gap in the numbers would look like a lost message.
             replies[1].failure().is_none().then_some(())?;
+            let (publisher, case) = (
+                key.clone(),
+                Case::of_machine(connection.machine, since..client.now()),
+            );
+            client.scene.checkers().messages.published.push(Published {
+                publisher,
+                number,
+                case,
+            });
         }
     }
     Some(())
@@ -59,6 +69,9 @@ pub(super) async fn subscribe(client: &mut Client) -> Option<()> {
             let [kind, .., payload] = message.items() else {
                 panic!("a subscriber got {message:?}");
             };
+            subscription
+                .confirmed_at
+                .get_or_insert_with(|| client.now());
             if kind.text().ends_with(b"message") {
                 let text = String::from_utf8_lossy(payload.text()).into_owned();
                 let (key, number) = (text.split_once(' ')?.1.to_owned(), payload.number()?);
@@ -70,6 +83,14 @@ pub(super) async fn subscribe(client: &mut Client) -> Option<()> {
                 latest = Some((key, number));
             }
         }
+        client.scene.judge("messages", |checkers, now| {
+            subscription.check_arrived(
+                &checkers.messages,
+                connection.machine,
+                &checkers.timeline,
+                now,
+            )
+        });
         if let Some((key, number)) = latest
             && let [value] = reader.call(command!["MGET", key]).await?.items()
             && value.number().unwrap_or(0) < number

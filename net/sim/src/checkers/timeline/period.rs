@@ -79,7 +79,12 @@ impl Period {
     }
 
     pub(super) fn check_quorum(&mut self, members: u16) {
-        if self.silenced != 0 && 2 * (self.silenced & members).count_ones() >= members.count_ones()
+        // Either end of one cut has a quorum with the others.
+        let is_one_cut =
+            matches!(self.faults[..], [FaultKind::Cut { .. }]) && members.count_ones() >= 3;
+        if self.silenced != 0
+            && !is_one_cut
+            && 2 * (self.silenced & members).count_ones() >= members.count_ones()
         {
             self.silenced = u16::MAX;
         }
@@ -102,9 +107,16 @@ impl Period {
             FaultKind::Blackout | FaultKind::Adopt { .. } => false,
             _ => true,
         };
+        let is_harmful = |fault: &FaultKind| {
+            !matches!(
+                fault,
+                FaultKind::CoreStall { .. } | FaultKind::ClockJump { .. }
+            )
+        };
+        let harmful: Vec<_> = self.faults.iter().copied().filter(is_harmful).collect();
         self.has_reserve
-            && match self.faults[..] {
-                [fault] | [FaultKind::CoreStall { .. }, fault] => strikes_one(fault),
+            && match harmful[..] {
+                [fault] => strikes_one(fault),
                 [
                     FaultKind::Cut {
                         from,

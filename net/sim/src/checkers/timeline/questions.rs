@@ -83,12 +83,18 @@ impl Timeline {
                 .any(|period| period.faults.iter().any(|one| one.moves_ranges()))
     }
 
-    /// Whether a wall clock was ever set, which shifts the deadlines in snapshots.
-    pub(crate) fn has_clock_jumped(&self) -> bool {
-        self.periods
-            .iter()
-            .flat_map(|period| &period.faults)
-            .any(|fault| matches!(fault, FaultKind::ClockJump { .. }))
+    /// Whether its client's node, and another one with a primary of its keys, were both leaving.
+    pub(crate) fn were_both_leaving(&self, case: &Case) -> bool {
+        let is_leaving = |&machine: &usize| {
+            self.drained_at[machine].is_some_and(|at| {
+                self.periods_in(&case.span)
+                    .any(|period| period.span.contains(&at))
+            })
+        };
+        let leaving = (0..self.drained_at.len())
+            .filter(is_leaving)
+            .fold(0, |bits, machine| bits | 1 << machine);
+        leaving & case.machines != 0 && leaving & self.holders(case, false) & !case.machines != 0
     }
 
     /// Whether a wall clock was set, or set back, in that time.
