@@ -62,8 +62,8 @@ class Result:
                 and (ranges is None or sample.range in ranges)]
 
     def require_answered(self, context, when, since=0.0, until=float("inf"), ranges=None):
-        """Requires that no request failed. A time-out passes if the machine stalled around it. One in twenty may
-        have another cause, since a node can starve alone. With `--long` none passes."""
+        """Requires that no request failed. A time-out passes if the machine stalled around it, up to a third of all.
+        One in twenty may have another cause, since a node can starve alone. With `--long` none passes."""
         failures = self.failures(since, until, ranges)
         errors = [sample for sample in failures if sample.failure not in ("late", "no answer")]
         require(not errors, f"{len(errors)} errors {when}: {errors[:3]}")
@@ -72,6 +72,7 @@ class Result:
             start - TIMEOUT_SECONDS <= sample.due <= end + TIMEOUT_SECONDS for start, end in self.stalls)]
         for number, count in collections.Counter(unexplained).items():
             require(20 * count <= asked[number], f"range {number}: {count} of {asked[number]} timed out {when}")
+        require(3 * len(failures) <= asked.total(), f"{len(failures)} of {asked.total()} timed out {when}")
         context.target(not failures, f"{len(failures)} time-outs {when}: {failures[:3]}")
 
     def unserved(self, ranges, since, until=float("inf")):

@@ -64,6 +64,7 @@ def found_and_forgotten(context):
         for name, rate in zip((b"by-reads-per-second", b"by-writes-per-second"), rates):
             hot = pairs(listed[name])
             require(list(hot) == [HOT], f"{name}: {hot}")
+            require(rate / 10 < hot[HOT] < rate * 10, f"{name}: {hot[HOT]}, but {rate:.0f}")
             context.target(abs(hot[HOT] / rate - 1) < TOLERANCE, f"{name}: {hot[HOT]}, but {rate:.0f}")
         require(listed[b"by-reads-per-second"][1] > listed[b"by-writes-per-second"][1], str(listed))
         text = link.call("INFO", "hotkeys").decode()

@@ -1,5 +1,6 @@
 """Finds the checks that `--long` changes, so that a long run need not repeat the others."""
 
+import functools
 import inspect
 import os
 import re
@@ -7,13 +8,14 @@ import sys
 from typing import Any
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+source_of = functools.cache(inspect.getsource)
 
 
 def has_long_form(function: Any) -> bool:
     """Whether a check, or a helper that it names, asks its context for a size or a bound on speed."""
     reached = [function]
     for definition in reached:
-        source = inspect.getsource(definition)
+        source = source_of(definition)
         if re.search(r"context\.(long|target|patience)\b", source):
             return True
         module = sys.modules[definition.__module__]

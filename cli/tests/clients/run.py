@@ -41,6 +41,13 @@ SLOW = pathlib.Path(__file__).with_name("slow.txt")
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.."))
 
 
+def fraction(text):
+    part, count = map(int, text.split("/"))
+    if not 1 <= part <= count:
+        raise ValueError(text)
+    return part, count
+
+
 def parse_options(arguments):
     """The command line."""
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
@@ -48,7 +55,8 @@ def parse_options(arguments):
     parser.add_argument("--skip", action="append", default=[], help="part of names to leave out")
     parser.add_argument("--skip-slow", action="store_true", help="leave out the checks in slow.txt")
     parser.add_argument("--skip-short", action="store_true", help="leave out the checks that --long does not change")
-    parser.add_argument("--part", default="1/1", help="only the I-th of N equal shares, as I/N")
+    parser.add_argument("--skips-max", type=int, default=sys.maxsize, help="fail if more checks are skipped")
+    parser.add_argument("--part", default="1/1", type=fraction, help="only the I-th of N equal shares, as I/N")
     parser.add_argument("--configurations", choices=("one", "all"), default="one",
                         help="for each check; which one depends on its name and the seed")
     parser.add_argument("--server", default=os.path.join(ROOT, "target/release/fulmar"))
@@ -245,7 +253,7 @@ def main(arguments=None, module=None):
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     for name in [module] if module else modules():
         importlib.import_module(name)
-    part, parts_count = map(int, options.part.split("/"))
+    part, parts_count = options.part
     pairs = list(selected(options, module))[part - 1::parts_count]
     if options.list:
         print("\n".join(title_of(*pair) for pair in pairs))
@@ -263,7 +271,7 @@ def main(arguments=None, module=None):
         print(f"repeat with --seed {options.seed}")
     skipped = f", {counts['skip']} skipped" if counts["skip"] else ""
     print(f"{counts['ok']} passed, {counts['FAIL']} failed{skipped}")
-    return 1 if counts["FAIL"] or not counts["ok"] else 0
+    return 1 if counts["FAIL"] or not counts["ok"] or counts["skip"] > options.skips_max else 0
 
 
 if __name__ == "__main__":

@@ -76,7 +76,7 @@ def a_thousand_clients_on_three_nodes(context):
     with three_nodes(context) as cluster:
         owner = cluster.owner_of("page")
         with next(node for node in cluster.nodes if node is not owner).connect(30) as link:
-            for name, halfway, too_many_max in [("calm", lambda: None, 0), ("failover", owner.kill, 1)][not context.long:]:
+            for name, halfway, too_many_max in [("calm", lambda: None, 0), ("failover", owner.kill, 1)]:
                 stampede = Stampede(cluster.nodes, link, halfway)
                 asyncio.run(stampede.run())
                 context.note(f"{name}: {stampede.expiries + stampede.too_many} computations in {stampede.expiries} expiries")
