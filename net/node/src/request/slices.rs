@@ -2,16 +2,37 @@
 
 use fulmar_commands::SlicedCommand;
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Access, Outcome, ShardSet};
+use fulmar_shard::{Access, OVERDRAFT_BYTES_MAX, Outcome, ShardSet};
 
-use super::{Attempt, Client, Context, Event};
-use crate::shards::dispatch::with_sink;
+use super::{Attempt, Client, Context, Event, Halt};
+use crate::shards::dispatch::{WAIT_MS_MAX, with_sink};
 use crate::shards::message::ReplyForm;
 
 impl Client {
+    /// Thousands of leases take memory, too. If there is none, a read waits a while for those that are being sent.
+    fn await_earlier_replies(&mut self, context: &mut Context<'_, '_>) -> Attempt {
+        let (dispatcher, mut has_leases) = (&mut *context.dispatcher, false);
+        if dispatcher.process().budget.overdraft_bytes() > OVERDRAFT_BYTES_MAX {
+            context
+                .tokens
+                .for_each(|shard| has_leases |= shard.cache.stats().leased_bytes > 0);
+        }
+        let now = dispatcher.now().time;
+        if has_leases
+            && let waits @ Err(Halt::Wait(_)) =
+                dispatcher
+                    .memory
+                    .wait((context.id, &mut self.holding), WAIT_MS_MAX, now)
+        {
+            return waits;
+        }
+        self.holding.end_wait();
+        Ok(())
+    }
+
     /// Executes the next slice, and adds its time to `us`.
     pub(super) fn run_slice(
-        &self,
+        &mut self,
         sliced: &mut SlicedCommand,
         us: &mut u64,
         form: ReplyForm,
@@ -20,6 +41,9 @@ impl Client {
         let mask = sliced.shards_needed(context.dispatcher.placement());
         if !context.try_take(&mask) {
             return Err(Event::Turn.into());
+        }
+        if !sliced.is_begun() && !sliced.spec().is_write() {
+            self.await_earlier_replies(context)?;
         }
         let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
         // Keys that have moved since the last slice are not deleted here, since that would only remove a copy.

@@ -40,7 +40,7 @@ use fulmar_shard::{
 use self::batches::Outboxes;
 pub(crate) use self::cleanups::Cleanups;
 pub(crate) use self::long_scripts::{LongScript, LongScripts, RestOfQueue, ScriptOrigin};
-pub(crate) use self::memory::{FrameOf, Holding, Memory, Transit};
+pub(crate) use self::memory::{FrameOf, Holding, Memory, Transit, WAIT_MS_MAX};
 pub(crate) use self::replicas::{HeldReply, LargeWrites};
 use self::stats::SLOW_REPLY_BYTES;
 use self::upkeep::{AppliedSettings, shard_bytes};

@@ -25,7 +25,7 @@ const TRANSIT_DIVISOR: usize = 8;
 /// A client loses its turn when it has not used it for this long.
 const TURN_MS: u64 = 200;
 /// How long a client waits for memory before its command is refused.
-const WAIT_MS_MAX: u64 = 5_000;
+pub(crate) const WAIT_MS_MAX: u64 = 5_000;
 /// After a wait this long, clients that hold much and make no progress are disconnected.
 const STARVING_MS: u64 = 1_000;
 
