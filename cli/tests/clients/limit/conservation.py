@@ -198,7 +198,7 @@ def a_pop_is_refused_if_its_clients_node_has_no_room(context):
             pipeline(owner, [("SETRANGE", f"{far}text", 30_000_000, "t"), *[("RPUSH", far, "e" * 10_000)] * 3_000])
             time.sleep(0.3)
             takers = [("LPOP", far, 3_000), ("BLMPOP", 1, 1, far, "LEFT", "COUNT", 3_000), ("GETDEL", f"{far}text")]
-            takers += [("SET", f"{far}text", "x", "GET"), ("SORT", far, "ALPHA")]
+            takers += [("SET", f"{far}text", "x", "GET"), ("SORT", far, "ALPHA"), ("SORT", far, "BY", "stores")]
             for taker, way in itertools.product(takers, (alone, in_transaction, in_script)):
                 reply = way(link, [taker], (far, f"{far}text"))
                 require(has_error(reply) and "OOM" in str(reply), f"{way.__name__}, {taker}: {str(reply)[:80]}")

@@ -132,16 +132,18 @@ impl CommandSpec {
     /// Whether a command on data may reply with what is stored.
     #[inline]
     pub fn returns_data(&self, args: &[&[u8]]) -> bool {
+        let has = |first, option: &[u8]| {
+            args.iter()
+                .skip(first)
+                .any(|word| word.eq_ignore_ascii_case(option))
+        };
         match self.id {
-            CommandId::SET => args
-                .iter()
-                .skip(3)
-                .any(|word| word.eq_ignore_ascii_case(b"GET")),
-            _ if self.is_taker && matches!(self.group, Group::Generic | Group::Geo) => {
-                !args.iter().skip(2).any(|word| {
-                    word.get(..5)
-                        .is_some_and(|start| start.eq_ignore_ascii_case(b"STORE"))
-                })
+            CommandId::SET => has(3, b"GET"),
+            _ if self.is_taker
+                && self.is_write()
+                && matches!(self.group, Group::Generic | Group::Geo) =>
+            {
+                !has(2, b"STORE") && !has(2, b"STOREDIST")
             }
             _ => self.is_taker || self.scope == Scope::Script || !self.is_write(),
         }
