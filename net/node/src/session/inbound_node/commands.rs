@@ -84,7 +84,11 @@ impl InboundNodeSession {
         };
         let mut slices = Slices::new();
         forward.collect(&mut slices);
-        self.run(forwarded, slices.as_slice(), context)
+        let stop = self.run(forwarded, slices.as_slice(), context);
+        if stop.is_none() {
+            self.reply_room = ReplyRoom::UNLIMITED;
+        }
+        stop
     }
 
     // --- commands in several frames ---
@@ -189,7 +193,7 @@ impl InboundNodeSession {
         let forwarded = ForwardedCommand {
             request: assembly.request,
             head: assembly.head,
-            room: self.reply_room,
+            room: std::mem::replace(&mut self.reply_room, ReplyRoom::UNLIMITED),
         };
         match assembly.refusal {
             Some(Refusal::TooLong) => put_status(
@@ -210,7 +214,7 @@ impl InboundNodeSession {
             .is_none()
             .then(|| assembly.with_args(|args| self.run(forwarded, args, context)))?;
         if stop.is_some() {
-            self.complete = Some(assembly);
+            (self.complete, self.reply_room) = (Some(assembly), forwarded.room);
         }
         stop
     }
@@ -219,19 +223,6 @@ impl InboundNodeSession {
 
     /// Executes a command. If this must stop before it, returns why.
     fn run(
-        &mut self,
-        forwarded: ForwardedCommand,
-        args: &[&[u8]],
-        context: &mut Context<'_, '_>,
-    ) -> Option<Stop> {
-        let stop = self.run_or_defer(forwarded, args, context);
-        if stop.is_none() {
-            self.reply_room = ReplyRoom::UNLIMITED;
-        }
-        stop
-    }
-
-    fn run_or_defer(
         &mut self,
         forwarded: ForwardedCommand,
         args: &[&[u8]],
