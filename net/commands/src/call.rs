@@ -141,7 +141,8 @@ impl<'c> Call<'c> {
 
     /// Refuses a reply of this length if its reader has no memory for it: a script, or another node.
     pub(crate) fn require_reader_room(&self, bytes: usize) -> Replied {
-        (bytes < LEASED_BYTES_MIN || self.reply.memory_for(bytes, 0) < usize::MAX)
+        self.reply
+            .can_deliver(bytes, 0)
             .then_some(())
             .ok_or(CommandError::OutOfMemory)
     }

@@ -4,7 +4,7 @@
 //! being written. So these only copy from or to a recording.
 
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{LEASED_BYTES_MIN, ValueSink};
+use fulmar_shard::ValueSink;
 
 use crate::answer;
 
@@ -90,8 +90,7 @@ impl Recording {
 
     /// Whether a sink can deliver it.
     pub(crate) fn fits(&self, reply: &dyn ValueSink) -> bool {
-        self.bytes_count() < LEASED_BYTES_MIN
-            || reply.memory_for(self.bytes_count(), self.parts.len()) < usize::MAX
+        reply.can_deliver(self.bytes_count(), self.parts.len())
     }
 
     pub(crate) fn is_cut(&self) -> bool {

@@ -46,6 +46,11 @@ pub trait ValueSink: ReplySink {
         bytes
     }
 
+    /// Whether it can deliver such a reply. A short one is never refused.
+    fn can_deliver(&self, bytes: usize, values_count: usize) -> bool {
+        bytes < LEASED_BYTES_MIN || self.memory_for(bytes, values_count) < usize::MAX
+    }
+
     /// Whether [`bulk_leased`](Self::bulk_leased) may be called.
     fn takes_leases(&self) -> bool {
         false

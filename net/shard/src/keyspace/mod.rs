@@ -10,7 +10,7 @@ mod items;
 mod long_read;
 mod walk;
 
-use fulmar_engine::{Attributes, Database, Expiry, Key};
+use fulmar_engine::{Attributes, Database, Expiry, Item, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 
@@ -257,7 +257,7 @@ impl<'s> Keyspace<'s> {
             }
             return Ok(Some(false));
         };
-        let expiry = item.deadline().map_or(Expiry::Never, Expiry::At);
+        let expiry = expiry_of(&item);
         let attributes = Attributes::with_flags(item.attributes().client_flags);
         let kind = item.collection().map(|collection| collection.kind());
         if !replaces && self.entry_in(database, to).exists() {
@@ -303,6 +303,10 @@ impl<'s> Keyspace<'s> {
         let (shard, key): (_, Key<'k>) = self.shards.locate(key);
         Entry::new(shard, key.in_database(database), self.now)
     }
+}
+
+pub(crate) fn expiry_of(item: &Item<'_>) -> Expiry {
+    item.deadline().map_or(Expiry::Never, Expiry::At)
 }
 
 fn reserve(

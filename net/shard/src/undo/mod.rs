@@ -17,6 +17,7 @@ use fulmar_engine::{
 };
 use hashbrown::HashTable;
 
+use crate::keyspace::expiry_of;
 use crate::replica::{ChangesEncoder, ElementChange};
 
 /// The most records whose memory is kept for the next script.
@@ -320,8 +321,4 @@ impl UndoLog {
         self.recorded.has_overflowed |= self.bytes_count + bytes > self.bytes_max;
         !self.recorded.has_overflowed
     }
-}
-
-fn expiry_of(item: &Item<'_>) -> Expiry {
-    item.deadline().map_or(Expiry::Never, Expiry::At)
 }

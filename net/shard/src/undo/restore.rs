@@ -3,7 +3,8 @@
 use fulmar_engine::{Attributes, Key};
 use fulmar_protocol::CommandError;
 
-use super::{Edits, Record, Whole, expiry_of};
+use super::{Edits, Record, Whole};
+use crate::keyspace::expiry_of;
 use crate::{Content, Entry, KeyEvent, Now, Shard};
 
 const EVENT: Option<KeyEvent> = Some(KeyEvent::Restore);
