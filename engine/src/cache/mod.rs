@@ -149,7 +149,7 @@ pub enum End {
     Evicted,
 }
 
-type Listener = Box<dyn Fn(Database, &[u8], End) + Send>;
+type Listener = Box<dyn Fn(&Key<'_>, End) + Send>;
 
 impl Cache {
     /// An empty cache. Maps the arena's address space; memory follows as items come.
@@ -217,7 +217,8 @@ impl Cache {
         if let Some(listener) = &self.listener {
             let (database, _) = Database::of_range(range);
             if database.0 < self.config.databases_count && !self.slab.meta(handle).is_hidden() {
-                listener(database, self.item(handle).key(), end);
+                let key = self.item(handle).key();
+                listener(&Key::new(key, range, self.config.hasher.hash(key)), end);
             }
         }
     }

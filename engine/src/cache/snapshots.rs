@@ -71,7 +71,6 @@ struct Snapshot {
     bytes: usize,
     read_at: Time,
     is_edited: bool,
-    edits_count: u64,
 }
 
 impl Snapshot {
@@ -192,7 +191,6 @@ impl Snapshots {
         self.are_edited = false;
         for one in &mut self.all {
             one.is_edited = key.is_some_and(|key| one.is_of(key));
-            one.edits_count += u64::from(one.is_edited);
             self.are_edited |= one.is_edited;
         }
     }
@@ -208,8 +206,7 @@ impl Snapshots {
     #[cold]
     pub(super) fn note_removed(&mut self, collection: &Collection<'_>, ranks: Range<usize>) {
         if ranks.len() > SAVED_AT_ONCE_MAX {
-            self.all
-                .retain(|one| !one.is_edited || one.ranks.is_empty());
+            self.all.retain(|one| !one.is_edited);
             return;
         }
         for rank in ranks.rev() {
@@ -265,7 +262,6 @@ impl Cache {
             bytes: 0,
             read_at: now,
             is_edited: false,
-            edits_count: 0,
         });
         id
     }
@@ -293,14 +289,6 @@ impl Cache {
         snapshot.read_at = now;
         self.snapshots.all.push(snapshot);
         Progress::More
-    }
-
-    /// The number of calls that have opened a snapshot's collection for editing; `None` if it was given up. This counts
-    /// as a read, so a snapshot of no ranks tells its owner whether it has missed a change.
-    pub fn snapshot_edits_count(&mut self, id: SnapshotId, now: Time) -> Option<u64> {
-        let snapshot = self.snapshots.all.iter_mut().find(|one| one.id == id)?;
-        snapshot.read_at = now;
-        Some(snapshot.edits_count)
     }
 
     /// Ends a snapshot early.

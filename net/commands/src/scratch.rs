@@ -114,7 +114,7 @@ impl Scratch {
 
     /// The number of its keys.
     pub fn keys_count(&self) -> usize {
-        self.shard.cache.len()
+        self.shard.cache().len()
     }
 
     /// Passes each key to `take`, database by database.
@@ -125,7 +125,7 @@ impl Scratch {
         &self,
         mut take: impl FnMut(Entry, Exported) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (cache, mut result) = (&self.shard.cache, Ok(()));
+        let (cache, mut result) = (self.shard.cache(), Ok(()));
         for database in (0..DATABASES_COUNT_MAX)
             .map(Database)
             .filter(|&one| cache.database_len(one) > 0)

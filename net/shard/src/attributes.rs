@@ -1,25 +1,22 @@
-//! A string's attributes: how they are encoded for snapshots and replicas, and changed without its value.
+//! A string's attributes, encoded for snapshots and replicas.
 //!
 //! ```text
 //! present u8 | [client flags] | [version] | [freshness | its ms | ms left of the lock]
 //! ```
 //! The numbers are LEB128. A snapshot's record has `present` in its first byte.
 
-use fulmar_engine::{Attributes, Expiry, Freshness, Item, Key, Time, Version};
+use fulmar_engine::{Attributes, Freshness, Item, Time, Version};
 use fulmar_protocol::CommandError;
 
-use crate::key_events::KeyEvent;
-use crate::keyspace::failure;
-use crate::replica::{ChangesEncoder, Logged};
+use crate::Shard;
 use crate::snapshot::{number, put_number};
-use crate::{Now, Shard};
 
 const HAS_CLIENT_FLAGS: u8 = 0x20;
 const HAS_VERSION: u8 = 0x40;
 const HAS_STATE: u8 = 0x80;
 /// All bits of `present`.
 pub(crate) const PRESENT: u8 = HAS_CLIENT_FLAGS | HAS_VERSION | HAS_STATE;
-const ENCODED_BYTES_MAX: usize = 32;
+pub(crate) const ENCODED_BYTES_MAX: usize = 32;
 
 /// Encoded attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,42 +107,6 @@ impl Shard {
         const TEXT: &str = "client flags, versions and GUARD need format level 2: upgrade all nodes, and remove --format-level";
         let level = self.collection_effect_bytes_max();
         level.map(drop).map_err(|_| CommandError::Other(TEXT))
-    }
-
-    /// Changes the attributes and the deadline of a live or hidden string. Without an `event` that is no write for
-    /// clients, and only replicas, snapshots and waiters learn of it.
-    pub(crate) fn set_attributes(
-        &mut self,
-        key: &Key<'_>,
-        (expiry, attributes): (Expiry, Attributes),
-        event: Option<KeyEvent>,
-        now: Now,
-    ) -> Result<(), CommandError> {
-        self.require_attributes()?;
-        self.undo_log.save_value(&self.cache, key, now.time);
-        let item = self.cache.peek_any(key, now.time);
-        let before = item.and_then(|item| self.stamp_of(&item, ENCODED_BYTES_MAX));
-        if before.is_none() {
-            self.pin_if_sending(key, now);
-        }
-        if !(self.cache.set_attributes(key, expiry, attributes, now.time))
-            .map_err(failure::store)?
-        {
-            return Ok(());
-        }
-        if event.is_some() {
-            self.tell_observers(key, (event, false), None, now);
-        } else if self.is_observed {
-            (self.saver.iter_mut()).for_each(|saver| saver.note_write(key, None, &mut self.cache));
-            self.waiters.tell(key, &self.cache, now.time);
-        }
-        let mut changes = Vec::new();
-        if let Some(item) = before.and_then(|_| self.cache.peek_any(key, now.time)) {
-            ChangesEncoder(&mut changes).attributes(&encode(&item, now.time));
-        }
-        let before = before.filter(|_| !changes.is_empty());
-        self.log_write(key, Logged::Effect(before, &changes), now);
-        Ok(())
     }
 }
 

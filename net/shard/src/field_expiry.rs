@@ -29,7 +29,7 @@ impl Shard {
 
     /// Returns the number of fields. Even with a `count_max` of 0 the hash learns where it has none any more.
     fn remove_expired(&mut self, key: &Key<'_>, count_max: usize, now: Now) -> usize {
-        self.begin_command();
+        self.begin_command(now);
         self.cache.leave_untouched(true);
         let kind = (CollectionType::Hash, Some(KeyEvent::HExpired));
         let removed = self.edit_collection(key, kind, now, |edit| {

@@ -3,9 +3,6 @@
 //! A shard does not know the subscribers: it calls a listener.
 
 use std::fmt;
-use std::sync::Arc;
-
-use fulmar_engine::Database;
 
 /// An event of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,9 +74,6 @@ pub enum KeyEvent {
     Evicted,
     KeyMiss,
 }
-
-/// Is called with each event, the key and its database.
-pub type KeyListener = Arc<dyn Fn(KeyEvent, Database, &[u8]) + Send + Sync>;
 
 impl KeyEvent {
     /// Redis's name for it.

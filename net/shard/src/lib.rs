@@ -8,9 +8,7 @@
 //! ```
 //!
 //! Invariants:
-//! 1. All writes of values and deadlines, and all deletions by clients, go through [`Keyspace`], so that
-//!    watched keys and the replication log notice them. Writes that other nodes send as primaries go through
-//!    [`ShardStore`].
+//! 1. Keys are written only through [`Keyspace`] and [`ShardStore`], and each write emits a [`Change`].
 //! 2. Leases of long values in a reply are given back by the caller.
 #![forbid(unsafe_code)]
 
@@ -18,20 +16,17 @@ mod attributes;
 mod balance;
 mod balancer;
 mod budget;
-mod changes;
-mod collection_edit;
-mod copies;
+mod change;
 mod databases;
 mod delayed_flush;
 mod digests;
-mod edit;
+mod engine_access;
 mod field_expiry;
 mod hot_keys;
 mod key_events;
 mod keyspace;
 mod listed_keys;
 mod memcached_counts;
-mod moves;
 mod now;
 mod prefetch;
 mod random;
@@ -45,6 +40,7 @@ mod shard_set;
 pub mod snapshot;
 mod stats;
 pub mod survey;
+mod transfer;
 mod undo;
 mod value_sink;
 mod waiters;
@@ -52,19 +48,17 @@ mod watch;
 
 pub use balancer::Balancer;
 pub use budget::{Budget, Charge, Claim, Engines, Held, OVERDRAFT_BYTES_MAX, Shortage};
-pub use changes::{Change, ChangeListener};
-pub use collection_edit::CollectionEdit;
+pub use change::{Cause, Change, CollectionEdit, Edit, Effect, Extent, Listener};
 pub use databases::Databases;
 pub use delayed_flush::DelayedFlush;
 pub use digests::{Digests, parse_ranges};
-pub use edit::{Edit, Extent};
 pub use fulmar_cluster::ShardIndex;
 pub use fulmar_engine::{
     Attributes, Collection, CollectionType, Database, Direction, Element, Expiry, FieldDeadline,
     Freshness, Item, ItemValue as StringValue, Key, Progress, Put, Text, Time, Version,
 };
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
-pub use key_events::{KeyEvent, KeyEventClasses, KeyListener};
+pub use key_events::{KeyEvent, KeyEventClasses};
 pub use keyspace::{
     ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, Purpose, SCAN_COUNT_MAX, ScanPart,
     Value,

@@ -1,9 +1,8 @@
 //! The replication of a shard.
 //!
-//! Commands append to the log of writes ([`Shard::note_write`](crate::Shard)). Writes that other nodes send
+//! The changes that commands make are appended to the log. Writes that other nodes send
 //! as primaries are applied through [`ShardStore`].
 
-mod changes;
 mod pieces;
 mod pins;
 mod store;
@@ -12,17 +11,12 @@ use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
 use fulmar_cluster::{Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Item, Key, KeyHasher};
-
-use crate::{Now, Shard};
-
-pub(crate) use changes::{
-    ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges, WRITE_HEADER_BYTES,
-    apply_effect, changes_deadline, overwrite_chain,
-};
-pub(crate) use pieces::{Member, cursor_after, encode_elements, encode_members};
+use pieces::Arriving;
 use pins::Pins;
+
+use crate::{Change, Effect, Now, Shard};
+
 pub use store::ShardStore;
-use store::Stage;
 
 /// A command is a large write if followers must be sent this much for it, which takes some turns.
 const LARGE_WRITE_BYTES: usize = 4 << 20;
@@ -34,7 +28,7 @@ pub(crate) struct Replica {
     pub(crate) replication: Replication,
     hasher: KeyHasher,
     /// Long values that are arriving, by the number of their stage.
-    stages: Vec<Option<Stage>>,
+    stages: Vec<Option<Arriving>>,
     pins: Pins,
     /// The hash of the key that the present command has logged last.
     last_logged: Option<u64>,
@@ -44,41 +38,38 @@ pub(crate) struct Replica {
     last_large_write: LogOffset,
 }
 
-/// How a write is logged.
-#[derive(Clone, Copy)]
-pub(crate) enum Logged<'a> {
-    /// The key is gone.
-    Deleted,
-    /// Its value is too short to have a stamp.
-    Short,
-    /// The key's whole value is sent, and may be long.
-    Whole,
-    /// These changes to the value with this stamp are sent; without a stamp, the whole value.
-    Effect(Option<Stamp>, &'a [u8]),
-}
-
 impl Replica {
+    /// Appends a change to the log.
+    #[inline(always)]
+    pub(crate) fn log(&mut self, change: Change<'_>, cache: &mut Cache, now: Now) {
+        match change {
+            Change::Key(key, _, effect) => self.log_write(cache, key, effect, now),
+            Change::Flush(_) => self.replication.log_flush_all(now.cluster_time()),
+            Change::Boundary => {
+                self.replication.begin_command();
+                self.command_bytes = 0;
+            }
+            Change::Event(..) | Change::Swap(_) | Change::AllShards | Change::Range(_) => {}
+        }
+    }
+
     /// Not inlined, since it would make the code of every write larger, and a single node does not need it.
     #[inline(never)]
-    pub(crate) fn log_write(
-        &mut self,
-        cache: &mut Cache,
-        key: &Key<'_>,
-        logged: Logged<'_>,
-        now: Now,
-    ) {
+    fn log_write(&mut self, cache: &mut Cache, key: &Key<'_>, effect: Effect<'_>, now: Now) {
         let (range, bytes, time) = (range_of(key), key.bytes(), now.cluster_time());
         self.last_logged = Some(key.hash());
-        let stamp = match logged {
-            Logged::Deleted => return self.replication.log_deletion(range, bytes, time),
-            Logged::Short => self.replication.log_change(range, bytes, time).and(None),
-            Logged::Whole | Logged::Effect(None, _) => {
+        let stamp = match effect {
+            Effect::Deleted | Effect::Missing => {
+                return self.replication.log_deletion(range, bytes, time);
+            }
+            Effect::Short => self.replication.log_change(range, bytes, time).and(None),
+            Effect::Whole | Effect::Edited(None, _) => {
                 self.command_bytes += cache
                     .peek_any(key, now.time)
                     .map_or(0, |item| bytes_to_send(&item));
                 self.replication.log_change(range, bytes, time)
             }
-            Logged::Effect(Some(before), changes) => {
+            Effect::Edited(Some(before), changes) => {
                 self.command_bytes += changes.len();
                 let deadline = cache
                     .peek_any(key, now.time)
@@ -95,10 +86,6 @@ impl Replica {
     pub(crate) fn note_read(&mut self, key: &Key<'_>) {
         self.replication
             .note_read(range_of(key), key.bytes(), key.hash());
-    }
-
-    pub(crate) fn log_flush_all(&mut self, now: Now) {
-        self.replication.log_flush_all(now.cluster_time());
     }
 }
 
@@ -132,12 +119,9 @@ impl Shard {
     ) -> Option<R> {
         let Self {
             cache,
-            watches,
-            waiters,
-            changes,
+            consumers,
             replica,
             budget,
-            saver,
             ..
         } = self;
         let Replica {
@@ -149,10 +133,7 @@ impl Shard {
         } = replica.as_deref_mut()?;
         let mut store = ShardStore {
             cache,
-            watches,
-            waiters,
-            changes: changes.as_ref(),
-            saver: saver.as_deref_mut(),
+            consumers,
             stages,
             budget: budget.as_ref(),
             pins,
@@ -163,15 +144,6 @@ impl Shard {
         let result = act(replication, &mut store);
         pins.release_unused(cache);
         Some(result)
-    }
-
-    /// Notes that a command, a script or a transaction begins, whose writes followers should get together.
-    #[inline]
-    pub fn begin_command(&mut self) {
-        if let Some(replica) = &mut self.replica {
-            replica.replication.begin_command();
-            replica.command_bytes = 0;
-        }
     }
 
     /// Where the last command ends in the log, if it was a large write.

@@ -4,50 +4,34 @@ use std::sync::Arc;
 
 use fulmar_cluster::replication::Role;
 use fulmar_cluster::{NodeId, Range, RangeSet, ShardIndex};
-use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
-use fulmar_engine::{
-    Cache, Chain, Config, ConfigError, Database, End, Expiry, IncrError, Key, StoreError, Time,
-};
+use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
 
-use crate::changes::{Change, ChangeListener};
-use crate::copies::Copies;
+use crate::change::Consumers;
 use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
-use crate::key_events::{KeyEvent, KeyListener};
-use crate::replica::{Logged, Replica};
-use crate::snapshot::{Fit, Saver, Staged};
-use crate::survey::{Survey, Touch};
+use crate::replica::Replica;
+use crate::snapshot::{Fit, Staged};
+use crate::survey::Survey;
+use crate::transfer::CopyTarget;
 use crate::undo::UndoLog;
-use crate::waiters::Waiters;
-use crate::watch::{WatchToken, Watches, WatchesFull};
-use crate::{Budget, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats};
+use crate::watch::{WatchToken, WatchesFull};
+use crate::{
+    Budget, Change, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats,
+};
 
 /// The most bytes of scratch space that are kept between commands.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 
 /// The state of one core. It has a single owner, and uses neither clock nor socket.
-///
-/// [`cache`](Self::cache) may be used directly to look at items. Reads that count as uses, writes of values
-/// and deadlines, and deletions go through [`Keyspace`](crate::Keyspace), which also informs watched keys,
-/// the log and the listeners.
 pub struct Shard {
-    /// The engine.
-    pub cache: Cache,
+    pub(crate) cache: Cache,
     /// What the running script has changed.
     pub undo_log: UndoLog,
-    pub(crate) watches: Watches,
-    /// The listener for key events.
-    listener: Option<KeyListener>,
-    /// The listener for changed keys.
-    pub(crate) changes: Option<ChangeListener>,
-    /// There is a listener, a watched key, a waiter or a saver. This is the only flag that a write has to check.
-    pub(crate) is_observed: bool,
-    hot_keys: HotKeys,
+    pub(crate) consumers: Consumers,
+    pub(crate) hot_keys: HotKeys,
     pub(crate) survey: Survey,
-    pub(crate) copies: Copies,
-    pub(crate) waiters: Waiters,
+    pub(crate) copy_targets: Vec<CopyTarget>,
     pub(crate) replica: Option<Box<Replica>>,
-    pub(crate) saver: Option<Box<Saver>>,
     /// While a snapshot is loaded: the values of which parts have come.
     pub(crate) staged: Vec<Staged>,
     /// What of that snapshot has found no room.
@@ -111,16 +95,11 @@ impl Shard {
         Ok(Self {
             cache: Cache::new(config)?,
             undo_log: UndoLog::default(),
-            watches: Watches::default(),
-            listener: None,
-            changes: None,
-            is_observed: false,
+            consumers: Consumers::default(),
             hot_keys: HotKeys::new(0, seed),
             survey: Survey::OFF,
-            copies: Copies::default(),
-            waiters: Waiters::default(),
+            copy_targets: Vec::new(),
             replica: None,
-            saver: None,
             staged: Vec::new(),
             fit: Fit::default(),
             is_frozen: false,
@@ -239,7 +218,7 @@ impl Shard {
             databases: { 0..self.cache.databases_count() }
                 .map(|number| self.count_keys(Database(number), now))
                 .collect(),
-            watched_keys: self.watches.keys_count() as u64,
+            watched_keys: self.consumers.watches.keys_count() as u64,
             replication: self.replication_stats(now),
             hot_keys: self.hot_keys.hot().collect(),
             memcached: self.memcached_counts,
@@ -259,166 +238,29 @@ impl Shard {
     /// [`WatchesFull`].
     pub fn watch(&mut self, key: &Key<'_>, now: Now) -> Result<WatchToken, WatchesFull> {
         let exists = self.cache.peek(key, now.time).is_some();
-        let watched = self.watches.watch(self.index, key, exists);
-        self.note_observers();
+        let watched = self.consumers.watches.watch(self.index, key, exists);
+        self.consumers.refresh();
         watched
-    }
-
-    /// Calls `listener` with all key events from now on; `None`: no longer.
-    pub fn set_key_listener(&mut self, listener: Option<KeyListener>) {
-        self.listener = listener;
-        self.update_end_listener();
-    }
-
-    /// Whether there is a listener for key events.
-    pub fn has_key_listener(&self) -> bool {
-        self.listener.is_some()
-    }
-
-    /// Registers with the engine for keys that expire or are evicted, if there is a listener.
-    pub(crate) fn update_end_listener(&mut self) {
-        let (listener, changes) = (self.listener.clone(), self.changes.clone());
-        let is_heard = listener.is_some() || changes.is_some();
-        let tell = move |database: Database, key: &[u8], end: End| {
-            let event = match end {
-                End::Expired => KeyEvent::Expired,
-                End::Evicted => KeyEvent::Evicted,
-            };
-            listener
-                .iter()
-                .for_each(|listener| listener(event, database, key));
-            changes.iter().for_each(|changes| changes(Change::End(key)));
-        };
-        self.cache
-            .set_end_listener(is_heard.then(|| Box::new(tell) as Box<_>));
-        self.note_observers();
-    }
-
-    pub(crate) fn note_observers(&mut self) {
-        let is_heard = self.listener.is_some() || self.changes.is_some() || self.saver.is_some();
-        self.is_observed = is_heard || self.watches.keys_count() > 0 || !self.waiters.is_empty();
-    }
-
-    /// Reports an event of a key to the listener.
-    #[inline]
-    pub(crate) fn report(&self, event: KeyEvent, key: &Key<'_>) {
-        if self.is_observed
-            && let Some(listener) = &self.listener
-        {
-            listener(event, key.database(), key.bytes());
-        }
-    }
-
-    /// Whether a write creates its key. Only checked if there is a listener for events.
-    #[cold]
-    pub(crate) fn is_new(&self, key: &Key<'_>, now: Now) -> bool {
-        self.listener.is_some() && self.cache.peek(key, now.time).is_none()
     }
 
     /// Whether the key of `token` was written, created or removed since it was watched.
     pub fn is_dirty(&self, token: &WatchToken, now: Now) -> bool {
         debug_assert_eq!(token.shard(), self.index);
-        self.watches.is_dirty(token, &self.cache, now.time)
+        self.consumers
+            .watches
+            .is_dirty(token, &self.cache, now.time)
     }
 
     /// The key of `token`.
     pub fn watched_key(&self, token: &WatchToken) -> &[u8] {
-        self.watches.key(token)
+        self.consumers.watches.key(token)
     }
 
     /// Ends the watch of a key.
     pub fn unwatch(&mut self, token: WatchToken) {
         debug_assert_eq!(token.shard(), self.index);
-        self.watches.unwatch(&token);
-        self.note_observers();
-    }
-
-    /// To be called before a key is replaced or deleted.
-    #[inline(always)]
-    pub(crate) fn prepare_to_replace(&mut self, key: &Key<'_>, now: Now) {
-        self.undo_log.save_value(&self.cache, key, now.time);
-        self.pin_if_sending(key, now);
-    }
-
-    /// Stores a value; a chain is freed if that fails. Without an `event` the caller reports one.
-    #[inline(always)]
-    pub(crate) fn store(
-        &mut self,
-        event: Option<KeyEvent>,
-        key: &Key<'_>,
-        content: Content<'_>,
-        expiry: Expiry,
-        now: Now,
-    ) -> Result<(), StoreError> {
-        // A command without an event moves or restores a value, which always creates its key.
-        let is_new = self.is_observed && (event.is_none() || self.is_new(key, now));
-        self.prepare_to_replace(key, now);
-        let may_be_chain = match content {
-            Content::Bytes(bytes) => {
-                self.cache.set(key, bytes, expiry, now.time)?;
-                key.bytes().len() + bytes.len() > INLINE_ITEM_BYTES_MAX / 2
-            }
-            Content::Chain(staged) => {
-                debug_assert_eq!(staged.shard, self.index);
-                self.cache.set_chain(key, staged.chain, expiry, now.time)?;
-                true
-            }
-        };
-        let logged = if may_be_chain {
-            Logged::Whole
-        } else {
-            Logged::Short
-        };
-        self.note_write(key, (event, is_new), logged, now);
-        self.report_deadline(event, key, expiry, now);
-        Ok(())
-    }
-
-    /// Reports the deadline of a value that was stored with this event.
-    #[inline(always)]
-    pub(crate) fn report_deadline(
-        &self,
-        event: Option<KeyEvent>,
-        key: &Key<'_>,
-        expiry: Expiry,
-        now: Now,
-    ) {
-        if let (Some(KeyEvent::Set), Expiry::At(deadline)) = (event, expiry) {
-            self.report(KeyEvent::Expire, key);
-            if deadline <= now.time {
-                self.report(KeyEvent::Expired, key);
-            }
-        }
-    }
-
-    /// Deletes a key; true if it existed.
-    ///
-    /// It is logged in any case: the key may have been evicted here but still exist in copies.
-    #[inline]
-    pub(crate) fn delete(&mut self, key: &Key<'_>, now: Now) -> bool {
-        let was_there = self.delete_silently(key, now);
-        if was_there {
-            self.report(KeyEvent::Del, key);
-        }
-        was_there
-    }
-
-    /// The same without an event, which the caller reports.
-    #[inline]
-    pub(crate) fn delete_silently(&mut self, key: &Key<'_>, now: Now) -> bool {
-        self.prepare_to_replace(key, now);
-        let was_there = self.cache.delete(key, now.time);
-        self.hot_keys.note(Use::Write, key);
-        self.survey.note(Touch::Write, key, &self.cache, now.time);
-        self.log_write(key, Logged::Deleted, now);
-        if was_there {
-            self.note_change(key);
-        }
-        // Some wait for a hidden item.
-        if self.is_observed {
-            self.waiters.tell(key, &self.cache, now.time);
-        }
-        was_there
+        self.consumers.watches.unwatch(&token);
+        self.consumers.refresh();
     }
 
     /// The databases that clients can select.
@@ -427,47 +269,6 @@ impl Shard {
             count: self.cache.databases_count(),
             is_clustered: self.replica.is_some(),
         }
-    }
-
-    /// Swaps the keys of two databases.
-    pub(crate) fn swap_databases(&mut self, databases: [Database; 2], now: Now) {
-        let [one, two] = databases;
-        if one != two {
-            self.watches
-                .bump_databases(databases, &self.cache, now.time);
-            self.undo_log.give_up();
-            self.swap_labels(databases);
-            self.cache.swap_databases(one, two);
-            self.waiters.tell_all(&self.cache, now.time);
-        }
-    }
-
-    /// Deletes all keys of a database.
-    pub(crate) fn flush_database(&mut self, database: Database, now: Now) {
-        if self.replica.is_some() {
-            return self.flush(now);
-        }
-        self.renew_label(database);
-        self.undo_log.give_up();
-        self.cache.flush_database(database);
-        if self.cache.is_empty() {
-            self.survey.reset(true);
-        }
-        self.waiters.tell_all(&self.cache, now.time);
-        self.budget.iter().for_each(|budget| budget.note_unused());
-    }
-
-    /// Deletes all keys.
-    pub(crate) fn flush(&mut self, now: Now) {
-        if let Some(replica) = &mut self.replica {
-            replica.log_flush_all(now);
-        }
-        (0..self.cache.databases_count()).for_each(|number| self.renew_label(Database(number)));
-        self.undo_log.give_up();
-        self.cache.flush();
-        self.survey.reset(true);
-        self.waiters.tell_all(&self.cache, now.time);
-        self.budget.iter().for_each(|budget| budget.note_unused());
     }
 
     /// Sets the number of accesses per second that make a key hot; 0: no key is.
@@ -494,14 +295,14 @@ impl Shard {
     pub fn tick(&mut self, now: Now) {
         let may_write = self.can_write_all() && self.reservations.is_empty();
         if may_write && self.delayed_flush.take_due(now) {
-            self.begin_command();
-            self.flush_database(Database::FIRST, now);
-            self.note_all_changed();
+            self.begin_command(now);
+            self.flush(Some(Database::FIRST), now);
+            self.emit(|| Change::AllShards, now);
         }
-        self.drop_idle_copies(now.time);
+        self.drop_idle_transfers(now.time);
         self.reservations.tick(now.time);
-        self.waiters.tick(&self.cache, now.time);
-        self.note_observers();
+        self.consumers.waiters.tick(&self.cache, now.time);
+        self.consumers.refresh();
         self.hot_keys.advance(now.time);
     }
 
@@ -512,68 +313,6 @@ impl Shard {
         if let Some(replica) = &mut self.replica {
             replica.note_read(key);
         }
-    }
-
-    /// Informs watched keys, listeners and the log of a write, which may have created the key.
-    #[inline(always)]
-    pub(crate) fn note_write(
-        &mut self,
-        key: &Key<'_>,
-        (event, is_new): (Option<KeyEvent>, bool),
-        logged: Logged<'_>,
-        now: Now,
-    ) {
-        if self.is_observed {
-            let effect = match logged {
-                Logged::Effect(_, changes) => Some(changes),
-                _ => None,
-            };
-            self.tell_observers(key, (event, is_new), effect, now);
-        }
-        self.hot_keys.note(Use::Write, key);
-        self.survey.note(Touch::Write, key, &self.cache, now.time);
-        self.log_write(key, logged, now);
-    }
-
-    #[cold]
-    pub(crate) fn tell_observers(
-        &mut self,
-        key: &Key<'_>,
-        (event, is_new): (Option<KeyEvent>, bool),
-        effect: Option<&[u8]>,
-        now: Now,
-    ) {
-        if let Some(saver) = &mut self.saver {
-            saver.note_write(key, effect, &mut self.cache);
-        }
-        self.watches.bump(key);
-        // A group's readers must not wake each other by what they note.
-        let is_string =
-            || (self.cache.peek(key, now.time)).is_some_and(|item| item.string().is_some());
-        if event.map_or_else(is_string, |event| event != KeyEvent::XGroupCreateConsumer) {
-            self.waiters.tell(key, &self.cache, now.time);
-        }
-        if is_new {
-            self.report(KeyEvent::New, key);
-        }
-        event.iter().for_each(|&event| self.report(event, key));
-        self.note_change(key);
-    }
-
-    #[inline]
-    pub(crate) fn log_write(&mut self, key: &Key<'_>, logged: Logged<'_>, now: Now) {
-        if let Some(replica) = &mut self.replica {
-            replica.log_write(&mut self.cache, key, logged, now);
-        }
-    }
-
-    /// Adds `delta` to a key's integer.
-    pub(crate) fn incr(&mut self, key: &Key<'_>, delta: i64, now: Now) -> Result<i64, IncrError> {
-        let is_new = self.is_observed && self.is_new(key, now);
-        self.undo_log.save_value(&self.cache, key, now.time);
-        let sum = self.cache.incr(key, delta, now.time)?;
-        self.note_write(key, (Some(KeyEvent::IncrBy), is_new), Logged::Short, now);
-        Ok(sum)
     }
 
     /// Copies a staged value and frees it, for the rare commands that cannot use a chain.

@@ -15,6 +15,9 @@ use std::sync::{Arc, Weak};
 use fulmar_engine::{Cache, CollectionType, Database, Key, Time};
 use hashbrown::HashTable;
 
+use crate::change::Consumer;
+use crate::{Cause, Change, KeyEvent};
+
 /// How long a waiter that was woken keeps its turn.
 const TURN_MS: u64 = 100;
 /// Waiters that are gone are removed after this time, or when they may be half of all.
@@ -180,10 +183,6 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.queues.is_empty()
-    }
-
     /// Whether a waiter may take elements of this type from a key now. If it has waited, a value of another type is not
     /// its business; otherwise that is an error, which it must get.
     pub(crate) fn is_turn(
@@ -260,7 +259,7 @@ impl Waiters {
     }
 
     /// The same after a change that concerns the readers of a stream too.
-    pub(crate) fn tell(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
+    fn tell(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
         if let Some(queue) = self.queues.find_mut(key.hash(), |queue| queue.is_of(key)) {
             queue.note_news();
             if queue.wake_readers(now) && !std::mem::replace(&mut queue.is_listed, true) {
@@ -271,7 +270,7 @@ impl Waiters {
     }
 
     /// The same for any key.
-    pub(crate) fn tell_all(&mut self, cache: &Cache, now: Time) {
+    fn tell_all(&mut self, cache: &Cache, now: Time) {
         self.queues.iter_mut().for_each(Queue::note_news);
         self.listed = self.queues.iter().map(|queue| queue.placed.2).collect();
         self.tick(cache, now);
@@ -315,5 +314,25 @@ impl Waiters {
         });
         self.queues
             .shrink_to(SWEEP_COUNT_MIN, |queue| queue.placed.2);
+    }
+}
+
+impl Consumer for Waiters {
+    fn is_active(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    fn consume(&mut self, change: &Change<'_>, cache: &mut Cache, now: Time) {
+        match *change {
+            // The readers of a group must not wake each other.
+            Change::Key(
+                _,
+                Cause::Bookkeeping | Cause::Command(Some(KeyEvent::XGroupCreateConsumer)),
+                _,
+            ) => {}
+            Change::Key(key, ..) => self.tell(key, cache, now),
+            Change::Flush(_) | Change::Swap(_) => self.tell_all(cache, now),
+            _ => {}
+        }
     }
 }

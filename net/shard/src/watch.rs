@@ -16,6 +16,9 @@ use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Cache, Database, Key, Time};
 use hashbrown::HashTable;
 
+use crate::Change;
+use crate::change::Consumer;
+
 /// The most watched keys of a shard.
 pub const WATCHED_KEYS_MAX: usize = 65_536;
 /// The most bytes of watched keys of a shard.
@@ -132,16 +135,8 @@ impl Watches {
         }
     }
 
-    /// Counts a write of `key`. If nothing is watched, this is one branch.
-    #[inline]
-    pub(crate) fn bump(&mut self, key: &Key<'_>) {
-        if !self.index.is_empty() {
-            self.bump_watched(key);
-        }
-    }
-
     /// Counts a write of all watched keys that exist in either of two databases that are being swapped.
-    pub(crate) fn bump_databases(&mut self, databases: [Database; 2], cache: &Cache, now: Time) {
+    fn bump_databases(&mut self, databases: [Database; 2], cache: &Cache, now: Time) {
         for watched in self.places.iter_mut().filter(|one| one.watchers > 0) {
             let key = watched.key();
             let is_in = |database| cache.peek(&key.in_database(database), now).is_some();
@@ -154,13 +149,6 @@ impl Watches {
     /// Keys watched right now.
     pub(crate) fn keys_count(&self) -> usize {
         self.index.len()
-    }
-
-    #[cold]
-    fn bump_watched(&mut self, key: &Key<'_>) {
-        if let Some(place) = self.find(key) {
-            self.places[place as usize].version += 1;
-        }
     }
 
     fn find(&self, key: &Key<'_>) -> Option<u32> {
@@ -202,5 +190,19 @@ impl Watches {
         self.index
             .insert_unique(hash, place, |&place| places[place as usize].hash);
         Ok(place)
+    }
+}
+
+impl Consumer for Watches {
+    fn is_active(&self) -> bool {
+        !self.index.is_empty()
+    }
+
+    fn consume(&mut self, change: &Change<'_>, cache: &mut Cache, now: Time) {
+        if let Change::Swap(databases) = *change {
+            self.bump_databases(databases, cache, now);
+        } else if let Some(place) = change.outdated_key().and_then(|(key, _)| self.find(key)) {
+            self.places[place as usize].version += 1;
+        }
     }
 }

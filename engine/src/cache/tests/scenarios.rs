@@ -56,8 +56,10 @@ fn expired_item_is_a_miss_at_its_deadline_and_not_before() {
 fn keys_that_end_by_themselves_are_told_once() {
     let mut cache = cache(MIB);
     let (sender, told) = std::sync::mpsc::channel();
-    cache.set_end_listener(Some(Box::new(move |_, key, end| {
-        sender.send((key.to_vec(), end)).expect("it is heard");
+    cache.set_end_listener(Some(Box::new(move |key, end| {
+        sender
+            .send((key.bytes().to_vec(), end))
+            .expect("it is heard");
     })));
     let soon = Expiry::At(Time(100));
     for (name, expiry) in [

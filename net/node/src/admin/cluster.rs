@@ -72,7 +72,7 @@ pub fn visit_slot(shard: &Shard, slot: u16, now: Now, visit: &mut dyn FnMut(&[u8
             }
         };
         cursor = shard
-            .cache
+            .cache()
             .walk_range(range, cursor, WALK_BATCH, now.time, &mut visit_item);
         goes_on &= cursor != 0;
     }

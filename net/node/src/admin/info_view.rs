@@ -334,7 +334,7 @@ impl Node for InfoView<'_, '_> {
                     if let Some(tokens) = &mut self.tokens {
                         for shard in (0..process.config.shards).map(ShardIndex) {
                             if tokens.try_take(shard) {
-                                tokens.shard(shard).cache.set_eviction(eviction);
+                                tokens.shard(shard).set_eviction(eviction);
                             }
                         }
                     }

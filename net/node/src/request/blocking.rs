@@ -329,7 +329,7 @@ fn may_exist(key: &[u8], context: &mut Context<'_, '_>) -> bool {
         || context
             .tokens
             .shard(shard)
-            .cache
+            .cache()
             .peek(&key, now.time)
             .is_some()
 }

@@ -245,8 +245,15 @@ impl Client {
     ) -> Attempt {
         let (spec, args, dispatcher) = (request.spec, request.argv.args, &mut *context.dispatcher);
         let is_exec = spec.id == CommandId::EXEC;
+        if dispatcher.nodes().is_none() {
+            if spec.is_write() || is_exec {
+                context
+                    .tokens
+                    .for_each(|shard| shard.begin_command(dispatcher.now()));
+            }
+            return Ok(());
+        }
         if mask.is_empty()
-            || dispatcher.nodes().is_none()
             || is_exec && self.transaction.is_aborted()
             || spec.id == CommandId::WATCH && self.transaction.is_open()
         {
@@ -296,7 +303,7 @@ impl Client {
             // A long script takes its shards along.
             for shard in mask.iter().filter(|_| is_untouched) {
                 if tokens.holds(shard) {
-                    tokens.shard(shard).cache.leave_untouched(is_on);
+                    tokens.shard(shard).leave_untouched(is_on);
                 }
             }
         };

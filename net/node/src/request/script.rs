@@ -112,7 +112,7 @@ fn run_slice<'n>(
     }
     for shard in long.tokens.held().collect::<Vec<_>>() {
         // Its client may have used NO-TOUCH.
-        long.tokens.shard(shard).cache.leave_untouched(false);
+        long.tokens.shard(shard).leave_untouched(false);
         if dispatcher.nodes().is_some() {
             dispatcher.note_written(shard);
         }

@@ -15,7 +15,7 @@ impl Client {
         if dispatcher.process().budget.overdraft_bytes() > OVERDRAFT_BYTES_MAX {
             context
                 .tokens
-                .for_each(|shard| has_leases |= shard.cache.stats().leased_bytes > 0);
+                .for_each(|shard| has_leases |= shard.cache().stats().leased_bytes > 0);
         }
         let now = dispatcher.now().time;
         if has_leases
@@ -62,6 +62,10 @@ impl Client {
                 (false, true) => return Err(CommandError::OutcomeUnknown.into()),
                 (false, false) => return Err(CommandError::TryAgain.into()),
             }
+        } else if spec.is_write() {
+            context
+                .tokens
+                .for_each(|shard| shard.begin_command(dispatcher.now()));
         }
         let (since_us, tracking) = (dispatcher.host().clock_us(), &dispatcher.process().tracking);
         let executing = tracking.begin(&self.state, dispatcher.core(), &mask, context.tokens);

@@ -296,7 +296,7 @@ impl Caller<'_, '_, '_> {
             return Err(CommandError::script(text).into());
         }
         let priority = &self.shards.scripts.priority;
-        if take_shard(self.shards.tokens, shard) {
+        if take_shard(self.shards.tokens, shard, self.now) {
             priority.leave(Contender::RoamingScript);
             self.memory.include(shard);
             return Ok(());

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fulmar_cluster::ShardIndex;
+use fulmar_shard::Now;
 
 use crate::shards::token::Tokens;
 
@@ -36,12 +37,12 @@ impl Drop for Permit {
 }
 
 /// Takes one more shard for the roaming script; false if it must wait.
-pub(super) fn take_shard(tokens: &mut Tokens<'_>, index: ShardIndex) -> bool {
+pub(super) fn take_shard(tokens: &mut Tokens<'_>, index: ShardIndex, now: Now) -> bool {
     if tokens.is_held_long(index) || tokens.is_blocked(index) || !tokens.take_soon(index) {
         return false;
     }
     let shard = tokens.shard(index);
-    shard.begin_command();
+    shard.begin_command(now);
     let is_free = shard.reservations.is_empty();
     if !is_free {
         drop(tokens.split_off([index].into_iter()));

@@ -137,7 +137,7 @@ pub(super) fn prefetch(keys: &PrefetchBatch<'_>, context: &mut Context<'_, '_>) 
     keys.for_each_shard(|shard| {
         if context.dispatcher.runs_in_place(shard, context.output) && context.tokens.try_take(shard)
         {
-            context.tokens.shard(shard).cache.prefetch(keys.of(shard));
+            context.tokens.shard(shard).cache().prefetch(keys.of(shard));
         }
     });
 }
@@ -171,7 +171,7 @@ pub(crate) fn prefetch_single_commands<'i>(
     keys.for_each_shard(|shard| {
         let mut tokens = Tokens::new(&dispatcher.process().shards);
         if dispatcher.may_use(shard) && tokens.try_take(shard) {
-            tokens.shard(shard).cache.prefetch(keys.of(shard));
+            tokens.shard(shard).cache().prefetch(keys.of(shard));
         }
     });
 }

@@ -66,7 +66,7 @@ impl Streamed {
         // One that can never fit would evict everything in vain.
         let is_new = std::mem::take(&mut self.last.1) && self.last.0 < budget.limit();
         if let (true, Some(place)) = (is_new, self.chains.last_mut()) {
-            let chain = context.tokens.shard(shard).cache.chain_begin(self.last.0);
+            let chain = context.tokens.shard(shard).chain_begin(self.last.0);
             *place = Some(StagedChain { shard, chain });
         }
         budget.collect_unused(context.tokens);
@@ -100,17 +100,17 @@ impl Streamed {
         let Some(mut staged) = self.chains.last_mut().and_then(Option::take) else {
             return;
         };
-        let cache = &mut context.tokens.shard(staged.shard).cache;
+        let shard = context.tokens.shard(staged.shard);
         let len = staged.chain.len();
         let budget = &context.dispatcher.process().budget;
-        match cache.chain_push(&mut staged.chain, bytes) {
+        match shard.chain_push(&mut staged.chain, bytes) {
             Ok(()) => {}
             Err(StoreError::OutOfMemory)
                 if !budget.has_reserve() && self.last.0 < budget.limit() / 8 * 7 =>
             {
                 self.waiting = bytes[staged.chain.len() - len..].to_vec();
             }
-            Err(_) => return cache.chain_free(staged.chain),
+            Err(_) => return shard.free_staged(staged),
         }
         self.bytes_count += bytes.len();
         self.chains.pop();
@@ -127,9 +127,9 @@ impl Streamed {
         let Some(Some(staged)) = self.chains.last_mut() else {
             return 0;
         };
-        let cache = &mut context.tokens.shard(staged.shard).cache;
+        let shard = context.tokens.shard(staged.shard);
         // Without memory the part must come through `push`, where it can wait.
-        let count = cache
+        let count = shard
             .chain_fill(&mut staged.chain, bytes_max, fill)
             .unwrap_or(0);
         self.bytes_count += count;

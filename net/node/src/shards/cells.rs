@@ -36,8 +36,10 @@ impl Deref for Cells {
 impl Engines for Cells {
     fn visit(&self, place: usize, work: &mut dyn FnMut(&mut Cache)) {
         let mut tokens = Tokens::new(self);
-        if tokens.try_take(index_of(place)) {
-            work(&mut tokens.shard(index_of(place)).cache);
+        if tokens.try_take(index_of(place))
+            && let Some(cache) = tokens.engine(place)
+        {
+            work(cache);
         }
     }
 }
@@ -45,7 +47,8 @@ impl Engines for Cells {
 impl Held for Tokens<'_> {
     fn engine(&mut self, place: usize) -> Option<&mut Cache> {
         self.holds(index_of(place))
-            .then(|| &mut self.shard(index_of(place)).cache)
+            .then(|| self.shard(index_of(place)))?
+            .engine(place)
     }
 }
 

@@ -341,6 +341,8 @@ impl<'n> Dispatcher<'n> {
                 Some((shard, key.range())),
                 tokens,
             )?;
+        } else if call.spec.is_write() {
+            tokens.shard(shard).begin_command(self.now());
         }
         let shard = tokens.shard(shard);
         let decided;
@@ -495,7 +497,7 @@ impl<'n> Dispatcher<'n> {
             (access, guard),
             |shard| {
                 if is_write {
-                    shard.begin_command();
+                    shard.begin_command(self.now());
                     self.note_written(shard.index());
                 }
             },
@@ -503,7 +505,7 @@ impl<'n> Dispatcher<'n> {
         let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
         if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
             for shard in held(tokens) {
-                tokens.shard(shard).begin_command();
+                tokens.shard(shard).begin_command(self.now());
                 is_served &= tokens.shard(shard).can_write_all();
                 self.note_written(shard);
             }

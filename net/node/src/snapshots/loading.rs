@@ -99,10 +99,10 @@ impl Load {
     }
 
     fn apply(&self, records: &[Placed<'_>], shard: &mut Shard, now: Now) {
-        (shard.cache).observe_used_in_all(self.used_bytes.load(Ordering::Relaxed));
-        let before = shard.cache.used_bytes_ever();
+        shard.observe_used_in_all(self.used_bytes.load(Ordering::Relaxed));
+        let before = shard.cache().used_bytes_ever();
         shard.load(records, now);
-        (self.used_bytes).fetch_add(shard.cache.used_bytes_ever() - before, Ordering::Relaxed);
+        (self.used_bytes).fetch_add(shard.cache().used_bytes_ever() - before, Ordering::Relaxed);
         if shard.wanted_pass().is_some_and(|pass| pass != Pass::All) {
             self.is_abandoned.store(true, Ordering::Relaxed);
         }
@@ -270,7 +270,7 @@ impl Reader {
             let loaded = tokens.shard(index).end_loading(whole, dispatcher.now());
             (items, dropped) = (items + loaded.items_count, dropped + loaded.dropped_count);
             ranges.insert_all(&loaded.ranges);
-            if tokens.shard(index).cache.may_have_large_tree() {
+            if tokens.shard(index).cache().may_have_large_tree() {
                 process.note_large_collections();
             }
         }

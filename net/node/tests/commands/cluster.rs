@@ -593,8 +593,8 @@ fn keys_of_a_slot_are_counted_and_listed() {
     let keys = (0..keys_count).map(|number| format!("{{foo}}{number}"));
     for key in keys.chain([neighbour]) {
         let (_, key) = placement.place(key.as_bytes());
-        node.shard
-            .cache
+        fulmar_shard::Held::engine(&mut node.shard, 0)
+            .expect("the first shard")
             .set(&key, b"v", Expiry::Never, NOW.time)
             .expect("there is room");
     }

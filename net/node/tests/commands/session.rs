@@ -24,10 +24,13 @@ fn one_shard_reports_a_flush_for_all() {
         let reports = Arc::new(AtomicU32::new(0));
         for &index in listening {
             let reports = Arc::clone(&reports);
-            let note = move |change: Change<'_>| {
-                reports.fetch_add(u32::from(matches!(change, Change::All)), Ordering::Relaxed);
+            let note = move |change: &Change<'_>| {
+                reports.fetch_add(
+                    u32::from(matches!(change, Change::AllShards)),
+                    Ordering::Relaxed,
+                );
             };
-            rig.shards[index].set_change_listener(Some(Arc::new(note)));
+            rig.shards[index].set_listener("test", Some(Arc::new(note)));
         }
         rig.run(&mut client, &words("FLUSHALL"));
         assert_eq!(reports.load(Ordering::Relaxed), 1, "{listening:?}");

@@ -14,7 +14,7 @@ fn long(byte: u8) -> Vec<u8> {
 fn pages_in_use(rig: &Rig) -> u64 {
     rig.shards
         .iter()
-        .map(|shard| shard.cache.stats().pages_in_use)
+        .map(|shard| shard.cache().stats().pages_in_use)
         .sum()
 }
 

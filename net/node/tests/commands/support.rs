@@ -90,7 +90,7 @@ impl Rig {
     pub(crate) fn check_integrity(&self) {
         self.shards
             .iter()
-            .for_each(|shard| shard.cache.check_integrity());
+            .for_each(|shard| shard.cache().check_integrity());
     }
 
     /// Simulates a broken client connection.
@@ -125,7 +125,7 @@ impl Rig {
                 Decoded::StagedBegin { key, consumed, .. } => {
                     at += consumed;
                     let shard = self.homes.home(Range::of(key));
-                    let chain = self.shards[shard.index()].cache.chain_begin(0);
+                    let chain = self.shards[shard.index()].chain_begin(0);
                     client.staged.push(Some(StagedChain { shard, chain }));
                 }
                 Decoded::StagedPart { bytes, consumed } => {
@@ -135,8 +135,7 @@ impl Rig {
                         .last_mut()
                         .expect("a part follows a beginning");
                     let staged = staged.as_mut().expect("memory did not run out");
-                    let cache = &mut self.shards[staged.shard.index()].cache;
-                    cache
+                    self.shards[staged.shard.index()]
                         .chain_push(&mut staged.chain, bytes)
                         .expect("there is room");
                 }
@@ -166,9 +165,7 @@ impl Rig {
 
     fn free(&mut self, client: &mut Client) {
         for staged in client.staged.drain(..).flatten() {
-            self.shards[staged.shard.index()]
-                .cache
-                .chain_free(staged.chain);
+            self.shards[staged.shard.index()].free_staged(staged);
         }
     }
 

@@ -41,9 +41,7 @@ pub(crate) fn start(shards: &mut [Shard], cpus: &[usize]) -> io::Result<()> {
     for (index, shard) in shards.iter_mut().enumerate() {
         let sender = sender.clone();
         // Without this thread the memory becomes resident when it is used.
-        shard
-            .cache
-            .populate_by(move |populate| drop(sender.try_send((index, populate))));
+        shard.populate_by(move |populate| drop(sender.try_send((index, populate))));
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ impl Keyspace<'_> {
     pub fn is_turn(&mut self, key: &[u8], kind: CollectionType) -> bool {
         self.shards.waiter().is_none_or(|waiter| {
             let (shard, key) = self.shards.locate(key);
-            (shard.waiters).is_turn(&waiter, (&key, kind), (&shard.cache, self.now.time))
+            (shard.consumers.waiters).is_turn(&waiter, (&key, kind), (&shard.cache, self.now.time))
         })
     }
 
@@ -44,8 +44,8 @@ impl Keyspace<'_> {
         };
         for key in keys {
             let (shard, key) = self.shards.locate(key);
-            shard.waiters.join(&waiter, &key, interest);
-            shard.note_observers();
+            shard.consumers.waiters.join(&waiter, &key, interest);
+            shard.consumers.refresh();
         }
         // Those before it may not know yet of elements that a failover has brought.
         self.wake_next(keys);
@@ -58,7 +58,7 @@ impl Keyspace<'_> {
         if let Some(waiter) = self.shards.waiter() {
             for key in keys {
                 let (shard, key) = self.shards.locate(key);
-                shard.waiters.leave(&waiter, &key, self.now.time);
+                shard.consumers.waiters.leave(&waiter, &key, self.now.time);
             }
             self.wake_next(keys);
         }
@@ -67,7 +67,10 @@ impl Keyspace<'_> {
     fn wake_next(&mut self, keys: &[&[u8]]) {
         for key in keys {
             let (shard, key) = self.shards.locate(key);
-            shard.waiters.wake(&key, &shard.cache, self.now.time);
+            shard
+                .consumers
+                .waiters
+                .wake(&key, &shard.cache, self.now.time);
         }
     }
 }

@@ -8,8 +8,7 @@ use fulmar_engine::{Collection, CollectionType, Database, Expiry, Item};
 use fulmar_protocol::CommandError;
 
 use super::{Entry, Keyspace};
-use crate::copies::{Copied, copy};
-use crate::moves::move_in_pieces;
+use crate::transfer::{Copied, copy, move_in_pieces};
 use crate::{CollectionEdit, KeyEvent, Random, Steps};
 
 #[inline]
@@ -141,11 +140,11 @@ impl Keyspace<'_> {
         .is_some_and(|(budget, bytes)| {
             bytes > budget.limit() / 8
                 && bytes.cast_signed() > budget.available()
-                && !source.copies.follow(&from.1)
+                && !source.consumers.copy_sources.contains(&from.1)
         });
         let copied = match moves && is_huge {
             true => Copied::NoRoom,
-            false => copy(self.shards, keys, (kind, may_pause), now.time),
+            false => copy(self.shards, keys, may_pause, now.time),
         };
         match copied {
             Copied::NoRoom if moves => {

@@ -159,7 +159,7 @@ impl<'s, 'k> Entry<'s, 'k> {
 
     /// True if it existed.
     pub fn delete(&mut self) -> bool {
-        self.shard.delete(&self.key, self.now)
+        self.shard.delete(&self.key, Some(KeyEvent::Del), self.now)
     }
 
     /// Looks at about `count` keys of its range from `cursor` on, and deletes those that are wanted, if `deletes`.
@@ -179,7 +179,7 @@ impl<'s, 'k> Entry<'s, 'k> {
         let existed = found.iter().filter(|bytes| {
             let key = self.shard.cache.key(bytes).in_database(database);
             match deletes {
-                true => self.shard.delete(&key, self.now),
+                true => self.shard.delete(&key, Some(KeyEvent::Del), self.now),
                 false => self.shard.cache.peek(&key, self.now.time).is_some(),
             }
         });

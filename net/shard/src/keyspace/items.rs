@@ -9,8 +9,7 @@ use fulmar_cluster::replication::{Replication, Role};
 use fulmar_engine::{Attributes, Expiry, Item, ItemValue, Time, Version};
 use fulmar_protocol::CommandError;
 
-use super::{Entry, failure};
-use crate::replica::Logged;
+use super::Entry;
 use crate::{Content, KeyEvent, MemcachedCounter};
 
 /// All about a string but its bytes.
@@ -141,41 +140,14 @@ impl Entry<'_, '_> {
     ) -> Result<(), CommandError> {
         match attributes == Attributes::NONE {
             true => self.store_string(content, expiry, event),
-            false => self.store_with_attributes(content, (expiry, attributes), event),
+            false => self.shard.store_with_attributes(
+                event,
+                &self.key,
+                content,
+                (expiry, attributes),
+                self.now,
+            ),
         }
-    }
-
-    fn store_with_attributes(
-        &mut self,
-        content: Content<'_>,
-        (expiry, attributes): (Expiry, Attributes),
-        event: Option<KeyEvent>,
-    ) -> Result<(), CommandError> {
-        let (shard, key, now) = (&mut *self.shard, &self.key, self.now);
-        if let Err(error) = shard.require_attributes() {
-            if let Content::Chain(staged) = content {
-                shard.free_staged(staged);
-            }
-            return Err(error);
-        }
-        let is_new = shard.is_observed
-            && !attributes.is_hidden()
-            && (event.is_none() || shard.is_new(key, now));
-        shard.prepare_to_replace(key, now);
-        let stored = match content {
-            Content::Bytes(bytes) => shard
-                .cache
-                .set_with(key, bytes, expiry, attributes, now.time),
-            Content::Chain(staged) => {
-                shard
-                    .cache
-                    .set_chain_with(key, staged.chain, expiry, attributes, now.time)
-            }
-        };
-        stored.map_err(failure::store)?;
-        shard.note_write(key, (event, is_new), Logged::Whole, now);
-        shard.report_deadline(event, key, expiry, now);
-        Ok(())
     }
 
     /// Counts the outcome of a command of memcached.

@@ -247,7 +247,7 @@ impl<'s> Keyspace<'s> {
         (left, came): (Option<KeyEvent>, KeyEvent),
     ) -> Result<Option<bool>, CommandError> {
         let (shard, key) = self.shards.locate(from);
-        let item = match shard.copies.follow(&key) {
+        let item = match shard.consumers.copy_sources.contains(&key) {
             true => shard.cache.peek(&key, self.now.time),
             false => shard.cache.get(&key, self.now.time),
         };
@@ -291,7 +291,7 @@ impl<'s> Keyspace<'s> {
         if let Some(left) = left {
             let (shard, key) = self.shards.locate(from);
             if !has_left {
-                shard.delete_silently(&key, self.now);
+                shard.delete(&key, None, self.now);
             }
             shard.report(left, &key);
         }

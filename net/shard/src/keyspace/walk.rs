@@ -5,6 +5,7 @@ use fulmar_engine::{Item, cursor_of_range, range_of_cursor};
 use fulmar_protocol::CommandError;
 
 use super::{Keyspace, Value};
+use crate::change::end_flush;
 use crate::{Database, MemcachedCounter, Time};
 
 /// The number of items that a walk reads from the engine at a time.
@@ -233,9 +234,9 @@ impl Keyspace<'_> {
     pub fn flush_database(&mut self) {
         let database = self.database();
         for index in self.shards.visible() {
-            self.shards.at(index).flush_database(database, self.now);
+            self.shards.at(index).flush(Some(database), self.now);
         }
-        self.invalidate_all();
+        end_flush(self.shards);
     }
 
     /// Does that to the first database at this time, and no longer at one that was given before.
@@ -249,20 +250,20 @@ impl Keyspace<'_> {
             let shard = self.shards.at(index);
             shard.delayed_flush.ask((!is_now).then_some(time), now);
             if is_now {
-                shard.flush_database(Database::FIRST, now);
+                shard.flush(Some(Database::FIRST), now);
             }
         }
         if is_now {
-            self.invalidate_all();
+            end_flush(self.shards);
         }
     }
 
     /// Deletes the keys of all databases.
     pub fn flush_all(&mut self) {
         for index in self.shards.visible() {
-            self.shards.at(index).flush(self.now);
+            self.shards.at(index).flush(None, self.now);
         }
-        self.invalidate_all();
+        end_flush(self.shards);
     }
 
     /// Swaps the keys of two databases.
@@ -278,16 +279,7 @@ impl Keyspace<'_> {
         for index in 0..self.shards.count() {
             self.shards.at(index).swap_databases(both, self.now);
         }
-        self.invalidate_all();
+        end_flush(self.shards);
         Ok(())
-    }
-
-    /// Tells the clients that cache values that any key may have changed.
-    fn invalidate_all(&mut self) {
-        // One report is enough. A shard that was in use when a client began to track keys may not have a listener yet.
-        let mut indexes = 0..self.shards.count();
-        if let Some(index) = indexes.find(|&index| self.shards.at(index).has_change_listener()) {
-            self.shards.at(index).note_all_changed();
-        }
     }
 }

@@ -4,33 +4,22 @@ use std::sync::Arc;
 
 use fulmar_cluster::Range;
 use fulmar_cluster::replication::{Elements, ItemHead, ItemView, Pinned, StageId, Stamp, Store};
-use fulmar_engine::{Cache, Chain, Expiry, Item, Key, KeyHasher, Time};
+use fulmar_engine::{Cache, Expiry, Item, Key, KeyHasher, Time};
 
-use super::changes::{apply_effect, changes_attributes, overwrite_chain};
-use super::pieces::{Arriving, Source, cursor_after};
+use super::pieces::{Arriving, Source};
 use super::pins::Pins;
 use super::set_stamp;
-use crate::Budget;
 use crate::attributes::{self, Encoded};
-use crate::changes::{Change, ChangeListener};
-use crate::snapshot::Saver;
-use crate::waiters::Waiters;
-use crate::watch::Watches;
-
-/// A value that is arriving.
-pub(crate) enum Stage {
-    String(Chain),
-    Collection(Arriving),
-}
+use crate::change::Consumers;
+use crate::change::effect::apply_effect;
+use crate::transfer::{Assembler, ValueCursor};
+use crate::{Budget, Cause, Change, Effect};
 
 /// A shard's items at one moment.
 pub struct ShardStore<'s> {
     pub(super) cache: &'s mut Cache,
-    pub(super) watches: &'s mut Watches,
-    pub(super) waiters: &'s mut Waiters,
-    pub(super) changes: Option<&'s ChangeListener>,
-    pub(super) saver: Option<&'s mut Saver>,
-    pub(super) stages: &'s mut Vec<Option<Stage>>,
+    pub(super) consumers: &'s mut Consumers,
+    pub(super) stages: &'s mut Vec<Option<Arriving>>,
     pub(super) budget: Option<&'s Arc<Budget>>,
     pub(super) pins: &'s mut Pins,
     pub(super) hasher: KeyHasher,
@@ -43,12 +32,6 @@ pub struct ShardStore<'s> {
 impl ShardStore<'_> {
     fn key<'k>(&self, range: Range, key: &'k [u8]) -> Key<'k> {
         Key::new(key, range.index(), self.hasher.hash(key))
-    }
-
-    fn note_change(&mut self, key: &Key<'_>) {
-        if let Some(listener) = self.changes {
-            listener(Change::Key(key.bytes()));
-        }
     }
 
     fn expiry(&self, ttl_ms: Option<u64>) -> Expiry {
@@ -98,51 +81,50 @@ impl ShardStore<'_> {
         &mut self,
         key: &Key<'_>,
         is_stored: bool,
-        (stamp, effect): (Option<Stamp>, Option<&[u8]>),
+        stamp: Option<Stamp>,
+        effect: Effect<'_>,
     ) {
-        self.watches.bump(key);
-        if !self.waiters.is_empty() {
-            self.waiters.tell(key, self.cache, self.time);
+        match is_stored {
+            true => set_stamp(self.cache, key, stamp),
+            false => _ = self.cache.delete(key, self.time),
         }
-        if is_stored {
-            set_stamp(self.cache, key, stamp);
-        } else {
-            self.cache.delete(key, self.time);
-        }
-        if let Some(saver) = &mut self.saver {
-            saver.note_write(key, effect, self.cache);
-        }
-        self.note_change(key);
+        self.emit(move || {
+            Change::Key(
+                key,
+                Cause::Replication,
+                if is_stored { effect } else { Effect::Deleted },
+            )
+        });
+    }
+
+    #[inline(always)]
+    fn emit<'a>(&mut self, change: impl FnOnce() -> Change<'a>) {
+        self.consumers.emit(change, self.cache, self.time);
     }
 
     /// Stores a value that has arrived, or deletes its key.
     fn store(
         &mut self,
-        stage: Option<Stage>,
+        value: Option<Arriving>,
         range: Range,
         key: &[u8],
         head: ItemHead,
         attributes: &[u8],
     ) -> bool {
         let (key, expiry) = (self.key(range, key), self.expiry(head.ttl_ms));
-        let stored = stage.and_then(|stage| match stage {
-            Stage::String(chain) => {
-                let Some(attributes) = Encoded::of(attributes).decode(self.time) else {
-                    self.cache.chain_free(chain);
-                    return None;
-                };
-                Some(
-                    self.cache
-                        .set_chain_with(&key, chain, expiry, attributes, self.time),
-                )
-            }
-            Stage::Collection(arriving) => {
-                let draft = arriving.end(self.cache, Some(head.elements_count))?;
-                Some(self.cache.set_draft(&key, draft, expiry, self.time))
-            }
-        });
-        let is_stored = stored == Some(Ok(()));
-        self.end_write(&key, is_stored, (head.stamp, None));
+        let is_stored =
+            value.is_some_and(
+                |mut value| match Encoded::of(attributes).decode(self.time) {
+                    Some(attributes) if value.is_whole(head.elements_count, self.cache) => value
+                        .assembler
+                        .store(&key, expiry, attributes, self.cache, self.time),
+                    _ => {
+                        value.assembler.free(self.cache);
+                        false
+                    }
+                },
+            );
+        self.end_write(&key, is_stored, head.stamp, Effect::Whole);
         is_stored
     }
 
@@ -213,19 +195,21 @@ impl Store for ShardStore<'_> {
     ) -> bool {
         let key = self.key(range, key);
         let is_stored = self.set_parts(&key, value, self.expiry(ttl_ms), attributes);
-        self.end_write(&key, is_stored, (stamp, None));
+        self.end_write(&key, is_stored, stamp, Effect::Whole);
         is_stored
     }
 
     fn set_collection(&mut self, range: Range, key: &[u8], piece: &[u8], head: ItemHead) -> bool {
-        let mut arriving = Arriving::new(None);
+        let mut arriving = Arriving::new(Assembler::Collection(None), None);
         // If this fails, elements are missing at the end.
         arriving.push(self.cache, piece);
-        self.store(Some(Stage::Collection(arriving)), range, key, head, &[])
+        self.store(Some(arriving), range, key, head, &[])
     }
 
     fn cursor_after(&self, changes: &[u8], cursor: u64) -> u64 {
-        cursor_after(changes, cursor)
+        let mut cursor = ValueCursor::at(cursor);
+        cursor.follow(changes);
+        cursor.position
     }
 
     fn may_evict(&self, ttl_ms: Option<u64>) -> bool {
@@ -242,16 +226,14 @@ impl Store for ShardStore<'_> {
     ) -> bool {
         let (key, expiry, now) = (self.key(range, key), self.expiry(ttl_ms), self.time);
         let is_stored = apply_effect(self.cache, &key, (changes, expiry), now);
-        // A snapshot has attributes only in whole records.
-        let effect = Some(changes).filter(|changes| !changes_attributes(changes));
-        self.end_write(&key, is_stored, (Some(stamp), effect));
+        self.end_write(&key, is_stored, Some(stamp), Effect::Edited(None, changes));
         is_stored
     }
 
     fn delete(&mut self, range: Range, key: &[u8]) {
         let key = self.key(range, key);
-        self.cache.delete(&key, self.time);
-        self.note_change(&key);
+        let effect = Effect::of_deletion(self.cache.delete(&key, self.time));
+        self.emit(|| Change::Key(&key, Cause::Replication, effect));
     }
 
     fn touch(&mut self, range: Range, key: &[u8]) {
@@ -277,17 +259,15 @@ impl Store for ShardStore<'_> {
 
     fn drop_range(&mut self, range: Range, cursor: u64, count: usize) -> u64 {
         let next = self.cache.drop_range(range.index(), cursor, count);
-        if let Some(listener) = self.changes.filter(|_| next == 0) {
-            listener(Change::Range(range));
+        if next == 0 {
+            self.emit(|| Change::Range(range));
         }
         next
     }
 
     fn stage_begin(&mut self, head: ItemHead) -> StageId {
-        let begun = Some(match head.elements_count {
-            0 => Stage::String(self.cache.chain_begin(0)),
-            _ => Stage::Collection(Arriving::new(self.budget)),
-        });
+        let assembler = Assembler::new(head.elements_count == 0, self.cache);
+        let begun = Some(Arriving::new(assembler, self.budget));
         let free = self.stages.iter().position(Option::is_none);
         let place = free.unwrap_or(self.stages.len());
         match self.stages.get_mut(place) {
@@ -298,19 +278,15 @@ impl Store for ShardStore<'_> {
     }
 
     fn stage_push(&mut self, stage: StageId, bytes: &[u8]) -> bool {
-        match &mut self.stages[stage.0 as usize] {
-            Some(Stage::String(chain)) => self.cache.chain_push(chain, bytes).is_ok(),
-            Some(Stage::Collection(arriving)) => arriving.push(self.cache, bytes),
-            None => false,
-        }
+        self.stages[stage.0 as usize]
+            .as_mut()
+            .is_some_and(|value| value.push(self.cache, bytes))
     }
 
     fn stage_edit(&mut self, stage: StageId, changes: &[u8]) -> bool {
-        match &mut self.stages[stage.0 as usize] {
-            Some(Stage::String(chain)) => overwrite_chain(self.cache, chain, changes),
-            Some(Stage::Collection(arriving)) => arriving.edit(self.cache, changes),
-            None => false,
-        }
+        self.stages[stage.0 as usize]
+            .as_mut()
+            .is_some_and(|value| value.edit(self.cache, changes))
     }
 
     fn stage_end(
@@ -326,10 +302,8 @@ impl Store for ShardStore<'_> {
     }
 
     fn stage_abort(&mut self, stage: StageId) {
-        match self.stages[stage.0 as usize].take() {
-            Some(Stage::String(chain)) => self.cache.chain_free(chain),
-            Some(Stage::Collection(arriving)) => _ = arriving.end(self.cache, None),
-            None => {}
+        if let Some(value) = self.stages[stage.0 as usize].take() {
+            value.assembler.free(self.cache);
         }
     }
 }

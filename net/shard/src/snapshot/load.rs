@@ -1,11 +1,12 @@
 //! Applies the records of streams to shards, which need not be those that wrote them.
 
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
-use fulmar_engine::{Attributes, Cache, Chain, Database, Draft, Expiry, Freshness, Key, Time};
+use fulmar_engine::{Attributes, Cache, Database, Expiry, Freshness, Key, Time};
 
 use super::record::{Kind, Record};
 use super::summary::{Stream, Summary};
-use crate::replica::{ElementChanges, apply_effect, overwrite_chain};
+use crate::change::effect::apply_effect;
+use crate::transfer::Assembler;
 use crate::{DelayedFlush, Now, PREFETCH_KEYS_MAX, Placement, Shard};
 
 /// A record with its shard, and its key there.
@@ -47,12 +48,7 @@ pub(crate) struct Staged {
     /// Of its records so far.
     pub(super) bytes_count: usize,
     /// `None` if it did not fit.
-    value: Option<Value>,
-}
-
-enum Value {
-    String(Chain),
-    Collection(Draft),
+    value: Option<Assembler>,
 }
 
 /// What a shard has after its last record.
@@ -94,47 +90,21 @@ impl Stream {
     }
 }
 
-impl Value {
-    fn begin(record: &Record<'_>, cache: &mut Cache) -> Option<Self> {
-        Some(match record.kind {
-            Kind::String | Kind::StringPart => Self::String(cache.chain_begin(0)),
-            _ => Self::Collection(cache.draft_begin(ElementChanges::new(record.body)?.kind)),
-        })
-    }
-
-    /// Takes a part or an effect, or is freed.
-    fn apply(mut self, record: &Record<'_>, cache: &mut Cache) -> Option<Self> {
-        let is_applied = match (&mut self, record.kind) {
-            (Self::String(chain), Kind::Edit) => overwrite_chain(cache, chain, record.body),
-            (Self::String(chain), _) => cache.chain_push(chain, record.body).is_ok(),
-            (Self::Collection(draft), kind) => {
-                match (ElementChanges::new(record.body), cache.draft_editor(draft)) {
-                    (Some(all), Some(mut editor)) if kind == Kind::Edit => {
-                        all.apply_to_part(&mut editor)
-                    }
-                    (Some(all), Some(mut editor)) => all.apply(&mut editor),
-                    // The summary has its new deadline, or no element was left for the last part.
-                    _ => kind == Kind::Edit || record.body.is_empty(),
-                }
-            }
-        };
-        if !is_applied {
-            self.free(cache);
-            return None;
-        }
-        Some(self)
-    }
-
-    fn free(self, cache: &mut Cache) {
-        match self {
-            Self::String(chain) => cache.chain_free(chain),
-            Self::Collection(draft) => cache.draft_free(draft),
-        }
-    }
-}
-
 pub(super) fn is_name_of((database, bytes): &Name, key: &Key<'_>) -> bool {
     *database == key.database() && **bytes == *key.bytes()
+}
+
+/// Adds a piece or an edit to a value, which is freed if that fails.
+fn add_record(mut value: Assembler, record: &Record<'_>, cache: &mut Cache) -> Option<Assembler> {
+    let is_added = match record.kind {
+        Kind::Edit => value.edit(record.body, cache),
+        _ => value.push(record.body, cache),
+    };
+    if !is_added {
+        value.free(cache);
+        return None;
+    }
+    Some(value)
 }
 
 /// A Unix time on the monotonic clock; the present if it is past.
@@ -236,10 +206,11 @@ impl Shard {
                 return true;
             }
             (Kind::StringPart | Kind::CollectionPart, None) if self.fit.is_oversized(key) => None,
-            (_, staged) => staged.unwrap_or_else(|| Value::begin(record, cache)),
+            (_, Some(staged)) => staged,
+            (kind, None) => Some(Assembler::new(matches!(kind, Kind::StringPart), cache)),
         };
         let name = || (key.database(), key.bytes().into());
-        let applied = value.map(|value| value.apply(record, cache));
+        let applied = value.map(|value| add_record(value, record, cache));
         if matches!(applied, Some(None)) {
             self.note_misfit(has_deadline, self.is_large(bytes_count).then(name));
         }
@@ -255,13 +226,9 @@ impl Shard {
                 });
                 true
             }
-            (_, Some(Value::String(chain))) => cache
-                .set_chain_with(key, chain, expiry, attributes_of(record, now), time)
-                .is_ok(),
-            (_, Some(Value::Collection(draft))) => {
-                cache.set_draft(key, draft, expiry, time).is_ok()
-            }
-            (_, None) => false,
+            (_, value) => value.is_some_and(|value| {
+                value.store(key, expiry, attributes_of(record, now), cache, time)
+            }),
         }
     }
 

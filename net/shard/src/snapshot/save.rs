@@ -6,14 +6,16 @@
 use std::collections::BTreeSet;
 
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_engine::{Cache, CollectionType, Database, Item, Key, Time};
+use fulmar_engine::{Cache, Database, Item, Key, Time};
 
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
 use super::record::{Kind, Label, Record};
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
 use crate::attributes::{self, Encoded};
-use crate::replica::{Member, changes_deadline, cursor_after, encode_elements, encode_members};
-use crate::{Bug, DelayedFlush, Now, Shard};
+use crate::change::Consumer;
+use crate::change::effect::{changes_attributes, changes_deadline};
+use crate::transfer::ValueCursor;
+use crate::{Bug, Change, DelayedFlush, Effect, Now, Shard};
 
 /// A block is handed out when it has this much.
 const BLOCK_BYTES: usize = 64 << 10;
@@ -48,9 +50,7 @@ pub(crate) struct Saver {
     labels: Vec<Label>,
     next_label: Label,
     /// The value that is being written in parts, and its cursor.
-    partial: Option<(Label, Vec<u8>, u64)>,
-    /// Where that goes on if it is a sorted set.
-    next_member: Option<Member>,
+    partial: Option<(Label, Vec<u8>, ValueCursor)>,
     /// Large items whose deadlines have changed since they were visited.
     redated: BTreeSet<(Label, Vec<u8>)>,
     redated_bytes: usize,
@@ -79,52 +79,23 @@ impl Saver {
         });
     }
 
-    /// Writes an item's value from a cursor on. Returns the next cursor if a part is left.
-    fn write_value(&mut self, label: Label, item: &Item<'_>, cursor: u64, now: Now) -> Option<u64> {
-        self.body.clear();
-        let (kinds, body, next) = if let Some(collection) = item.collection() {
-            let bytes_max = if collection.is_packed() {
-                usize::MAX
-            } else {
-                STEP_BYTES
-            };
-            let next = if collection.kind() == CollectionType::SortedSet {
-                let first = self.next_member.take().filter(|_| cursor > 0);
-                self.next_member = encode_members(&collection, (first, bytes_max), &mut self.body);
-                self.next_member.as_ref().map(|_| 1)
-            } else {
-                let piece = encode_elements(&collection, (cursor, bytes_max), &mut self.body);
-                let is_last = |count| cursor == 0 && count == collection.len();
-                piece
-                    .filter(|&(count, _)| !is_last(count))
-                    .map(|(_, next)| next)
-            };
-            (
-                [Kind::Collection, Kind::CollectionPart],
-                &self.body[..],
-                next,
-            )
-        } else {
-            let (value, start) = (item.value(), usize::try_from(cursor).unwrap_or(usize::MAX));
-            let end = value.len().min(start + 4 * STEP_BYTES);
-            let body = value.as_slice().unwrap_or_else(|| {
-                (value.parts_in(start..end)).for_each(|part| self.body.extend_from_slice(part));
-                &self.body
-            });
-            let next = (start + body.len() < value.len()).then_some(end as u64);
-            ([Kind::String, Kind::StringPart], body, next)
+    /// Writes the next piece of an item's value. If more is left, that becomes `partial`.
+    fn write_piece(&mut self, label: Label, item: &Item<'_>, mut cursor: ValueCursor, now: Now) {
+        let (body, has_more) = cursor.next_piece(item, STEP_BYTES, &mut self.body);
+        let kind = match (item.string(), has_more) {
+            (Some(_), false) => Kind::String,
+            (Some(_), true) => Kind::StringPart,
+            (None, false) => Kind::Collection,
+            (None, true) => Kind::CollectionPart,
         };
-        let record = Record::new(kinds[usize::from(next.is_some())], label, item.key(), body);
-        let deadline = item.deadline().map(|at| unix_ms_of(at, now));
         let encoded = attributes::encode(item, now.time);
-        let attributes = Encoded::of(&encoded);
-        Record {
-            deadline,
-            attributes,
-            ..record
-        }
-        .encode(&mut self.block);
-        next
+        let record = Record {
+            deadline: item.deadline().map(|at| unix_ms_of(at, now)),
+            attributes: Encoded::of(&encoded),
+            ..Record::new(kind, label, item.key(), body)
+        };
+        record.encode(&mut self.block);
+        self.partial = has_more.then(|| (label, item.key().to_vec(), cursor));
     }
 
     fn step(&mut self, cache: &mut Cache, now: Now) {
@@ -138,16 +109,14 @@ impl Saver {
         while self.block.len() < end {
             if let Some((label, bytes, cursor)) = self.partial.take() {
                 let key = self.key(label, &bytes, cache);
-                let item = key.and_then(|key| cache.swept_large(&key));
-                let next = item.and_then(|item| self.write_value(label, &item, cursor, now));
-                self.partial = next.map(|next| (label, bytes, next));
+                if let Some(item) = key.and_then(|key| cache.swept_large(&key)) {
+                    self.write_piece(label, &item, cursor, now);
+                }
                 continue;
             }
             cache.sweep(items_count, now.time, &mut |database, item| {
-                let label = self.label(database);
-                let next = self.write_value(label, &item, 0, now);
-                self.partial = next.map(|next| (label, item.key().to_vec(), next));
-                next.is_none() && self.block.len() < end
+                self.write_piece(self.label(database), &item, ValueCursor::default(), now);
+                self.partial.is_none() && self.block.len() < end
             });
             if self.partial.is_none() {
                 return;
@@ -194,12 +163,13 @@ impl Saver {
         pays
     }
 
-    /// Notes that an item has changed, by this effect if one is known.
-    pub(crate) fn note_write(&mut self, key: &Key<'_>, effect: Option<&[u8]>, cache: &mut Cache) {
+    /// Appends the edits of a large item that is in the stream. Any other item is written again.
+    fn write_edits(&mut self, key: &Key<'_>, changes: &[u8], cache: &mut Cache) {
         let label = self.label(key.database());
-        let Some(changes) = effect.filter(|_| cache.swept_large(key).is_some()) else {
+        // Only whole records have attributes.
+        if cache.swept_large(key).is_none() || changes_attributes(changes) {
             return cache.withdraw(key);
-        };
+        }
         // A record of the new deadline would come too late for an item that is loaded after its old one.
         if changes_deadline(changes) && !self.try_redate(label, key, cache) {
             return cache.withdraw(key);
@@ -209,8 +179,41 @@ impl Saver {
         if let Some((one, partial, cursor)) = &mut self.partial
             && (*one, &partial[..]) == (label, key.bytes())
         {
-            *cursor = cursor_after(changes, *cursor);
+            cursor.follow(changes);
         }
+    }
+}
+
+impl Consumer for Option<Box<Saver>> {
+    fn is_active(&self) -> bool {
+        self.is_some()
+    }
+
+    fn consume(&mut self, change: &Change<'_>, cache: &mut Cache, _: Time) {
+        let Some(saver) = self else { return };
+        match *change {
+            Change::Key(key, _, Effect::Edited(_, edits)) => saver.write_edits(key, edits, cache),
+            Change::Key(key, _, Effect::Short | Effect::Whole) => cache.withdraw(key),
+            Change::Swap([one, two]) => {
+                saver.write_withdrawn(cache);
+                saver.labels.swap(one.0.into(), two.0.into());
+            }
+            Change::Flush(only) => {
+                saver.write_withdrawn(cache);
+                for database in
+                    only.map_or_else(|| 0..cache.databases_count(), |one| one.0..one.0 + 1)
+                {
+                    saver.labels[usize::from(database)] = saver.next_label;
+                    saver.next_label += 1;
+                }
+            }
+            // The engine withdraws an item that leaves.
+            _ => {}
+        }
+    }
+
+    fn wants_edits(&self, key: &Key<'_>, cache: &Cache) -> bool {
+        self.is_some() && cache.swept_large(key).is_some()
     }
 }
 
@@ -241,7 +244,6 @@ impl Shard {
             labels: (0..count).collect(),
             next_label: count,
             partial: None,
-            next_member: None,
             redated: BTreeSet::new(),
             redated_bytes: 0,
             uses_count: 0,
@@ -249,15 +251,15 @@ impl Shard {
         });
         saver.take_uses(&self.cache);
         self.cache.sweep_begin();
-        self.saver = Some(saver);
-        self.note_observers();
+        self.consumers.saver = Some(saver);
+        self.consumers.refresh();
     }
 
     /// Ends its stream, whole or not.
     pub fn end_saving(&mut self) {
-        self.saver = None;
+        self.consumers.saver = None;
         self.cache.sweep_end();
-        self.note_observers();
+        self.consumers.refresh();
     }
 
     /// Writes the records that can't wait and, with `takes_step`, some items. Passes a block that is full to `append`.
@@ -271,7 +273,7 @@ impl Shard {
         now: Now,
         append: impl FnOnce(Vec<u8>),
     ) -> Result<bool, TooManyWrites> {
-        let (Some(saver), cache) = (&mut self.saver, &mut self.cache) else {
+        let (Some(saver), cache) = (&mut self.consumers.saver, &mut self.cache) else {
             return Ok(false);
         };
         saver.write_withdrawn(cache);
@@ -294,7 +296,7 @@ impl Shard {
     /// # Panics
     /// If there is no stream.
     pub fn finish_saving(&mut self, now: Now) -> (Vec<u8>, Stream) {
-        let saver = self.saver.as_mut().expect("it has caught up");
+        let saver = self.consumers.saver.as_mut().expect("it has caught up");
         let (block, cache) = (saver.take_block(), &self.cache);
         let labelled = saver.labels.iter().zip((0..).map(Database));
         let mut stream = Stream {
@@ -324,28 +326,5 @@ impl Shard {
             replication.encode_copies(&mut stream.copies);
         }
         (block, stream)
-    }
-
-    /// Whether the effects on this key go into the stream.
-    #[inline]
-    pub(crate) fn saves_effects(&self, key: &Key<'_>) -> bool {
-        self.saver.is_some() && self.cache.swept_large(key).is_some()
-    }
-
-    /// To be called before two databases are swapped.
-    pub(crate) fn swap_labels(&mut self, [one, two]: [Database; 2]) {
-        if let Some(saver) = &mut self.saver {
-            saver.write_withdrawn(&mut self.cache);
-            saver.labels.swap(one.0.into(), two.0.into());
-        }
-    }
-
-    /// To be called before a database is flushed.
-    pub(crate) fn renew_label(&mut self, database: Database) {
-        if let Some(saver) = &mut self.saver {
-            saver.write_withdrawn(&mut self.cache);
-            saver.labels[usize::from(database.0)] = saver.next_label;
-            saver.next_label += 1;
-        }
     }
 }

@@ -115,7 +115,7 @@ fn parts_that_vary_are_collapsed_and_few_keys_are_counted_exactly() {
         surveyed.figures(Figure::Keys),
         expected.map(|(glob, count)| (glob.to_owned(), count))
     );
-    surveyed.shard.flush(surveyed.now);
+    surveyed.shard.flush(None, surveyed.now);
     surveyed.wait(2);
     assert_eq!(
         (surveyed.figures(Figure::Keys), surveyed.findings.biggest),
@@ -166,7 +166,7 @@ fn very_many_names_leave_most_and_a_flush_forgets_them() {
     }
     surveyed.wait(8);
     assert!(surveyed.figures(Figure::Keys).len() > 50);
-    surveyed.shard.flush(surveyed.now);
+    surveyed.shard.flush(None, surveyed.now);
     surveyed.set("shop:1", 1);
     surveyed.wait(2);
     assert_eq!(surveyed.figures(Figure::Keys), [("shop:*".to_owned(), 1.0)]);

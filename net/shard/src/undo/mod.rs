@@ -17,8 +17,8 @@ use fulmar_engine::{
 };
 use hashbrown::HashTable;
 
+use crate::change::effect::{ChangesEncoder, ElementChange};
 use crate::keyspace::expiry_of;
-use crate::replica::{ChangesEncoder, ElementChange};
 
 /// The most records whose memory is kept for the next script.
 const IDLE_RECORDS_MAX: usize = 64;

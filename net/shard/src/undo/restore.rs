@@ -22,7 +22,7 @@ impl Shard {
         let (log, mut result) = (std::mem::take(&mut self.undo_log), Ok(()));
         let bytes = STORED_FACTOR * log.bytes_count + NEW_PAGES_BYTES;
         let _claim = (self.budget.clone()).map(|budget| budget.overdraw(bytes, self));
-        self.begin_command();
+        self.begin_command(now);
         for record in log.records.into_iter().rev() {
             result = self.restore(record, now).and(result);
         }

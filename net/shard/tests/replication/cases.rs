@@ -232,7 +232,7 @@ fn a_connection_that_breaks_inside_a_long_value_loses_nothing() {
         }
         world.cut(core(1), core(2), 0);
     }
-    let staged = world.nodes[1].shards[0].cache.stats().pages_in_use;
+    let staged = world.nodes[1].shards[0].cache().stats().pages_in_use;
     assert!(staged < 8, "parts of {staged} pages are kept");
     world.settle();
     world.assert_copies_equal(0);
@@ -676,7 +676,7 @@ fn a_copy_keeps_what_is_read_at_its_primary() {
         }
     }
     world.settle();
-    let follower = &world.nodes[1].shards[0].cache;
+    let follower = world.nodes[1].shards[0].cache();
     assert!(follower.stats().evicted > 150_000, "it was never full");
     assert_eq!(evicted, 0, "keys that are read went at the primary");
     let held = items(&world.nodes[1], range_a(), world.now.time);

@@ -33,7 +33,7 @@ pub(crate) fn items(node: &Node, range: Range, now: Time) -> Items {
     let mut found = Items::new();
     let mut cursor = 0;
     loop {
-        let cache = &node.shard(range).cache;
+        let cache = node.shard(range).cache();
         cursor = cache.walk_range(range.index(), cursor, 100, now, &mut |item| {
             found.insert(item.key().to_vec(), (bytes_of(&item), item.deadline()));
         });
@@ -74,7 +74,7 @@ impl World {
 
     pub(crate) fn assert_integrity(&self) {
         for shard in self.nodes.iter().flat_map(|node| &node.shards) {
-            shard.cache.check_integrity();
+            shard.cache().check_integrity();
         }
         self.assert_states();
     }
@@ -82,7 +82,7 @@ impl World {
     /// Asserts, after `settle`, that no value is kept for a follower, and no part of one at a follower.
     pub(crate) fn assert_nothing_is_pinned(&self) {
         for shard in self.nodes.iter().flat_map(|node| &node.shards) {
-            let stats = shard.cache.stats();
+            let stats = shard.cache().stats();
             assert_eq!((stats.leased_bytes, stats.uncommitted_bytes), (0, 0));
         }
     }

@@ -333,7 +333,7 @@ fn an_effect_has_the_deadline_of_its_own_time() {
 /// Fills the follower with keys of its own that it may not evict, and returns them.
 fn fill_follower(world: &mut World) -> Vec<Vec<u8>> {
     let shard = world.nodes[1].shard_mut(range_a());
-    shard.cache.set_eviction(Eviction::Never);
+    shard.set_eviction(Eviction::Never);
     let mut keys = Vec::new();
     for value_bytes in [1 << 20, 30_000, 3_000] {
         loop {

@@ -538,7 +538,9 @@ impl World {
             hasher: node.hasher,
             range_of: RangeOf::Tag,
         };
-        node.shards.iter_mut().for_each(Shard::begin_command);
+        node.shards
+            .iter_mut()
+            .for_each(|shard| shard.begin_command(self.now));
         let mut held: Vec<&mut Shard> = node.shards.iter_mut().collect();
         let mut shards = Held::new(&mut held, placement);
         let mut out = Vec::new();
@@ -551,7 +553,7 @@ impl World {
         let (range, node) = (Range::of(key), &self.nodes[index]);
         let key = Key::new(key, range.index(), node.hasher.hash(key));
         Some(crate::check::bytes_of(
-            &node.shard(range).cache.peek(&key, self.now.time)?,
+            &node.shard(range).cache().peek(&key, self.now.time)?,
         ))
     }
 
@@ -559,7 +561,11 @@ impl World {
     pub(crate) fn evict(&mut self, index: usize, key: &[u8]) {
         let (range, node) = (Range::of(key), &mut self.nodes[index]);
         let key = Key::new(key, range.index(), node.hasher.hash(key));
-        node.shard_mut(range).cache.delete(&key, self.now.time);
+        let shard = node.shard_mut(range);
+        let place = shard.index().index();
+        fulmar_shard::Held::engine(shard, place)
+            .expect("its own")
+            .delete(&key, self.now.time);
     }
 
     pub(crate) fn advance_ms(&mut self, ms: u64) {

@@ -62,7 +62,7 @@ pub(crate) fn check_limit(process: &Process, published: &NodeStats) -> Verdict {
         let Some(mut shard) = process.node.take_shard(index) else {
             return Ok(());
         };
-        let stats = shard.get().cache.stats();
+        let stats = shard.get().cache().stats();
         items_bytes += self::items_bytes(&stats);
         reserved_bytes += stats.reserved_bytes;
     }

@@ -92,7 +92,7 @@ pub(super) fn content(process: &Process) -> Option<Content> {
         while let next @ 1.. =
             shard
                 .get()
-                .cache
+                .cache()
                 .walk(Database::FIRST, cursor, 10_000, Time(0), &mut add)
         {
             cursor = next;

@@ -49,7 +49,7 @@ impl World<'_> {
                 .shards()
                 .filter_map(|index| process.node.take_shard(index))
             {
-                shard.get().cache.check_integrity();
+                shard.get().cache().check_integrity();
                 shard
                     .get()
                     .replication()

@@ -13,6 +13,7 @@ use fulmar_commands::server::ChannelKind;
 use fulmar_engine::Database;
 use fulmar_protocol::command::Publication;
 use fulmar_protocol::node::Encoder;
+use fulmar_shard::Change;
 use fulmar_shard::{KeyEvent, KeyEventClasses, Shard};
 
 use super::PubSub;
@@ -92,12 +93,16 @@ impl KeyEvents {
 
     /// Makes a shard report its events if any are selected, and none otherwise.
     pub(crate) fn listen(self: &Arc<Self>, shard: &mut Shard) {
+        const LISTENER: &str = "keyspace events";
         let is_wanted = self.classes().are_enabled() || self.listened().are_enabled();
-        if is_wanted != shard.has_key_listener() {
+        if is_wanted != shard.has_listener(LISTENER) {
             let (own, index) = (Arc::clone(self), shard.index());
-            let listener =
-                move |event, database, key: &[u8]| own.publish(event, (index, database), key);
-            shard.set_key_listener(is_wanted.then(|| Arc::new(listener) as _));
+            let listener = move |change: &Change<'_>| {
+                if let Some((key, event)) = change.event() {
+                    own.publish(event, (index, key.database()), key.bytes());
+                }
+            };
+            shard.set_listener(LISTENER, is_wanted.then(|| Arc::new(listener) as _));
         }
     }
 

@@ -24,7 +24,7 @@ use fulmar_commands::table::{CommandSpec, Flags, Scope};
 use fulmar_engine::KeyHasher;
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::resp::{Encoder, RespVersion};
-use fulmar_shard::{Change, ChangeListener, RangeOf, Shard, ShardMask};
+use fulmar_shard::{Cause, Change, Listener, RangeOf, Shard, ShardMask};
 
 use self::executing::Executors;
 pub(crate) use self::executing::{Client as TrackingClient, Executing};
@@ -188,23 +188,25 @@ impl Tracking {
 
     // --- shards ---
 
+    const LISTENER: &str = "tracking";
+
     /// Starts or stops a shard's reports of changes, as clients need them. Called at each tick of its core.
     pub(crate) fn tick(self: &Arc<Self>, shard: &mut Shard) {
         let is_wanted = self.clients_count.load(Ordering::Relaxed) > 0;
         if is_wanted && self.listen(shard) && self.prefixes_count.load(Ordering::Relaxed) > 0 {
             self.has_missed.store(true, Ordering::Relaxed);
-        } else if !is_wanted && shard.has_change_listener() {
-            shard.set_change_listener(None);
+        } else if !is_wanted && shard.has_listener(Self::LISTENER) {
+            shard.set_listener(Self::LISTENER, None);
         }
     }
 
     /// Starts a shard's reports of changes; false if it already sends them.
     pub(crate) fn listen(self: &Arc<Self>, shard: &mut Shard) -> bool {
-        let is_new = !shard.has_change_listener();
+        let is_new = !shard.has_listener(Self::LISTENER);
         if is_new {
             let (own, index) = (Arc::clone(self), shard.index());
-            let listener: ChangeListener = Arc::new(move |change| own.note(change, index));
-            shard.set_change_listener(Some(listener));
+            let listener: Listener = Arc::new(move |change| own.note(change, index));
+            shard.set_listener(Self::LISTENER, Some(listener));
         }
         is_new
     }
@@ -288,15 +290,18 @@ impl Tracking {
     // --- what changes ---
 
     /// Called by shards.
-    fn note(&self, change: Change<'_>, shard: ShardIndex) {
-        match change {
-            Change::Key(key) => self.invalidate_key(key, self.executors.writer(shard)),
-            Change::End(key) => self.invalidate_key(key, None),
-            Change::Range(range) => {
+    fn note(&self, change: &Change<'_>, shard: ShardIndex) {
+        match (*change, change.outdated_key()) {
+            (_, Some((key, Cause::Expiry | Cause::Eviction))) => {
+                self.invalidate_key(key.bytes(), None)
+            }
+            (_, Some((key, _))) => self.invalidate_key(key.bytes(), self.executors.writer(shard)),
+            (Change::Range(range), _) => {
                 self.has_missed.store(true, Ordering::Relaxed);
                 self.drop_range(range);
             }
-            Change::All => self.invalidate_all(),
+            (Change::AllShards, _) => self.invalidate_all(),
+            _ => {}
         }
     }
 

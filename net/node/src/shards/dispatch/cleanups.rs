@@ -81,8 +81,7 @@ impl<'n> Cleanups<'n> {
         for leased in leases {
             let mut tokens = Tokens::new(&self.process.shards);
             if tokens.try_take(leased.shard) {
-                let cache = &mut tokens.shard(leased.shard).cache;
-                cache.release(leased.lease);
+                tokens.shard(leased.shard).release(leased.lease);
             } else {
                 self.add(Cleanup::Release(leased));
             }
@@ -106,9 +105,9 @@ impl<'n> Cleanups<'n> {
             }
             let shard = tokens.shard(index);
             match cleanup {
-                Cleanup::FreeChain(staged) => shard.cache.chain_free(staged.chain),
+                Cleanup::FreeChain(staged) => shard.free_staged(staged),
                 Cleanup::Unwatch(token) => shard.unwatch(token),
-                Cleanup::Release(leased) => shard.cache.release(leased.lease),
+                Cleanup::Release(leased) => shard.release(leased.lease),
             }
         }
     }

@@ -58,7 +58,7 @@ impl<'n> Dispatcher<'n> {
             // Loading may evict by another policy.
             if !self.process.snapshots.is_loading() {
                 let eviction = self.process.tuning.eviction();
-                tokens.shard(self.own).cache.set_eviction(eviction);
+                tokens.shard(self.own).set_eviction(eviction);
             }
             if let Some(replication) = tokens.shard(self.own).replication() {
                 self.counters()
@@ -68,7 +68,7 @@ impl<'n> Dispatcher<'n> {
                 tokens.shard(self.own).set_frozen(is_frozen, self.now());
             }
             tokens.shard(self.own).tick(self.now());
-            if tokens.shard(self.own).cache.may_have_large_tree() {
+            if tokens.shard(self.own).cache().may_have_large_tree() {
                 self.process.note_large_collections();
             }
             if let Some(findings) =
@@ -102,11 +102,11 @@ impl<'n> Dispatcher<'n> {
         let may_write = !self.process.snapshots.is_loading()
             && (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
         let for_fields = shard.expire_fields(now, items_max, may_write);
-        if shard.cache.advance(now.time, items_max) {
+        if shard.advance(now.time, items_max) {
             return Some(now.time);
         }
         shard
-            .cache
+            .cache()
             .next_deadline()
             .into_iter()
             .chain(for_fields)

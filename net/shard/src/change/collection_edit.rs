@@ -7,15 +7,13 @@
 use std::ops::Range;
 
 use fulmar_cluster::replication::Stamp;
-use fulmar_engine::{
-    Collection, CollectionType, Draft, Editor, Expiry, FieldDeadline, Key, Put, Text,
-};
+use fulmar_engine::{Collection, CollectionType, Editor, FieldDeadline, Key, Put, Text};
 use fulmar_protocol::CommandError;
 
-use crate::copies::EFFECTS_BYTES_MAX;
+use super::effect::{ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges};
 use crate::keyspace::failure;
-use crate::replica::{ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges, Logged};
-use crate::{KeyEvent, Now, Shard, UndoLog};
+use crate::transfer::EFFECTS_BYTES_MAX;
+use crate::{Cause, Effect, KeyEvent, Now, Shard, UndoLog};
 
 /// One command's access to one collection. All that it changes reaches a copy at once.
 pub struct CollectionEdit<'a, 'c> {
@@ -202,9 +200,9 @@ impl Shard {
             Some(item) => item.stamp().map(Stamp::from_bits),
             None => Some(Stamp::NONE),
         });
-        let is_new = self.is_observed && self.is_new(key, now);
-        let (mut changes, is_copied) = (self.take_scratch(), self.copies.follow(key));
-        let is_followed = before.is_some() || is_copied || self.saves_effects(key);
+        let is_new = self.is_new(key, now);
+        let mut changes = self.take_scratch();
+        let is_followed = before.is_some() || self.consumers.want_edits(key, &self.cache);
         let is_saved =
             self.undo_log.is_open() && self.undo_log.begin_edit(&self.cache, key, now.time);
         let edited = self.cache.edit_collection(key, kind, now.time, |editor| {
@@ -225,16 +223,13 @@ impl Shard {
             (result, edit.has_changed, edit.changes.is_some(), is_emptied)
         });
         let result = edited.map(|(result, has_changed, is_effect, is_emptied)| {
-            if is_copied && is_effect {
-                self.copies.note(key, &changes);
-            }
-            let logged = match is_effect {
-                _ if is_emptied => Logged::Deleted,
-                true => Logged::Effect(before, &changes),
-                false => Logged::Whole,
+            let effect = match is_effect {
+                _ if is_emptied => Effect::Deleted,
+                true => Effect::Edited(before, &changes),
+                false => Effect::Whole,
             };
             if has_changed {
-                self.note_write(key, (event, is_new), logged, now);
+                self.emit_write(key, Cause::of_edit(event), effect, is_new, now);
             }
             if is_emptied {
                 self.report(KeyEvent::Del, key);
@@ -243,42 +238,5 @@ impl Shard {
         });
         self.put_scratch(changes);
         result.map_err(failure::store)?
-    }
-
-    /// Makes a collection that is not empty the value of a key. The key counts as new without an `event`.
-    pub(crate) fn store_draft(
-        &mut self,
-        key: &Key<'_>,
-        (draft, expiry): (Draft, Expiry),
-        event: Option<KeyEvent>,
-        now: Now,
-    ) -> Result<(), CommandError> {
-        let is_new = self.is_observed && (event.is_none() || self.is_new(key, now));
-        self.prepare_to_replace(key, now);
-        (self.cache.set_draft(key, draft, expiry, now.time)).map_err(failure::store)?;
-        self.note_write(key, (event, is_new), Logged::Whole, now);
-        self.waiters.tell(key, &self.cache, now.time);
-        Ok(())
-    }
-
-    /// Gives the tree of `from` to another key of this shard, and leaves the events of that to the caller.
-    /// False if it has no tree.
-    pub(crate) fn rename_tree(
-        &mut self,
-        from: &Key<'_>,
-        to: &Key<'_>,
-        now: Now,
-    ) -> Result<bool, CommandError> {
-        self.undo_log.save_value(&self.cache, from, now.time);
-        self.prepare_to_replace(to, now);
-        let is_renamed = (self.cache.rename_tree(from, to, now.time)).map_err(failure::store)?;
-        if is_renamed {
-            self.note_write(to, (None, true), Logged::Whole, now);
-            self.note_write(from, (None, false), Logged::Deleted, now);
-            for key in [to, from] {
-                self.waiters.tell(key, &self.cache, now.time);
-            }
-        }
-        Ok(is_renamed)
     }
 }

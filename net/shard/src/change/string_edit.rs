@@ -3,11 +3,11 @@
 use fulmar_engine::{Cache, Expiry, ItemValue, Key, Time};
 use fulmar_protocol::CommandError;
 
-use crate::copies::EFFECTS_BYTES_MAX;
+use super::effect::{ChangesEncoder, WRITE_HEADER_BYTES};
 use crate::key_events::KeyEvent;
 use crate::keyspace::failure;
-use crate::replica::{ChangesEncoder, Logged, WRITE_HEADER_BYTES};
-use crate::{Now, Shard, UndoLog};
+use crate::transfer::EFFECTS_BYTES_MAX;
+use crate::{Cause, Effect, Now, Shard, UndoLog};
 
 /// One command's access to one key. All that it changes reaches a copy at once.
 pub struct Edit<'a> {
@@ -108,14 +108,14 @@ impl Shard {
         now: Now,
         act: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> R {
-        let is_new = self.is_observed && self.is_new(key, now);
+        let is_new = self.is_new(key, now);
         let effect_bytes = extent.bytes_count + extent.writes_count * WRITE_HEADER_BYTES;
         let before = self.stamp_for_effect(key, effect_bytes, now);
         if before.is_none() {
             self.pin_if_sending(key, now);
         }
-        let is_effect =
-            before.is_some() || effect_bytes <= EFFECTS_BYTES_MAX && self.saves_effects(key);
+        let is_effect = before.is_some()
+            || effect_bytes <= EFFECTS_BYTES_MAX && self.consumers.want_edits(key, &self.cache);
         let mut changes = self.take_scratch();
         let mut edit = Edit {
             cache: &mut self.cache,
@@ -127,11 +127,11 @@ impl Shard {
         };
         let result = act(&mut edit);
         if edit.has_changed {
-            let logged = match is_effect {
-                true => Logged::Effect(before, &changes),
-                false => Logged::Whole,
+            let effect = match is_effect {
+                true => Effect::Edited(before, &changes),
+                false => Effect::Whole,
             };
-            self.note_write(key, (Some(event), is_new), logged, now);
+            self.emit_write(key, Cause::Command(Some(event)), effect, is_new, now);
         }
         self.put_scratch(changes);
         result

@@ -1,80 +1,90 @@
-//! Changes of keys, for clients that cache values and must know when these are out of date.
-//!
-//! Unlike a key event this does not say which command did what: it reports each change once, with only the
-//! key.
+//! Consumers of changes that live outside of the shard.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fulmar_cluster::replication::Role;
-use fulmar_cluster::{Range, Topology};
-use fulmar_engine::Key;
+use fulmar_engine::{Cache, End, Key, Time};
 
-use crate::{Now, Shard};
+use super::Consumer;
+use crate::{Cause, Change, Effect, KeyEvent, Shard, ShardSet};
 
-/// What may have changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change<'a> {
-    /// A key was written or deleted.
-    Key(&'a [u8]),
-    /// A key has expired or was evicted, not by a client's command.
-    End(&'a [u8]),
-    /// Any key of a range, since another node has the range now, or had it before.
-    Range(Range),
-    /// Any key of the node, since databases were flushed or swapped.
-    All,
+/// Called with each change, by the core that holds the shard.
+pub type Listener = Arc<dyn Fn(&Change<'_>) + Send + Sync>;
+
+/// The listeners of a shard, with their names.
+#[derive(Clone, Default)]
+pub(crate) struct Listeners(Vec<(&'static str, Listener)>);
+
+impl Listeners {
+    fn tell(&self, change: &Change<'_>) {
+        self.0.iter().for_each(|(_, listener)| listener(change));
+    }
 }
 
-/// Is called with each change.
-pub type ChangeListener = Arc<dyn Fn(Change<'_>) + Send + Sync>;
+impl Consumer for Listeners {
+    #[inline]
+    fn is_active(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    fn consume(&mut self, change: &Change<'_>, _: &mut Cache, _: Time) {
+        self.tell(change);
+    }
+
+    fn wants_new_keys(&self) -> bool {
+        self.is_active()
+    }
+}
 
 impl Shard {
-    /// Calls `listener` with all changes from now on; `None`: no longer.
-    pub fn set_change_listener(&mut self, listener: Option<ChangeListener>) {
-        self.changes = listener;
-        self.update_end_listener();
+    /// Adds, replaces or removes the listener of this name.
+    pub fn set_listener(&mut self, name: &'static str, listener: Option<Listener>) {
+        let listeners = &mut self.consumers.listeners;
+        listeners.0.retain(|(other, _)| *other != name);
+        listeners
+            .0
+            .extend(listener.map(|listener| (name, listener)));
+        let all = listeners.clone();
+        let tell_end = move |key: &Key<'_>, end| {
+            let cause = match end {
+                End::Expired => Cause::Expiry,
+                End::Evicted => Cause::Eviction,
+            };
+            all.tell(&Change::Key(key, cause, Effect::Deleted));
+        };
+        self.cache
+            .set_end_listener(listeners.is_active().then(|| Box::new(tell_end) as Box<_>));
+        self.consumers.refresh();
     }
 
-    /// Whether there is a listener for changes.
-    pub fn has_change_listener(&self) -> bool {
-        self.changes.is_some()
+    /// Whether there is a listener of this name.
+    pub fn has_listener(&self, name: &str) -> bool {
+        self.consumers
+            .listeners
+            .0
+            .iter()
+            .any(|(other, _)| *other == name)
     }
 
+    /// Tells the listeners of an event that no change carries.
     #[inline]
-    pub(crate) fn note_change(&self, key: &Key<'_>) {
-        if self.is_observed
-            && let Some(listener) = &self.changes
-        {
-            listener(Change::Key(key.bytes()));
+    pub(crate) fn report(&self, event: KeyEvent, key: &Key<'_>) {
+        if self.consumers.listeners.is_active() {
+            self.report_to_listeners(event, key);
         }
     }
 
-    /// Any key of the node may have changed, which one of its shards reports.
-    pub(crate) fn note_all_changed(&self) {
-        if let Some(listener) = &self.changes {
-            listener(Change::All);
-        }
+    #[cold]
+    fn report_to_listeners(&self, event: KeyEvent, key: &Key<'_>) {
+        self.consumers.listeners.tell(&Change::Event(key, event));
     }
+}
 
-    /// Applies a new topology. Reports ranges whose role on this node changes, since cached values of their
-    /// keys may become out of date.
-    pub fn install(&mut self, topology: &Topology, now: Now) {
-        let roles = |shard: &Self| -> Vec<Role> {
-            let replication = shard.replication();
-            let role = |range| replication.map_or(Role::None, |one| one.role(range));
-            Range::all().map(role).collect()
-        };
-        let before = self.has_change_listener().then(|| roles(self));
-        self.replicate(now, |replication, store| {
-            replication.handle_topology(topology, store);
-        });
-        let Some((before, listener)) = before.zip(self.changes.as_ref()) else {
-            return;
-        };
-        for (range, (before, after)) in Range::all().zip(before.into_iter().zip(roles(self))) {
-            if before != after && matches!(before, Role::Primary | Role::Replica) {
-                listener(Change::Range(range));
-            }
-        }
+/// Emits [`Change::AllShards`]. A shard that was in use when a listener was added may not have it yet.
+pub(crate) fn end_flush(shards: &mut dyn ShardSet) {
+    let all = (0..shards.count()).flat_map(|index| shards.at(index).consumers.listeners.0.clone());
+    for listener in all.collect::<BTreeMap<_, _>>().values() {
+        listener(&Change::AllShards);
     }
 }
 
@@ -92,7 +102,7 @@ mod tests {
 
     use super::Change;
     use crate::shard::Content;
-    use crate::{Now, Shard};
+    use crate::{Cause, Now, Shard};
 
     const HASHER: KeyHasher = KeyHasher::new([1, 2, 3, 4]);
 
@@ -116,14 +126,16 @@ mod tests {
         let mut shard = Shard::new(ShardIndex(0), config, 7).expect("the limits are sane");
         let told = Arc::new(Mutex::new(Vec::new()));
         let list = Arc::clone(&told);
-        shard.set_change_listener(Some(Arc::new(move |change| {
-            list.lock().expect("no panic").push(match change {
-                Change::Key(key) => String::from_utf8_lossy(key).into_owned(),
-                Change::End(key) => format!("end of {}", String::from_utf8_lossy(key)),
-                Change::Range(range) => format!("range {}", range.index()),
-                Change::All => "all".to_owned(),
-            });
-        })));
+        let listener = move |change: &Change<'_>| {
+            let text = match (change, change.outdated_key()) {
+                (_, Some((key, Cause::Expiry))) => format!("end of {}", key.bytes().escape_ascii()),
+                (_, Some((key, _))) => key.bytes().escape_ascii().to_string(),
+                (Change::Range(range), _) => format!("range {}", range.index()),
+                _ => return,
+            };
+            list.lock().expect("no panic").push(text);
+        };
+        shard.set_listener("test", Some(Arc::new(listener)));
         let take = move || std::mem::take(&mut *told.lock().expect("no panic"));
         (shard, take)
     }
@@ -148,7 +160,7 @@ mod tests {
         entry.append(Content::Bytes(b"x")).expect("room");
         assert_eq!(entry.set_expiry(Expiry::Never), Ok(()));
         assert_eq!(told(), ["a", "a", "a"]);
-        assert!(shard.delete(&key("a"), at(1)) && !shard.delete(&key("a"), at(1)));
+        assert!(shard.delete(&key("a"), None, at(1)) && !shard.delete(&key("a"), None, at(1)));
         assert_eq!(told(), ["a"]);
         set(&mut shard, "b", Expiry::At(Time(1_000)));
         set(&mut shard, "c", Expiry::At(Time(1_000)));
@@ -156,7 +168,7 @@ mod tests {
         assert!(shard.cache.get(&key("b"), Time(1_000)).is_none());
         while shard.cache.advance(Time(2_000), 100) {}
         assert_eq!(told(), ["end of b", "end of c"]);
-        shard.set_change_listener(None);
+        shard.set_listener("test", None);
         set(&mut shard, "a", Expiry::Never);
         assert!(told().is_empty());
     }

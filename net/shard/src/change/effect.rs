@@ -166,7 +166,7 @@ pub(crate) fn overwrite_chain(cache: &mut Cache, chain: &mut Chain, changes: &[u
     })
 }
 
-pub(super) fn changes_attributes(changes: &[u8]) -> bool {
+pub(crate) fn changes_attributes(changes: &[u8]) -> bool {
     changes.first() == Some(&ATTRIBUTES)
 }
 
@@ -266,7 +266,7 @@ impl<'a> ElementChanges<'a> {
     }
 
     /// The length of such a prefix after them.
-    pub(super) fn prefix_after(self, len: usize) -> usize {
+    pub(crate) fn prefix_after(self, len: usize) -> usize {
         let all = self.iter().map_while(|change| change);
         all.fold(len, |len, change| match change.within(len) {
             Some(ElementChange::Insert(..)) => len + 1,

@@ -4,9 +4,9 @@
 use fulmar_engine::{Collection, CollectionType, Direction, Expiry};
 use fulmar_protocol::CommandError;
 
-use crate::copies::{PIECE_BYTES, Placed};
-use crate::replica::{ChangesEncoder, ElementChange, ElementChanges, Logged};
-use crate::{Now, ShardSet};
+use super::copy::{PIECE_BYTES, Placed};
+use crate::change::effect::{ChangesEncoder, ElementChange, ElementChanges};
+use crate::{Cause, Effect, Now, ShardSet};
 
 /// What a new tree may need beyond twice the memory of the old one.
 const SLACK_BYTES: usize = 1 << 20;
@@ -67,13 +67,12 @@ pub(crate) fn move_in_pieces(
         .at(target)
         .store_draft(&to.1, (draft, expiry), None, now);
     let source = shards.at(source);
-    let logged = if is_whole {
-        Logged::Deleted
+    let effect = if is_whole {
+        Effect::Deleted
     } else {
-        Logged::Whole
+        Effect::Whole
     };
-    source.note_write(&from.1, (None, false), logged, now);
-    source.waiters.tell(&from.1, &source.cache, now.time);
+    source.emit_write(&from.1, Cause::Command(None), effect, false, now);
     stored.and_then(|()| is_whole.then_some(()).ok_or(CommandError::OutOfMemory))
 }
 

@@ -1,0 +1,304 @@
+//! The writes that replace or remove whole values, and the calls by which all writes emit their changes.
+
+use fulmar_cluster::replication::Role;
+use fulmar_cluster::{Range, Topology};
+use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
+use fulmar_engine::{Attributes, Cache, Database, Draft, Expiry, IncrError, Key, StoreError};
+use fulmar_protocol::CommandError;
+
+use super::effect::ChangesEncoder;
+use crate::attributes::{self, ENCODED_BYTES_MAX};
+use crate::hot_keys::Use;
+use crate::keyspace::failure;
+use crate::survey::Touch;
+use crate::{Cause, Change, Content, Effect, KeyEvent, Now, Shard};
+
+impl Shard {
+    // --- emitting ---
+
+    /// Passes a change that this node has made to the consumers and to the replication log.
+    #[inline(always)]
+    pub(crate) fn emit<'a>(&mut self, change: impl Fn() -> Change<'a>, now: Now) {
+        self.consumers.emit(&change, &mut self.cache, now.time);
+        if let Some(replica) = &mut self.replica {
+            replica.log(change(), &mut self.cache, now);
+        }
+    }
+
+    /// Emits a command's write, and counts it as a use of the key.
+    #[inline(always)]
+    pub(crate) fn emit_write(
+        &mut self,
+        key: &Key<'_>,
+        cause: Cause,
+        effect: Effect<'_>,
+        is_new: bool,
+        now: Now,
+    ) {
+        if is_new {
+            self.emit(move || Change::Event(key, KeyEvent::New), now);
+        }
+        self.hot_keys.note(Use::Write, key);
+        self.survey.note(Touch::Write, key, &self.cache, now.time);
+        self.emit(move || Change::Key(key, cause, effect), now);
+    }
+
+    /// Whether the next write creates its key, if anybody wants to know.
+    #[inline(always)]
+    pub(super) fn is_new(&self, key: &Key<'_>, now: Now) -> bool {
+        self.consumers.want_new_keys() && self.lacks(key, now)
+    }
+
+    #[cold]
+    fn lacks(&self, key: &Key<'_>, now: Now) -> bool {
+        self.cache.peek(key, now.time).is_none()
+    }
+
+    /// Emits [`Change::Boundary`]. To be called before each command, script or transaction that writes.
+    #[inline]
+    pub fn begin_command(&mut self, now: Now) {
+        self.emit(|| Change::Boundary, now);
+    }
+
+    // --- one key ---
+
+    /// Keeps a value for an undo, and for a follower to which it is on its way.
+    #[inline(always)]
+    fn prepare_to_replace(&mut self, key: &Key<'_>, now: Now) {
+        self.undo_log.save_value(&self.cache, key, now.time);
+        self.pin_if_sending(key, now);
+    }
+
+    /// Lets `store` give a key a new value. Without an `event` the value is moved or restored, so the key counts as new.
+    #[inline(always)]
+    fn replace(
+        &mut self,
+        key: &Key<'_>,
+        event: Option<KeyEvent>,
+        now: Now,
+        store: impl FnOnce(&mut Cache) -> Result<Effect<'static>, StoreError>,
+    ) -> Result<(), StoreError> {
+        let is_new = self.consumers.want_new_keys() && (event.is_none() || self.lacks(key, now));
+        self.prepare_to_replace(key, now);
+        let effect = store(&mut self.cache)?;
+        self.emit_write(key, Cause::Command(event), effect, is_new, now);
+        Ok(())
+    }
+
+    /// Stores a string; a chain is freed if that fails.
+    #[inline(always)]
+    pub(crate) fn store(
+        &mut self,
+        event: Option<KeyEvent>,
+        key: &Key<'_>,
+        content: Content<'_>,
+        expiry: Expiry,
+        now: Now,
+    ) -> Result<(), StoreError> {
+        debug_assert!(!matches!(&content, Content::Chain(staged) if staged.shard != self.index()));
+        self.replace(
+            key,
+            event,
+            now,
+            #[inline(always)]
+            |cache| match content {
+                Content::Bytes(bytes) => {
+                    cache.set(key, bytes, expiry, now.time)?;
+                    let may_be_chain = key.bytes().len() + bytes.len() > INLINE_ITEM_BYTES_MAX / 2;
+                    Ok(if may_be_chain {
+                        Effect::Whole
+                    } else {
+                        Effect::Short
+                    })
+                }
+                Content::Chain(staged) => cache
+                    .set_chain(key, staged.chain, expiry, now.time)
+                    .map(|()| Effect::Whole),
+            },
+        )?;
+        self.report_deadline(event, key, expiry, now);
+        Ok(())
+    }
+
+    /// Like [`store`](Self::store), for a string with attributes.
+    pub(crate) fn store_with_attributes(
+        &mut self,
+        event: Option<KeyEvent>,
+        key: &Key<'_>,
+        content: Content<'_>,
+        (expiry, attributes): (Expiry, Attributes),
+        now: Now,
+    ) -> Result<(), CommandError> {
+        if let Err(error) = self.require_attributes() {
+            if let Content::Chain(staged) = content {
+                self.free_staged(staged);
+            }
+            return Err(error);
+        }
+        let store = |cache: &mut Cache| match content {
+            Content::Bytes(bytes) => cache.set_with(key, bytes, expiry, attributes, now.time),
+            Content::Chain(staged) => {
+                cache.set_chain_with(key, staged.chain, expiry, attributes, now.time)
+            }
+        };
+        if attributes.is_hidden() {
+            self.prepare_to_replace(key, now);
+            store(&mut self.cache).map_err(failure::store)?;
+            self.emit_write(key, Cause::of_edit(event), Effect::Whole, false, now);
+        } else {
+            self.replace(key, event, now, |cache| {
+                store(cache).map(|()| Effect::Whole)
+            })
+            .map_err(failure::store)?;
+        }
+        self.report_deadline(event, key, expiry, now);
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn report_deadline(&self, event: Option<KeyEvent>, key: &Key<'_>, expiry: Expiry, now: Now) {
+        if let (Some(KeyEvent::Set), Expiry::At(deadline)) = (event, expiry) {
+            self.report(KeyEvent::Expire, key);
+            if deadline <= now.time {
+                self.report(KeyEvent::Expired, key);
+            }
+        }
+    }
+
+    /// Stores a collection that is not empty.
+    pub(crate) fn store_draft(
+        &mut self,
+        key: &Key<'_>,
+        (draft, expiry): (Draft, Expiry),
+        event: Option<KeyEvent>,
+        now: Now,
+    ) -> Result<(), CommandError> {
+        let store = |cache: &mut Cache| {
+            cache
+                .set_draft(key, draft, expiry, now.time)
+                .map(|()| Effect::Whole)
+        };
+        self.replace(key, event, now, store).map_err(failure::store)
+    }
+
+    /// Gives the tree of `from` to another key of this shard; false if there is no tree. The caller reports the events.
+    pub(crate) fn rename_tree(
+        &mut self,
+        from: &Key<'_>,
+        to: &Key<'_>,
+        now: Now,
+    ) -> Result<bool, CommandError> {
+        self.undo_log.save_value(&self.cache, from, now.time);
+        self.prepare_to_replace(to, now);
+        let is_renamed = (self.cache.rename_tree(from, to, now.time)).map_err(failure::store)?;
+        if is_renamed {
+            self.emit_write(to, Cause::Command(None), Effect::Whole, true, now);
+            self.emit_write(from, Cause::Command(None), Effect::Deleted, false, now);
+        }
+        Ok(is_renamed)
+    }
+
+    /// Adds `delta` to a key's integer.
+    pub(crate) fn incr(&mut self, key: &Key<'_>, delta: i64, now: Now) -> Result<i64, IncrError> {
+        let is_new = self.is_new(key, now);
+        self.undo_log.save_value(&self.cache, key, now.time);
+        let sum = self.cache.incr(key, delta, now.time)?;
+        self.emit_write(
+            key,
+            Cause::Command(Some(KeyEvent::IncrBy)),
+            Effect::Short,
+            is_new,
+            now,
+        );
+        Ok(sum)
+    }
+
+    /// Deletes a key; true if it existed.
+    #[inline]
+    pub(crate) fn delete(&mut self, key: &Key<'_>, event: Option<KeyEvent>, now: Now) -> bool {
+        self.prepare_to_replace(key, now);
+        let has_existed = self.cache.delete(key, now.time);
+        self.emit_write(
+            key,
+            Cause::Command(event),
+            Effect::of_deletion(has_existed),
+            false,
+            now,
+        );
+        has_existed
+    }
+
+    /// Changes the attributes and the deadline of a live or hidden string. Without an `event` that is an annotation.
+    pub(crate) fn set_attributes(
+        &mut self,
+        key: &Key<'_>,
+        (expiry, attributes): (Expiry, Attributes),
+        event: Option<KeyEvent>,
+        now: Now,
+    ) -> Result<(), CommandError> {
+        self.require_attributes()?;
+        self.undo_log.save_value(&self.cache, key, now.time);
+        let item = self.cache.peek_any(key, now.time);
+        let before = item.and_then(|item| self.stamp_of(&item, ENCODED_BYTES_MAX));
+        if before.is_none() {
+            self.pin_if_sending(key, now);
+        }
+        if !(self.cache.set_attributes(key, expiry, attributes, now.time))
+            .map_err(failure::store)?
+        {
+            return Ok(());
+        }
+        let (mut edits, mut effect) = (Vec::new(), Effect::Whole);
+        if let Some(item) = before.and_then(|_| self.cache.peek_any(key, now.time)) {
+            ChangesEncoder(&mut edits).attributes(&attributes::encode(&item, now.time));
+            effect = Effect::Edited(before, &edits);
+        }
+        let cause = event.map_or(Cause::Annotation, |_| Cause::Command(event));
+        self.emit(|| Change::Key(key, cause, effect), now);
+        Ok(())
+    }
+
+    // --- many keys ---
+
+    pub(crate) fn swap_databases(&mut self, [one, two]: [Database; 2], now: Now) {
+        if one != two {
+            self.undo_log.give_up();
+            self.cache.swap_databases(one, two);
+            self.emit(|| Change::Swap([one, two]), now);
+        }
+    }
+
+    /// Deletes all keys of one database, or of all.
+    pub(crate) fn flush(&mut self, database: Option<Database>, now: Now) {
+        // A cluster has only one database.
+        let database = database.filter(|_| self.replica.is_none());
+        self.undo_log.give_up();
+        match database {
+            Some(database) => self.cache.flush_database(database),
+            None => self.cache.flush(),
+        }
+        if self.cache.is_empty() {
+            self.survey.reset(true);
+        }
+        self.budget.iter().for_each(|budget| budget.note_unused());
+        self.emit(|| Change::Flush(database), now);
+    }
+
+    /// Applies a new topology, and emits the readable ranges whose role on this node changes.
+    pub fn install(&mut self, topology: &Topology, now: Now) {
+        let role = |shard: &Self, range| {
+            shard
+                .replication()
+                .map_or(Role::None, |one| one.role(range))
+        };
+        let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();
+        self.replicate(now, |replication, store| {
+            replication.handle_topology(topology, store);
+        });
+        for (range, before) in Range::all().zip(roles) {
+            if before != role(self, range) && matches!(before, Role::Primary | Role::Replica) {
+                self.emit(|| Change::Range(range), now);
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Puts a value together from pieces and edits, where no client sees it.
+
+use fulmar_engine::{Attributes, Cache, Chain, CollectionType, Draft, Editor, Expiry, Key, Time};
+
+use crate::change::effect::{ElementChanges, overwrite_chain};
+
+/// An unfinished value in an engine's memory. It must be stored or freed.
+///
+/// A call that returns false has found no room, or invalid bytes. The value is of no use then.
+pub(crate) enum Assembler {
+    String(Chain),
+    /// `None` until the first piece or edit tells the type.
+    Collection(Option<Draft>),
+}
+
+impl Assembler {
+    pub(crate) fn new(is_string: bool, cache: &mut Cache) -> Self {
+        match is_string {
+            true => Self::String(cache.chain_begin(0)),
+            false => Self::Collection(None),
+        }
+    }
+
+    /// Adds the next piece.
+    pub(crate) fn push(&mut self, piece: &[u8], cache: &mut Cache) -> bool {
+        match (self, ElementChanges::new(piece)) {
+            (Self::String(chain), _) => cache.chain_push(chain, piece).is_ok(),
+            (Self::Collection(draft), Some(all)) => {
+                editor(draft, all.kind, cache).is_some_and(|mut editor| all.apply(&mut editor))
+            }
+            (Self::Collection(_), None) => piece.is_empty(),
+        }
+    }
+
+    /// Applies edits of the whole value to the pieces so far.
+    pub(crate) fn edit(&mut self, edits: &[u8], cache: &mut Cache) -> bool {
+        match (self, ElementChanges::new(edits)) {
+            (Self::String(chain), _) => overwrite_chain(cache, chain, edits),
+            (Self::Collection(draft), Some(all)) => editor(draft, all.kind, cache)
+                .is_some_and(|mut editor| all.apply_to_part(&mut editor)),
+            // A new deadline, which the value gets when it is stored.
+            (Self::Collection(_), None) => true,
+        }
+    }
+
+    /// The elements so far, of which a string has none. `None` before the first piece, and after a flush.
+    pub(crate) fn elements_count(&mut self, cache: &mut Cache) -> Option<usize> {
+        match self {
+            Self::String(_) => Some(0),
+            Self::Collection(draft) => Some(cache.draft_editor(draft.as_mut()?)?.view().len()),
+        }
+    }
+
+    /// Gives a key the value. The caller emits the change.
+    pub(crate) fn store(
+        self,
+        key: &Key<'_>,
+        expiry: Expiry,
+        attributes: Attributes,
+        cache: &mut Cache,
+        now: Time,
+    ) -> bool {
+        match self {
+            Self::String(chain) => cache
+                .set_chain_with(key, chain, expiry, attributes, now)
+                .is_ok(),
+            Self::Collection(draft) => {
+                draft.is_some_and(|draft| cache.set_draft(key, draft, expiry, now).is_ok())
+            }
+        }
+    }
+
+    pub(crate) fn free(self, cache: &mut Cache) {
+        match self {
+            Self::String(chain) => cache.chain_free(chain),
+            Self::Collection(Some(draft)) => cache.draft_free(draft),
+            Self::Collection(None) => {}
+        }
+    }
+}
+
+fn editor<'a>(
+    draft: &'a mut Option<Draft>,
+    kind: CollectionType,
+    cache: &'a mut Cache,
+) -> Option<Editor<'a>> {
+    let draft = draft.get_or_insert_with(|| cache.draft_begin(kind));
+    cache.draft_editor(draft)
+}

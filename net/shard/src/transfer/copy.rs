@@ -1,0 +1,228 @@
+//! Copies a large collection to another key in steps, for COPY and RENAME.
+//!
+//! Nobody owns such a transfer: its command is attempted until it ends, and one that is no longer attempted is dropped.
+
+use fulmar_engine::{Cache, Database, Draft, Key, Time};
+
+use super::{Assembler, ValueCursor};
+use crate::change::Consumer;
+use crate::{Cause, Change, Effect, KeyEvent, Shard, ShardIndex, ShardSet};
+
+/// A step copies about this much.
+pub(super) const PIECE_BYTES: usize = 64 << 10;
+/// With more edits between two steps, a transfer starts over.
+pub(crate) const EFFECTS_BYTES_MAX: usize = 1 << 20;
+/// After so many restarts, the collection is copied in one step.
+const RESTARTS_MAX: u8 = 3;
+/// A transfer is dropped after this long without a step.
+const IDLE_MS_MAX: u64 = 2_000;
+
+/// A key with its shard.
+pub(super) type Placed<'k> = (ShardIndex, Key<'k>);
+
+#[derive(PartialEq)]
+struct Name(ShardIndex, Database, Box<[u8]>);
+
+impl Name {
+    fn of((shard, key): &Placed<'_>) -> Self {
+        Self(*shard, key.database(), key.bytes().into())
+    }
+
+    fn is(&self, key: &Key<'_>) -> bool {
+        self.1 == key.database() && *self.2 == *key.bytes()
+    }
+}
+
+/// The collections of a shard that are being copied. A source that is replaced leaves the list.
+#[derive(Default)]
+pub(crate) struct CopySources(Vec<CopySource>);
+
+struct CopySource {
+    /// The source and the target.
+    names: [Name; 2],
+    /// The edits since the last step.
+    edits: Vec<Vec<u8>>,
+    edits_bytes: usize,
+    stepped_at: Time,
+}
+
+/// An unfinished copy, in the shard of its target.
+pub(crate) struct CopyTarget {
+    names: [Name; 2],
+    cursor: ValueCursor,
+    assembler: Assembler,
+    restarts_count: u8,
+    stepped_at: Time,
+}
+
+/// The result of a step.
+pub(crate) enum Copied {
+    Whole(Draft),
+    Partly,
+    NoRoom,
+}
+
+impl CopySources {
+    pub(crate) fn contains(&self, key: &Key<'_>) -> bool {
+        self.0.iter().any(|one| one.names[0].is(key))
+    }
+}
+
+impl Consumer for CopySources {
+    fn is_active(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    fn consume(&mut self, change: &Change<'_>, _: &mut Cache, _: Time) {
+        self.0.retain_mut(|source| match *change {
+            Change::Key(key, Cause::Command(_) | Cause::Bookkeeping, Effect::Edited(_, edits))
+                if source.names[0].is(key) =>
+            {
+                source.edits.push(edits.to_vec());
+                source.edits_bytes += edits.len() + size_of::<Vec<u8>>();
+                source.edits_bytes <= EFFECTS_BYTES_MAX
+            }
+            Change::Key(key, ..) | Change::Event(key, KeyEvent::New) => !source.names[0].is(key),
+            Change::Flush(_) | Change::Swap(_) => false,
+            _ => true,
+        });
+    }
+
+    fn wants_edits(&self, key: &Key<'_>, _: &Cache) -> bool {
+        self.contains(key)
+    }
+
+    /// A source may expire or be evicted, and then be created again by an edit.
+    fn wants_new_keys(&self) -> bool {
+        self.is_active()
+    }
+}
+
+impl Shard {
+    /// Drops the transfers whose commands are gone.
+    pub(crate) fn drop_idle_transfers(&mut self, now: Time) {
+        let is_idle = |stepped_at: Time| now.0 > stepped_at.0 + IDLE_MS_MAX;
+        self.consumers
+            .copy_sources
+            .0
+            .retain(|one| !is_idle(one.stepped_at));
+        for one in self
+            .copy_targets
+            .extract_if(.., |one| is_idle(one.stepped_at))
+        {
+            one.assembler.free(&mut self.cache);
+        }
+    }
+}
+
+/// Copies the collection of `from` into a draft for `to`: all of it, or the next piece if `may_pause`. Both shards must
+/// be held.
+pub(crate) fn copy(
+    shards: &mut dyn ShardSet,
+    (from, to): (&Placed<'_>, &Placed<'_>),
+    may_pause: bool,
+    now: Time,
+) -> Copied {
+    // The collection is not evicted for its own copy.
+    let lease = shards.at(from.0.index()).cache.hold(&from.1, now);
+    let mut target = resume(shards, (from, to), now);
+    let may_pause = may_pause && target.restarts_count < RESTARTS_MAX;
+    let is_whole = loop {
+        match copy_piece(shards, from, &mut target, now) {
+            Some(false) if !may_pause => {}
+            other => break other,
+        }
+    };
+    let source = shards.at(from.0.index());
+    lease
+        .into_iter()
+        .for_each(|lease| source.cache.release(lease));
+    if is_whole == Some(false) {
+        source.consumers.copy_sources.0.push(CopySource {
+            names: [from, to].map(Name::of),
+            edits: Vec::new(),
+            edits_bytes: 0,
+            stepped_at: now,
+        });
+        source.consumers.refresh();
+        shards.at(to.0.index()).copy_targets.push(target);
+        return Copied::Partly;
+    }
+    match target.assembler {
+        Assembler::Collection(Some(draft)) if is_whole.is_some() => Copied::Whole(draft),
+        unfinished => {
+            unfinished.free(&mut shards.at(to.0.index()).cache);
+            Copied::NoRoom
+        }
+    }
+}
+
+/// Brings the target of an earlier step up to date, or begins one.
+fn resume(
+    shards: &mut dyn ShardSet,
+    (from, to): (&Placed<'_>, &Placed<'_>),
+    now: Time,
+) -> CopyTarget {
+    let (names, shard) = ([from, to].map(Name::of), shards.at(from.0.index()));
+    let source = shard
+        .consumers
+        .copy_sources
+        .0
+        .extract_if(.., |one| one.names == names)
+        .next();
+    let is_tree = || Some(!shard.cache.peek(&from.1, now)?.collection()?.is_packed());
+    let source = source.filter(|_| is_tree() == Some(true));
+
+    let Shard {
+        copy_targets,
+        cache,
+        ..
+    } = shards.at(to.0.index());
+    let mut restarts_count = 0;
+    if let Some(mut target) = copy_targets.extract_if(.., |one| one.names == names).next() {
+        let apply = |edits: &Vec<u8>| {
+            target.cursor.follow(edits);
+            target.assembler.edit(edits, cache)
+        };
+        if source.is_some_and(|source| source.edits.iter().all(apply))
+            && target.assembler.elements_count(cache).is_some()
+        {
+            return CopyTarget {
+                stepped_at: now,
+                ..target
+            };
+        }
+        restarts_count = target.restarts_count + 1;
+        target.assembler.free(cache);
+    }
+    CopyTarget {
+        names,
+        cursor: ValueCursor::default(),
+        assembler: Assembler::Collection(None),
+        restarts_count,
+        stepped_at: now,
+    }
+}
+
+/// Whether the copy is whole after the next piece; `None` if there is no room for that.
+fn copy_piece(
+    shards: &mut dyn ShardSet,
+    from: &Placed<'_>,
+    target: &mut CopyTarget,
+    now: Time,
+) -> Option<bool> {
+    let collection = shards
+        .at(from.0.index())
+        .cache
+        .peek(&from.1, now)?
+        .collection()?;
+    let (len, mut piece) = (collection.len(), Vec::new());
+    let count = target
+        .cursor
+        .append_elements(&collection, PIECE_BYTES, &mut piece);
+    let cache = &mut shards.at(target.names[1].0.index()).cache;
+    target
+        .assembler
+        .push(&piece, cache)
+        .then(|| count == 0 || target.assembler.elements_count(cache) == Some(len))
+}
