@@ -9,6 +9,7 @@ import itertools
 import json
 import socket
 import ssl
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from certificates import Certificates
@@ -205,3 +206,19 @@ def through_other_nodes(context):
             ends = move(Ways(entry, value, key), way, clients_count)
             peak = max(status_field(node.pid, "VmHWM") for node in cluster.nodes)
             judge(context, (f"forwarded {way}", policy, clients_count), ends, peak, allowed)
+
+
+@check(timeout=30, shards=(1,))
+def a_command_in_steps_is_answered_behind_a_delayed_value(context):
+    """A script delays a long value at its first 4 KiB. The command behind the value then needs more than one turn."""
+    spin = "local s = redis.call('time')[1] while redis.call('time')[1] - s < 2 do end"
+    sent = encode("SET", "k", "v" * 20_000) + encode("EXISTS", *["k"] * 5_000)
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
+        other.send(encode("EVAL", spin, 1, "k"))
+        for part in (sent[:4_096], sent[4_096:-6]):
+            time.sleep(0.2)
+            link.send(part)
+        require(link.frame() == b"+OK\r\n", "the value is stored")
+        time.sleep(0.2)
+        link.send(sent[-6:])
+        require(link.frame() == b":5000\r\n", "the keys are counted")

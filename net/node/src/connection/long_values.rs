@@ -59,7 +59,11 @@ impl Connection {
     #[inline]
     pub(crate) fn may_receive_value(&self) -> bool {
         let is_open = self.phase == Phase::Open && self.moves_to.is_none();
-        self.long_values.has_more && !self.receiving && self.input.is_empty() && is_open
+        self.long_values.has_more
+            && !self.receiving
+            && self.input.is_empty()
+            && is_open
+            && self.session.value_bytes_left() > 0
     }
 
     /// Reads available bytes of a long value, and handles what follows it. Returns the number of bytes.

@@ -390,7 +390,8 @@ impl<'n, B: Backend> Core<'n, B> {
                 let mut progress =
                     connection.receive(received, &mut self.dispatcher, &mut self.pool);
                 self.network.recycle(buffer);
-                if connection.may_receive_value() {
+                // A connection with work left must not lose its next turn.
+                if connection.may_receive_value() && progress == Progress::Idle {
                     let bytes_count;
                     (bytes_count, progress) =
                         connection.receive_value(&mut self.dispatcher, &mut self.pool);
