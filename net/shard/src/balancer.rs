@@ -94,7 +94,7 @@ impl Balancer {
                     limit_of(cache).clamp(even_bytes, self.budget.limit().max(even_bytes)),
                 );
                 cache.observe_used_in_all(in_all);
-                self.budget.set_unused(place, cache.unused_bytes());
+                self.budget.observe(place, cache);
                 if has_unused(cache) && self.shares.len() > 1 {
                     self.budget.note_unused();
                 }

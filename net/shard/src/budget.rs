@@ -89,6 +89,8 @@ pub struct Budget {
     has_unused: AtomicBool,
     /// What each shard could give back at the last tick.
     unused: Box<[AtomicUsize]>,
+    /// What each shard could evict then.
+    evictable: Box<[AtomicUsize]>,
     claimed: AtomicUsize,
     /// For each shard, the claims that include it.
     claims: Box<[AtomicUsize]>,
@@ -132,6 +134,7 @@ impl Budget {
             has_unused: AtomicBool::new(false),
             claimed: AtomicUsize::new(0),
             unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
+            evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
             engines: OnceLock::new(),
         };
@@ -330,15 +333,21 @@ impl Budget {
 
     /// About the longest reply that could be reserved now. This asks no shard.
     pub fn reply_room(&self) -> usize {
-        let unused: usize = self.unused.iter().map(|bytes| bytes.load(Relaxed)).sum();
-        let evictable = usize::from(!self.has_reserve()) * self.limit() / REPLY_DIVISOR;
-        (self.loan_bytes_max() + evictable + unused)
+        let sum = |all: &[AtomicUsize]| all.iter().map(|bytes| bytes.load(Relaxed)).sum::<usize>();
+        let evictable = if self.has_reserve() {
+            sum(&self.evictable)
+        } else {
+            usize::MAX
+        };
+        (self.loan_bytes_max() + evictable.min(self.limit() / REPLY_DIVISOR) + sum(&self.unused))
             .saturating_add_signed(self.available())
             .max(SHORT_REPLY_BYTES)
     }
 
-    pub(crate) fn set_unused(&self, place: usize, bytes: usize) {
-        self.unused[place].store(bytes, Relaxed);
+    /// Keeps what [`reply_room`](Self::reply_room) needs to know of a shard.
+    pub(crate) fn observe(&self, place: usize, cache: &Cache) {
+        self.unused[place].store(cache.unused_bytes(), Relaxed);
+        self.evictable[place].store(cache.evictable_bytes(), Relaxed);
     }
 
     /// Counts a reply that has the only copy of something, whether there is room or not.
