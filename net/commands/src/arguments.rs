@@ -5,13 +5,17 @@ use fulmar_protocol::command::{Deadline, number};
 
 pub(crate) type Parsed<T> = Result<T, CommandError>;
 
-pub(crate) fn integer(text: &[u8]) -> Parsed<i64> {
+/// An argument as an integer.
+///
+/// # Errors
+/// It is not one.
+pub fn integer(text: &[u8]) -> Parsed<i64> {
     number::parse_i64(text).ok_or(CommandError::NotAnInteger)
 }
 
 /// Whether `word` is `option` in any case. `option` is written in capitals.
 #[inline]
-pub(crate) fn is<const N: usize>(word: &[u8], option: &[u8; N]) -> bool {
+pub fn is<const N: usize>(word: &[u8], option: &[u8; N]) -> bool {
     let Ok(word) = <&[u8; N]>::try_from(word) else {
         return false;
     };

@@ -23,8 +23,9 @@ mod sliced_command;
 pub mod table;
 mod transaction;
 
+pub use arguments::{integer, is};
 pub use call::{Call, execute};
-pub use data::matching::{Matching, STEP_KEYS};
+pub use data::matching::STEP_KEYS;
 pub use data::{
     combine, decode_library_record, dump_libraries, is_wrong_type, operand_command, rdb,
     restore_libraries, scan_cursor,

@@ -1,4 +1,4 @@
-//! DELMATCH, which deletes the keys of all nodes that match a pattern. The node drives it, by steps in single ranges.
+//! The command by which a node has another take one step of DELMATCH.
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{glob, number};
@@ -8,54 +8,6 @@ use crate::table::declare::*;
 
 /// The keys that a step looks at: in about 20 us on the client's node, and more where it costs a round trip.
 pub const STEP_KEYS: [usize; 2] = [96, 256];
-
-/// The arguments of DELMATCH.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Matching<'a> {
-    /// A glob.
-    pub pattern: &'a [u8],
-    /// It only counts.
-    pub is_dry: bool,
-    /// It is about the ranges with this remainder, and this divisor.
-    pub part: (u16, u16),
-}
-
-impl<'a> Matching<'a> {
-    pub(crate) fn parse(args: &[&'a [u8]]) -> Parsed<Self> {
-        let (mut matching, mut options) = (
-            Self {
-                pattern: args[1],
-                is_dry: false,
-                part: (0, 1),
-            },
-            &args[2..],
-        );
-        loop {
-            options = match options {
-                [] => return Ok(matching),
-                [name, rest @ ..] if is(name, b"DRYRUN") => {
-                    matching.is_dry = true;
-                    rest
-                }
-                [name, index, count, rest @ ..] if is(name, b"PART") => {
-                    matching.part = match (
-                        u16::try_from(integer(index)?),
-                        u16::try_from(integer(count)?),
-                    ) {
-                        (Ok(index), Ok(count)) if index < count => (index, count),
-                        _ => {
-                            return Err(CommandError::Other(
-                                "PART needs an index below a count of at most 65535",
-                            ));
-                        }
-                    };
-                    rest
-                }
-                _ => return Err(CommandError::Syntax),
-            };
-        }
-    }
-}
 
 /// `CLUSTER DELSTEP key cursor count DELETE|COUNT pattern allowed...`. The key only names a range. A key must also match one of
 /// the allowed patterns. Replies with the next cursor and a count.

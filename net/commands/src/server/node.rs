@@ -7,13 +7,9 @@ use fulmar_protocol::command::number;
 
 use super::ConnectionCommand as Command;
 use super::{CommandCommand, CommandFilter, LatencyCommand, SlowlogCommand, help};
-use crate::Matching;
 use crate::arguments::is;
 use crate::data::keys::memory_usage;
 use crate::table::declare::*;
-
-/// It may wait for other nodes.
-const ALONE: Flags = Flags::NO_SCRIPT.and(Flags::NO_MULTI);
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -100,18 +96,18 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.0.0", "O(1)", "Reset the stats returned by INFO"),
     server(("config|help", 2), Group::Server, ALWAYS, help)
         .docs("5.0.0", "O(1)", "Show helpful text about the different subcommands"),
-    server(("delmatch", -2), Group::Generic, ALONE.and(Flags::WRITE), |args| Matching::parse(args).map(Command::DelMatch))
+    job(("delmatch", -2), Group::Generic, Flags::WRITE)
         .syntax("pattern [DRYRUN] [PART index count]")
         .only_categories(&[Category::Keyspace, Category::Dangerous])
         .ruled_like("flushdb")
         .docs("7.4.0", "O(N) where N is the total number of keys", "Delete the keys of all nodes that match a pattern"),
-    server(("prefixes", -1), Group::Server, ALONE.and(ALWAYS), |args| survey(args, false))
+    job(("prefixes", -1), Group::Server, ALWAYS)
         .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
         .tips(&["nondeterministic_output"])
         .docs("7.4.0", "O(N) where N is the number of nodes", "Estimate the memory and the traffic of each pattern of keys"),
-    server(("overview", -1), Group::Server, ALONE.and(ALWAYS), |args| survey(args, true))
+    job(("overview", -1), Group::Server, ALWAYS)
         .syntax("[LOCAL]")
         .only_categories(&[Category::Dangerous])
         .ruled_like("info")
@@ -322,19 +318,5 @@ fn shutdown<'a>(args: &'a [&'a [u8]]) -> Parsed<Command<'a>> {
             saves,
             is_forced,
         })
-    }
-}
-
-fn survey<'a>(args: &[&[u8]], is_overview: bool) -> Parsed<Command<'a>> {
-    match args {
-        [_] => Ok(Command::Survey {
-            is_overview,
-            is_local: false,
-        }),
-        [_, scope] if is(scope, b"LOCAL") => Ok(Command::Survey {
-            is_overview,
-            is_local: true,
-        }),
-        _ => Err(CommandError::Syntax),
     }
 }

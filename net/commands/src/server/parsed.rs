@@ -47,15 +47,8 @@ pub enum ConnectionCommand<'a> {
     ConfigSet { pairs: &'a [&'a [u8]] },
     /// CONFIG RESETSTAT
     ConfigResetStat,
-    /// DELMATCH
-    DelMatch(crate::Matching<'a>),
-    /// PREFIXES or OVERVIEW
-    Survey {
-        /// The latter.
-        is_overview: bool,
-        /// Of this node alone.
-        is_local: bool,
-    },
+    /// A long command, whose job in the node reads the arguments
+    Job,
     /// HOTKEYS GET
     HotKeysGet,
     /// MEMORY STATS

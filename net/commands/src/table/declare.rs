@@ -66,6 +66,14 @@ pub(crate) const fn script(signature: Signature, flags: Flags, keys: KeySpec) ->
     spec
 }
 
+/// A command that the node executes in steps. It may wait, so scripts and transactions can't use it.
+pub(crate) const fn job(signature: Signature, group: Group, flags: Flags) -> CommandSpec {
+    let flags = flags.and(Flags::NO_SCRIPT).and(Flags::NO_MULTI);
+    server(signature, group, flags, |_| {
+        Ok(crate::server::ConnectionCommand::Job)
+    })
+}
+
 /// A command on the connection or the node.
 pub(crate) const fn server(
     signature: Signature,

@@ -176,7 +176,7 @@ fn answer(
             node.reset_stats();
             reply.ok();
         }
-        ConnectionCommand::DelMatch(_) | ConnectionCommand::Survey { .. } => {
+        ConnectionCommand::Job => {
             return Err(CommandError::Other("this command is only for clients"));
         }
         ConnectionCommand::HotKeysGet => hot_keys::get(node, reply),

@@ -4,6 +4,7 @@ use fulmar_engine::Time;
 
 use super::output::OUTPUT_BYTES_MAX;
 use super::{Connection, Phase};
+use crate::request::Stage;
 use crate::shards::dispatch::{Dispatcher, Holding};
 
 /// Buffers for replies take this much in ordinary use.
@@ -118,7 +119,10 @@ impl Connection {
         };
         let is_stalled = now.0 >= self.progress_at.0 + stalled_ms
             && self.output.pending_count() == 0
-            && !client.has_parts_in_flight();
+            && client.stage()
+                != Some(Stage::Gathering {
+                    has_parts_in_flight: true,
+                });
         // A tick may have come before a new reply was even sent.
         let is_growing = self.writes_first
             && (self.unparsed_bytes() > 0 || now.0 >= self.progress_at.0 + UNREAD_MS)

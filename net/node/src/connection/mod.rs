@@ -104,8 +104,6 @@ pub(crate) struct Connection {
     is_slow: bool,
     /// More input would only take more of it.
     waits_for_memory: bool,
-    /// It continues at the next tick.
-    waits_for_tick: bool,
     /// A receive is in flight.
     pub(crate) receiving: bool,
     /// The receive ends after its first bytes.
@@ -158,7 +156,6 @@ impl Connection {
             is_watched: false,
             is_slow: false,
             waits_for_memory: false,
-            waits_for_tick: false,
             receiving: false,
             receives_once: false,
             cancelling: false,
@@ -252,11 +249,7 @@ impl Connection {
         }
         // The rest is an incomplete frame, but a command before it may be able to continue.
         let is_half = self.unparsed_bytes() < self.session.needed_bytes();
-        if is_half
-            && !self.has_remote_closed
-            && self.wakes_at().is_none()
-            && !self.session.has_pending()
-        {
+        if is_half && !self.has_remote_closed && !self.session.has_pending() {
             self.account(dispatcher);
             return Progress::Idle;
         }
@@ -322,7 +315,6 @@ impl Connection {
         match stop {
             Stop::Again => return Progress::Again,
             Stop::Wait => {}
-            Stop::Later => self.waits_for_tick = true,
             Stop::Close => self.phase = Phase::Finishing,
             Stop::NeedInput if self.has_remote_closed => self.phase = Phase::Finishing,
             Stop::NeedInput => {}
@@ -455,13 +447,12 @@ impl Connection {
     /// Whether it must be served at the next tick.
     #[inline]
     pub(crate) fn wants_tick(&self) -> bool {
-        self.waits_for_tick || self.too_much_since.is_some() || self.is_slow_reader()
+        self.too_much_since.is_some() || self.is_slow_reader()
     }
 
     /// Checks whether a slow reader has read something since the last tick. If not, it may be sending a long
     /// pipeline before it reads anything. If the server waited for it, neither side would ever continue.
     pub(crate) fn check_slow_reader(&mut self) {
-        self.waits_for_tick = false;
         let has_taken = std::mem::take(&mut self.has_taken);
         self.writes_first = !has_taken && self.is_slow_reader();
     }
@@ -625,11 +616,6 @@ impl Connection {
     /// Notes that the client has read something.
     pub(crate) fn mark_active(&self, now: Now) {
         self.session.mark_active(now);
-    }
-
-    /// The time at which it must be served without an event; `None` unless it waits for acknowledgements.
-    pub(crate) fn wakes_at(&self) -> Option<fulmar_cluster::Time> {
-        self.session.wakes_at()
     }
 
     /// Its waiter with this ticket must be looked at when it is served.

@@ -9,10 +9,11 @@ use crate::connection::service::Service;
 use crate::connection::tls::Purpose;
 use crate::connection::{Connection, Encryption, Progress};
 use crate::forward::forwards::Target;
-use crate::host::{Backend, ConnectionId, Operation, Socket};
+use crate::host::{Backend, ConnectionId, Socket};
 use crate::link::links::{LinkAction, Remote};
 use crate::process::locks::lock;
-use crate::request::news::offer_news;
+use crate::request::jobs::news::offer_news;
+use crate::shards::dispatch::waits::Wake;
 
 /// The most connections of nodes that are not authenticated, for each core of this node; others are refused.
 const UNAUTHENTICATED_MAX: usize = 64;
@@ -25,7 +26,7 @@ impl<B: Backend> Core<'_, B> {
         };
         nodes.detect_stalls(|id| self.connections.get_mut(id)?.delivery());
         self.drive_nodes();
-        self.drive_waits();
+        self.drive_acks();
         if self.dispatcher.replicate() && self.process.control.notify() {
             self.doorbells.push(self.process.config.shards.into());
         }
@@ -60,9 +61,8 @@ impl<B: Backend> Core<'_, B> {
         let Some(nodes) = self.dispatcher.nodes_mut() else {
             return;
         };
-        nodes.turn();
+        let has_changed = nodes.turn();
         let broken = nodes.take_broken();
-        let woken = nodes.take_woken();
         let (delayed, filled) = (nodes.take_delayed(), nodes.take_filled());
         for destination in delayed {
             if let Target::Reply(reply_id) = destination.target
@@ -73,8 +73,8 @@ impl<B: Backend> Core<'_, B> {
         }
         self.fill_short_replies();
         self.fill_replies(filled);
-        for id in woken {
-            self.follow(id, Progress::Again);
+        if has_changed {
+            self.wake(Wake::Cluster);
         }
         for id in broken {
             if let Some(connection) = self.connections.get_mut(id) {
@@ -92,7 +92,7 @@ impl<B: Backend> Core<'_, B> {
         self.dispatcher.account_nodes();
         let nodes = self.dispatcher.nodes_mut();
         if let Some(at) = nodes.and_then(|nodes| nodes.timer_wanted()) {
-            self.network.timer(Operation::Retry, at.0);
+            self.dispatcher.waits.wake_by(Wake::Links, at);
         }
     }
 
@@ -102,12 +102,6 @@ impl<B: Backend> Core<'_, B> {
             nodes.publish(&frames, |node| listeners.contains(&node));
         } else if self.process.cores[0].notify() {
             self.doorbells.push(0);
-        }
-    }
-
-    pub(super) fn handle_retry_timer(&mut self) {
-        if let Some(nodes) = self.dispatcher.nodes_mut() {
-            nodes.timer_fired();
         }
     }
 

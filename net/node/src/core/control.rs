@@ -26,6 +26,7 @@ impl<B: Backend> Core<'_, B> {
         self.drive_nodes();
         self.drive_links();
         self.ring_doorbells();
+        self.arm_timer();
         self.send_all();
     }
 

@@ -1,10 +1,10 @@
-//! Serves the connections that wait for memory, moves memory between shards, and disconnects the clients that hold too much.
+//! Moves memory between shards, and disconnects the clients that hold too much.
+
+use fulmar_shard::Balancer;
 
 use super::Core;
-use crate::host::{Backend, Operation};
-
-/// The time until a connection or a transfer that waits for memory is tried again.
-const RETRY_MS: u64 = 2;
+use crate::host::{Backend, ConnectionId};
+use crate::shards::dispatch::waits::Wake;
 
 impl<B: Backend> Core<'_, B> {
     /// To be called at the end of a turn.
@@ -17,44 +17,17 @@ impl<B: Backend> Core<'_, B> {
         if std::mem::take(&mut self.dispatcher.memory.must_shed) {
             self.shed();
         }
-        if !self.dispatcher.memory.waiting.is_empty() {
-            self.retry_memory_soon();
-        }
     }
 
     pub(super) fn tick_memory(&mut self) {
         self.dispatcher.memory.must_shed = true;
-        if self
-            .balancer
-            .as_mut()
-            .is_some_and(fulmar_shard::Balancer::tick)
-        {
-            self.retry_memory_soon();
-        }
+        self.balance(Balancer::tick);
     }
 
-    pub(super) fn handle_memory_timer(&mut self) {
-        self.is_memory_timer_set = false;
-        let mut waiting = std::mem::take(&mut self.dispatcher.memory.waiting);
-        // In the order of their arrival, and each only once.
-        let mut seen = std::collections::BTreeSet::new();
-        waiting.retain(|&id| seen.insert(id));
-        for id in waiting {
-            self.follow(id, crate::connection::Progress::Again);
-        }
-        if self
-            .balancer
-            .as_mut()
-            .is_some_and(fulmar_shard::Balancer::resume)
-        {
-            self.retry_memory_soon();
-        }
-    }
-
-    fn retry_memory_soon(&mut self) {
-        if !std::mem::replace(&mut self.is_memory_timer_set, true) {
-            self.network
-                .timer(Operation::Memory, self.dispatcher.now().time.0 + RETRY_MS);
+    /// Lets the first core take a `step` of balancing, which returns whether it must be resumed soon.
+    pub(super) fn balance(&mut self, step: fn(&mut Balancer) -> bool) {
+        if self.balancer.as_mut().is_some_and(step) {
+            self.dispatcher.wait(Wake::Memory, ConnectionId::NOBODY);
         }
     }
 

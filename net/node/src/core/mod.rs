@@ -20,7 +20,6 @@ mod remote_replies;
 mod snapshots;
 mod spread;
 mod ticks;
-mod waiting;
 mod waits;
 
 use std::collections::VecDeque;
@@ -34,7 +33,6 @@ use self::connecting::Connecting;
 use self::connections::Connections;
 use self::expiry_pacer::ExpiryPacer;
 use self::spread::state::Spread;
-use self::waits::Waits;
 use crate::connection::pool::Pool;
 use crate::connection::replies::Replies;
 use crate::connection::service::{Port, Service};
@@ -134,11 +132,10 @@ pub struct Core<'n, B> {
     expiry_pacer: ExpiryPacer,
     /// Only on the first core: moves memory between the shards.
     balancer: Option<Balancer>,
-    is_memory_timer_set: bool,
     snapshots: SnapshotWork,
-    is_snapshot_timer_set: bool,
     connecting: Connecting,
-    waits: Waits,
+    /// The generation of acknowledgements that the waiting connections have seen.
+    ack_generation: u64,
     /// `None`: all cores serve clients.
     spread: Option<Spread>,
     /// Connections that are being moved.
@@ -193,11 +190,9 @@ impl<'n, B: Backend> Core<'n, B> {
             balancer: (index == 0).then(|| {
                 Balancer::new(Arc::clone(&process.budget), process.config.value_bytes_max)
             }),
-            is_memory_timer_set: false,
             snapshots: SnapshotWork::default(),
-            is_snapshot_timer_set: false,
             connecting: Connecting::default(),
-            waits: Waits::default(),
+            ack_generation: 0,
             spread: process
                 .serves_by_load()
                 .then(|| Spread::new(&*process.host)),
@@ -309,6 +304,7 @@ impl<'n, B: Backend> Core<'n, B> {
         self.ring_doorbells();
         self.tend_memory();
         (self.dispatcher.scripts.priority).end_turn(self.dispatcher.now().time);
+        self.arm_timer();
         self.send_all();
     }
 
@@ -361,8 +357,6 @@ impl<'n, B: Backend> Core<'n, B> {
             Operation::Accept => self.handle_accepted(id.index(), completion),
             Operation::Tick => self.handle_tick(),
             Operation::Expire => self.expiry_pacer.timer_fired(),
-            Operation::Snapshot => self.is_snapshot_timer_set = false,
-            Operation::Memory => self.handle_memory_timer(),
             Operation::DoorbellRung if completion.result < 0 => self.ring_again(id.index()),
             Operation::Cancel => self.handle_cancelled(id),
             // The message itself is in the inbox.
@@ -370,10 +364,8 @@ impl<'n, B: Backend> Core<'n, B> {
             Operation::Connect => self.handle_connected(id, completion.result),
             Operation::Datagram => self.handle_datagram(completion),
             Operation::Control => self.handle_control_timer(),
-            Operation::WaitTimeout => self.waits.timer_fired(),
-            Operation::BlockTimeout => self.wake_due(),
             Operation::Wake => self.handle_disk(completion.more),
-            Operation::Retry => self.handle_retry_timer(),
+            Operation::Retry => self.handle_timer(),
         }
     }
 
@@ -512,6 +504,12 @@ impl<'n, B: Backend> Core<'n, B> {
     fn serve_again(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.is_queued = false;
+            self.serve_now(id);
+        }
+    }
+
+    fn serve_now(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(id) {
             let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
             self.follow(id, progress);
         }

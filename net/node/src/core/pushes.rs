@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::connection::Progress;
-use crate::host::{Backend, ConnectionId, Operation};
+use crate::host::{Backend, ConnectionId};
 use crate::push::pushes::Notice;
 
 impl<B: Backend> Core<'_, B> {
@@ -18,15 +18,12 @@ impl<B: Backend> Core<'_, B> {
         if lists.has_some(self.index) {
             self.handle_notices(Self::wake_later);
         }
-        if let Some(at) = self.dispatcher.blocked.timer_wanted() {
-            self.network.timer(Operation::BlockTimeout, at.0);
-        }
     }
 
     /// Lets a waiter have its element in the turn in which that was pushed.
     #[inline]
     pub(super) fn serve_woken(&mut self) {
-        if !self.dispatcher.blocked.is_empty() {
+        if self.dispatcher.waits.has_alarms() {
             self.handle_notices(Self::wake_now);
         }
     }
@@ -45,18 +42,7 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
-    /// Serves the waiters whose time is over, or all if the cluster has changed.
-    pub(super) fn wake_due(&mut self) {
-        let (now, cluster) = (
-            self.dispatcher.now().cluster_time(),
-            self.dispatcher.cluster_state(),
-        );
-        for (id, ticket) in self.dispatcher.blocked.take_due(now, cluster) {
-            self.wake_later(id, ticket);
-        }
-    }
-
-    fn wake_later(&mut self, id: ConnectionId, ticket: u64) {
+    pub(super) fn wake_later(&mut self, id: ConnectionId, ticket: u64) {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.note_woken(ticket);
             self.follow(id, Progress::Again);
@@ -66,8 +52,7 @@ impl<B: Backend> Core<'_, B> {
     fn wake_now(&mut self, id: ConnectionId, ticket: u64) {
         if let Some(connection) = self.connections.get_mut(id) {
             connection.note_woken(ticket);
-            let progress = connection.serve(&mut self.dispatcher, &mut self.pool);
-            self.follow(id, progress);
+            self.serve_now(id);
         }
     }
 }

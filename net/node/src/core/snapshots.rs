@@ -1,7 +1,8 @@
 //! Gives snapshots their part of a turn.
 
 use super::Core;
-use crate::host::{Backend, Operation};
+use crate::host::{Backend, ConnectionId};
+use crate::shards::dispatch::waits::Wake;
 use crate::snapshots::Pace;
 
 impl<B: Backend> Core<'_, B> {
@@ -18,10 +19,8 @@ impl<B: Backend> Core<'_, B> {
         if self.snapshots.turn(&self.dispatcher) || is_waiting_for_first {
             self.wake_all();
         }
-        if self.snapshots.pace == Pace::Soon
-            && !std::mem::replace(&mut self.is_snapshot_timer_set, true)
-        {
-            (self.network).timer(Operation::Snapshot, self.dispatcher.now().time.0 + 1);
+        if self.snapshots.pace == Pace::Soon {
+            self.dispatcher.wait(Wake::Snapshot, ConnectionId::NOBODY);
         }
     }
 

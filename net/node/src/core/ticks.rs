@@ -4,6 +4,7 @@ use super::{Core, TICK_MS};
 use crate::host::{Backend, Operation};
 use crate::process::locks::lock;
 use crate::process::serving::Serving;
+use crate::request::jobs::news::repeat_listening;
 
 /// A tick comes at most this much earlier than usual.
 const TICK_SHIFT_MS_MAX: u64 = 10;
@@ -22,8 +23,7 @@ impl<B: Backend> Core<'_, B> {
         self.expiry_pacer.check(now_ms);
         self.dispatcher.tick();
         self.tick_memory();
-        self.waits.tick();
-        self.wake_due();
+        self.tick_waits();
         if self.index == 0 {
             (self.process.snapshots).tick(&self.process.budget, self.dispatcher.now());
             lock(&self.process.history).tick(self.process, self.dispatcher.now().unix_ms);
@@ -35,7 +35,7 @@ impl<B: Backend> Core<'_, B> {
                 self.dispatcher.now().cluster_time(),
             );
             if cluster.is_some() && self.process.key_events.tick(epoch, now) {
-                crate::request::news::repeat_listening(&mut self.dispatcher);
+                repeat_listening(&mut self.dispatcher);
             }
             if let Some(tls) = &self.process.tls {
                 tls.check_files(&*self.process.host, self.dispatcher.now().time);

@@ -1,36 +1,92 @@
-//! Connections that wait for acknowledgements of followers. They are served again when any core gets an
-//! acknowledgement, when the view of the cluster has changed, once a tick, and when their time is over.
-//!
-//! ```text
-//! core that gets an acknowledgement          core of the connection that waits
-//!   notes it, under the shard's token           registers as waiting
-//!   increases a generation                      reads the generation
-//!   wakes the cores that are registered         checks, under the shards' tokens; sleeps
-//! ```
-//! In any order of these steps, the check sees the acknowledgement, or the core is woken after it.
+//! Serves the connections in the wait table when their time or their event has come.
 
-use fulmar_cluster::Time;
+use fulmar_shard::Balancer;
 
-use crate::host::ConnectionId;
+use super::Core;
+use crate::connection::Progress;
+use crate::host::{Backend, Operation};
+use crate::shards::dispatch::waits::Wake;
 
-/// The waiting connections of a core.
-#[derive(Default)]
-pub(super) struct Waits {
-    pub(super) ids: Vec<ConnectionId>,
-    /// The generation at the last check.
-    pub(super) seen_generation: u64,
-    /// The earliest timer that has not fired yet.
-    pub(super) timer_at: Option<Time>,
-    pub(super) is_due: bool,
-}
-
-impl Waits {
-    pub(super) fn timer_fired(&mut self) {
-        self.timer_at = None;
-        self.is_due = true;
+impl<B: Backend> Core<'_, B> {
+    /// To be called at the end of a turn.
+    #[inline]
+    pub(super) fn arm_timer(&mut self) {
+        if let Some(at) = self
+            .dispatcher
+            .waits
+            .timer_wanted(self.dispatcher.now().cluster_time())
+        {
+            self.network.timer(Operation::Retry, at.0);
+        }
     }
 
-    pub(super) fn tick(&mut self) {
-        self.is_due = true;
+    pub(super) fn handle_timer(&mut self) {
+        self.dispatcher.waits.timer_fired();
+        self.wake_due();
+    }
+
+    pub(super) fn tick_waits(&mut self) {
+        self.wake(Wake::Tick);
+        self.wake(Wake::Acks);
+        self.wake_due();
+    }
+
+    fn wake_due(&mut self) {
+        let (now, cluster) = (
+            self.dispatcher.now().cluster_time(),
+            self.dispatcher.cluster_state(),
+        );
+        for wake in Wake::ALL {
+            if self.dispatcher.waits.due(wake).is_some_and(|at| at <= now) {
+                self.wake(wake);
+            }
+        }
+        for (_, id, ticket) in self.dispatcher.waits.take_alarms(now, cluster) {
+            self.wake_later(id, ticket);
+        }
+    }
+
+    pub(super) fn wake(&mut self, wake: Wake) {
+        for id in self.dispatcher.waits.take(wake) {
+            self.follow(id, Progress::Again);
+        }
+        match (wake, self.dispatcher.nodes_mut()) {
+            (Wake::Links, Some(nodes)) => nodes.timer_fired(),
+            (Wake::Memory, _) => self.balance(Balancer::resume),
+            _ => {}
+        }
+    }
+
+    /// Tells the other cores of acknowledgements, and serves the connections that may have waited for them.
+    ///
+    /// ```text
+    /// the core that gets an acknowledgement       the core of a waiting connection
+    ///   stores it, under the shard's token          registers as waiting
+    ///   increases the generation                    reads the generation
+    ///   wakes the registered cores                  checks the shards if that is new; sleeps
+    /// ```
+    /// In any order of these steps, the check sees the acknowledgement, or the core is woken after it.
+    pub(super) fn drive_acks(&mut self) {
+        let Some(shared) = &self.process.cluster else {
+            return;
+        };
+        if std::mem::take(&mut self.dispatcher.wakeups.has_acks) {
+            shared.bump_ack_generation();
+            for (index, core) in (0..).zip(&self.process.cores) {
+                if core.awaits_acks() && core.notify() {
+                    self.doorbells.push(index);
+                }
+            }
+        }
+        let awaits = self.dispatcher.waits.due(Wake::Acks).is_some();
+        if awaits != self.handle.awaits_acks() {
+            self.handle.set_awaits_acks(awaits);
+        }
+        if awaits && shared.ack_generation() != self.ack_generation {
+            self.ack_generation = shared.ack_generation();
+            for id in self.dispatcher.waits.take(Wake::Acks) {
+                self.serve_now(id);
+            }
+        }
     }
 }

@@ -110,7 +110,8 @@ pub(crate) struct Redirection {
 #[derive(Debug)]
 pub(crate) struct Forward {
     pub(crate) destination: Destination,
-    pub(crate) id: CommandId,
+    /// `None` for a request that only nodes send.
+    pub(crate) id: Option<CommandId>,
     pub(crate) args: Pending,
     /// Whether executing it twice has the same result as once.
     pub(crate) is_idempotent: bool,
@@ -226,7 +227,7 @@ pub(crate) struct Forwards {
 impl Forward {
     pub(crate) fn new(
         destination: Destination,
-        id: CommandId,
+        id: impl Into<Option<CommandId>>,
         args: Pending,
         is_idempotent: bool,
         node: NodeId,
@@ -235,7 +236,7 @@ impl Forward {
     ) -> Self {
         Self {
             destination,
-            id,
+            id: id.into(),
             args,
             is_idempotent,
             node,
@@ -261,9 +262,8 @@ impl Forward {
     }
 
     /// It is meant to wait this long at the other node.
-    pub(crate) fn lasting(mut self, ms: u64) -> Self {
+    pub(crate) fn allow_wait(&mut self, ms: u64) {
         (self.lasts_ms, self.deadline) = (ms, self.deadline.plus_ms(ms));
-        self
     }
 
     /// Makes its deadline earlier.
@@ -279,18 +279,23 @@ impl Forward {
 
     /// Whether its reply may be reused, if the owner allows it.
     pub(crate) fn is_keepable(&self) -> bool {
-        super::hot_copies::may_be_copied(self.id, self.args.count()) && !self.may_read_replica
+        self.id
+            .is_some_and(|id| super::hot_copies::may_be_copied(id, self.args.count()))
+            && !self.may_read_replica
     }
 
     /// Whether it may write. A transaction's queue is checked as a whole.
     pub(crate) fn may_write(&self) -> bool {
-        self.id == CommandId::EXEC || self.id.spec().is_write()
+        self.id
+            .is_some_and(|id| id == CommandId::EXEC || id.spec().is_write())
     }
 
     /// Whether its owner must know how long a reply fits here, since the reply can't be refused once it is made.
     #[inline]
     pub(crate) fn needs_reply_room(&self, args: &[&[u8]], budget: &Budget) -> bool {
-        let spec = self.id.spec();
+        let Some(spec) = self.id.map(CommandId::spec) else {
+            return false;
+        };
         // One string evicts like a write.
         self.may_write()
             && spec.returns_data(args)
@@ -298,11 +303,10 @@ impl Forward {
     }
 
     pub(crate) fn kind_of_reply(&self) -> FrameOf {
-        let spec = self.id.spec();
-        match self.may_write() {
-            true => FrameOf::WriteReply,
-            false if spec.has_one_key && spec.group == Group::String => FrameOf::String,
-            false => FrameOf::ReadReply,
+        match self.id.map(CommandId::spec) {
+            _ if self.may_write() => FrameOf::WriteReply,
+            Some(spec) if spec.has_one_key && spec.group == Group::String => FrameOf::String,
+            _ => FrameOf::ReadReply,
         }
     }
 
@@ -923,7 +927,7 @@ mod tests {
             (CommandId::named("flushall"), false, true),
             (CommandId::named("exec"), false, true),
         ] {
-            forward.id = id;
+            forward.id = Some(id);
             forward.may_read_replica = false;
             assert_eq!(forward.is_keepable(), is_keepable, "{id:?}");
             assert_eq!(forward.may_write(), may_write, "{id:?}");
@@ -1063,7 +1067,7 @@ mod tests {
         ] {
             let mut forwards = Forwards::new(1_000_000);
             let mut sent = forward(1, true);
-            sent.id = id;
+            sent.id = Some(id);
             insert(&mut forwards, sent);
             break_link(&mut forwards, NODE, was_open);
             assert!(filled(&mut forwards).is_empty(), "it is tried again");
@@ -1102,7 +1106,7 @@ mod tests {
         let mut forwards = Forwards::new(1_000_000);
         for (part, is_idempotent) in [true, false, true].into_iter().enumerate() {
             let mut write = forward(part, is_idempotent);
-            write.id = CommandId::named("set");
+            write.id = Some(CommandId::named("set"));
             insert(&mut forwards, write);
         }
         forwards.give_up(true, Time(0), |_| true);
@@ -1307,7 +1311,7 @@ mod tests {
         let mut forwards = Forwards::new(1_000_000);
         let [first, second, third] = [1, 2, 3].map(|number| {
             let mut write = forward(number, true);
-            (write.id, write.was_sent) = (CommandId::named("set"), number > 1);
+            (write.id, write.was_sent) = (Some(CommandId::named("set")), number > 1);
             insert(&mut forwards, write)
         });
         for id in [first, second] {

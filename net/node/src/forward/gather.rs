@@ -307,8 +307,8 @@ impl Gather {
         }
     }
 
-    /// Takes the next part for another node. Its number is `count` then.
-    pub(crate) fn take_part(&mut self, count: &mut usize) -> Option<Part> {
+    /// Takes the next part for another node, and gives it this number.
+    pub(crate) fn take_part(&mut self, number: usize) -> Option<Part> {
         let node = self
             .unsent
             .iter()
@@ -328,16 +328,15 @@ impl Gather {
         let (labels, mut commands): (Vec<_>, Vec<_>) = pieces.unzip();
         let has_script =
             (labels.iter()).any(|label| self.commands[label.command].spec.scope == Scope::Script);
-        *count += 1;
-        self.in_flight.insert(*count, labels);
+        self.in_flight.insert(number, labels);
         self.sent = Some((self.placed.0, self.placed.1.plus_ms(RETRY_MS)));
         let args = match self.is_queue {
             true => encode_transaction(&commands.iter().map(Pending::args).collect::<Vec<_>>()),
             false => commands.pop(),
         };
         let Some(args) = args else {
-            self.fail(*count, encode(&CommandError::TransactionTooLarge));
-            return self.take_part(count);
+            self.fail(number, encode(&CommandError::TransactionTooLarge));
+            return self.take_part(number);
         };
         Some(Part {
             node,

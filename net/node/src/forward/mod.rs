@@ -3,6 +3,7 @@
 //! ```text
 //! remote_nodes.rs       a core's access to the other nodes
 //! forwards.rs           forwarded commands, their retries and replies; frames.rs: their encoding
+//! node_request.rs       what nodes ask of each other
 //! patience.rs           how long a client may still wait
 //! gather.rs             commands that several nodes execute in parts; scan.rs: SCAN over all members
 //! transaction_codec.rs  a transaction as one command
@@ -14,6 +15,7 @@ pub(crate) mod frames;
 pub(crate) mod gather;
 pub(crate) mod hot_copies;
 pub(crate) mod lateness;
+pub(crate) mod node_request;
 pub(crate) mod patience;
 pub(crate) mod remote_nodes;
 pub(crate) mod short_replies;

@@ -58,9 +58,6 @@ pub(crate) struct RemoteNodes<'n> {
     /// The index of this core, and the number of cores.
     core: ShardIndex,
     cores: u16,
-    /// Connections whose commands wait for a topology or for the end of a pause of writes.
-    parked: Vec<ConnectionId>,
-    parked_until: Time,
     /// When a full sync continues that is limited in its speed.
     sync_at: Option<Time>,
     is_timer_set: bool,
@@ -72,10 +69,7 @@ const REPLICA_SILENT_MS: u64 = 500;
 const STALL_CHECK_MS: u64 = 10;
 /// An idle core turns more often than this. A longer gap was a long command or a stall, and counts for no deadline.
 pub(crate) const TURN_GAP_MS_MAX: u64 = 250;
-/// The interval at which parked connections are served again.
-const PARKED_MS: u64 = 5;
-/// The timer is never set further ahead than this, since a connection that is parked later must not wait for
-/// it.
+/// The timer is never set further ahead than this, since a command that begins to wait later must not wait for it.
 const TIMER_MS_MAX: u64 = 10;
 
 impl<'n> RemoteNodes<'n> {
@@ -92,8 +86,6 @@ impl<'n> RemoteNodes<'n> {
             budget,
             core,
             cores,
-            parked: Vec::new(),
-            parked_until: Time(0),
             sync_at: None,
             is_timer_set: false,
             view: CachedView::default(),
@@ -227,44 +219,19 @@ impl<'n> RemoteNodes<'n> {
         std::mem::take(&mut self.broken_connections)
     }
 
-    /// Sends commands that were waiting for a change, or are due.
-    pub(crate) fn turn(&mut self) {
+    /// Sends commands that were waiting for a change, or are due. Returns whether the view or a link has changed.
+    pub(crate) fn turn(&mut self) -> bool {
         self.forwards.check_old_detours();
         let is_time = self.has_changed || !self.is_timer_set;
         if is_time && self.forwards.has_waiting() {
             self.send_again();
         }
+        std::mem::take(&mut self.has_changed)
     }
 
-    /// The connections whose commands may be executable now.
-    pub(crate) fn take_woken(&mut self) -> Vec<ConnectionId> {
-        let mut woken = Vec::new();
-        if self.has_changed || self.now >= self.parked_until {
-            woken.append(&mut self.parked);
-        }
-        self.has_changed = false;
-        woken
-    }
-
-    /// Serves a connection again after a while, or when the topology has changed.
-    pub(crate) fn park(&mut self, connection: ConnectionId) {
-        self.patience.note_parked(connection, self.now);
-        self.retry_soon(connection);
-    }
-
-    /// Serves the parked connections in the next turn.
-    pub(crate) fn wake_parked(&mut self) {
-        self.parked_until = self.now;
-    }
-
-    /// Like [`park`](Self::park), for a wait that has no deadline.
-    pub(crate) fn retry_soon(&mut self, connection: ConnectionId) {
-        if self.parked.is_empty() {
-            self.parked_until = self.now.plus_ms(PARKED_MS);
-        }
-        if !self.parked.contains(&connection) {
-            self.parked.push(connection);
-        }
+    /// A client waits for the cluster.
+    pub(crate) fn note_parked(&mut self, client: ConnectionId) {
+        self.patience.note_parked(client, self.now);
     }
 
     /// The next time at which this core must wake, asked at the end of a turn. There is one timer at a time.
@@ -272,9 +239,8 @@ impl<'n> RemoteNodes<'n> {
         if self.is_timer_set {
             return None;
         }
-        let parked = (!self.parked.is_empty()).then_some(self.parked_until);
         let retry = self.forwards.next_retry(self.epoch());
-        let at = [parked, retry, self.sync_at].into_iter().flatten().min()?;
+        let at = [retry, self.sync_at].into_iter().flatten().min()?;
         self.is_timer_set = true;
         Some(at.clamp(self.now.plus_ms(1), self.now.plus_ms(TIMER_MS_MAX)))
     }
@@ -365,17 +331,9 @@ impl<'n> RemoteNodes<'n> {
 
     // --- commands ---
 
-    /// Whether `count` more commands can be forwarded. If not, the connection is woken when there is room.
-    pub(crate) fn has_room(&mut self, count: usize, connection: ConnectionId) -> bool {
-        let has_room = self.forwards.has_room(count);
-        if !has_room {
-            self.park(connection);
-        }
-        has_room
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        !self.forwards.has_room(1)
+    /// Whether `count` more commands can be forwarded.
+    pub(crate) fn has_room(&self, count: usize) -> bool {
+        self.forwards.has_room(count)
     }
 
     /// Sends a command to another node, now or as soon as that can be reached.
@@ -450,7 +408,7 @@ impl<'n> RemoteNodes<'n> {
         };
         if let Some(redirection) = forward.redirection {
             let first_slot =
-                |argv: &Argv<'_>| forward.id.spec().keys_in(argv.args).map(Slot::of).next();
+                |argv: &Argv<'_>| forward.id?.spec().keys_in(argv.args).map(Slot::of).next();
             let slot = forward.args.with_argv(first_slot);
             let Some(slot) = slot.filter(|slot| view.is_owner_informed(slot.range())) else {
                 return Some(forward);

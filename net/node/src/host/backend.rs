@@ -13,15 +13,11 @@ use super::socket::{Descriptor, Socket};
 use crate::connection::replies::Replies;
 
 /// The operations that are timers.
-pub const TIMERS: [Operation; 8] = [
+pub const TIMERS: [Operation; 4] = [
     Operation::Tick,
     Operation::Expire,
     Operation::Control,
-    Operation::WaitTimeout,
     Operation::Retry,
-    Operation::Memory,
-    Operation::BlockTimeout,
-    Operation::Snapshot,
 ];
 
 /// The index in [`TIMERS`] of an operation.

@@ -73,16 +73,8 @@ pub enum Operation {
     Control,
     /// Another thread has finished something for this core.
     Wake,
-    /// The timer of WAIT.
-    WaitTimeout,
-    /// The timer for commands of this node and of others that have to wait.
+    /// The timer of the core's wait table.
     Retry,
-    /// The timer for connections and transfers that wait for memory.
-    Memory,
-    /// The timer of blocking commands.
-    BlockTimeout,
-    /// The timer of a snapshot that waits for the disk or for other cores.
-    Snapshot,
 }
 
 impl Operation {
@@ -102,11 +94,7 @@ impl Operation {
             11 => Self::Datagram,
             12 => Self::Control,
             13 => Self::Wake,
-            14 => Self::WaitTimeout,
-            15 => Self::Retry,
-            16 => Self::Memory,
-            17 => Self::BlockTimeout,
-            _ => Self::Snapshot,
+            _ => Self::Retry,
         }
     }
 }
@@ -171,7 +159,7 @@ mod tests {
             Operation::Datagram,
             Operation::Control,
             Operation::Wake,
-            Operation::Memory,
+            Operation::Retry,
         ];
         for operation in operations {
             for (index, generation) in [(0, 0), (u32::MAX, GENERATION_MASK), (7, 1 << 26)] {

@@ -158,6 +158,12 @@ impl View {
     pub(crate) fn is_replica(&self, range: Range) -> bool {
         self.topology().copies(range).replicas.contains(&self.own())
     }
+
+    /// The members other than this node.
+    pub(crate) fn other_members(&self) -> impl Iterator<Item = NodeId> {
+        let all = self.topology().members().iter().map(|member| member.id);
+        all.filter(|&id| id != self.own())
+    }
 }
 
 fn key_holders(topology: &Topology) -> Box<[NodeId]> {

@@ -8,10 +8,10 @@ use fulmar_protocol::ReplySink;
 use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{Outcome, ShardSet};
 
-use super::news::news_of;
+use super::jobs::news::{News, news_of};
+use super::jobs::sleep::Sleep;
 use super::pending::Pending;
-use super::waiting::Work;
-use super::{Attempt, Client, Context, Event, Request};
+use super::{Attempt, Client, Context, Request};
 use crate::admin::info_view::InfoView;
 use crate::admin::{ClientState, Endpoint, execute_connection, reply_version};
 use crate::session::clients::Registration;
@@ -65,22 +65,18 @@ impl Client {
                 return self.begin_wait((replicas, timeout_ms), form, context);
             }
             ConnectionCommand::Sleep { us } => {
-                self.begin(Work::Sleep(Pending::of(args), since_us, us), form);
+                self.begin(
+                    Box::new(Sleep {
+                        args: Pending::of(args),
+                        since_us,
+                        us,
+                    }),
+                    form,
+                );
                 return Ok(());
             }
-            ConnectionCommand::DelMatch(ref matching) => {
-                return self.begin_deletion(matching, form, context);
-            }
-            ConnectionCommand::Survey {
-                is_overview,
-                is_local,
-            } => {
-                self.begin_survey(
-                    (is_overview, is_local),
-                    self.state.user.clone(),
-                    form,
-                    context,
-                );
+            ConnectionCommand::Job => {
+                self.begin(super::jobs::begin(request, self, context)?, form);
                 return Ok(());
             }
             _ if self.begin_save(command, form, context)? => return Ok(()),
@@ -165,31 +161,12 @@ impl Client {
         }
         outcome
     }
-
-    /// Continues DEBUG SLEEP, which delays nobody else.
-    pub(super) fn sleep(
-        &self,
-        args: &Pending,
-        (since_us, us): (u64, u64),
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        let slept_us = context.dispatcher.host().clock_us() - since_us;
-        if slept_us < us {
-            return Err(Event::Tick.into());
-        }
-        context.reply(CommandId::DEBUG, form, |sink| sink.ok());
-        context
-            .dispatcher
-            .record_time(CommandId::DEBUG, &args.args(), slept_us, Some(&self.state));
-        Ok(())
-    }
 }
 
 /// Answers a command that does not touch its client's transaction, inside or outside of one.
 pub(super) fn answer_on_node<'n>(
     command: &ConnectionCommand<'_>,
-    (state, registration, news): (&mut ClientState, &Registration, &mut Vec<Pending>),
+    (state, registration, news): (&mut ClientState, &Registration, &mut Vec<News>),
     (dispatcher, tokens): (&Dispatcher<'n>, Option<&mut Tokens<'n>>),
     reply: &mut dyn ReplySink,
 ) -> Outcome {

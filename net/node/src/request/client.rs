@@ -9,11 +9,11 @@ use fulmar_commands::acl::User;
 use fulmar_commands::table::CommandId;
 use fulmar_shard::{Now, Waiter};
 
-use super::pending::Pending;
+use super::jobs::news::News;
 use super::place::ClientMode;
-use super::waiting::{Waiting, Work};
+use super::submit::Waiting;
 use super::writes::Writes;
-use super::{Attempt, Context};
+use super::{Attempt, Context, Stage};
 use crate::admin::info_view::InfoView;
 use crate::admin::{ClientAddress, ClientState, Endpoint, Tracking, authenticate_by_certificate};
 use crate::connection::output::Output;
@@ -56,14 +56,12 @@ pub(crate) struct Client {
     pub(super) origin: Origin,
     pub(crate) transaction: Transaction,
     /// The request that is not done yet.
-    pub(super) waiting: Option<Box<Waiting>>,
+    pub(super) waiting: Option<Waiting>,
     pub(crate) holding: Holding,
     /// Its writes, in a cluster.
     pub(super) writes: Option<Box<Writes>>,
-    /// The number of parts that it has sent to other nodes. Each has its own, so that late answers are recognized.
-    pub(super) parts_count: usize,
     /// What other nodes must learn before it gets its reply.
-    pub(super) news: Vec<Pending>,
+    pub(super) news: Vec<News>,
     /// Keys that it tracks and has read at other nodes, and whose replies have not come yet.
     pub(super) foreign_keys: Vec<Box<[u8]>>,
     /// The version of the users when its own was last looked up.
@@ -76,7 +74,7 @@ pub(crate) struct Client {
     pub(super) is_paused: bool,
     /// There are clients that use MONITOR.
     pub(super) is_monitored: bool,
-    /// A [long reply](super::long_reply) to its present command was given up.
+    /// A [long reply](super::jobs::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
     /// Set while a command is executed that may wait for an element.
     pub(crate) waiter: Option<Arc<Waiter>>,
@@ -148,7 +146,6 @@ impl Client {
             waiting: None,
             holding: Holding::default(),
             writes: None,
-            parts_count: 0,
             news: Vec::new(),
             foreign_keys: Vec::new(),
             users_generation,
@@ -270,7 +267,7 @@ impl Client {
     #[inline]
     pub(crate) fn take_pushes(&self, output: &mut Output) {
         let mailbox = &self.registration.mailbox;
-        if mailbox.has_some() && !self.is_amid_reply() {
+        if mailbox.has_some() && self.stage() != Some(Stage::Replying) {
             output.push(|out| mailbox.empty(out, self.state.version()));
         }
     }
@@ -298,12 +295,7 @@ impl Client {
     #[cold]
     pub(crate) fn make_room(&mut self, bytes: usize, context: &mut Context<'_, '_>) -> Attempt {
         let now = context.dispatcher.now().time;
-        (context.dispatcher.memory).admit(
-            (context.id, &mut self.holding),
-            bytes,
-            context.tokens,
-            now,
-        )
+        (context.dispatcher.memory).admit(&mut self.holding, bytes, context.tokens, now)
     }
 
     /// Whether it has no memory to account for.
@@ -318,10 +310,10 @@ impl Client {
     /// What it has sent of commands that are not executed yet, in buffers and in shards.
     #[inline]
     pub(crate) fn arriving_bytes(&self) -> usize {
-        let waiting = self
-            .waiting
-            .as_ref()
-            .map_or(0, |waiting| waiting.arriving_bytes());
+        let waiting = match self.stage() {
+            Some(Stage::Unstarted { input_bytes, .. }) => input_bytes,
+            _ => 0,
+        };
         waiting
             + if self.transaction.is_open() {
                 self.transaction.heap_bytes() + self.transaction.staged_bytes()
@@ -338,18 +330,7 @@ impl Client {
             + self
                 .waiting
                 .as_ref()
-                .map_or(0, |waiting| waiting.heap_bytes())
-    }
-
-    /// Gives up the request that is not done.
-    pub(crate) fn end_waiting(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        if let Some(mut waiting) = self.waiting.take() {
-            waiting.set_blocked(false, dispatcher);
-            if let Work::Blocked(blocked) = &mut waiting.work {
-                blocked.end(dispatcher);
-            }
-            dispatcher.cleanups.free(&mut waiting.into_chains());
-        }
+                .map_or(0, |waiting| waiting.job.heap_bytes())
     }
 
     /// Releases what it has in shards and registers.

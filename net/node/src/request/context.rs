@@ -65,11 +65,11 @@ impl<'c, 'n> Context<'c, 'n> {
 
     /// Waits until there is room for `count` commands to other nodes.
     pub(super) fn require_room(&mut self, count: usize) -> Attempt {
-        let nodes = self.dispatcher.nodes_mut();
-        match nodes.is_some_and(|nodes| nodes.has_room(count, self.id)) {
-            true => Ok(()),
-            false => Err(Event::Reply.into()),
+        if self.dispatcher.can_forward(count) {
+            return Ok(());
         }
+        self.dispatcher.park(self.id);
+        Err(Event::Reply.into())
     }
 
     /// Takes all of `shards` or none.

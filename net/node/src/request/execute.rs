@@ -9,10 +9,10 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::{Bug, ShardMask, ShardSet, Steps};
 
-use super::long_reply::LongReply;
-use super::news::sets_key_events;
+use super::jobs::long_reply::LongReply;
+use super::jobs::news::sets_key_events;
+use super::jobs::slices::Slices;
 use super::place::scan_part;
-use super::waiting::Work;
 use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
 use crate::script::Permit;
 use crate::shards::dispatch::{Call, Dispatcher, Holding, Sender};
@@ -51,7 +51,7 @@ impl Client {
             && let Some(sliced) = SlicedCommand::begin(spec, args)
         {
             context.require_no_pending()?;
-            self.begin(Work::Slices(sliced, 0), request.form);
+            self.begin(Box::new(Slices { sliced, us: 0 }), request.form);
             return Ok(());
         }
         match route_of(request, context.dispatcher) {
@@ -131,7 +131,7 @@ impl Client {
         }
         if is_publish && request.bytes_count() > Holding::FREE_BYTES {
             // One copy is for the subscribers here, and each link has another.
-            let view = context.dispatcher.nodes().and_then(|nodes| nodes.view());
+            let view = context.dispatcher.view();
             let copies = view.map_or(1, |view| 1 + view.topology().members().len());
             self.make_room(copies * request.bytes_count(), context)?;
         } else if spec.scope == Scope::Script || is_exec && self.transaction.can_be_suspended() {
@@ -318,7 +318,7 @@ impl Client {
         shards.permit = permit;
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
-            && let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view())
+            && let Some(view) = dispatcher.view()
         {
             shards.scan_part = scan_part(view);
         }
@@ -358,7 +358,7 @@ impl Client {
             }
             Some(Steps::Read(read)) => {
                 let reply = Box::new(LongReply::new(request, read));
-                self.begin(Work::LongReply(reply), request.form);
+                self.begin(reply, request.form);
             }
             None => {}
         }

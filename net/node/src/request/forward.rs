@@ -173,7 +173,9 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
     } = forward.destination;
     let (mut tokens, mut output) = (Tokens::new(&dispatcher.process().shards), Output::default());
     let held_count = dispatcher.held_replies.len();
-    let failed_count = dispatcher.commands().failed_count(forward.id);
+    let failures =
+        |dispatcher: &Dispatcher<'_>| forward.id.map(|id| dispatcher.commands().failed_count(id));
+    let failed_count = failures(dispatcher);
     let mut context = Context::new(connection, &mut tokens, &mut output, dispatcher);
     let attempt = forward.args.with_argv(|&argv| {
         // EVALSHA was spelled out, so the id is not its own.
@@ -182,8 +184,7 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         context.aside(target, |context| client.attempt(request, context))
     });
     let is_split = matches!(attempt, Err(Halt::Refuse(CommandError::CrossSlot)));
-    let has_failed =
-        is_split || context.dispatcher.commands().failed_count(forward.id) > failed_count;
+    let has_failed = is_split || failures(context.dispatcher) > failed_count;
     match attempt {
         Ok(_) if context.dispatcher.held_replies.len() > held_count => Returned::Detached,
         // An error says nothing about an earlier attempt.

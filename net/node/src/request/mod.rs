@@ -14,27 +14,19 @@
 pub(crate) mod acknowledgements;
 mod admit;
 mod answer;
-mod blocking;
 mod client;
 mod context;
 mod execute;
 mod forward;
-mod gather;
-mod long_reply;
-mod matching;
-pub(crate) mod news;
+mod job;
+pub(crate) mod jobs;
 mod paced;
 pub(crate) mod pending;
 pub(crate) mod place;
 mod queue;
-mod save;
 mod script;
-mod slices;
-pub(crate) mod survey;
+mod submit;
 mod tracked;
-mod wait;
-mod waiting;
-mod watching;
 pub(crate) mod writes;
 
 use fulmar_cluster::ShardIndex;
@@ -48,7 +40,7 @@ use fulmar_shard::StagedChain;
 pub(crate) use self::client::{Client, Origin};
 pub(crate) use self::context::Context;
 pub(crate) use self::forward::{Returned, execute_returned, try_again};
-pub(crate) use self::long_reply::{Ending, LongReply};
+pub(crate) use self::job::{Job, Stage};
 use self::place::Place;
 pub(crate) use self::queue::Rights;
 pub(crate) use self::script::{Ended, resume_script};
@@ -157,7 +149,7 @@ impl From<CommandError> for Halt {
 
 impl Client {
     /// Takes a request as far as it can go now. If it halts, nothing of it was executed. One that takes several steps
-    /// has only begun, and is this client's [`Work`].
+    /// has only begun, and is this client's [`Job`].
     pub(crate) fn attempt(
         &mut self,
         request: &mut Request<'_, '_>,

@@ -8,7 +8,7 @@ use fulmar_shard::{Bug, Now, Outcome, ShardSet, ValueSink};
 
 use super::admit::permit_queued;
 use super::answer::answer_on_node;
-use super::pending::Pending;
+use super::jobs::news::News;
 use super::{Attempt, Client, Context, Request};
 use crate::admin::ClientState;
 use crate::connection::replies::Replies;
@@ -140,7 +140,7 @@ pub(crate) enum Rights {
 struct Replayer<'a, 'n> {
     state: &'a mut ClientState,
     registration: &'a Registration,
-    news: &'a mut Vec<Pending>,
+    news: &'a mut Vec<News>,
     dispatcher: &'a mut Dispatcher<'n>,
     rights: Rights,
     /// Its reply goes straight to a client.

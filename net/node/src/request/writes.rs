@@ -5,8 +5,11 @@
 //! only reads.
 
 use fulmar_cluster::{Epoch, Range, RangeSet};
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 
+use super::{Client, Request};
 use crate::process::view::{Owner, View};
+use crate::shards::dispatch::Dispatcher;
 
 /// The writes of one connection.
 #[derive(Clone, Debug)]
@@ -88,6 +91,65 @@ impl Writes {
     /// Called with the reply of WAIT.
     pub(crate) fn note_reported(&mut self, replicas: usize) {
         self.is_reported |= replicas > 0 || self.is_lost;
+    }
+}
+
+impl Client {
+    /// Notes the writes of a request that is executed now or soon.
+    #[inline(never)]
+    pub(super) fn record_writes(&mut self, request: &Request<'_, '_>, dispatcher: &Dispatcher<'_>) {
+        let (true, Some(view)) = (self.origin.is_resp(), dispatcher.view()) else {
+            return;
+        };
+        let is_exec = request.spec.id == CommandId::EXEC;
+        if is_exec && !self.transaction.writes() {
+            return;
+        }
+        let writes = self
+            .writes
+            .get_or_insert_with(|| Box::new(Writes::new(view)));
+        self.state.replicas_acknowledged = 0;
+        let first = request.first.filter(|_| request.spec.has_one_key);
+        if let Some(range) = first.and_then(|(_, key)| Range::from_index(key.range())) {
+            return writes.note(range, view);
+        }
+        let mut note = |spec, args: &[&[u8]]| {
+            note(
+                writes,
+                (spec, args),
+                self.state.is_cluster_client,
+                view,
+                dispatcher,
+            );
+        };
+        match is_exec {
+            true => (self.transaction.commands())
+                .filter(|(spec, _)| spec.is_write())
+                .for_each(|(spec, args)| note(spec, &args)),
+            false => note(request.spec, request.argv.args),
+        }
+    }
+}
+
+fn note(
+    writes: &mut Writes,
+    (spec, args): (&'static CommandSpec, &[&[u8]]),
+    is_cluster_aware: bool,
+    view: &View,
+    dispatcher: &Dispatcher<'_>,
+) {
+    if spec.scope == Scope::AllShards {
+        let is_meant = |range| !is_cluster_aware || view.owner(range) == Owner::Own;
+        Range::all()
+            .filter(|&range| is_meant(range))
+            .for_each(|range| writes.note(range, view));
+    }
+    if spec.scope == Scope::Script && !dispatcher.scripts.uses_only_declared_keys(spec, args) {
+        let first = spec.keys_in(args).next().map(Range::of);
+        writes.note_node(first.map_or(Owner::Own, |range| view.owner(range)), view);
+    }
+    for key in spec.keys_in(args) {
+        writes.note(Range::of(key), view);
     }
 }
 

@@ -20,7 +20,7 @@ use self::commands::ForwardedCommand;
 use self::deferred::Deferred;
 use self::tickets::Tickets;
 use super::inbound_waits::InboundWaits;
-use super::stop::{Served, Stop, with_copy};
+use super::stop::{Served, Stop, stop_for, with_copy};
 use crate::connection::output::Output;
 use crate::forward::frames::Assembly;
 use crate::forward::lateness::Lateness;
@@ -128,11 +128,6 @@ impl InboundNodeSession {
         matches!(self.phase, Phase::Open(_))
     }
 
-    /// When a WAIT of its clients expires, if there is one.
-    pub(crate) fn wakes_at(&self) -> Option<Time> {
-        self.waits.wakes_at()
-    }
-
     /// Whether the other node has been silent for too long.
     pub(crate) fn is_overdue(&self, nodes: &RemoteNodes<'_>) -> bool {
         match &self.phase {
@@ -158,7 +153,10 @@ impl InboundNodeSession {
     }
 
     pub(crate) fn has_pending(&self) -> bool {
-        self.complete.is_some() || !self.deferred.is_empty() || self.tickets.have_work()
+        self.complete.is_some()
+            || !self.deferred.is_empty()
+            || self.tickets.have_work()
+            || !self.waits.is_empty()
     }
 
     pub(crate) fn note_woken(&mut self, ticket: u64) {
@@ -335,7 +333,7 @@ impl InboundNodeSession {
         if !self.published.is_empty() {
             match self.make_room(context) {
                 Ok(()) => {}
-                Err(Halt::Wait(_)) => return Some(Stop::Wait),
+                Err(Halt::Wait(event)) => return Some(stop_for(event, context)),
                 Err(_) => {
                     tracing::warn!(
                         "a long message of another node is dropped, since memory is short"
@@ -499,9 +497,7 @@ impl InboundNodeSession {
         if time.ms_since(since) > AHEAD_MS_MAX {
             return None;
         }
-        if let Some(nodes) = context.dispatcher.nodes_mut() {
-            nodes.park(context.id);
-        }
+        context.dispatcher.park(context.id);
         Some(Stop::Wait)
     }
 
@@ -539,7 +535,7 @@ impl InboundNodeSession {
 
 /// Whether a later start of that node is known.
 fn is_old(proven: &AuthenticatedNode, context: &Context<'_, '_>) -> bool {
-    let view = context.dispatcher.nodes().and_then(|nodes| nodes.view());
+    let view = context.dispatcher.view();
     let member = view.and_then(|view| view.topology().member(proven.node));
     member.is_some_and(|member| member.incarnation > proven.incarnation)
 }

@@ -3,10 +3,12 @@
 //! A request is answered when enough followers have all writes that were made before it, or when its time is
 //! over. Answers may come in another order than the requests.
 
-use fulmar_cluster::{Epoch, RangeSet, Time};
+use fulmar_cluster::{RangeSet, Time};
+use fulmar_protocol::node::ForwardStatus;
 
+use crate::forward::node_request::AcksRequest;
 use crate::request::acknowledgements::Acknowledgements;
-use crate::request::{Attempt, Context, Event};
+use crate::request::{Attempt, Context, Event, Halt};
 use crate::shards::dispatch::with_sink;
 use crate::shards::message::ReplyForm;
 
@@ -24,41 +26,34 @@ struct InboundWait {
 }
 
 impl InboundWaits {
-    /// Adds a request. Its arguments are the number of followers, the time limit, the epoch up to which terms
-    /// count, and the ranges. `None` if it is invalid.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn begin(
         &mut self,
+        request: AcksRequest<'_>,
         form: ReplyForm,
-        args: &[&[u8]],
         context: &mut Context<'_, '_>,
-    ) -> Option<Attempt> {
-        let &[needed, ms, epoch, ranges] = args else {
-            return None;
-        };
-        let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
-        let needed = usize::try_from(number(needed)?).ok()?;
-        let (ms, epoch) = (number(ms)?, Epoch(number(epoch)?));
-        let ranges = RangeSet::decode(ranges)?;
-        if context.output.pending_count() > 0 {
-            return Some(Err(Event::Reply.into()));
-        }
+    ) -> Attempt {
+        let ranges =
+            RangeSet::decode(request.ranges).ok_or(Halt::Return(ForwardStatus::Refused))?;
+        context.require_no_pending()?;
         if self.0.len() >= WAITS_MAX {
-            return Some(Err(Event::Reply.into()));
+            return Err(Event::Reply.into());
         }
-        let now = context.dispatcher.now().cluster_time();
         let mut wait = InboundWait {
             form,
-            deadline: Time(now.0.saturating_add(ms)),
-            acknowledgements: Acknowledgements::new(&ranges, epoch, needed),
+            deadline: Time(context.now().0.saturating_add(request.ms)),
+            acknowledgements: Acknowledgements::new(&ranges, request.epoch, request.needed),
         };
         if !wait.check(context) {
-            return Some(Err(Event::Turn.into()));
+            return Err(Event::Turn.into());
         }
-        if !wait.answer(now, context) {
+        if !wait.answer(context.now(), context) {
             self.0.push(wait);
-            context.dispatcher.wakeups.waiting.push(context.id);
         }
-        Some(Ok(()))
+        Ok(())
     }
 
     /// Answers the requests that are complete; false if a token was taken.
@@ -76,11 +71,6 @@ impl InboundWaits {
         });
         has_checked
     }
-
-    /// When the first request expires; `None` if there is none.
-    pub(super) fn wakes_at(&self) -> Option<Time> {
-        self.0.iter().map(|wait| wait.deadline).min()
-    }
 }
 
 impl InboundWait {
@@ -97,6 +87,7 @@ impl InboundWait {
     /// Answers the request if it is complete; true if it was.
     fn answer(&self, now: Time, context: &mut Context<'_, '_>) -> bool {
         if !self.acknowledgements.is_enough() && now < self.deadline {
+            context.dispatcher.wait_for_acks(context.id, self.deadline);
             return false;
         }
         let count = i64::try_from(self.acknowledgements.count()).unwrap_or(i64::MAX);

@@ -381,13 +381,4 @@ impl Session {
             Self::Resp(_) | Self::Http(_) | Self::Memcached(_) | Self::Relay(_) => {}
         }
     }
-
-    /// When it must be served without an event; `None` unless it waits for acknowledgements.
-    pub(crate) fn wakes_at(&self) -> Option<fulmar_cluster::Time> {
-        match self {
-            Self::Resp(session) => session.client.wakes_at(),
-            Self::InboundNode(session) => session.wakes_at(),
-            Self::Http(_) | Self::Memcached(_) | Self::OutboundNode(_) | Self::Relay(_) => None,
-        }
-    }
 }

@@ -6,7 +6,7 @@ use fulmar_protocol::node::{
     Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Purpose,
 };
 
-use super::stop::{Served, Stop};
+use super::stop::{Served, Stop, stop_for};
 use crate::connection::output::Output;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::{ConnectionId, Host};
@@ -95,16 +95,16 @@ impl OutboundNodeSession {
                     {
                         let memory = &mut context.dispatcher.memory;
                         match memory.admit_frame(
-                            (id, &mut self.holding),
+                            &mut self.holding,
                             (part.bytes.len(), frame),
                             context.tokens,
                             now,
                         ) {
                             Ok(()) => {}
-                            Err(Halt::Wait(_)) => {
+                            Err(Halt::Wait(event)) => {
                                 return Served {
                                     consumed,
-                                    stop: Stop::Wait,
+                                    stop: stop_for(event, context),
                                 };
                             }
                             Err(_) => context

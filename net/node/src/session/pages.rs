@@ -4,6 +4,7 @@ use fulmar_protocol::http::{ContentType, Encoder, OPENAPI, Options, Page, ReplyF
 
 use crate::process::Process;
 use crate::process::serving::Serving;
+use crate::request::jobs::overview::Collector;
 use crate::request::{Client, Context};
 use crate::shards::message;
 use crate::stats::metrics;
@@ -72,11 +73,9 @@ pub(super) fn answer(
         Page::Script => encoder.page(Status::Ok, ContentType::JavaScript, SCRIPT.as_bytes()),
         Page::Styles => encoder.page(Status::Ok, ContentType::Css, STYLES.as_bytes()),
         Page::Overview | Page::Prefixes => match user() {
-            Some(user) => client.begin_survey(
-                (page == Page::Overview, options.is_local),
-                user,
+            Some(user) => client.begin(
+                Collector::new(page == Page::Overview, options.is_local, user, context),
                 message::ReplyForm::Http(form),
-                context,
             ),
             None => encoder.refuse(Status::Forbidden, "the user was deleted"),
         },

@@ -38,9 +38,7 @@ impl RelaySession {
         let (consumed, stop) = match passed {
             Passed::Taken => (input.len(), Stop::NeedInput),
             Passed::NotNow => {
-                if let Some(nodes) = dispatcher.nodes_mut() {
-                    nodes.park(id);
-                }
+                dispatcher.park(id);
                 (0, Stop::Wait)
             }
             Passed::Over => (0, Stop::Close),

@@ -1,6 +1,7 @@
 //! When and why a session stops serving its input.
 
 use crate::request::{Client, Context, Event};
+use crate::shards::dispatch::waits::Wake;
 
 /// The most commands of a connection that are executed in one turn, however fast they are.
 pub(super) const COMMANDS_PER_TURN: usize = 128;
@@ -14,10 +15,8 @@ pub(crate) enum Stop {
     NeedInput,
     /// It has used its share of the turn, or a token was taken.
     Again,
-    /// It waits for replies of another core, or until its own are sent.
+    /// It is in the wait table, or waits for replies of another core, or until its own are sent.
     Wait,
-    /// It continues at the next tick.
-    Later,
     /// It accepts no more commands, and closes when all replies are sent.
     Close,
 }
@@ -39,19 +38,16 @@ pub(super) fn with_copy(bytes: usize) -> usize {
 /// Stops a session until an event.
 #[cold]
 pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
-    match (event, context.dispatcher.nodes_mut()) {
-        (Event::Turn | Event::Step, _) | (Event::Cluster, None) => Stop::Again,
-        (Event::Reply | Event::Memory | Event::Element, _) => Stop::Wait,
-        (Event::Tick, _) => Stop::Later,
-        (Event::Replicas, _) => {
-            context.dispatcher.wait_for_replicas(context.id);
-            Stop::Wait
-        }
-        (Event::Cluster, Some(nodes)) => {
-            nodes.park(context.id);
-            Stop::Wait
-        }
+    let (dispatcher, id) = (&mut *context.dispatcher, context.id);
+    match event {
+        Event::Cluster if dispatcher.nodes().is_some() => dispatcher.park(id),
+        Event::Turn | Event::Step | Event::Cluster => return Stop::Again,
+        Event::Memory => dispatcher.wait(Wake::Memory, id),
+        Event::Tick => dispatcher.wait(Wake::Tick, id),
+        Event::Replicas => dispatcher.wait_for_replicas(id),
+        Event::Reply | Event::Element => {}
     }
+    Stop::Wait
 }
 
 /// Does what comes before a listed client's input; `None` if that may be decoded now.

@@ -85,10 +85,7 @@ impl Streamed {
         self.push(&bytes, context);
         let now = context.dispatcher.now().time;
         if self.is_waiting() {
-            return context
-                .dispatcher
-                .memory
-                .wait((context.id, holding), MEMORY_WAIT_MS, now);
+            return context.dispatcher.memory.wait(holding, MEMORY_WAIT_MS, now);
         }
         holding.end_wait();
         Ok(())

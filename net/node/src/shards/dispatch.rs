@@ -13,24 +13,27 @@
 //! one, a full batch makes connections wait.
 
 mod batches;
-pub(crate) mod blocked;
 mod cleanups;
+pub(crate) mod fanout;
 mod long_scripts;
 mod memory;
 mod replicas;
 mod stats;
 mod time_slice;
 mod upkeep;
+pub(crate) mod waits;
 mod wakeups;
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_commands::execute;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{
     Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single,
@@ -57,12 +60,12 @@ use crate::forward::forwards::FORWARD_MS_MAX;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
+use crate::process::view::View;
 use crate::process::{CoreHandle, Counters, Process};
 use crate::push::pubsub::publisher::Publisher;
 use crate::request::{Attempt, Event};
 use crate::script::{Contender, CoreScripts};
 use crate::session::Prefetched;
-use fulmar_protocol::command::Argv;
 
 /// The most pending replies of one connection.
 pub(crate) const PENDING_REPLIES_MAX: usize = 128;
@@ -126,7 +129,9 @@ pub(crate) struct Dispatcher<'n> {
     pub(crate) cleanups: Cleanups<'n>,
     pub(crate) memory: Memory<'n>,
     pub(crate) wakeups: Wakeups,
-    pub(crate) blocked: blocked::Blocked,
+    pub(crate) waits: waits::Waits,
+    /// The number of the last part that a job of this core has sent.
+    parts_count: usize,
     pub(crate) long_scripts: LongScripts<'n>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
@@ -163,7 +168,8 @@ impl<'n> Dispatcher<'n> {
             cleanups: Cleanups::new(process),
             memory: Memory::new(process, own),
             wakeups: Wakeups::default(),
-            blocked: blocked::Blocked::default(),
+            waits: waits::Waits::default(),
+            parts_count: 0,
             long_scripts: LongScripts::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
@@ -193,6 +199,12 @@ impl<'n> Dispatcher<'n> {
     #[inline]
     pub(crate) fn nodes_mut(&mut self) -> Option<&mut RemoteNodes<'n>> {
         self.nodes.as_deref_mut()
+    }
+
+    /// The topology of this turn; `None` outside of a cluster, and before there is one.
+    #[inline]
+    pub(crate) fn view(&self) -> Option<&Arc<View>> {
+        self.nodes()?.view()
     }
 
     /// The epoch of the current topology; 0 without one.

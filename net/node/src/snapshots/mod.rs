@@ -7,7 +7,7 @@
 
 mod found;
 mod loading;
-mod saving;
+pub(crate) mod saving;
 mod watchdog;
 mod work;
 
@@ -207,7 +207,7 @@ impl Snapshots {
         self.is_active.store(true, Relaxed);
     }
 
-    /// Asks for a snapshot with all writes so far. Returns the ticket for [`outcome`](Self::outcome). An attempt that
+    /// Asks for a snapshot with all writes so far. Returns the number for [`outcome`](Self::outcome). An attempt that
     /// is under way will do unless it is being closed, since it has the state at its end.
     ///
     /// # Errors
@@ -222,10 +222,10 @@ impl Snapshots {
         Ok(state.ended_count + u64::from(is_closing == Some(true)))
     }
 
-    /// Whether the snapshot of a ticket, or a later one, was saved; `None` until that is known.
-    pub(crate) fn outcome(&self, ticket: u64) -> Option<Result<(), String>> {
+    /// Whether the snapshot of a number, or a later one, was saved; `None` until that is known.
+    pub(crate) fn outcome(&self, number: u64) -> Option<Result<(), String>> {
         let state = lock(&self.state);
-        (state.ended_count > ticket).then(|| state.failure.clone().map_or(Ok(()), Err))
+        (state.ended_count > number).then(|| state.failure.clone().map_or(Ok(()), Err))
     }
 
     /// Lets the cores pause their steps, so that a command gets all its shards.

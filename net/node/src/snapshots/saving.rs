@@ -31,7 +31,7 @@ const ENDLESS: &str = "values are replaced faster than they can be saved";
 const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
 
 /// The occasion, the time and the number of items of a whole file; or why it was given up.
-type Ending = Result<(Occasion, u64, u64), &'static str>;
+pub(crate) type Ending = Result<(Occasion, u64, u64), &'static str>;
 
 /// A snapshot that is being written.
 pub(super) struct Attempt {

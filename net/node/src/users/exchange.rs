@@ -29,7 +29,7 @@ impl UsersExchange {
         dispatcher: &mut Dispatcher<'_>,
     ) -> Vec<NodeId> {
         // Control may have a newer topology, but nothing can be forwarded to members that this core has yet to see.
-        let Some(view) = dispatcher.nodes().and_then(|nodes| nodes.view()).cloned() else {
+        let Some(view) = dispatcher.view().cloned() else {
             return Vec::new();
         };
         let changes = access.own_changes();

@@ -37,8 +37,8 @@ fn bytes(reply: &str) -> Reply {
 /// The other node's part, which gets the number 1.
 fn send(gather: &mut Gather, now: u64) -> Part {
     assert_eq!(gather.next(&view(), Time(now)), Next::Others);
-    let part = gather.take_part(&mut 0).expect("a part");
-    assert!(part.node == NodeId(2) && gather.take_part(&mut 1).is_none());
+    let part = gather.take_part(1).expect("a part");
+    assert!(part.node == NodeId(2) && gather.take_part(2).is_none());
     part
 }
 

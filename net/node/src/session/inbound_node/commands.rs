@@ -8,8 +8,8 @@ use fulmar_commands::Transaction;
 use fulmar_commands::table::Scope;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::node::{
-    AS_USER, AS_WAITER, AWAIT, BLOCKED, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye,
-    MoreArguments, OutOfStep, PART_BYTES_MAX, Part, ReplyForm, Status,
+    AS_USER, BLOCKED, Encoder, Forward, ForwardHead, ForwardStatus, Goodbye, MoreArguments,
+    OutOfStep, PART_BYTES_MAX, Part, ReplyForm, Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
 use fulmar_shard::Bug;
@@ -19,11 +19,14 @@ use super::{Context, InboundNodeSession, Phase, Stop};
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
 use crate::forward::hot_copies::may_be_copied;
+use crate::forward::node_request::NodeRequest;
 use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::process::serving::Serving;
-use crate::request::{Attempt, Client, Ending, Event, Halt, Origin, Request, news, survey};
+use crate::request::jobs::news;
+use crate::request::{Attempt, Client, Event, Halt, Origin, Request};
+use crate::session::stop::stop_for;
 use crate::shards::dispatch::{FrameOf, with_sink};
 use crate::shards::message::{self, Keep, ReplyRoom};
 use crate::stats::overview::Overview;
@@ -146,7 +149,7 @@ impl InboundNodeSession {
         if self.assemblies[place].refusal.is_none() {
             match self.make_room(context) {
                 Ok(()) => {}
-                Err(Halt::Wait(_)) => return Some(Stop::Wait),
+                Err(Halt::Wait(event)) => return Some(stop_for(event, context)),
                 Err(_) => self.assemblies[place].refuse(Refusal::NoMemory),
             }
         }
@@ -159,10 +162,7 @@ impl InboundNodeSession {
 
     /// Makes room for one frame.
     pub(super) fn make_room(&mut self, context: &mut Context<'_, '_>) -> Attempt {
-        let (holder, now) = (
-            (context.id, &mut self.holding),
-            context.dispatcher.now().time,
-        );
+        let (holder, now) = (&mut self.holding, context.dispatcher.now().time);
         (context.dispatcher.memory).admit_frame(
             holder,
             (PART_BYTES_MAX, FrameOf::Command),
@@ -308,10 +308,11 @@ impl InboundNodeSession {
         command: &mut DeferredCommand<ForwardedCommand>,
         context: &mut Context<'_, '_>,
     ) -> Result<bool, Stop> {
-        if let State::Replying(reply) = &mut command.state {
-            match reply.step(context) {
-                Ok(Ending::GivenUp) => self.client.reads_at_once = true,
-                stepped => return Ok(stepped.is_ok()),
+        if let State::Replying(job) = &mut command.state {
+            let stepped = job.step(&mut self.client, command.head.form(), context);
+            // A reply that was given up leaves a job that repeats its command. That must pass the checks below.
+            if self.client.take_job().is_none() {
+                return Ok(stepped.is_ok());
             }
             command.state = State::Waiting;
         }
@@ -341,7 +342,7 @@ impl InboundNodeSession {
         let (epoch, serving) = (context.dispatcher.epoch(), serving(context));
         let sent_in = Epoch(forwarded.head.fence.epoch);
         match self.dispatch(forwarded, args, context) {
-            Ok(()) => return Ok(self.client.take_long_reply().map(State::Replying)),
+            Ok(()) => return Ok(self.client.take_job().map(State::Replying)),
             Err(Halt::Wait(Event::Step)) => return Ok(Some(State::Working)),
             Err(Halt::Refuse(error)) => (context.dispatcher).refuse(
                 None,
@@ -384,16 +385,18 @@ impl InboundNodeSession {
             .dispatcher
             .nodes()
             .map(|nodes| nodes.shared().incarnation.0);
-        match (args, &self.phase) {
-            _ if own != Some(forwarded.head.fence.target_incarnation) => {
-                Err(Halt::Return(ForwardStatus::OtherIncarnation))
-            }
-            ([news::NAME, args @ ..], Phase::Open(proven)) => {
-                news::apply(args, proven.node, context);
+        if own != Some(forwarded.head.fence.target_incarnation) {
+            return Err(Halt::Return(ForwardStatus::OtherIncarnation));
+        }
+        match NodeRequest::decode(args).ok_or(Halt::Return(ForwardStatus::Refused))? {
+            NodeRequest::News { kind, text } => {
+                if let Phase::Open(proven) = &self.phase {
+                    news::apply(kind, text, proven.node, context);
+                }
                 with_sink(forwarded.form(), context.output.replies(), |sink| sink.ok());
                 Ok(())
             }
-            ([survey::NAME], _) => {
+            NodeRequest::Overview => {
                 let text = serde_json::to_vec(&Overview::of(context.dispatcher.process()))
                     .expect("plain data");
                 with_sink(forwarded.form(), context.output.replies(), |sink| {
@@ -401,21 +404,19 @@ impl InboundNodeSession {
                 });
                 Ok(())
             }
-            ([b"WAIT", args @ ..], _) => match serving(context) {
+            NodeRequest::Acks(request) => match serving(context) {
                 Serving::Unconfirmed => Err(Event::Cluster.into()),
                 Serving::Outside => Err(Halt::Return(ForwardStatus::Down)),
-                _ => (self.waits.begin(forwarded.form(), args, context))
-                    .unwrap_or(Err(Halt::Return(ForwardStatus::Refused))),
+                _ => self.waits.begin(request, forwarded.form(), context),
             },
-            (&[AWAIT, ticket, ms], _) => {
-                self.tickets
-                    .ask((number(ticket)?, number(ms)?), forwarded.form(), context);
+            NodeRequest::Await { ticket, ms } => {
+                self.tickets.ask((ticket, ms), forwarded.form(), context);
                 Ok(())
             }
-            (&[AS_WAITER, ticket, ref args @ ..], _) if !args.is_empty() => {
-                self.run_blocking(number(ticket)?, forwarded, args, context)
+            NodeRequest::Blocking { ticket, args } => {
+                self.run_blocking(ticket, forwarded, args, context)
             }
-            _ => self.run_command(forwarded, args, context),
+            NodeRequest::Command(args) => self.run_command(forwarded, args, context),
         }
     }
 
@@ -498,20 +499,10 @@ impl InboundNodeSession {
 /// Has the connection served again soon. Beside long scripts that is in each turn, so that it does not miss the
 /// gap between two of them.
 pub(super) fn try_later(context: &mut Context<'_, '_>) -> Stop {
-    match context.dispatcher.nodes_mut() {
-        Some(nodes) if context.tokens.scripted_count() == 0 => {
-            nodes.park(context.id);
-            Stop::Wait
-        }
+    match context.tokens.scripted_count() {
+        0 => stop_for(Event::Cluster, context),
         _ => Stop::Again,
     }
-}
-
-fn number(text: &[u8]) -> Attempt<u64> {
-    let number = std::str::from_utf8(text)
-        .ok()
-        .and_then(|text| text.parse().ok());
-    number.ok_or(Halt::Return(ForwardStatus::Refused))
 }
 
 fn bytes_max(context: &Context<'_, '_>) -> usize {

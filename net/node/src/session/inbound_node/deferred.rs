@@ -13,7 +13,7 @@ use fulmar_commands::table::{CommandId, Merge, Scope, lookup};
 use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
 use crate::forward::transaction_codec::decode_transaction;
-use crate::request::LongReply;
+use crate::request::Job;
 use crate::request::pending::Pending;
 use crate::script::Contender;
 use crate::shards::dispatch::Dispatcher;
@@ -38,7 +38,7 @@ pub(super) enum State {
     Waiting,
     /// It is attempted in each turn.
     Working,
-    Replying(Box<LongReply>),
+    Replying(Box<dyn Job>),
 }
 
 impl State {

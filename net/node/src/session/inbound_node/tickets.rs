@@ -8,7 +8,7 @@ use fulmar_shard::Waiter;
 
 use crate::host::ConnectionId;
 use crate::request::Context;
-use crate::shards::dispatch::blocked::ClusterState;
+use crate::shards::dispatch::waits::ClusterState;
 use crate::shards::dispatch::{Dispatcher, with_sink};
 use crate::shards::message::ReplyForm;
 
@@ -107,7 +107,7 @@ impl Tickets {
 
     pub(super) fn close(&self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
         for (&number, ticket) in &self.all {
-            dispatcher.blocked.clear(&(ticket.until, id, number));
+            dispatcher.waits.clear_alarm(&(ticket.until, id, number));
         }
     }
 
@@ -126,7 +126,7 @@ impl Tickets {
     /// Removes a ticket, and answers its AWAIT.
     fn take(&mut self, number: u64, context: &mut Context<'_, '_>) -> Option<Ticket> {
         let mut ticket = self.all.remove(&number)?;
-        (context.dispatcher.blocked).clear(&(ticket.until, context.id, number));
+        (context.dispatcher.waits).clear_alarm(&(ticket.until, context.id, number));
         if let Some(form) = ticket.asked.take() {
             answer(form, ticket.is_woken(context), context);
         }
@@ -135,7 +135,10 @@ impl Tickets {
 
     fn put(&mut self, number: u64, ticket: Ticket, ms: u64, context: &mut Context<'_, '_>) {
         let until = Time(context.now().0.saturating_add(ms));
-        context.dispatcher.blocked.set((until, context.id, number));
+        context
+            .dispatcher
+            .waits
+            .set_alarm((until, context.id, number));
         self.all.insert(number, Ticket { until, ..ticket });
     }
 }

@@ -4,14 +4,14 @@
 //! of the node goes on: if all did, none might get to its end.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::Time;
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Charge, Held, OVERDRAFT_BYTES_MAX, Shortage};
 
-use crate::host::ConnectionId;
 use crate::process::Process;
 use crate::process::locks::lock;
 use crate::request::{Attempt, Event};
@@ -116,8 +116,6 @@ pub(crate) struct Memory<'n> {
     charge: Charge,
     /// Room for buffers that are filled in this turn, and counted by its end.
     reserved: Option<Charge>,
-    /// Connections that are served again in a moment.
-    pub(crate) waiting: Vec<ConnectionId>,
     /// The items may have to make room.
     is_short: bool,
     /// A write fails unless its shard can get memory from the others, so their tokens must not be held.
@@ -136,7 +134,6 @@ impl<'n> Memory<'n> {
             told_bytes: 0,
             charge: process.budget.charge(0),
             reserved: None,
-            waiting: Vec::new(),
             is_short: false,
             is_full: false,
             must_shed: false,
@@ -216,7 +213,7 @@ impl<'n> Memory<'n> {
     /// Whether [`end_turn`](Self::end_turn) or the core has something to do.
     #[inline]
     pub(crate) fn needs_care(&self) -> bool {
-        self.is_short || self.reserved.is_some() || !self.waiting.is_empty() || self.must_shed
+        self.is_short || self.reserved.is_some() || self.must_shed
     }
 
     pub(crate) fn end_turn(&mut self) {
@@ -258,7 +255,7 @@ impl<'n> Memory<'n> {
     /// Makes room for `bytes` that a client's command is about to take.
     pub(crate) fn admit(
         &mut self,
-        (id, holding): (ConnectionId, &mut Holding),
+        holding: &mut Holding,
         bytes: usize,
         held: &mut dyn Held,
         now: Time,
@@ -283,14 +280,14 @@ impl<'n> Memory<'n> {
                 holding.waits_since = None;
                 Err(CommandError::OutOfMemory.into())
             }
-            _ => self.wait((id, holding), WAIT_MS_MAX, now),
+            _ => self.wait(holding, WAIT_MS_MAX, now),
         }
     }
 
     /// The same for what another node sends. That delays all of its clients, so it does not wait for long.
     pub(crate) fn admit_frame(
         &mut self,
-        (id, holding): (ConnectionId, &mut Holding),
+        holding: &mut Holding,
         (bytes, frame): (usize, FrameOf),
         held: &mut dyn Held,
         now: Time,
@@ -314,7 +311,7 @@ impl<'n> Memory<'n> {
                 return Ok(());
             }
             self.starve(now);
-            return self.wait((id, holding), TURN_MS, now);
+            return self.wait(holding, TURN_MS, now);
         }
         holding.waits_since = None;
         Ok(())
@@ -334,13 +331,8 @@ impl<'n> Memory<'n> {
         }
     }
 
-    /// Has a connection served again in a moment, unless it has waited for `ms_max`.
-    pub(crate) fn wait(
-        &mut self,
-        (id, holding): (ConnectionId, &mut Holding),
-        ms_max: u64,
-        now: Time,
-    ) -> Attempt {
+    /// Lets a command wait for memory, or refuses it if it has waited for `ms_max`.
+    pub(crate) fn wait(&mut self, holding: &mut Holding, ms_max: u64, now: Time) -> Attempt {
         let waited_ms = now
             .0
             .saturating_sub(holding.waits_since.get_or_insert(now).0);
@@ -361,7 +353,6 @@ impl<'n> Memory<'n> {
             holding.waits_since = None;
             return Err(CommandError::OutOfMemory.into());
         }
-        self.waiting.push(id);
         Err(Event::Memory.into())
     }
 

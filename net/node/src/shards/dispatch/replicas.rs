@@ -9,6 +9,7 @@ use fulmar_cluster::{Range, ShardIndex};
 
 use super::Dispatcher;
 use super::time_slice::SLICE_US;
+use super::waits::Wake;
 use crate::connection::replies::Replies;
 use crate::forward::forwards::Destination;
 use crate::host::ConnectionId;
@@ -59,8 +60,10 @@ impl Dispatcher<'_> {
         if let Some(replication) = shard.replication() {
             let backlog = nodes.backlog(replication, now.cluster_time());
             let (gate, last) = (&self.handle.gate, shard.last_large_write());
-            if gate.set(&backlog, last, now.cluster_time()) {
-                nodes.wake_parked();
+            if gate.set(&backlog, last, now.cluster_time())
+                && self.waits.due(Wake::Cluster).is_some()
+            {
+                self.waits.wake_by(Wake::Cluster, now.cluster_time());
             }
             if self.has_unsent_writes || gate.is_lagging() || !gate.is_saved(last) {
                 self.prefer_replication();
@@ -108,9 +111,7 @@ impl Dispatcher<'_> {
     /// Has a connection served again in a moment.
     pub(crate) fn wait_for_replicas(&mut self, connection: ConnectionId) {
         self.report_held_back();
-        if let Some(nodes) = &mut self.nodes {
-            nodes.retry_soon(connection);
-        }
+        self.wait(Wake::Cluster, connection);
     }
 
     /// Replication has much to do on this node, as a primary or as a follower.

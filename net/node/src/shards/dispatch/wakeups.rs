@@ -13,8 +13,6 @@ const MISPLACED_MAX: usize = 1_024;
 pub(crate) struct Wakeups {
     /// A follower has acknowledged writes, for which connections of any core may be waiting.
     pub(crate) has_acks: bool,
-    /// Connections to serve again when there is an acknowledgement, or at the time that they request.
-    pub(crate) waiting: Vec<ConnectionId>,
     /// Shards of other cores that have new writes to replicate.
     pub(crate) written: Vec<ShardIndex>,
     /// Connections whose commands belong to another core's shard, once for each time that this was seen.

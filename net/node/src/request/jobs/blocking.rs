@@ -18,22 +18,23 @@ use fulmar_cluster::{self as cluster, NodeId, Time};
 use fulmar_commands::table::{Blocking, CommandId, CommandSpec, Division};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::node::{AS_WAITER, AWAIT, BLOCKED};
-use fulmar_protocol::resp::{RespVersion, Token, next_token};
+use fulmar_protocol::node::BLOCKED;
+use fulmar_protocol::resp::{Token, next_token};
 use fulmar_shard::{Outcome, Waiter};
 use smallvec::SmallVec;
 
-use super::pending::Pending;
-use super::place::Place;
-use super::waiting::Work;
-use super::{Attempt, Client, Context, Event, Halt, Request};
 use crate::connection::translate::append_reply;
-use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Failure, Forward, Reply, Target};
+use crate::forward::forwards::{FORWARD_MS_MAX, Failure, Reply};
+use crate::forward::node_request::NodeRequest;
 use crate::forward::patience::LAST_CHANCE_MS;
 use crate::host::ConnectionId;
+use crate::request::pending::Pending;
+use crate::request::place::Place;
+use crate::request::{Attempt, Client, Context, Event, Halt, Job, Request, Stage};
 use crate::session::clients::Unblocking;
 use crate::shards::dispatch::Dispatcher;
-use crate::shards::dispatch::blocked::{Alarm, ClusterState};
+use crate::shards::dispatch::fanout::Subcommand;
+use crate::shards::dispatch::waits::{Alarm, ClusterState};
 use crate::shards::message::ReplyForm;
 
 /// How long one AWAIT lasts at most.
@@ -42,8 +43,7 @@ const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 /// What a key takes in its shard's queues, beside its bytes.
 const PLACE_BYTES: usize = 400;
 
-/// Such a command.
-pub(super) struct Blocked {
+pub(crate) struct Blocked {
     spec: &'static CommandSpec,
     args: Pending,
     blocking: Blocking,
@@ -90,7 +90,7 @@ enum State {
 impl Client {
     /// False if the request is to be executed as any other.
     #[inline(never)]
-    pub(super) fn begin_blocking(
+    pub(crate) fn begin_blocking(
         &mut self,
         request: &Request<'_, '_>,
         context: &Context<'_, '_>,
@@ -115,207 +115,8 @@ impl Client {
             refused_at: Time(deadline).max(context.waits_since().plus_ms(FORWARD_MS_MAX)),
             result: None,
         };
-        self.begin(Work::Blocked(Box::new(blocked)), request.form);
+        self.begin(Box::new(blocked), request.form);
         Ok(true)
-    }
-
-    pub(super) fn run_blocked(
-        &mut self,
-        blocked: &mut Blocked,
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        let attempt = match self.attempt_runs(blocked, form, context) {
-            Err(Halt::Wait(Event::Cluster))
-                if (!blocked.has_waited || blocked.is_held_back)
-                    && context.now() >= blocked.refused_at =>
-            {
-                Err(CommandError::TryAgain.into())
-            }
-            Err(Halt::Wait(Event::Element | Event::Cluster | Event::Tick | Event::Replicas))
-                if blocked.has_waited
-                    && (context.now() >= blocked.alarm.0 && !blocked.is_held_back
-                        || self.is_input_over) =>
-            {
-                self.time_out(blocked, form, context)
-            }
-            attempt => attempt,
-        };
-        if !matches!(attempt, Err(Halt::Wait(_))) {
-            blocked.end(context.dispatcher);
-            self.registration.set_blocked(false);
-        }
-        attempt
-    }
-
-    fn time_out(
-        &mut self,
-        blocked: &Blocked,
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        // The commands behind it must not pop for a client that is gone either.
-        self.state.is_closing |= self.is_input_over;
-        context.reply(blocked.spec.id, form, |sink| sink.null_array());
-        Ok(())
-    }
-
-    fn attempt_runs(
-        &mut self,
-        blocked: &mut Blocked,
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        if (blocked.runs.iter()).any(|run| matches!(run.state, State::Sent(_))) {
-            return Err(Event::Reply.into());
-        }
-        match (blocked.result.take(), self.registration.unblocking()) {
-            (Some(Ok(reply)), _) => {
-                pass_on(blocked.spec.id, &reply, form, context);
-                return Ok(());
-            }
-            (Some(Err(Failure::NotExecuted)), _) => return Err(Event::Cluster.into()),
-            (Some(Err(failure)), _) => return Err(CommandError::from(failure).into()),
-            (None, Some(Unblocking::Error)) => return Err(CommandError::script(UNBLOCKED).into()),
-            (None, Some(Unblocking::Timeout)) => return self.time_out(blocked, form, context),
-            (None, None) if blocked.has_waited && self.is_input_over => {
-                return Err(Event::Element.into());
-            }
-            (None, None) => {}
-        }
-        if let Some(nodes) = context
-            .dispatcher
-            .nodes_mut()
-            .filter(|_| blocked.has_waited)
-        {
-            // The time that it has waited for an element does not count against its parts.
-            nodes.note_fresh_input(context.id);
-        }
-        blocked.divide(self.mode().is_cluster_aware, context.dispatcher);
-        while let Some(index) = blocked.runs.iter().position(Run::is_due) {
-            match self.attempt_run(blocked, index, form, context) {
-                Err(Halt::Wait(Event::Element)) => {
-                    blocked.runs[index].state = State::Empty;
-                    blocked.resolve(std::mem::take(&mut self.resolved).as_bytes());
-                }
-                Err(Halt::Wait(Event::Replicas)) => {
-                    let keys = &blocked.args.args()[blocked.runs[index].keys.clone()];
-                    blocked.is_held_back = index + 1 < blocked.runs.len()
-                        || keys.iter().any(|key| may_exist(key, context));
-                    self.begin_waiting(blocked, context);
-                    return Err(Event::Replicas.into());
-                }
-                other => return other,
-            }
-        }
-        blocked.is_held_back = false;
-        self.begin_waiting(blocked, context);
-        self.await_others(blocked, context)
-    }
-
-    /// From now on its timeout counts, and it takes nothing for a client that has gone.
-    fn begin_waiting(&mut self, blocked: &mut Blocked, context: &mut Context<'_, '_>) {
-        if !std::mem::replace(&mut blocked.has_waited, true) {
-            context.dispatcher.blocked.set(blocked.alarm);
-            self.registration.set_blocked(true);
-        }
-    }
-
-    fn attempt_run(
-        &mut self,
-        blocked: &mut Blocked,
-        index: usize,
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        let (spec, run, mut count) = (blocked.spec, &mut blocked.runs[index], itoa::Buffer::new());
-        let mut args = blocked.args.args();
-        let Blocking { keys, division, .. } = &blocked.blocking;
-        args.drain(run.keys.end..keys.end);
-        args.drain(keys.start..run.keys.start);
-        if *division == Division::Counted {
-            args[keys.start - 1] = count.format(run.keys.len()).as_bytes();
-        }
-        if self.is_restricted {
-            self.admit(spec, &args, context)?;
-        }
-        let chains = &mut Vec::new();
-        let request = &mut Request::new(
-            spec,
-            Argv {
-                args: &args,
-                staged: &[],
-            },
-            chains,
-            form,
-        );
-        let place = self.place(request, context.dispatcher)?;
-        if spec.is_write() {
-            self.record_writes(request, context.dispatcher);
-        }
-        let Place::Node(node) = place else {
-            if place == Place::Several {
-                return Err(Event::Cluster.into());
-            }
-            self.waiter = Some(run.waiter(context));
-            let attempt = self.execute_paced(request, context);
-            self.waiter = None;
-            return attempt;
-        };
-        context.require_room(1)?;
-        let (mut ticket, may_repeat) = (itoa::Buffer::new(), spec.may_repeat(&args));
-        args.splice(
-            ..0,
-            [
-                AS_WAITER,
-                ticket.format(run.ticket(node, context)).as_bytes(),
-            ],
-        );
-        (self.parts_count, self.has_used_links) = (self.parts_count + 1, true);
-        run.state = State::Sent(self.parts_count);
-        let to = destination(context.id, self.parts_count, form.version());
-        let mut forward = Forward::new(
-            to,
-            spec.id,
-            Pending::of(&args),
-            may_repeat,
-            node,
-            None,
-            context.now(),
-        );
-        if !blocked.has_waited {
-            forward.due_by(
-                blocked
-                    .refused_at
-                    .max(context.now().plus_ms(LAST_CHANCE_MS)),
-            );
-        }
-        send(forward, context.dispatcher);
-        Err(Event::Reply.into())
-    }
-
-    /// Asks other nodes to tell when their runs are woken.
-    fn await_others(&mut self, blocked: &mut Blocked, context: &mut Context<'_, '_>) -> Attempt {
-        let ms = blocked.alarm.0.ms_since(context.now()).min(AWAIT_MS_MAX);
-        for run in blocked
-            .runs
-            .iter_mut()
-            .filter(|run| run.state == State::Empty)
-        {
-            if let (Held::At(node, ticket), 1..) = (&run.held, ms) {
-                let (node, ticket) = (*node, *ticket);
-                context.require_room(1).map_err(|_| Event::Element)?;
-                self.parts_count += 1;
-                run.state = State::Awaited(self.parts_count);
-                send_await(
-                    (context.id, self.parts_count),
-                    (node, ticket),
-                    ms,
-                    context.dispatcher,
-                );
-            }
-        }
-        Err(Event::Element.into())
     }
 }
 
@@ -358,44 +159,226 @@ fn pass_on(id: CommandId, reply: &[u8], form: ReplyForm, context: &mut Context<'
     }
 }
 
-fn destination(connection: ConnectionId, part: usize, version: RespVersion) -> Destination {
-    Destination {
-        connection,
-        target: Target::Part(part),
-        form: ReplyForm::Part(version),
+impl Job for Blocked {
+    fn step(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let attempt = match self.attempt_runs(client, form, context) {
+            Err(Halt::Wait(Event::Cluster))
+                if (!self.has_waited || self.is_held_back) && context.now() >= self.refused_at =>
+            {
+                Err(CommandError::TryAgain.into())
+            }
+            Err(Halt::Wait(Event::Element | Event::Cluster | Event::Tick | Event::Replicas))
+                if self.has_waited
+                    && (context.now() >= self.alarm.0 && !self.is_held_back
+                        || client.is_input_over) =>
+            {
+                self.time_out(client, form, context)
+            }
+            attempt => attempt,
+        };
+        if !matches!(attempt, Err(Halt::Wait(_))) {
+            client.registration.set_blocked(false);
+        }
+        attempt
     }
-}
 
-/// Without room, which only the end of a ticket may lack, nothing is sent.
-fn send(forward: Forward, dispatcher: &mut Dispatcher<'_>) {
-    if let Some(nodes) = dispatcher.nodes_mut().filter(|nodes| !nodes.is_full()) {
-        nodes.forward(forward);
+    fn handle_reply(&mut self, part: usize, reply: Reply) {
+        let is_meant =
+            |run: &&mut Run| [State::Sent(part), State::Awaited(part)].contains(&run.state);
+        let Some(run) = self.runs.iter_mut().find(is_meant) else {
+            return;
+        };
+        let was_attempt = std::mem::replace(&mut run.state, State::Due) == State::Sent(part);
+        match reply {
+            Reply::Bytes(bytes) if !was_attempt && bytes == b":0\r\n" => run.state = State::Empty,
+            Reply::Bytes(bytes) if resolved_in(&bytes).is_some() => {
+                run.state = State::Empty;
+                self.resolve(resolved_in(&bytes).unwrap_or_default());
+            }
+            _ if !was_attempt => {}
+            Reply::Bytes(bytes) => (run.held, self.result) = (Held::Nowhere, Some(Ok(bytes))),
+            Reply::Failed(failure) => self.result = Some(Err(failure)),
+            Reply::Returned(_) => self.result = Some(Err(Failure::NotExecuted)),
+        }
     }
-}
 
-fn send_await(
-    (connection, part): (ConnectionId, usize),
-    (node, ticket): (NodeId, u64),
-    ms: u64,
-    dispatcher: &mut Dispatcher<'_>,
-) {
-    let (mut texts, now) = ([itoa::Buffer::new(); 2], dispatcher.now().cluster_time());
-    let [one, other] = &mut texts;
-    let args = Pending::of(&[
-        AWAIT,
-        one.format(ticket).as_bytes(),
-        other.format(ms).as_bytes(),
-    ]);
-    let to = destination(connection, part, RespVersion::Resp2);
-    send(
-        Forward::new(to, CommandId::WAIT, args, true, node, None, now).lasting(ms),
-        dispatcher,
-    );
+    fn end(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        dispatcher.waits.clear_alarm(&self.alarm);
+        for run in &mut self.runs {
+            run.leave(self.alarm.1, dispatcher);
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        size_of::<Self>() + 2 * self.args.heap_bytes() + self.blocking.keys.len() * PLACE_BYTES
+    }
+
+    fn stage(&self) -> Stage {
+        if self.has_waited {
+            Stage::Blocked
+        } else {
+            Stage::Working
+        }
+    }
 }
 
 impl Blocked {
-    pub(super) fn heap_bytes(&self) -> usize {
-        size_of::<Self>() + 2 * self.args.heap_bytes() + self.blocking.keys.len() * PLACE_BYTES
+    fn time_out(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        // The commands behind it must not pop for a client that is gone either.
+        client.state.is_closing |= client.is_input_over;
+        context.reply(self.spec.id, form, |sink| sink.null_array());
+        Ok(())
+    }
+
+    fn attempt_runs(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        if (self.runs.iter()).any(|run| matches!(run.state, State::Sent(_))) {
+            return Err(Event::Reply.into());
+        }
+        match (self.result.take(), client.registration.unblocking()) {
+            (Some(Ok(reply)), _) => {
+                pass_on(self.spec.id, &reply, form, context);
+                return Ok(());
+            }
+            (Some(Err(Failure::NotExecuted)), _) => return Err(Event::Cluster.into()),
+            (Some(Err(failure)), _) => return Err(CommandError::from(failure).into()),
+            (None, Some(Unblocking::Error)) => return Err(CommandError::script(UNBLOCKED).into()),
+            (None, Some(Unblocking::Timeout)) => return self.time_out(client, form, context),
+            (None, None) if self.has_waited && client.is_input_over => {
+                return Err(Event::Element.into());
+            }
+            (None, None) => {}
+        }
+        if let Some(nodes) = context.dispatcher.nodes_mut().filter(|_| self.has_waited) {
+            // The time that it has waited for an element does not count against its parts.
+            nodes.note_fresh_input(context.id);
+        }
+        self.divide(client.mode().is_cluster_aware, context.dispatcher);
+        while let Some(index) = self.runs.iter().position(Run::is_due) {
+            match self.attempt_run(client, index, form, context) {
+                Err(Halt::Wait(Event::Element)) => {
+                    self.runs[index].state = State::Empty;
+                    self.resolve(std::mem::take(&mut client.resolved).as_bytes());
+                }
+                Err(Halt::Wait(Event::Replicas)) => {
+                    let keys = &self.args.args()[self.runs[index].keys.clone()];
+                    self.is_held_back = index + 1 < self.runs.len()
+                        || keys.iter().any(|key| may_exist(key, context));
+                    self.begin_waiting(client, context);
+                    return Err(Event::Replicas.into());
+                }
+                other => return other,
+            }
+        }
+        self.is_held_back = false;
+        self.begin_waiting(client, context);
+        self.await_others(context)
+    }
+
+    /// From now on its timeout counts, and it takes nothing for a client that has gone.
+    fn begin_waiting(&mut self, client: &mut Client, context: &mut Context<'_, '_>) {
+        if !std::mem::replace(&mut self.has_waited, true) {
+            context.dispatcher.waits.set_alarm(self.alarm);
+            client.registration.set_blocked(true);
+        }
+    }
+
+    fn attempt_run(
+        &mut self,
+        client: &mut Client,
+        index: usize,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let (spec, run, mut count) = (self.spec, &mut self.runs[index], itoa::Buffer::new());
+        let mut args = self.args.args();
+        let Blocking { keys, division, .. } = &self.blocking;
+        args.drain(run.keys.end..keys.end);
+        args.drain(keys.start..run.keys.start);
+        if *division == Division::Counted {
+            args[keys.start - 1] = count.format(run.keys.len()).as_bytes();
+        }
+        if client.is_restricted {
+            client.admit(spec, &args, context)?;
+        }
+        let chains = &mut Vec::new();
+        let request = &mut Request::new(
+            spec,
+            Argv {
+                args: &args,
+                staged: &[],
+            },
+            chains,
+            form,
+        );
+        let place = client.place(request, context.dispatcher)?;
+        if spec.is_write() {
+            client.record_writes(request, context.dispatcher);
+        }
+        let Place::Node(node) = place else {
+            if place == Place::Several {
+                return Err(Event::Cluster.into());
+            }
+            client.waiter = Some(run.waiter(context));
+            let attempt = client.execute_paced(request, context);
+            client.waiter = None;
+            return attempt;
+        };
+        context.require_room(1)?;
+        let ticket = run.ticket(node, context);
+        let command = Subcommand {
+            node,
+            id: Some(spec.id),
+            args: NodeRequest::Blocking {
+                ticket,
+                args: &args,
+            }
+            .encode(),
+            may_repeat: spec.may_repeat(&args),
+            version: form.version(),
+        };
+        let part = context.dispatcher.next_part();
+        (run.state, client.has_used_links) = (State::Sent(part), true);
+        let deadline = self.refused_at.max(context.now().plus_ms(LAST_CHANCE_MS));
+        context
+            .dispatcher
+            .send_part(context.id, part, command, |forward| {
+                if !self.has_waited {
+                    forward.due_by(deadline);
+                }
+            });
+        Err(Event::Reply.into())
+    }
+
+    /// Asks other nodes to tell when their runs are woken.
+    fn await_others(&mut self, context: &mut Context<'_, '_>) -> Attempt {
+        let ms = self.alarm.0.ms_since(context.now()).min(AWAIT_MS_MAX);
+        for run in self.runs.iter_mut().filter(|run| run.state == State::Empty) {
+            if let (Held::At(node, ticket), 1..) = (&run.held, ms) {
+                let (node, ticket) = (*node, *ticket);
+                context.require_room(1).map_err(|_| Event::Element)?;
+                let part =
+                    context
+                        .dispatcher
+                        .ask(context.id, node, NodeRequest::Await { ticket, ms });
+                run.state = State::Awaited(part.ok_or(Event::Element)?);
+            }
+        }
+        Err(Event::Element.into())
     }
 
     /// Makes its runs, if the cluster has changed. One that stays the same keeps its places.
@@ -417,11 +400,7 @@ impl Blocked {
                 state: State::Due,
             });
         };
-        match dispatcher
-            .nodes()
-            .and_then(|nodes| nodes.view())
-            .filter(|_| !stays_whole)
-        {
+        match dispatcher.view().filter(|_| !stays_whole) {
             None => add(keys),
             Some(view) => {
                 let (owner, mut start) = (|key| view.owner(cluster::Range::of(key)), keys.start);
@@ -433,27 +412,6 @@ impl Blocked {
         }
         for mut run in earlier {
             run.leave(self.alarm.1, dispatcher);
-        }
-    }
-
-    /// Handles another node's answer to a part, or its absence.
-    pub(super) fn answered(&mut self, part: usize, reply: Reply) {
-        let is_meant =
-            |run: &&mut Run| [State::Sent(part), State::Awaited(part)].contains(&run.state);
-        let Some(run) = self.runs.iter_mut().find(is_meant) else {
-            return;
-        };
-        let was_attempt = std::mem::replace(&mut run.state, State::Due) == State::Sent(part);
-        match reply {
-            Reply::Bytes(bytes) if !was_attempt && bytes == b":0\r\n" => run.state = State::Empty,
-            Reply::Bytes(bytes) if resolved_in(&bytes).is_some() => {
-                run.state = State::Empty;
-                self.resolve(resolved_in(&bytes).unwrap_or_default());
-            }
-            _ if !was_attempt => {}
-            Reply::Bytes(bytes) => (run.held, self.result) = (Held::Nowhere, Some(Ok(bytes))),
-            Reply::Failed(failure) => self.result = Some(Err(failure)),
-            Reply::Returned(_) => self.result = Some(Err(Failure::NotExecuted)),
         }
     }
 
@@ -473,14 +431,6 @@ impl Blocked {
                 .chain(words)
                 .collect();
             self.args = Pending::of(&args);
-        }
-    }
-
-    /// Gives up its places.
-    pub(super) fn end(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        dispatcher.blocked.clear(&self.alarm);
-        for run in &mut self.runs {
-            run.leave(self.alarm.1, dispatcher);
         }
     }
 }
@@ -514,8 +464,8 @@ impl Run {
 
     fn leave(&mut self, connection: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
         if let Held::At(node, ticket) = std::mem::replace(&mut self.held, Held::Nowhere) {
-            // No part has this number, so the answer is ignored.
-            send_await((connection, 0), (node, ticket), 0, dispatcher);
+            // Without room to send this, the ticket expires.
+            dispatcher.ask(connection, node, NodeRequest::Await { ticket, ms: 0 });
         }
     }
 }

@@ -11,22 +11,90 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{Bug, Outcome};
 
-use super::admit::permit_queued;
-use super::pending::Pending;
-use super::place::route::ClusterRoute;
-use super::waiting::Work;
 use super::watching::{Guards, Sequel};
-use super::{Attempt, Client, Context, Event, Halt, Request};
 use crate::connection::segment::Shared;
 use crate::connection::translate::{LONG_REPLY_BYTES, append_reply};
-use crate::forward::forwards::{Destination, Forward, Reply, Target};
+use crate::forward::forwards::{Reply, Target};
 use crate::forward::gather::{Gather, Next, Piece};
+use crate::request::admit::permit_queued;
+use crate::request::pending::Pending;
+use crate::request::place::route::ClusterRoute;
+use crate::request::{Attempt, Client, Context, Event, Halt, Job, Request, Stage};
+use crate::shards::dispatch::fanout::Subcommand;
 use crate::shards::message::ReplyForm;
+
+struct Gathering {
+    gather: Gather,
+    /// What follows the present gather, if keys are watched.
+    sequel: Option<Sequel>,
+}
+
+impl Job for Gathering {
+    fn step(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let Self { gather, sequel } = self;
+        let is_watch = matches!(sequel, Some(Sequel::Versions(_)));
+        let reply = loop {
+            let reply = client.complete(gather, form, context)?;
+            match sequel.take() {
+                None => break reply,
+                Some(one) => match one.follow(reply, &mut client.transaction) {
+                    Ok(next) => (*gather, *sequel) = next,
+                    Err(reply) => break reply,
+                },
+            }
+        };
+        if is_watch || !gather.has_run_here() {
+            let outcome = if reply.starts_with(b"-") {
+                Outcome::Failed
+            } else {
+                Outcome::Done
+            };
+            (context.dispatcher).count(
+                if is_watch {
+                    CommandId::WATCH
+                } else {
+                    gather.id()
+                },
+                outcome,
+            );
+        }
+        let (replies, budget) = (
+            context.output.replies(),
+            &context.dispatcher.process().budget,
+        );
+        match form {
+            ReplyForm::Resp(_) if reply.len() > LONG_REPLY_BYTES => {
+                replies.append_shared(&Shared::new(reply, budget));
+            }
+            _ => append_reply(&reply, form, replies),
+        }
+        Ok(())
+    }
+
+    fn handle_reply(&mut self, part: usize, reply: Reply) {
+        self.gather.fill(part, reply);
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.gather.heap_bytes() + self.sequel.as_ref().map_or(0, Sequel::heap_bytes)
+    }
+
+    fn stage(&self) -> Stage {
+        Stage::Gathering {
+            has_parts_in_flight: self.gather.has_parts_in_flight(),
+        }
+    }
+}
 
 impl Client {
     #[cold]
     #[inline(never)]
-    pub(super) fn gather(
+    pub(crate) fn gather(
         &mut self,
         request: &mut Request<'_, '_>,
         context: &mut Context<'_, '_>,
@@ -56,7 +124,7 @@ impl Client {
                 (gather, None)
             }
         };
-        self.begin(Work::Gather(Box::new(gather), sequel), request.form);
+        self.begin(Box::new(Gathering { gather, sequel }), request.form);
         Ok(())
     }
 
@@ -82,7 +150,7 @@ impl Client {
         let Some(watched) = watched else {
             return Ok(None);
         };
-        let view = context.dispatcher.nodes().and_then(|nodes| nodes.view());
+        let view = context.dispatcher.view();
         let (view, host) = (
             view.ok_or(CommandError::ClusterDown)?,
             context.dispatcher.host(),
@@ -146,52 +214,6 @@ impl Client {
         Ok(())
     }
 
-    /// Takes the next steps, up to the client's reply.
-    pub(super) fn run_parts(
-        &mut self,
-        (gather, sequel): (&mut Gather, &mut Option<Sequel>),
-        form: ReplyForm,
-        context: &mut Context<'_, '_>,
-    ) -> Attempt {
-        let is_watch = matches!(sequel, Some(Sequel::Versions(_)));
-        let reply = loop {
-            let reply = self.complete(gather, form, context)?;
-            match sequel.take() {
-                None => break reply,
-                Some(one) => match one.follow(reply, &mut self.transaction) {
-                    Ok(next) => (*gather, *sequel) = next,
-                    Err(reply) => break reply,
-                },
-            }
-        };
-        if is_watch || !gather.has_run_here() {
-            let outcome = if reply.starts_with(b"-") {
-                Outcome::Failed
-            } else {
-                Outcome::Done
-            };
-            (context.dispatcher).count(
-                if is_watch {
-                    CommandId::WATCH
-                } else {
-                    gather.id()
-                },
-                outcome,
-            );
-        }
-        let (replies, budget) = (
-            context.output.replies(),
-            &context.dispatcher.process().budget,
-        );
-        match form {
-            ReplyForm::Resp(_) if reply.len() > LONG_REPLY_BYTES => {
-                replies.append_shared(&Shared::new(reply, budget));
-            }
-            _ => append_reply(&reply, form, replies),
-        }
-        Ok(())
-    }
-
     /// Takes the next steps of one gather, up to its merged reply.
     fn complete(
         &mut self,
@@ -247,32 +269,30 @@ impl Client {
             }
             Next::Others => {
                 context.require_room(view.topology().members().len())?;
-                while let Some(part) = gather.take_part(&mut self.parts_count) {
-                    let destination = Destination {
-                        connection: context.id,
-                        target: Target::Part(self.parts_count),
-                        form,
+                while let number = context.dispatcher.next_part()
+                    && let Some(part) = gather.take_part(number)
+                {
+                    let command = Subcommand {
+                        node: part.node,
+                        id: Some(part.id),
+                        args: part.args,
+                        may_repeat: part.may_repeat,
+                        version: form.version(),
                     };
-                    let mut forward = Forward::new(
-                        destination,
-                        part.id,
-                        part.args,
-                        part.may_repeat,
-                        part.node,
-                        None,
-                        now,
-                    );
-                    forward.user = self.script_user().filter(|_| part.has_script);
-                    forward.due_by(gather.deadline());
-                    if let Some(nodes) = context.dispatcher.nodes_mut() {
-                        nodes.forward(forward);
-                    }
+                    context
+                        .dispatcher
+                        .send_part(context.id, number, command, |forward| {
+                            forward.user = self.script_user().filter(|_| part.has_script);
+                            forward.due_by(gather.deadline());
+                        });
                 }
                 Ok(())
             }
             Next::Own => {
-                self.parts_count += 1;
-                let (part, is_queue) = (self.parts_count, gather.id() == CommandId::EXEC);
+                let (part, is_queue) = (
+                    context.dispatcher.next_part(),
+                    gather.id() == CommandId::EXEC,
+                );
                 let execute = |context: &mut Context<'_, '_>| {
                     self.execute_own(gather.unsent(), is_queue, form, context)
                 };

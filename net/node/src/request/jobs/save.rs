@@ -4,14 +4,20 @@ use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
 
-use super::waiting::Work;
-use super::{Attempt, Client, Context, Event};
+use crate::request::{Attempt, Client, Context, Event, Job};
 use crate::shards::message::ReplyForm;
+
+struct Save {
+    /// The number of the snapshot that it waits for.
+    snapshot: u64,
+    /// The command is SHUTDOWN.
+    stops: bool,
+}
 
 impl Client {
     /// Begins the snapshot that a command waits for; false if it needs none. As in Redis, a SHUTDOWN that can't save
     /// is refused and the server goes on. That can be known only before the clients are sent away.
-    pub(super) fn begin_save(
+    pub(crate) fn begin_save(
         &mut self,
         command: &ConnectionCommand<'_>,
         form: ReplyForm,
@@ -28,32 +34,47 @@ impl Client {
             } if is_alone && snapshots.require().is_ok() && !snapshots.is_loading() => true,
             _ => return Ok(false),
         };
-        self.begin(Work::Save(snapshots.request()?, stops), form);
+        self.begin(
+            Box::new(Save {
+                snapshot: snapshots.request()?,
+                stops,
+            }),
+            form,
+        );
         Ok(true)
     }
+}
 
-    pub(super) fn await_snapshot(
+impl Job for Save {
+    fn step(
         &mut self,
-        (ticket, stops): (u64, bool),
+        client: &mut Client,
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
         let process = context.dispatcher.process();
-        let outcome = process.snapshots.outcome(ticket).ok_or(Event::Tick)?;
+        let outcome = process
+            .snapshots
+            .outcome(self.snapshot)
+            .ok_or(Event::Tick)?;
         if let Err(failure) = outcome {
-            let what = if stops {
+            let what = if self.stops {
                 "Errors trying to SHUTDOWN"
             } else {
                 "cannot save"
             };
             return Err(CommandError::script(format!("ERR {what}: {failure}")).into());
-        } else if stops {
-            tracing::info!(client = %self.state.address, "stopping: a client has sent SHUTDOWN");
+        } else if self.stops {
+            tracing::info!(client = %client.state.address, "stopping: a client has sent SHUTDOWN");
             process.stop();
-            self.state.is_closing = true;
+            client.state.is_closing = true;
         } else {
             context.reply(CommandId::SAVE, form, |sink| sink.ok());
         }
         Ok(())
+    }
+
+    fn heap_bytes(&self) -> usize {
+        size_of::<Self>()
     }
 }

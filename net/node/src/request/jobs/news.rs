@@ -9,23 +9,23 @@ use fulmar_cluster::NodeId;
 use fulmar_commands::server::{
     ChannelKind, ConnectionCommand, FunctionCommand, PubSubCommand, ScriptCommand,
 };
-use fulmar_commands::table::CommandId;
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{DelayedFlush, KeyEventClasses};
 
-use super::pending::Pending;
-use super::waiting::Work;
-use super::{Client, Context};
 use crate::admin::info_view::InfoView;
-use crate::forward::forwards::{Destination, Forward, Target};
+use crate::forward::forwards::Reply;
+use crate::forward::node_request::NodeRequest;
 use crate::host::ConnectionId;
 use crate::push::pubsub::names_key_events;
+use crate::request::{Attempt, Client, Context, Event, Job};
 use crate::session::clients::Registration;
 use crate::shards::dispatch::Dispatcher;
+use crate::shards::dispatch::fanout::Broadcast;
 use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
 
-pub(crate) const NAME: &[u8] = b"NEWS";
+/// One of the kinds below, and its text.
+pub(crate) type News = (&'static [u8], Vec<u8>);
 
 /// Records of users.
 const USERS: &[u8] = b"users";
@@ -47,15 +47,15 @@ const FLUSH: &[u8] = b"flush";
 const USERS_BYTES_MAX: usize = 1 << 20;
 
 /// Adds the news of a command that has succeeded. `users_changes` is the number of this node's changes before it.
-pub(super) fn news_of(
+pub(crate) fn news_of(
     command: &ConnectionCommand<'_>,
     client: &Registration,
     users_changes: u64,
     dispatcher: &Dispatcher<'_>,
-    news: &mut Vec<Pending>,
+    news: &mut Vec<News>,
 ) {
     let process = dispatcher.process();
-    let mut add = |kind: &[u8], text: &[u8]| news.push(Pending::of(&[NAME, kind, text]));
+    let mut add = |kind, text: &[u8]| news.push((kind, text.to_vec()));
     if process.access.own_changes() != users_changes {
         (process.access.texts(USERS_BYTES_MAX).iter()).for_each(|text| add(USERS, text));
     }
@@ -94,12 +94,12 @@ pub(super) fn news_of(
 }
 
 /// Whether these arguments of CONFIG SET select keyspace events.
-pub(super) fn sets_key_events(pairs: &[&[u8]]) -> bool {
+pub(crate) fn sets_key_events(pairs: &[&[u8]]) -> bool {
     (pairs.iter().step_by(2)).any(|name| name.eq_ignore_ascii_case(b"notify-keyspace-events"))
 }
 
 /// Applies the news of another node. Those of a later release are ignored.
-pub(crate) fn apply(args: &[&[u8]], from: NodeId, context: &mut Context<'_, '_>) {
+pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Context<'_, '_>) {
     let (process, now) = (context.dispatcher.process(), context.now());
     let classes = |low, high| KeyEventClasses::from_bits(u16::from_le_bytes([low, high]));
     let script = |command| {
@@ -107,7 +107,7 @@ pub(crate) fn apply(args: &[&[u8]], from: NodeId, context: &mut Context<'_, '_>)
         (context.dispatcher.scripts)
             .answer(&command, &mut Encoder::new(unused, RespVersion::Resp2));
     };
-    match *args {
+    match [kind, text] {
         [USERS, text] => return process.access.merge(text),
         [SCRIPT, text] => return script(ScriptCommand::Load { text }),
         [NO_SCRIPTS, _] => return script(ScriptCommand::Flush),
@@ -150,12 +150,11 @@ pub(crate) fn repeat_listening(dispatcher: &mut Dispatcher<'_>) {
         .classes()
         .to_bits()
         .to_le_bytes();
-    send_to_members(
-        &[Pending::of(&[NAME, LISTENING, &classes])],
-        |_| true,
-        (ConnectionId::NOBODY, 0),
-        dispatcher,
-    );
+    let news = NodeRequest::News {
+        kind: LISTENING,
+        text: &classes,
+    };
+    dispatcher.broadcast(ConnectionId::NOBODY, &[news], |_| true);
 }
 
 /// Tells these members what they may have missed: the summary of the libraries, and the last `flush_all`.
@@ -177,71 +176,49 @@ pub(crate) fn offer_news(to: &[NodeId], dispatcher: &mut Dispatcher<'_>) {
 }
 
 fn tell(to: &[NodeId], kind: &[u8], text: &[u8], dispatcher: &mut Dispatcher<'_>) {
-    let news = [Pending::of(&[NAME, kind, text])];
-    send_to_members(
-        &news,
+    dispatcher.broadcast(
+        ConnectionId::NOBODY,
+        &[NodeRequest::News { kind, text }],
         |node| to.contains(&node),
-        (ConnectionId::NOBODY, 0),
-        dispatcher,
     );
 }
 
+/// Holds a client's reply until the members have its news.
+struct Announcement(Broadcast);
+
 impl Client {
-    /// Sends the news of the request that has just ended, and holds its reply meanwhile.
-    pub(super) fn send_news(&mut self, context: &mut Context<'_, '_>) {
+    /// Sends the news of the request that has just ended.
+    pub(crate) fn send_news(&mut self, context: &mut Context<'_, '_>) {
         if !self.news.is_empty() {
-            self.parts_count += 1;
-            let count = send_to_members(
-                &std::mem::take(&mut self.news),
-                |_| true,
-                (context.id, self.parts_count),
-                context.dispatcher,
-            );
+            let news = std::mem::take(&mut self.news);
+            let requests: Vec<_> = news
+                .iter()
+                .map(|(kind, text)| NodeRequest::News { kind, text })
+                .collect();
+            let sent = context
+                .dispatcher
+                .broadcast(context.id, &requests, |_| true);
             context.output.is_held = true;
-            self.begin(Work::News(count), ReplyForm::Silent);
+            self.begin(Box::new(Announcement(sent)), ReplyForm::Silent);
         }
     }
 }
 
-/// Returns the number of answers that will come.
-pub(super) fn send_to_members(
-    news: &[Pending],
-    is_meant: impl Fn(NodeId) -> bool,
-    (connection, part): (ConnectionId, usize),
-    dispatcher: &mut Dispatcher<'_>,
-) -> usize {
-    let now = dispatcher.now().cluster_time();
-    let Some((view, nodes)) = dispatcher
-        .nodes_mut()
-        .and_then(|nodes| Some((nodes.view()?.clone(), nodes)))
-    else {
-        return 0;
-    };
-    let destination = Destination {
-        connection,
-        target: Target::Part(part),
-        form: ReplyForm::Part(RespVersion::Resp2),
-    };
-    let members = view.topology().members().iter().map(|member| member.id);
-    let mut count = 0;
-    for node in members.filter(|&node| node != view.own() && view.is_heard(node) && is_meant(node))
-    {
-        for one in news {
-            if nodes.is_full() {
-                return count;
-            }
-            let args = Pending::of(&one.args());
-            nodes.forward(Forward::new(
-                destination,
-                CommandId::CONFIG_SET,
-                args,
-                true,
-                node,
-                None,
-                now,
-            ));
-            count += 1;
+impl Job for Announcement {
+    fn step(&mut self, _: &mut Client, _: ReplyForm, context: &mut Context<'_, '_>) -> Attempt {
+        if !self.0.is_complete() {
+            return Err(Event::Reply.into());
         }
+        debug_assert!(context.output.is_held, "the reply has waited");
+        context.output.is_held = false;
+        Ok(())
     }
-    count
+
+    fn handle_reply(&mut self, part: usize, _: Reply) {
+        self.0.accept(part);
+    }
+
+    fn heap_bytes(&self) -> usize {
+        size_of::<Self>()
+    }
 }

@@ -16,13 +16,13 @@ use fulmar_commands::table::{CommandId, Keys};
 use fulmar_commands::{Transaction, WatchedKey};
 use fulmar_protocol::resp::{Token, next_token, next_value};
 
-use super::Context;
-use super::pending::Pending;
 use crate::forward::gather::Gather;
 use crate::process::view::{Owner, View};
+use crate::request::Context;
+use crate::request::pending::Pending;
 
 /// What follows when a gather has its reply.
-pub(super) enum Sequel {
+pub(crate) enum Sequel {
     /// That has the versions of the watched keys with these places.
     Versions(Places<usize>),
     /// That is of a reservation, or of the transaction, which is the last of `next`.

@@ -4,9 +4,15 @@ use fulmar_commands::SlicedCommand;
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, OVERDRAFT_BYTES_MAX, Outcome, ShardSet};
 
-use super::{Attempt, Client, Context, Event, Halt};
+use crate::request::{Attempt, Client, Context, Event, Halt, Job, Stage};
 use crate::shards::dispatch::{WAIT_MS_MAX, with_sink};
 use crate::shards::message::ReplyForm;
+
+pub(crate) struct Slices {
+    pub(crate) sliced: Box<SlicedCommand>,
+    /// The time that the slices so far have taken.
+    pub(crate) us: u64,
+}
 
 impl Client {
     /// Thousands of leases take memory, too. If there is none, a read waits a while for those that are being sent.
@@ -20,30 +26,29 @@ impl Client {
         let now = dispatcher.now().time;
         if has_leases
             && let waits @ Err(Halt::Wait(_)) =
-                dispatcher
-                    .memory
-                    .wait((context.id, &mut self.holding), WAIT_MS_MAX, now)
+                dispatcher.memory.wait(&mut self.holding, WAIT_MS_MAX, now)
         {
             return waits;
         }
         self.holding.end_wait();
         Ok(())
     }
+}
 
-    /// Executes the next slice, and adds its time to `us`.
-    pub(super) fn run_slice(
+impl Job for Slices {
+    fn step(
         &mut self,
-        sliced: &mut SlicedCommand,
-        us: &mut u64,
+        client: &mut Client,
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        let Self { sliced, us } = self;
         let mask = sliced.shards_needed(context.dispatcher.placement());
         if !context.try_take(&mask) {
             return Err(Event::Turn.into());
         }
         if !sliced.is_begun() && !sliced.spec().is_write() {
-            self.await_earlier_replies(context)?;
+            client.await_earlier_replies(context)?;
         }
         let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
         // Keys that have moved since the last slice are not deleted here, since that would only remove a copy.
@@ -68,13 +73,13 @@ impl Client {
                 .for_each(|shard| shard.begin_command(dispatcher.now()));
         }
         let (since_us, tracking) = (dispatcher.host().clock_us(), &dispatcher.process().tracking);
-        let executing = tracking.begin(&self.state, dispatcher.core(), &mask, context.tokens);
+        let executing = tracking.begin(&client.state, dispatcher.core(), &mask, context.tokens);
         if executing.is_some() {
             tracking.track_read(dispatcher.core(), spec, &sliced.next_args());
         }
         let mut shards = dispatcher.shards(context.tokens, None);
-        shards.select(self.state.database);
-        shards.endpoint = self.endpoint();
+        shards.select(client.state.database);
+        shards.endpoint = client.endpoint();
         let is_over = with_sink(form, context.output.replies(), |sink| {
             sliced.step(&mut shards, dispatcher.now(), sink)
         });
@@ -83,7 +88,15 @@ impl Client {
             return Err(Event::Turn.into());
         }
         dispatcher.count(spec.id, Outcome::Done);
-        dispatcher.record_time(spec.id, &sliced.args(), *us, Some(&self.state));
+        dispatcher.record_time(spec.id, &sliced.args(), *us, Some(&client.state));
         Ok(())
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.sliced.heap_bytes()
+    }
+
+    fn stage(&self) -> Stage {
+        Stage::Replying
     }
 }

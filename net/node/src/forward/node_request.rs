@@ -1,0 +1,135 @@
+//! What one node asks of another. On the wire each is the arguments of a Forward frame.
+
+use fulmar_cluster::Epoch;
+use fulmar_protocol::node::{AS_WAITER, AWAIT};
+
+use crate::request::pending::Pending;
+
+const NEWS: &[u8] = b"NEWS";
+const OVERVIEW: &[u8] = b"SURVEY";
+const ACKS: &[u8] = b"WAIT";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NodeRequest<'a> {
+    /// Execute a client's command or transaction.
+    Command(&'a [&'a [u8]]),
+    /// Execute a blocking command. If it finds nothing, keep its place in the queues under this ticket.
+    Blocking { ticket: u64, args: &'a [&'a [u8]] },
+    /// Answer when the ticket's waiter is woken, or after `ms`. A time of 0 ends the ticket.
+    Await { ticket: u64, ms: u64 },
+    /// Answer with the number of replicas that have the writes so far.
+    Acks(AcksRequest<'a>),
+    /// Apply a change that holds for the whole cluster.
+    News { kind: &'a [u8], text: &'a [u8] },
+    /// Answer with the node's part of OVERVIEW.
+    Overview,
+}
+
+/// Another node's part of a WAIT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AcksRequest<'a> {
+    pub(crate) needed: usize,
+    pub(crate) ms: u64,
+    /// A range whose term began after this epoch does not have the writes.
+    pub(crate) epoch: Epoch,
+    /// An encoded [`RangeSet`](fulmar_cluster::RangeSet).
+    pub(crate) ranges: &'a [u8],
+}
+
+impl<'a> NodeRequest<'a> {
+    pub(crate) fn encode(self) -> Pending {
+        let mut buffers = [itoa::Buffer::new(); 3];
+        let mut unused = buffers.iter_mut();
+        let mut digits = |number: u64| {
+            unused
+                .next()
+                .expect("at most three numbers")
+                .format(number)
+                .as_bytes()
+        };
+        match self {
+            Self::Command(args) => Pending::of(args),
+            Self::Blocking { ticket, args } => {
+                Pending::of(&[&[AS_WAITER, digits(ticket)], args].concat())
+            }
+            Self::Await { ticket, ms } => Pending::of(&[AWAIT, digits(ticket), digits(ms)]),
+            Self::Acks(one) => Pending::of(&[
+                ACKS,
+                digits(one.needed as u64),
+                digits(one.ms),
+                digits(one.epoch.0),
+                one.ranges,
+            ]),
+            Self::News { kind, text } => Pending::of(&[NEWS, kind, text]),
+            Self::Overview => Pending::of(&[OVERVIEW]),
+        }
+    }
+
+    /// `None` if a number is invalid.
+    #[inline]
+    pub(crate) fn decode(args: &'a [&'a [u8]]) -> Option<Self> {
+        Some(match *args {
+            [AS_WAITER, ticket, _, ..] => Self::Blocking {
+                ticket: number(ticket)?,
+                args: &args[2..],
+            },
+            [AWAIT, ticket, ms] => Self::Await {
+                ticket: number(ticket)?,
+                ms: number(ms)?,
+            },
+            [ACKS, needed, ms, epoch, ranges] => Self::Acks(AcksRequest {
+                needed: number(needed)?,
+                ms: number(ms)?,
+                epoch: Epoch(number(epoch)?),
+                ranges,
+            }),
+            [NEWS, kind, text] => Self::News { kind, text },
+            [OVERVIEW] => Self::Overview,
+            _ => Self::Command(args),
+        })
+    }
+}
+
+fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AcksRequest, Epoch, NodeRequest};
+
+    #[test]
+    fn requests_have_the_arguments_that_earlier_releases_use() {
+        let acks = AcksRequest {
+            needed: 1,
+            ms: 20,
+            epoch: Epoch(3),
+            ranges: b"r",
+        };
+        for (request, line) in [
+            (NodeRequest::Command(&[b"GET", b"k"]), "GET k"),
+            (
+                NodeRequest::Blocking {
+                    ticket: 7,
+                    args: &[b"BLPOP", b"k", b"0"],
+                },
+                "AS-WAITER 7 BLPOP k 0",
+            ),
+            (NodeRequest::Await { ticket: 7, ms: 9 }, "AWAIT 7 9"),
+            (NodeRequest::Acks(acks), "WAIT 1 20 3 r"),
+            (
+                NodeRequest::News {
+                    kind: b"users",
+                    text: b"t",
+                },
+                "NEWS users t",
+            ),
+            (NodeRequest::Overview, "SURVEY"),
+        ] {
+            let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            assert_eq!(request.encode().args(), args);
+            assert_eq!(NodeRequest::decode(&args), Some(request));
+        }
+        assert_eq!(NodeRequest::decode(&[b"AWAIT", b"7", b"-1"]), None);
+    }
+}

@@ -1,0 +1,51 @@
+//! The rest of a request that takes more than one step.
+
+use super::{Attempt, Client, Context};
+use crate::forward::forwards::Reply;
+use crate::shards::dispatch::Dispatcher;
+use crate::shards::message::ReplyForm;
+
+/// Unfinished work that has a reply to make. A client has at most one job, and its later commands wait for it.
+pub(crate) trait Job: Send {
+    /// Does a bounded amount of work. `Ok` means that the job has replied, or has begun another job that will.
+    ///
+    /// A step may come before the event that the last one waited for.
+    fn step(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt;
+
+    /// Takes another node's answer to a part. Late answers to the parts of earlier jobs come here too.
+    fn handle_reply(&mut self, _part: usize, _reply: Reply) {}
+
+    /// Releases what the job holds elsewhere. Called once: after its last step, or when its client has gone.
+    fn end(&mut self, _dispatcher: &mut Dispatcher<'_>) {}
+
+    /// The job's memory, which counts towards the node's limit.
+    fn heap_bytes(&self) -> usize;
+
+    fn stage(&self) -> Stage {
+        Stage::Working
+    }
+}
+
+/// What a connection must know about its job between two steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Nothing of the command has been executed.
+    Unstarted {
+        input_bytes: usize,
+        is_paused: bool,
+    },
+    Working,
+    /// INFO counts the client as blocked.
+    Blocked,
+    /// A part of the reply may have been written, so no message may follow yet.
+    Replying,
+    /// Several nodes execute the command, so the job must end even if its client goes.
+    Gathering {
+        has_parts_in_flight: bool,
+    },
+}

@@ -1,0 +1,61 @@
+//! All kinds of [`Job`], one in each file.
+
+pub(crate) mod blocking;
+pub(crate) mod delmatch;
+mod gather;
+pub(crate) mod long_reply;
+pub(crate) mod news;
+pub(crate) mod overview;
+pub(crate) mod retry;
+pub(super) mod save;
+pub(crate) mod sleep;
+pub(crate) mod slices;
+pub(crate) mod wait;
+pub(crate) mod watching;
+
+use fulmar_commands::table::CommandId;
+
+use super::{Attempt, Client, Context, Job, Request};
+
+/// Reads a command's arguments, of which the first is its name.
+type Begin = fn(&[&[u8]], &Client, &mut Context<'_, '_>) -> Attempt<Box<dyn Job>>;
+
+/// The commands whose row in the table is a `job`.
+const COMMANDS: &[(CommandId, Begin)] = &[
+    (CommandId::named("delmatch"), delmatch::begin),
+    (CommandId::named("overview"), overview::begin_overview),
+    (CommandId::named("prefixes"), overview::begin_prefixes),
+];
+
+/// The job of such a command. It begins when the client's earlier commands have been executed.
+pub(super) fn begin(
+    request: &Request<'_, '_>,
+    client: &Client,
+    context: &mut Context<'_, '_>,
+) -> Attempt<Box<dyn Job>> {
+    context.require_no_pending()?;
+    let found = COMMANDS.iter().find(|(id, _)| *id == request.spec.id);
+    let (_, begin) = found.expect("a test checks that each job is listed");
+    begin(request.argv.args, client, context)
+}
+
+#[cfg(test)]
+mod tests {
+    use fulmar_commands::server::ConnectionCommand;
+    use fulmar_commands::table::{COMMANDS, Handler};
+
+    #[test]
+    fn the_list_has_exactly_the_jobs_of_the_table() {
+        for spec in &COMMANDS {
+            let count = (1..).find(|&count| spec.takes(count)).expect("some arity");
+            let args = vec![&b"0"[..]; count];
+            let is_job = matches!(spec.handler, Handler::Server(parse) if parse(&args) == Ok(ConnectionCommand::Job));
+            assert_eq!(
+                super::COMMANDS.iter().any(|(id, _)| *id == spec.id),
+                is_job,
+                "{}",
+                spec.name
+            );
+        }
+    }
+}
