@@ -37,7 +37,7 @@ struct Arguments {
     #[arg(long)]
     keep_going: bool,
     /// Print the log of the run, or of its shrunk plan if it has a finding
-    #[arg(long, value_name = "FILTER", num_args = 0..=1, default_missing_value = "debug")]
+    #[arg(long, value_name = "FILTER", num_args = 0..=1, default_missing_value = "debug", value_parser = trace_filter)]
     trace: Option<String>,
     /// Run a busy cluster of three without faults for this long, to measure the simulator
     #[arg(long, value_name = "SECONDS")]
@@ -203,6 +203,21 @@ impl Totals {
             "{simulated:.0} simulated seconds in {real:.1} s of CPU: {:.1} a second",
             simulated / real
         );
+    }
+}
+
+/// A bare word would be taken for the name of a module, and match nothing.
+fn trace_filter(text: &str) -> Result<String, String> {
+    let has_level = |part: &str| {
+        part.rsplit('=')
+            .next()
+            .is_some_and(|level| level.parse::<tracing::level_filters::LevelFilter>().is_ok())
+    };
+    match text.split(',').all(has_level) {
+        true => Ok(text.to_owned()),
+        false => {
+            Err("expected levels, such as `info` or `warn,fulmar_node::link=debug`".to_owned())
+        }
     }
 }
 

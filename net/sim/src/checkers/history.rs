@@ -193,7 +193,7 @@ impl History {
                 timeline.excuse(
                     Excuse::RepeatedRead,
                     case,
-                    timeline.was_struck(case) || timeline.was_moving(case),
+                    timeline.was_struck(case) || timeline.has_moved(case),
                 )
             };
             require(!is_later || may_be_repeated(), || {

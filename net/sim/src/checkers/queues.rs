@@ -138,7 +138,7 @@ impl Job {
             || timeline.excuse(
                 Excuse::Evicted,
                 ever,
-                timeline.was_evicted(ever) && timeline.was_moving(since),
+                timeline.was_evicted(ever) && timeline.has_moved(since),
             )
     }
 }

@@ -83,6 +83,19 @@ impl Timeline {
                 .any(|period| period.faults.iter().any(|one| one.moves_ranges()))
     }
 
+    /// Whether one of its own keys has had more than one primary.
+    pub(crate) fn has_moved(&self, case: &Case) -> bool {
+        self.was_moving(case)
+            && case.ranges().into_iter().any(|range| {
+                let mut terms = self
+                    .topologies_in(&case.span)
+                    .map(|one| one.copies(range).term);
+                terms
+                    .next()
+                    .is_some_and(|first| terms.any(|term| term != first))
+            })
+    }
+
     /// Whether its client's node, and another one with a primary of its keys, were both leaving.
     pub(crate) fn were_both_leaving(&self, case: &Case) -> bool {
         let is_leaving = |&machine: &usize| {
