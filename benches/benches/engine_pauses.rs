@@ -215,13 +215,13 @@ fn read_collection(calls: &mut Calls, cache: &mut Cache, count: u64) {
     const ELEMENTS_PER_STEP: usize = 4_096;
     with_long_key(0, |key| {
         let ranks = 0..usize::try_from(count).expect("64 bits");
-        let snapshot = cache.snapshot_begin(key, (ranks, Direction::Forward), Time(0));
+        let snapshot = cache.long_read_begin(key, (ranks, Direction::Forward), Time(0));
         let mut visited = 0;
         let mut visit = |_: fulmar_engine::Element<'_>| {
             visited += 1;
             visited % ELEMENTS_PER_STEP != 0
         };
-        while calls.time(|| cache.snapshot_read((key, snapshot), Time(0), &mut visit))
+        while calls.time(|| cache.long_read_step((key, snapshot), Time(0), &mut visit))
             == Progress::More
         {}
     });

@@ -60,8 +60,8 @@ mod wheel;
 
 pub use attributes::{Attributes, Freshness, Version};
 pub use cache::{
-    Cache, Chain, Draft, Editor, End, Lease, Need, Progress, Put, Rooms, SAMPLED_STRING_BYTES_MAX,
-    SWEEP_MEMORY_DIVISOR, SnapshotId, Supply,
+    Cache, Chain, Draft, Editor, End, Lease, LongReadId, Need, Progress, Put, Rooms,
+    SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply,
 };
 pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};

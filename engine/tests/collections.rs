@@ -440,7 +440,7 @@ fn a_collection_has_a_limit_and_a_type() {
 
 #[test]
 #[cfg_attr(miri, ignore)]
-fn a_snapshot_has_the_elements_of_its_beginning() {
+fn a_long_read_has_the_elements_of_its_beginning() {
     for seed in 0..40_u8 {
         let (mut maker, mut model, now) = (Maker(seed.into()), Model::default(), Time(0));
         let mut cache = Cache::new(Config::new(32 << 20, HASHER)).expect("enough memory");
@@ -459,13 +459,13 @@ fn a_snapshot_has_the_elements_of_its_beginning() {
             if direction == Direction::Backward {
                 expected.reverse();
             }
-            let id = cache.snapshot_begin(key, (ranks, direction), now);
+            let id = cache.long_read_begin(key, (ranks, direction), now);
             let (mut found, mut progress) = (Vec::new(), Progress::More);
             while progress == Progress::More {
                 for action in 0..5 {
                     change(&mut cache, &mut maker, action);
                 }
-                progress = cache.snapshot_read((key, id), now, &mut |one| {
+                progress = cache.long_read_step((key, id), now, &mut |one| {
                     found.push((one.name.bytes().to_vec(), one.value.bytes().to_vec()));
                     maker.below(5) > 0
                 });
@@ -474,7 +474,7 @@ fn a_snapshot_has_the_elements_of_its_beginning() {
                 progress == Progress::Done && found == expected,
                 "seed {seed}"
             );
-            let id = cache.snapshot_begin(key, (0..1, direction), now);
+            let id = cache.long_read_begin(key, (0..1, direction), now);
             cache.flush();
             let fill = |editor: &mut Editor<'_>| (0..200).try_for_each(|_| editor.insert(0, b"x"));
             assert_eq!(
@@ -482,7 +482,7 @@ fn a_snapshot_has_the_elements_of_its_beginning() {
                 Ok(Ok(()))
             );
             assert_eq!(
-                cache.snapshot_read((key, id), now, &mut |_| true),
+                cache.long_read_step((key, id), now, &mut |_| true),
                 Progress::GivenUp
             );
         });

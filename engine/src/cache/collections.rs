@@ -56,11 +56,11 @@ impl Cache {
         let mut content = self.open_collection(old, kind)?;
         let deadline = old.and_then(|old| self.deadline(old));
         let (was_tree, generation) = (matches!(content, Content::Tree(_)), self.handle_generation);
-        self.snapshots.watch(was_tree.then_some(key));
+        self.long_reads.watch(was_tree.then_some(key));
         let mut editor = Editor::new(self, &mut content, kind);
         let result = act(&mut editor);
         let (has_changed, earliest) = (editor.has_changed, editor.earliest);
-        self.snapshots.watch(None);
+        self.long_reads.watch(None);
         // A hidden item gives way only to a change.
         if has_changed && found != old {
             self.find_or_expire(key, now);
@@ -218,7 +218,7 @@ impl Cache {
         key: &Key<'_>,
         deadline: Option<Time>,
     ) -> Result<Handle, StoreError> {
-        self.snapshots.give_up(Some(key));
+        self.long_reads.give_up(Some(key));
         let flags = self.wheel.form(deadline).flag() | Meta::CHAIN | Meta::COLLECTION;
         let layout = Layout::new(key.bytes().len(), 0, flags);
         let class = ClassId::fitting(layout.bytes()).expect("the longest key fits a class");

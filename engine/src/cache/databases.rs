@@ -24,7 +24,7 @@ impl Cache {
     /// Swaps the items of two databases. O(databases), plus the cost of a lower limit, since one of them may need its
     /// ranges allocated.
     pub fn swap_databases(&mut self, one: Database, two: Database) {
-        self.snapshots.give_up(None);
+        self.long_reads.give_up(None);
         self.index.swap(one, two, self.wheel.count());
         self.fit_budget();
     }

@@ -54,7 +54,7 @@ impl Cache {
             }
         }
         self.trees.free_dead(&mut self.slab, work_max);
-        self.snapshots.drop_idle(now);
+        self.long_reads.drop_idle(now);
         let has_more = self.return_unneeded() | self.remove_flushed(work_max) | self.sort(work_max);
         for _ in 0..work_max {
             match self.wheel.step(&mut self.slab, now) {

@@ -13,7 +13,7 @@
 //! | `chain` | long values streamed in |
 //! | `collections`, `editor` | hashes, sets, sorted sets and lists: as values of keys; their elements |
 //! | `field_timers` | hashes whose fields expire |
-//! | `snapshots` | a large collection, read in steps |
+//! | `long_reads` | a large collection, read in steps |
 //! | `sweep` | all items in their order of use, read in steps |
 //! | `lease` | items pinned while they are sent |
 //! | `depart` | how an item leaves, whatever the reason |
@@ -42,12 +42,12 @@ mod flush;
 mod grow;
 mod integrity;
 mod lease;
+mod long_reads;
 mod parted;
 mod policy;
 mod read;
 mod s3_fifo;
 mod samples;
-mod snapshots;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -58,8 +58,8 @@ pub use chain::{Chain, Rooms};
 pub use collections::Draft;
 pub use editor::{Editor, Put};
 pub use lease::Lease;
+pub use long_reads::{LongReadId, Progress};
 pub use samples::SAMPLED_STRING_BYTES_MAX;
-pub use snapshots::{Progress, SnapshotId};
 pub use sweep::SWEEP_MEMORY_DIVISOR;
 
 use budget::Unneeded;
@@ -108,7 +108,7 @@ pub struct Cache {
     handle_generation: u64,
     uncommitted_count: usize,
     trees: Trees,
-    snapshots: snapshots::Snapshots,
+    long_reads: long_reads::LongReads,
     sweep: Option<Box<sweep::Sweep>>,
     /// The items of trees that no key has yet.
     anchors: Vec<Handle>,
@@ -180,7 +180,7 @@ impl Cache {
             handle_generation: 0,
             uncommitted_count: 0,
             trees: Trees::default(),
-            snapshots: snapshots::Snapshots::default(),
+            long_reads: long_reads::LongReads::default(),
             sweep: None,
             anchors: Vec::new(),
             flushes_count: 0,

@@ -1,64 +1,79 @@
 //! One process of Fulmar without I/O. It has no clock, socket, file, thread or entropy of its own, but gets them from
 //! a [`host`]: the operating system in `fulmar-server`, a seed in `fulmar-sim`.
 //!
+//! A module imports only from the rows below its own. `tests/layers.rs` reads this picture.
+//!
 //! ```text
-//! the way of a request
-//!   core/        the turn: completions, connections with work, timers
-//!   connection/  bytes in order: buffers, replies, TLS
-//!   session/     RESP, HTTP and other nodes: bytes to commands, and the state of one client
-//!   request/     may it be executed now, and by which node?
-//!   shards/      by which core: tokens, and batches between cores
-//!   forward/     on another node: forwards, gathering, hot copies
-//!   link/        connections between nodes
-//! beside it
-//!   admin/       INFO, CONFIG, CLUSTER, ACL, CLIENT and other commands without keys
-//!   control/     membership and topology, on a thread of its own
-//!   push/        pub/sub, tracking, MONITOR
-//!   script/  snapshots/  users/  stats/
-//! around it
-//!   host/        the interface to the outside
-//!   boot/  config/
-//!   process/     what the cores share
+//! boot  tuner       | putting a node together; changing its settings from outside
+//! node              | the node as its host sees it
+//! core              | the turn: completions, connections with work, the timer
+//! connection        | one socket: its input, its limits, its end
+//! session           | RESP, memcached, HTTP and other nodes: bytes to commands
+//! request           | admit, place, execute; jobs
+//! admin  control    | commands without keys; membership and topology
+//! dispatch          | one core's access to shards, scripts and other nodes; its wait table
+//! report            | INFO, metrics, overviews
+//! process  forward  | what the cores share; commands for other nodes
+//! push              | pub/sub, tracking, MONITOR
+//! client            | a client's state, its entry in CLIENT LIST, its mailbox
+//! cluster           | the topology as all threads see it
+//! script  snapshots | known scripts and their interpreters; the state of saving and loading
+//! link  shards      | connections between nodes; tokens, and batches between cores
+//! stats             | counters and the slow log
+//! users             | users, and where they are saved
+//! config            | settings
+//! tls               | certificates and encrypted streams
+//! host              | the interface to the outside
+//! wire  locks       | commands and replies as bytes
 //! ```
 //!
-//! Unsafe code is only in `shards/token.rs` and `connection/replies.rs`.
+//! Unsafe code is only in `shards/token.rs` and `wire/`.
 
 pub mod admin;
 mod boot;
+mod client;
+mod cluster;
 mod config;
 mod connection;
 mod control;
 mod core;
+mod dispatch;
 mod forward;
 pub mod host;
 mod link;
+mod locks;
 mod node;
 mod process;
 mod push;
+mod report;
 mod request;
 mod script;
 mod session;
 mod shards;
 mod snapshots;
 mod stats;
+mod tls;
+mod tuner;
 mod users;
+mod wire;
 
-pub use self::admin::tuner::{Tuner, reserve_clients};
+pub use self::admin::tuning::reserve_clients;
 pub use self::boot::member::MemberParts;
 pub use self::boot::{Boot, BootError, Ports};
+pub use self::client::service::Port;
 pub use self::config::bind::{Bind, BindAddress, BindError};
 pub use self::config::cluster::{ClusterConfig, Minority};
+pub use self::config::endpoint::{Endpoint, NoEndpoint};
 pub use self::config::snapshots::SnapshotConfig;
 pub use self::config::{
     Config, Dispatch, HOT_COPY_MS_MAX, Io, Log, MemcachedConfig, SHARD_BYTES_MIN, UnixSocket,
 };
-pub use self::connection::replies::{Replies, RespSink};
-pub use self::connection::service::Port;
-pub use self::connection::tls::{
-    AuthClients, ServerCheck, TlsClient, TlsConfig, TlsError, TlsNodes, UserField,
-};
-pub use self::control::names::{Endpoint, NoEndpoint};
 pub use self::control::state::State;
 pub use self::core::{Core, Listener, Pause};
 pub use self::link::links::SILENT_MS_MAX;
 pub use self::node::{Node, TakenShard};
+pub use self::tls::{
+    AuthClients, ServerCheck, TlsClient, TlsConfig, TlsError, TlsNodes, UserField,
+};
+pub use self::tuner::Tuner;
+pub use self::wire::replies::{Replies, RespSink};

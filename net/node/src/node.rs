@@ -7,14 +7,15 @@ use fulmar_cluster::replication::Unsaved;
 use fulmar_commands::table::CommandId;
 use fulmar_shard::Shard;
 
-use crate::admin::snapshot::{cluster_view, node_stats};
-use crate::admin::{ClusterView, NodeStats};
+use crate::cluster::map::view::ClusterView;
 use crate::control::Parts as ControlParts;
 use crate::control::drain_report::report_drain;
 use crate::core::{Arrivals, Core, Listener};
 use crate::host::Backend;
+use crate::locks::lock;
 use crate::process::Process;
-use crate::process::locks::lock;
+use crate::report::collect::{cluster_view, node_stats};
+use crate::report::facts::NodeStats;
 use crate::shards::token::Tokens;
 
 /// One process of Fulmar. [`Boot`](crate::boot::Boot) makes it.

@@ -739,6 +739,25 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_room_for_a_reply_includes_what_a_volatile_policy_may_evict() {
+        let room_with = |expiry| {
+            let mut config = Config::new(8 << 20, KeyHasher::new([1, 2, 3, 4]));
+            config.eviction = Eviction::VolatileLru;
+            let budget = Budget::new(64 << 20, 1, config.eviction);
+            let mut cache = Cache::new(config).expect("sane limits");
+            for name in (0..10_000_u32).map(u32::to_le_bytes) {
+                let _ = cache.set(&cache.key(&name), &[7; 1_000], expiry, Time(0));
+            }
+            budget.observe(0, &cache);
+            budget.reply_room() - cache.unused_bytes()
+        };
+        assert_eq!(
+            room_with(Expiry::At(Time(9_000))) - room_with(Expiry::Never),
+            2 << 20
+        );
+    }
+
     /// A core does not sleep while room is being made.
     #[test]
     fn a_shard_with_nothing_to_evict_is_not_shrinking() {

@@ -8,8 +8,9 @@ use fulmar_commands::table::{CommandSpec, lookup};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::Now;
 
-use super::{ClientState, Node};
-use crate::users::acl_log::{Reason, Refusal, RefusedIn};
+use super::Node;
+use crate::client::state::{ClientState, refusal, refusal_of};
+use crate::users::acl_log::{Reason, Refusal};
 
 /// Authenticates a client by name and password.
 pub(super) fn authenticate(
@@ -79,41 +80,6 @@ pub fn permit(
         note(refusal(denied, spec, args, client, now), node, now);
     }
     checked
-}
-
-/// The ACL log entry for a denied command.
-pub fn refusal(
-    denied: Denied,
-    spec: &CommandSpec,
-    args: &[&[u8]],
-    client: &ClientState,
-    now: Now,
-) -> Refusal {
-    let (reason, object) = match denied {
-        Denied::Command => (Reason::Command, spec.name.as_bytes()),
-        Denied::Key(position) => (Reason::Key, args[position]),
-        Denied::Channel(position) => (Reason::Channel, args[position]),
-    };
-    refusal_of((reason, object, client.user.name()), client, now)
-}
-
-fn refusal_of(
-    (reason, object, user): (Reason, &[u8], &[u8]),
-    client: &ClientState,
-    now: Now,
-) -> Refusal {
-    let mut line = String::new();
-    client.describe(now, &mut line);
-    Refusal {
-        reason,
-        place: match client.queued_commands {
-            Some(_) => RefusedIn::Transaction,
-            None => RefusedIn::TopLevel,
-        },
-        object: object.into(),
-        user: user.into(),
-        client: line.trim_end().to_owned(),
-    }
 }
 
 fn note(refusal: Refusal, node: &mut dyn Node, now: Now) {

@@ -16,14 +16,6 @@
 //! A [`ClusterView`] is a snapshot; the server makes a new one when anything in it changes. The three maps
 //! depend on nothing else, so [`ClusterView::render`] needs to run only once per view and version of RESP.
 
-mod endpoint;
-mod map_ports;
-mod maps;
-mod operate;
-mod report;
-mod status;
-mod view;
-
 use std::sync::Arc;
 
 use fulmar_cluster::{SLOTS_COUNT, SLOTS_PER_RANGE, ShardIndex, Slot};
@@ -32,14 +24,11 @@ use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{Now, Shard, parse_ranges};
 
-use super::{ClientState, Node};
-
-pub use endpoint::{Endpoint, EndpointId, MemberPorts, MemberView};
-pub(crate) use map_ports::FirstRelease;
-pub use map_ports::MapPorts;
-pub use operate::Operation;
-pub use status::{NodeLag, Progress};
-pub use view::{ClusterStatus, ClusterView};
+use super::Node;
+use super::operate::Operation;
+use crate::client::state::ClientState;
+use crate::cluster::map::endpoint::{Endpoint, EndpointId, MapPorts};
+use crate::cluster::map::view::ClusterView;
 
 /// The most keys that one CLUSTER GETKEYSINSLOT returns, whatever its count is.
 pub const SLOT_KEYS_MAX: usize = 10_000;

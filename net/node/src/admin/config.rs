@@ -6,78 +6,14 @@ use fulmar_protocol::command::{glob, number};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::KeyEventClasses;
 
-use super::buffer_limit::BufferLimit;
-use super::{LogLevel, Node, NodeConfig, buffer_limit};
+use super::Node;
+use crate::config::buffer_limit;
+use crate::config::buffer_limit::{BufferLimit, memory_bytes};
+use crate::config::change::{ConfigChange, TlsFile};
+use crate::config::log_level::LogLevel;
 use crate::config::snapshots::SNAPSHOT_FILE;
-
-/// A valid change by CONFIG SET.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConfigChange {
-    /// `maxclients`, at least 1.
-    ClientsMax(u32),
-    /// `timeout`, in seconds; 0: never.
-    TimeoutSeconds(u32),
-    /// `slowlog-log-slower-than`, in microseconds; below 0: nothing is logged.
-    SlowlogSlowerThan(i64),
-    /// `slowlog-max-len`.
-    SlowlogLenMax(u32),
-    /// `latency-monitor-threshold`, in milliseconds; 0: there are no events.
-    LatencyThreshold(u32),
-    /// `busy-reply-threshold`, in milliseconds; 0: never.
-    BusyThreshold(u32),
-    /// `script-time-limit`, in milliseconds; 0: none.
-    ScriptTime(u32),
-    /// `maxmemory`, in bytes.
-    MemoryMax(u64),
-    /// `maxmemory-policy`.
-    Eviction(Eviction),
-    /// `loglevel`.
-    LogLevel(LogLevel),
-    /// `notify-keyspace-events`.
-    KeyEvents(KeyEventClasses),
-    /// `tracking-table-max-keys`; 0: no limit.
-    TrackedKeysMax(u64),
-    /// `client-output-buffer-limit` for subscribers.
-    SubscriberLimit(BufferLimit),
-    /// `protected-mode`.
-    ProtectedMode(bool),
-    /// `requirepass`; `None`: no password.
-    Password(Option<Password>),
-    /// `save`: the seconds between snapshots; 0: there are no regular ones.
-    SnapshotSeconds(u32),
-    /// The path of one of the files for TLS.
-    TlsFile(TlsFile, String),
-}
-
-/// The files for TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TlsFile {
-    /// `tls-cert-file`
-    Certificate,
-    /// `tls-key-file`
-    Key,
-    /// `tls-ca-cert-file`
-    Authority,
-}
-
-/// The settings of TLS that CONFIG shows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsView {
-    /// `tls-port`; 0: there is none.
-    pub port: u16,
-    /// `tls-cert-file`
-    pub certificate: String,
-    /// `tls-key-file`
-    pub key: String,
-    /// `tls-ca-cert-file`
-    pub authority: String,
-    /// `tls-auth-clients`
-    pub auth_clients: &'static str,
-    /// `tls-auth-clients-user`
-    pub user_field: &'static str,
-    /// `tls-cluster`, and `tls-replication`, which is the same here.
-    pub nodes: &'static str,
-}
+use crate::report::facts::NodeConfig;
+use crate::report::info::maxmemory_policy;
 
 /// Why a change can't be made while the server runs. It is identified by its position in the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -284,40 +220,10 @@ impl Parameter {
     }
 }
 
-/// The policy by Redis's name. Redis has no name for S3-FIFO, which also evicts any key.
-pub(super) const fn maxmemory_policy(eviction: Eviction) -> &'static str {
-    match eviction {
-        Eviction::Lru => "allkeys-lru",
-        Eviction::S3Fifo => "allkeys-s3-fifo",
-        Eviction::VolatileLru | Eviction::VolatileTtl | Eviction::Never => eviction.name(),
-    }
-}
-
 /// The policy for one of Redis's names.
 pub fn eviction_named(name: &[u8]) -> Option<Eviction> {
     let named = |(own, _): &&(&str, _)| name.eq_ignore_ascii_case(own.as_bytes());
     { POLICIES.iter().find(named) }.map(|&(_, eviction)| eviction)
-}
-
-/// Parses a number of bytes as Redis does: the units of `100mb` are powers of 1,024, those of `100m` powers
-/// of 1,000.
-pub(super) fn memory_bytes(text: &[u8]) -> Option<u64> {
-    let digits = { text.iter() }
-        .take_while(|byte| byte.is_ascii_digit())
-        .count();
-    let (number, unit) = text.split_at(digits);
-    let unit: u64 = match unit.to_ascii_lowercase().as_slice() {
-        b"" | b"b" => 1,
-        b"k" => 1_000,
-        b"kb" => 1 << 10,
-        b"m" => 1_000_000,
-        b"mb" => 1 << 20,
-        b"g" => 1_000_000_000,
-        b"gb" => 1 << 30,
-        _ => return None,
-    };
-    let number: u64 = std::str::from_utf8(number).ok()?.parse().ok()?;
-    number.checked_mul(unit)
 }
 
 /// The shortest period in Redis's pairs of seconds and changes; 0 if there is none.

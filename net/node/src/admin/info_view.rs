@@ -2,10 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::admin::Persistence;
-use crate::script::Author;
-use crate::session::clients::Unblocking;
-use crate::stats::commands::Durations;
 use fulmar_cluster::replication::{Lag, Unsaved};
 use fulmar_cluster::{Range, SLOTS_PER_RANGE, ShardIndex};
 use fulmar_commands::acl::Users;
@@ -15,16 +11,23 @@ use fulmar_engine::Time;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{Now, Shard};
 
-use super::snapshot::{cluster_view, node_config, node_facts, node_stats};
-use super::tuner::fitting_clients;
-use super::{
-    ClientState, ClusterView, ConfigChange, Failover, Node, NodeConfig, NodeFacts, NodeLag,
-    NodeStats, NotChangeable, Operation, Progress, Subscriptions, TlsFile, visit_slot,
-};
-use crate::control::operator_requests::AdminRequest;
+use super::operate::Operation;
+use super::tuning::fitting_clients;
+use super::{Failover, Node, NotChangeable, visit_slot};
+use crate::client::registry::Unblocking;
+use crate::client::state::{ClientState, Subscriptions};
+use crate::cluster::map::status::{NodeLag, Progress};
+use crate::cluster::map::view::ClusterView;
+use crate::cluster::operator_requests::AdminRequest;
+use crate::config::change::{ConfigChange, TlsFile};
+use crate::dispatch::Dispatcher;
 use crate::process::Process;
-use crate::shards::dispatch::Dispatcher;
+use crate::report::collect::{cluster_view, node_config, node_facts, node_stats};
+use crate::report::facts::{NodeConfig, NodeFacts, NodeStats};
+use crate::script::Author;
 use crate::shards::token::Tokens;
+use crate::snapshots::stats::Persistence;
+use crate::stats::commands::Durations;
 use crate::stats::slow_log::SlowLog;
 use crate::users::acl_log::AclLog;
 

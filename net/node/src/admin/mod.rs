@@ -5,22 +5,19 @@
 //! process knows. [`Transaction`](fulmar_commands::Transaction) answers MULTI, EXEC, DISCARD, WATCH and UNWATCH,
 //! because they hold shards.
 
-mod acl;
-mod buffer_limit;
-mod client;
+pub(crate) mod acl;
 mod cluster;
 mod config;
 mod hot_keys;
-mod info;
 pub(crate) mod info_view;
-mod log_level;
+mod memory;
 mod node;
+mod operate;
 mod persistence;
 pub(crate) mod sentinel;
 mod slow_log;
-pub(crate) mod snapshot;
 mod tracking;
-pub(crate) mod tuner;
+pub(crate) mod tuning;
 
 use fulmar_commands::server::{
     ClientAttribute, ClientCommand, ClientFilter, ConnectionCommand, Replying,
@@ -31,32 +28,32 @@ use fulmar_protocol::resp::RespVersion;
 use fulmar_protocol::{CommandError, REDIS_VERSION, ReplySink};
 use fulmar_shard::{Now, Outcome};
 
-use cluster::FirstRelease;
-
-pub(crate) use self::info::used_bytes;
-pub use acl::{authenticate_by_certificate, permit, refusal};
-pub use buffer_limit::BufferLimit;
-pub use client::{ClientAddress, ClientState, Subscriptions};
-pub use cluster::MapPorts;
-pub use cluster::{
-    ClusterStatus, ClusterView, Endpoint, EndpointId, Failover, MemberPorts, MemberView, NodeLag,
-    Operation, Progress, SLOT_KEYS_MAX, visit_slot,
-};
-pub use config::{ConfigChange, NotChangeable, TlsFile, TlsView, eviction_named};
-pub use info::{Snapshot, render_info};
-pub use log_level::LogLevel;
-pub use node::{
-    ChannelCounts, ClusterCounts, Node, NodeConfig, NodeFacts, NodeStats, TrackingCounts,
-};
-pub use persistence::Persistence;
-pub use tracking::Tracking;
-
+pub use self::acl::{authenticate_by_certificate, permit};
+pub use self::cluster::{Failover, SLOT_KEYS_MAX, visit_slot};
+pub use self::config::{NotChangeable, eviction_named};
+pub use self::node::Node;
+pub use self::operate::Operation;
+use crate::client::map_ports::FirstRelease;
+pub use crate::client::state::{ClientState, Subscriptions, refusal};
+pub use crate::client::tracking::Tracking;
+pub use crate::cluster::map::endpoint::{Endpoint, EndpointId, MapPorts, MemberPorts, MemberView};
+pub use crate::cluster::map::status::{NodeLag, Progress};
+pub use crate::cluster::map::view::{ClusterStatus, ClusterView};
+pub use crate::config::buffer_limit::BufferLimit;
+pub use crate::config::change::{ConfigChange, TlsFile};
+pub use crate::config::log_level::LogLevel;
+pub use crate::host::socket::ClientAddress;
+pub use crate::push::pubsub::ChannelCounts;
+pub use crate::push::tracking::TrackingCounts;
+pub use crate::report::facts::{ClusterCounts, NodeConfig, NodeFacts, NodeStats, TlsView};
+use crate::report::info;
+use crate::report::info::FULMAR_VERSION;
+pub use crate::report::info::{Report, render_info};
+pub use crate::snapshots::stats::Persistence;
 pub use crate::stats::commands::{CommandCounts, Counters, DURATIONS_COUNT, Durations};
 pub use crate::stats::slow_log::{Moment, Moments, SlowCommand, SlowLog};
 pub use crate::users::acl_log::{AclLog, Reason, Refusal, RefusedIn};
-
-/// Fulmar's own version.
-pub const FULMAR_VERSION: &str = env!("CARGO_PKG_VERSION");
+use crate::wire::form::reply_text_pair;
 
 /// Whether a command is queued in an open transaction instead of being executed at once.
 #[inline]
@@ -180,7 +177,7 @@ fn answer(
             return Err(CommandError::Other("this command is only for clients"));
         }
         ConnectionCommand::HotKeysGet => hot_keys::get(node, reply),
-        ConnectionCommand::MemoryStats => info::reply_memory_stats(node, reply),
+        ConnectionCommand::MemoryStats => memory::reply_memory_stats(node, reply),
         ConnectionCommand::Latency(command) => slow_log::answer_latency(command, node, reply),
         ConnectionCommand::Slowlog(command) => slow_log::answer_slowlog(command, node, reply),
         ConnectionCommand::Help(name) => {
@@ -204,14 +201,14 @@ fn answer(
         }
         ConnectionCommand::Acl(ref command) => acl::answer(command, client, node, now, reply)?,
         ConnectionCommand::Info { sections } => {
-            let snapshot = Snapshot {
+            let report = Report {
                 facts: node.facts(),
                 config: node.config(),
                 stats: node.stats(),
                 cluster: node.cluster(),
                 now,
             };
-            reply.verbatim(&render_info(sections, &snapshot));
+            reply.verbatim(&render_info(sections, &report));
         }
         ConnectionCommand::Role => reply_role(client, reply),
         ConnectionCommand::Modules => reply.array(0),
@@ -419,11 +416,6 @@ fn reply_role(client: &ClientState, reply: &mut dyn ReplySink) {
     reply.integer(0);
     reply.bulk(b"connected");
     reply.integer(0);
-}
-
-fn reply_text_pair(name: &str, value: &str, reply: &mut dyn ReplySink) {
-    reply.bulk(name.as_bytes());
-    reply.bulk(value.as_bytes());
 }
 
 /// Seconds and microseconds; the latter are multiples of a thousand, since the clock counts milliseconds.

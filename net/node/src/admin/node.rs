@@ -2,18 +2,22 @@
 
 use std::sync::Arc;
 
-use crate::stats::commands::Durations;
 use fulmar_commands::acl::Users;
 use fulmar_commands::server::{FunctionCommand, PubSubCommand, ScriptCommand};
 use fulmar_commands::table::CommandId;
-use fulmar_engine::{Eviction, Time};
+use fulmar_engine::Time;
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Databases, KeyEventClasses, Now, ShardStats};
+use fulmar_shard::Now;
 
-use super::{
-    BufferLimit, ClientState, ClusterView, ConfigChange, Failover, LogLevel, NotChangeable,
-    Operation, Persistence, Progress, Subscriptions, TlsView,
-};
+use super::operate::Operation;
+use super::{Failover, NotChangeable};
+use crate::client::state::{ClientState, Subscriptions};
+use crate::cluster::map::status::Progress;
+use crate::cluster::map::view::ClusterView;
+use crate::config::change::ConfigChange;
+use crate::report::facts::{NodeConfig, NodeFacts, NodeStats};
+use crate::snapshots::stats::Persistence;
+use crate::stats::commands::Durations;
 use crate::stats::slow_log::SlowLog;
 use crate::users::acl_log::AclLog;
 
@@ -246,184 +250,4 @@ pub trait Node {
         let _ = how;
         Err(CommandError::FailoverNotReplica)
     }
-}
-
-/// Properties of the process, most of which never change.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeFacts {
-    /// 40 hexadecimal digits, different at every start.
-    pub run_id: String,
-    /// The process's id.
-    pub process_id: u32,
-    /// Operating system, release and machine, as `uname` gives them.
-    pub operating_system: String,
-    /// Path of the configuration file; empty: none.
-    pub config_file: String,
-    /// The I/O interface, in Redis's field of that name.
-    pub multiplexing_api: &'static str,
-    /// The port for HTTP, if there is one.
-    pub http_port: Option<u16>,
-    /// The port for clients of memcached, if there is one.
-    pub memcached_port: Option<u16>,
-    /// Shards, each with a core.
-    pub shards_count: usize,
-    /// Seconds since the start.
-    pub uptime_seconds: u64,
-    /// Resident memory of the process, in bytes.
-    pub resident_bytes: u64,
-    /// CPU time the process spent in the kernel, in microseconds.
-    pub cpu_system_us: u64,
-    /// CPU time the process spent outside the kernel, in microseconds.
-    pub cpu_user_us: u64,
-}
-
-/// The configuration that CONFIG shows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeConfig {
-    /// The addresses of the listening sockets, separated by spaces.
-    pub bind: String,
-    /// The port for RESP.
-    pub port: u16,
-    /// The settings of TLS.
-    pub tls: TlsView,
-    /// Path of the file with the users; empty: none.
-    pub acl_file: String,
-    /// The port that answers SENTINEL MASTERS.
-    pub sentinel_port: Option<u16>,
-    /// The names of the master for clients of Sentinel.
-    pub sentinel_names: Vec<String>,
-    /// The directory of snapshots; empty: none.
-    pub snapshot_directory: String,
-    /// The seconds between snapshots; 0: there are no regular ones.
-    pub snapshot_every_seconds: u64,
-    /// Path of the Unix socket; empty: none.
-    pub unix_socket: String,
-    /// The configured permissions of the Unix socket; 0: none.
-    pub unix_socket_mode: u32,
-    /// Commands that take at least this many microseconds are in the slow log; below 0: none are.
-    pub slowlog_slower_than_us: i64,
-    /// The most commands in the slow log.
-    pub slowlog_len_max: u32,
-    /// Whether clients need a password.
-    pub has_password: bool,
-    /// Whether it is a node of a cluster, or will join one.
-    pub is_clustered: bool,
-    /// Which databases clients can select.
-    pub databases: Databases,
-    /// LATENCY includes commands that take at least this many milliseconds; 0: none.
-    pub latency_ms: u32,
-    /// Commands that wait for a script get `BUSY` once it has run for this many milliseconds; 0: never.
-    pub busy_ms: u32,
-    /// How long a script may run, in milliseconds; 0: without limit.
-    pub script_ms_max: u32,
-    /// The level of the log.
-    pub log_level: LogLevel,
-    /// The memory limit, in bytes.
-    pub memory_bytes_max: u64,
-    /// Longest value, in bytes.
-    pub value_bytes_max: u64,
-    /// The most bytes that are kept for a client that does not read its replies.
-    pub client_buffer_bytes_max: u64,
-    /// The events of keys that are published.
-    pub key_events: KeyEventClasses,
-    /// The limit of messages that wait for a subscriber.
-    pub subscriber_limit: BufferLimit,
-    /// The most keys that are tracked for client-side caching; 0: no limit.
-    pub tracked_keys_max: u64,
-    /// Which items are evicted.
-    pub eviction: Eviction,
-    /// Whether clients of other machines are refused while the default user has no password.
-    pub is_protected: bool,
-    /// The most clients at the same time.
-    pub clients_max: u32,
-    /// Seconds after which an idle client is disconnected; 0: never.
-    pub timeout_seconds: u32,
-    /// Accesses per second that make a key hot; 0: no key is.
-    pub hot_key_rps: u32,
-    /// How long another node may reuse the value of a hot key, in milliseconds; 0: not at all.
-    pub hot_copy_ms: u16,
-}
-
-/// Statistics of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeStats {
-    /// Commands executed.
-    pub commands: super::Counters,
-    /// The times of those that were measured.
-    pub durations: Vec<(CommandId, Durations)>,
-    /// Error replies by their first word.
-    pub errors: Vec<(Box<str>, u64)>,
-    /// Clients that wait for replicas, or for the end of a pause.
-    pub blocked_clients: u64,
-    /// The sum over all shards. Its command counts include commands that no shard executed.
-    pub shards: ShardStats,
-    /// Clients connected now.
-    pub clients: u64,
-    /// Connections accepted.
-    pub connections_accepted: u64,
-    /// Connections refused because of the limit of clients.
-    pub connections_refused: u64,
-    /// Bytes received.
-    pub received_bytes: u64,
-    /// Bytes sent.
-    pub sent_bytes: u64,
-    /// The subscriptions.
-    pub channels: ChannelCounts,
-    /// The state of client-side caching.
-    pub tracking: TrackingCounts,
-    /// The state of its snapshots.
-    pub persistence: Persistence,
-    /// What has happened in its cluster, if it has one.
-    pub cluster: ClusterCounts,
-}
-
-/// The size of the tables for client-side caching.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TrackingCounts {
-    /// Clients with tracking enabled.
-    pub clients: usize,
-    /// Keys that any of them have read.
-    pub keys: usize,
-    /// Pairs of such a key and a client that has read it.
-    pub items: usize,
-    /// Prefixes of clients that use BCAST.
-    pub prefixes: usize,
-}
-
-/// The number of different things that clients have subscribed to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChannelCounts {
-    /// Channels.
-    pub channels: usize,
-    /// Patterns of channels.
-    pub patterns: usize,
-    /// Channels that belong to a slot.
-    pub shard_channels: usize,
-}
-
-/// Counts of events in the cluster, except for those in its shards' replication.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClusterCounts {
-    /// Commands forwarded to other nodes.
-    pub forwards_sent: u64,
-    /// Those that were sent again, because their owner or a connection had changed.
-    pub forwards_retried: u64,
-    /// Those that got no reply.
-    pub forwards_failed: u64,
-    /// Copies of other nodes' hot keys that this node has now.
-    pub hot_copies: u64,
-    /// Reads that were answered from such copies.
-    pub hot_copy_reads: u64,
-    /// Decisions proposed by this node that removed or replaced a dead member.
-    pub elections: u64,
-    /// Ranges that lost some or all items in such decisions.
-    pub lost_ranges: u64,
-    /// Confirmed writes that the next primaries had not acknowledged when this node was deposed.
-    pub writes_given_up: u64,
-    /// Branches that this node belonged to and that were given up.
-    pub divergences: u64,
-    /// Decisions proposed by this node that other nodes prevented.
-    pub abandoned_decisions: u64,
-    /// Hand-overs that took too long and were aborted.
-    pub aborted_hand_overs: u64,
 }

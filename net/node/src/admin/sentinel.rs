@@ -4,84 +4,11 @@
 use fulmar_commands::server::SentinelCommand;
 use fulmar_protocol::{CommandError, ReplySink};
 
-use super::{ClientAddress, ClientState, ClusterView, MemberView, Node};
-
-/// A live node as a client reaches it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Instance {
-    host: String,
-    port: u16,
-    replica_port: u16,
-    id: String,
-    is_own: bool,
-}
-
-impl Instance {
-    /// The live members, by seniority.
-    pub(crate) fn all_in(view: &ClusterView, is_encrypted: bool) -> impl Iterator<Item = Self> {
-        let is_live = |(_, one): &(_, &MemberView)| one.is_heard() && !one.host().is_empty();
-        let members = view.topology().members().iter().zip(view.members());
-        members.filter(is_live).map(move |(member, one)| {
-            let ports = one.ports();
-            Self {
-                host: one.host().to_owned(),
-                port: (ports.tls.filter(|_| is_encrypted).or(ports.replaced_resp))
-                    .unwrap_or(ports.resp),
-                replica_port: ports.replica,
-                id: format!("{}{}{:08}", view.topology().cluster(), member.id, 0),
-                is_own: member.id == view.own(),
-            }
-        })
-    }
-
-    /// A single server.
-    fn own(client: &ClientState, node: &dyn Node) -> Self {
-        let config = node.config();
-        Self {
-            host: match &client.address {
-                ClientAddress::Tcp { local, .. } => local.ip().to_canonical().to_string(),
-                ClientAddress::Unix(_) => "localhost".to_owned(),
-            },
-            port: if client.is_encrypted {
-                config.tls.port
-            } else {
-                config.port
-            },
-            replica_port: 0,
-            id: node.facts().run_id,
-            is_own: true,
-        }
-    }
-
-    /// The message of `+switch-master`, if `next` is another node.
-    pub(crate) fn switch_to(&self, next: &Self, name: &str) -> Option<String> {
-        let [old, new] = [self, next].map(|one| format!("{} {}", one.host, one.port));
-        (old != new).then(|| format!("{name} {old} {new}"))
-    }
-
-    fn describe(
-        &self,
-        (flags, port): (&str, u16),
-        more: &[(&str, &str)],
-        reply: &mut dyn ReplySink,
-    ) {
-        let (address, port) = (format!("{}:{port}", self.host), port.to_string());
-        let name = more.iter().find(|(field, _)| *field == "name");
-        let first = [
-            *name.unwrap_or(&("name", &address)),
-            ("ip", &self.host),
-            ("port", &port),
-            ("runid", &self.id),
-            ("flags", flags),
-        ];
-        let rest = more.iter().filter(|(field, _)| *field != "name");
-        reply.map(first.len() + rest.clone().count());
-        for (field, value) in first.iter().chain(rest) {
-            reply.bulk(field.as_bytes());
-            reply.bulk(value.as_bytes());
-        }
-    }
-}
+use super::Node;
+use crate::client::state::ClientState;
+use crate::cluster::map::sentinel::Instance;
+use crate::cluster::map::view::ClusterView;
+use crate::host::socket::ClientAddress;
 
 fn hears_quorum(view: &ClusterView) -> bool {
     let topology = view.topology();
@@ -171,4 +98,25 @@ pub(super) fn answer(
         }
     }
     Ok(())
+}
+
+impl Instance {
+    /// A single server.
+    fn own(client: &ClientState, node: &dyn Node) -> Self {
+        let config = node.config();
+        Self {
+            host: match &client.address {
+                ClientAddress::Tcp { local, .. } => local.ip().to_canonical().to_string(),
+                ClientAddress::Unix(_) => "localhost".to_owned(),
+            },
+            port: if client.is_encrypted {
+                config.tls.port
+            } else {
+                config.port
+            },
+            replica_port: 0,
+            id: node.facts().run_id,
+            is_own: true,
+        }
+    }
 }

@@ -5,55 +5,12 @@ use std::collections::BTreeSet;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
 
-use super::{ClientState, Node};
+use super::Node;
+use crate::client::state::ClientState;
+use crate::client::tracking::Tracking;
 
 /// The most bytes for the prefixes of one client, each of which counts 64 bytes more.
 const PREFIX_BYTES_MAX: usize = 64 * 1024;
-
-/// A client's settings for invalidation messages.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tracking {
-    /// It gets invalidation messages.
-    pub is_on: bool,
-    /// BCAST: for all keys with its prefixes, whether it has read them or not.
-    pub is_broadcast: bool,
-    /// OPTIN: only for keys that it reads after CLIENT CACHING YES.
-    pub is_opt_in: bool,
-    /// OPTOUT: not for keys that it reads after CLIENT CACHING NO.
-    pub is_opt_out: bool,
-    /// NOLOOP: not for its own writes.
-    pub is_no_loop: bool,
-    /// CLIENT CACHING was given for the next command.
-    pub is_choice_given: bool,
-    /// The client that gets the messages instead; 0: none.
-    pub redirect: u64,
-    /// That client has disconnected.
-    pub is_redirect_broken: bool,
-    /// The prefixes for BCAST. An empty one matches all keys.
-    pub prefixes: BTreeSet<Box<[u8]>>,
-}
-
-impl Tracking {
-    /// Whether the keys that the next command reads are tracked.
-    pub fn is_next_kept(&self) -> bool {
-        let is_refused = self.is_opt_in && !self.is_choice_given;
-        self.is_on && !is_refused && !(self.is_opt_out && self.is_choice_given)
-    }
-
-    /// Whether they are tracked one by one, and not by their prefixes.
-    pub fn is_next_noted(&self) -> bool {
-        self.is_next_kept() && !self.is_broadcast
-    }
-
-    /// The id of the client that gets the messages; -1: none does.
-    pub(super) fn target(&self) -> i64 {
-        if self.is_on {
-            self.redirect.cast_signed()
-        } else {
-            -1
-        }
-    }
-}
 
 /// CLIENT TRACKING.
 pub(super) fn set(

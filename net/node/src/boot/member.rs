@@ -11,16 +11,16 @@ use fulmar_cluster::{ClusterId, Member, Range, Time};
 use fulmar_shard::Bug;
 
 use super::{BootError, Ports};
-use crate::admin::{MemberPorts, MemberView};
+use crate::cluster::map::endpoint::{MemberPorts, MemberView};
+use crate::cluster::shared::Shared;
+use crate::cluster::stop_mark;
 use crate::config::Config;
 use crate::config::cluster::{ClusterConfig, Minority};
 use crate::control::Parts as ControlParts;
 use crate::control::discovery::Discovery;
 use crate::control::remembered::Remembered;
 use crate::control::state::State;
-use crate::control::stop_mark;
 use crate::host::{DatagramSocket, Disk, Host};
-use crate::process::cluster::Shared;
 
 /// What the host has prepared for a node of a cluster.
 pub struct MemberParts {

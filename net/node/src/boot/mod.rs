@@ -10,15 +10,15 @@ use fulmar_engine::{ConfigError, KeyHasher};
 use fulmar_shard::Shard;
 
 use self::member::MemberParts;
+use crate::cluster::shared::Shared;
 use crate::config::memory_limit::{replication_limits, shard_bytes_max};
 use crate::config::{Config, Io};
-use crate::connection::tls::{TlsError, TlsSettings};
 use crate::host::Host;
 use crate::host::clock::Clock;
 use crate::node::Node;
-use crate::process::cluster::Shared;
 use crate::process::{Parts, Process};
 use crate::snapshots::Found;
+use crate::tls::{TlsError, TlsSettings};
 use crate::users::access::Access;
 
 /// A node before its start. The caller makes its [`shard`](Self::shard)s, then calls [`finish`](Self::finish).

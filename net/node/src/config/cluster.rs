@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fulmar_cluster::{FormatLevel, Zone};
 
-use crate::control::names::Endpoint;
+use super::endpoint::Endpoint;
 
 /// What a node does without a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

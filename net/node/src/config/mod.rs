@@ -1,7 +1,11 @@
 //! The configuration of a server.
 
 pub(crate) mod bind;
+pub(crate) mod buffer_limit;
+pub(crate) mod change;
 pub(crate) mod cluster;
+pub(crate) mod endpoint;
+pub(crate) mod log_level;
 pub(crate) mod memory_limit;
 pub(crate) mod snapshots;
 pub(crate) mod tuning;
@@ -15,10 +19,11 @@ use fulmar_engine::Eviction;
 use fulmar_shard::{Databases, RangeOf};
 
 use self::bind::Bind;
+use self::change::ConfigChange;
 use self::cluster::ClusterConfig;
+use self::log_level::LogLevel;
 use self::snapshots::SnapshotConfig;
-use crate::admin::{ConfigChange, LogLevel};
-use crate::connection::tls::TlsConfig;
+use crate::tls::TlsConfig;
 
 /// How a core executes commands on another core's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use fulmar_protocol::http;
 use super::memory_limit::MemoryLimit;
 use super::{Config, HOT_COPY_MS_MAX};
 use crate::host::Machine;
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// The current settings.
 pub(crate) struct Tuning {

@@ -6,12 +6,12 @@
 use fulmar_engine::Time;
 use rustls::{Error, InvalidMessage};
 
-use super::pool::Pool;
-use super::replies::Replies;
-use super::service::Service;
-use super::tls::{Purpose, TlsStream};
 use super::{Connection, Phase, Progress};
-use crate::shards::dispatch::Dispatcher;
+use crate::client::service::Service;
+use crate::dispatch::Dispatcher;
+use crate::tls::{Purpose, TlsStream};
+use crate::wire::pool::Pool;
+use crate::wire::replies::Replies;
 
 /// The time limit of a handshake.
 const HANDSHAKE_MS_MAX: u64 = 10_000;

@@ -1,13 +1,13 @@
 //! Fills in the replies that come later than their commands: from other nodes, and from long scripts.
 
-use super::output::ReplyId;
-use super::replies::Replies;
-use super::segment::{Segment, Shared};
-use super::translate::{LONG_REPLY_BYTES, translate};
 use super::{Connection, Progress};
+use crate::dispatch::Dispatcher;
 use crate::forward::forwards::{Failure, Reply};
-use crate::shards::dispatch::{Dispatcher, with_sink};
-use crate::shards::message::ReplyForm;
+use crate::wire::form::{ReplyForm, with_sink};
+use crate::wire::output::ReplyId;
+use crate::wire::replies::Replies;
+use crate::wire::segment::{Segment, Shared};
+use crate::wire::translate::{LONG_REPLY_BYTES, translate};
 
 impl Connection {
     /// Fills in a reply from another node, or its error.

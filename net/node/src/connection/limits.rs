@@ -2,10 +2,11 @@
 
 use fulmar_engine::Time;
 
-use super::output::OUTPUT_BYTES_MAX;
 use super::{Connection, Phase};
+use crate::dispatch::Dispatcher;
+use crate::process::transit::Holding;
 use crate::request::Stage;
-use crate::shards::dispatch::{Dispatcher, Holding};
+use crate::wire::output::OUTPUT_BYTES_MAX;
 
 /// Buffers for replies take this much in ordinary use.
 const USUAL_OUTPUT_BYTES: usize = 4 * OUTPUT_BYTES_MAX;

@@ -8,9 +8,9 @@ use std::io::IoSliceMut;
 
 use fulmar_engine::Rooms;
 
-use super::pool::Pool;
 use super::{Connection, Phase, Progress};
-use crate::shards::dispatch::Dispatcher;
+use crate::dispatch::Dispatcher;
+use crate::wire::pool::Pool;
 
 /// The most bytes that are then received into a buffer: a command up to its value.
 const HEAD_BYTES_MAX: usize = 4 * 1_024;

@@ -9,33 +9,24 @@ mod encrypted;
 mod late_replies;
 mod limits;
 mod long_values;
-pub(crate) mod output;
-pub(crate) mod pool;
 mod refusal;
-pub(crate) mod replies;
-pub(crate) mod segment;
-pub(crate) mod service;
-mod sinks;
-pub(crate) mod tls;
-pub(crate) mod translate;
-mod windows;
 
 use fulmar_engine::Time;
 use fulmar_protocol::node::Goodbye;
 use fulmar_shard::Now;
+use long_values::LongValues;
 
 pub(crate) use self::encrypted::Encryption;
-use self::output::{OUTPUT_BYTES_MAX, Output};
-use self::pool::Pool;
 pub(crate) use self::refusal::Refusal;
-use self::replies::Replies;
-use self::service::Service;
+use crate::client::service::Service;
+use crate::dispatch::Dispatcher;
 use crate::forward::forwards::Redirection;
 use crate::host::{ConnectionId, Delivery, Descriptor, Socket};
 use crate::script::Contender;
 use crate::session::{Served, Session, Stop};
-use crate::shards::dispatch::Dispatcher;
-use long_values::LongValues;
+use crate::wire::output::{OUTPUT_BYTES_MAX, Output};
+use crate::wire::pool::Pool;
+use crate::wire::replies::Replies;
 
 /// Receiving stops at this much unparsed input, unless a frame of another node is longer.
 const INPUT_BYTES_MAX: usize = 64 * 1_024;
@@ -568,7 +559,7 @@ impl Connection {
         self.session.client()?.redirection()
     }
 
-    pub(crate) fn client_state(&self) -> Option<&crate::admin::ClientState> {
+    pub(crate) fn client_state(&self) -> Option<&crate::client::state::ClientState> {
         Some(&self.session.client()?.state)
     }
 

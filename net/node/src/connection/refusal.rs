@@ -1,7 +1,7 @@
 //! Turns a new client away.
 
 use super::Connection;
-use super::service::Service;
+use crate::client::service::Service;
 use crate::host::Socket;
 
 /// Why a new client is refused.

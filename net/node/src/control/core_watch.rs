@@ -9,7 +9,7 @@ use fulmar_cluster::{NodeId, Time};
 use fulmar_shard::Bug;
 
 use super::Control;
-use crate::process::serving::Serving;
+use crate::cluster::serving::Serving;
 
 /// A core is busy if its turn has lasted this long. An idle one turns at each tick.
 const LONG_TURN_MS: u64 = 200;

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use fulmar_cluster::membership::{Event, Identity, Membership};
 use fulmar_cluster::{NodeId, Time, Topology};
 
-use super::names::{Endpoint, Names};
+use super::names::Names;
 use super::remembered::Remembered;
-use super::seeds::Seed;
+use crate::cluster::seeds::Seed;
+use crate::cluster::shared::Shared;
+use crate::config::endpoint::Endpoint;
 use crate::host::Host;
-use crate::process::cluster::Shared;
 
 /// How often other nodes are contacted while some are missing.
 const CALL_MS: u64 = 500;

@@ -7,7 +7,7 @@
 
 use fulmar_cluster::{NodeId, Time};
 
-use super::seeds::Seed;
+use crate::cluster::seeds::Seed;
 
 /// The k-th founder waits k times as long. Meanwhile nodes ask twice a second whether there is a cluster.
 const STAGGER_MS: u64 = 1_500;

@@ -9,17 +9,14 @@ mod core_watch;
 pub(crate) mod discovery;
 pub(crate) mod drain_report;
 mod founding;
-pub(crate) mod names;
-pub(crate) mod operator_requests;
+mod names;
 mod publish;
 mod readiness;
 pub(crate) mod remembered;
 mod restart;
-pub(crate) mod seeds;
-pub(crate) mod shard_work;
 pub(crate) mod state;
-pub(crate) mod stop_mark;
 mod tasks;
+mod users;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,28 +27,28 @@ use fulmar_cluster::datagram::{DatagramKind, open_datagram, seal_datagram};
 use fulmar_cluster::message::Envelope;
 use fulmar_cluster::{ClusterId, Member, NodeId, Time, Topology};
 use fulmar_protocol::node::{CONTROL_BYTES_MAX, Encoder};
+use publish::INFORM_MS_MAX;
+use tasks::Task;
 
 use self::core_watch::CoreWatch;
 use self::discovery::Discovery;
 use self::founding::Founding;
-use self::operator_requests::{AdminRequest, AdminStatus};
 use self::readiness::WaitLog;
 use self::restart::Restart;
-use self::shard_work::Work;
 use self::state::State;
-use crate::admin::sentinel::Instance;
+use self::users::UsersExchange;
+use crate::cluster::board::Work;
+use crate::cluster::map::sentinel::Instance;
+use crate::cluster::operator_requests::{AdminRequest, AdminStatus};
+use crate::cluster::serving::Serving;
+use crate::cluster::shared::Shared;
+use crate::cluster::view::View;
+use crate::dispatch::Dispatcher;
 use crate::forward::forwards::LINGER_MS;
 use crate::host::{DatagramSocket, Descriptor, Disk};
 use crate::link::links::Remote;
+use crate::locks::lock;
 use crate::process::Process;
-use crate::process::cluster::Shared;
-use crate::process::locks::lock;
-use crate::process::serving::Serving;
-use crate::process::view::View;
-use crate::shards::dispatch::Dispatcher;
-use crate::users::exchange::UsersExchange;
-use publish::INFORM_MS_MAX;
-use tasks::Task;
 
 /// The most messages handled in a turn.
 const MESSAGES_PER_TURN: usize = 64;
@@ -214,7 +211,7 @@ impl<'n> Control<'n> {
     pub(crate) fn handle_disk(&mut self, now: Time) {
         self.has_input = true;
         let done = self.disk.take_done();
-        if let Some(serial) = done.ticket {
+        if let Some(serial) = done.serial {
             self.coordinator.handle_persisted(now, serial);
         }
         if let Some(error) = done.error {

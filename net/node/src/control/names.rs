@@ -2,17 +2,15 @@
 //! again, in the background: a lookup can take many seconds.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 
-use fulmar_cluster::membership::HOST_BYTES_MAX;
 use fulmar_cluster::{MEMBERS_MAX, Time};
 
+use crate::config::endpoint::Endpoint;
 use crate::host::Host;
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// The time between two lookups of a name while its addresses are needed.
 const LOOKUP_MS: u64 = 1_000;
@@ -20,53 +18,6 @@ const LOOKUP_MS: u64 = 1_000;
 const LOOKUPS_MAX: usize = 16;
 /// A name that was not asked for this long is forgotten.
 const UNUSED_MS: u64 = 600_000;
-
-/// A host, by name or address, and a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    pub(super) host: String,
-    pub(super) port: u16,
-}
-
-/// A text is not `HOST:PORT`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected HOST:PORT")]
-pub struct NoEndpoint;
-
-impl FromStr for Endpoint {
-    type Err = NoEndpoint;
-
-    fn from_str(text: &str) -> Result<Self, NoEndpoint> {
-        let (host, port) = text.rsplit_once(':').ok_or(NoEndpoint)?;
-        let host = host.trim_matches(['[', ']']);
-        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:%".contains(&byte);
-        if !(1..=HOST_BYTES_MAX).contains(&host.len()) || !host.bytes().all(is_name) {
-            return Err(NoEndpoint);
-        }
-        Ok(Self {
-            host: host.to_owned(),
-            port: port.parse().map_err(|_| NoEndpoint)?,
-        })
-    }
-}
-
-impl From<SocketAddr> for Endpoint {
-    fn from(address: SocketAddr) -> Self {
-        Self {
-            host: address.ip().to_string(),
-            port: address.port(),
-        }
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
-        }
-    }
-}
 
 /// The names that were asked for.
 pub(super) struct Names {
@@ -142,38 +93,6 @@ fn store_lookup(
             // The control thread takes this lock, and must not wait for the log.
             drop(names);
             tracing::warn!(%error, "cannot resolve {host}; retrying");
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Endpoint, NoEndpoint};
-
-    #[test]
-    fn endpoints_are_hosts_with_ports() {
-        for text in [
-            "cache-0.cache.svc.:1",
-            "10.0.0.1:16379",
-            "[::1]:7",
-            "my_node:65535",
-        ] {
-            assert_eq!(
-                text.parse::<Endpoint>().map(|one| one.to_string()),
-                Ok(text.into())
-            );
-        }
-        for text in [
-            "",
-            "host",
-            ":1",
-            "host:",
-            "host:65536",
-            "a b:1",
-            "tcp://host:1",
-            "a\n:1",
-        ] {
-            assert_eq!(text.parse::<Endpoint>(), Err(NoEndpoint), "{text}");
         }
     }
 }

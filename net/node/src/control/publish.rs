@@ -9,15 +9,16 @@ use fulmar_cluster::{NodeId, Time, Topology};
 use fulmar_protocol::command::Publication;
 use fulmar_shard::Bug;
 
-use super::operator_requests::AdminStatus;
 use super::tasks::Task;
 use super::{Control, readiness as waiting};
-use crate::admin::sentinel::Instance;
-use crate::admin::{ClusterStatus, ClusterView, MemberPorts, MemberView};
+use crate::cluster::map::endpoint::{MemberPorts, MemberView};
+use crate::cluster::map::sentinel::Instance;
+use crate::cluster::map::view::{ClusterStatus, ClusterView};
+use crate::cluster::operator_requests::AdminStatus;
+use crate::cluster::serving::Serving;
+use crate::cluster::view::View;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::process::Process;
-use crate::process::serving::Serving;
-use crate::process::view::View;
 
 /// After this time clients are sent to a new owner even if it has not shown that it has the topology.
 pub(super) const INFORM_MS_MAX: u64 = 500;

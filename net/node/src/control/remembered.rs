@@ -11,7 +11,7 @@ use std::fmt::Write;
 use fulmar_cluster::NodeId;
 use fulmar_cluster::membership::Identity;
 
-use super::names::Endpoint;
+use crate::config::endpoint::Endpoint;
 
 /// Each member's address, and its announced host if that is another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use fulmar_cluster::{Member, RangeSet, Time, Topology};
 use fulmar_shard::snapshot::Occasion;
 
 use super::Control;
-use super::shard_work::Work;
+use crate::cluster::board::Work;
 
 #[derive(Default)]
 pub(super) struct Restart {

@@ -9,8 +9,8 @@ use fulmar_cluster::replication::Unsaved;
 use fulmar_cluster::{Copies, Member, NodeId, Range, Time, Topology};
 
 use super::Control;
-use super::shard_work::{Outcome, Work};
-use crate::process::locks::lock;
+use crate::cluster::board::{Outcome, Work};
+use crate::locks::lock;
 use crate::shards::token::Tokens;
 
 /// A task that takes this long is waiting for a long command or script.

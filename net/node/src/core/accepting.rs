@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 
 use super::arrivals::Arrival;
 use super::{Core, close};
-use crate::admin::ClientAddress;
-use crate::connection::service::Service;
-use crate::connection::tls::Purpose;
+use crate::client::service::Service;
 use crate::connection::{Connection, Encryption, Refusal};
+use crate::host::socket::ClientAddress;
 use crate::host::{Backend, Completion, ConnectionId, Socket};
+use crate::tls::Purpose;
 
 /// A client that connects to a full server and sends nothing for this long is refused like others. Some
 /// clients wait for a message before they send one.

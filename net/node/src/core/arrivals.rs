@@ -2,8 +2,8 @@
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+use crate::client::service::Service;
 use crate::connection::Connection;
-use crate::connection::service::Service;
 use crate::host::Socket;
 
 /// The most connections that wait for one core.

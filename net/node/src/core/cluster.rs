@@ -5,15 +5,15 @@ use fulmar_protocol::node::Goodbye;
 
 use super::Core;
 use super::connecting::Dialled;
-use crate::connection::service::Service;
-use crate::connection::tls::Purpose;
+use crate::client::service::Service;
 use crate::connection::{Connection, Encryption, Progress};
+use crate::dispatch::waits::Wake;
 use crate::forward::forwards::Target;
 use crate::host::{Backend, ConnectionId, Socket};
 use crate::link::links::{LinkAction, Remote};
-use crate::process::locks::lock;
+use crate::locks::lock;
 use crate::request::jobs::news::offer_news;
-use crate::shards::dispatch::waits::Wake;
+use crate::tls::Purpose;
 
 /// The most connections of nodes that are not authenticated, for each core of this node; others are refused.
 const UNAUTHENTICATED_MAX: usize = 64;

@@ -1,6 +1,7 @@
 //! The shutdown of a core: clients get the replies to their commands, then it stops.
 
-use super::{Core, Service};
+use super::Core;
+use crate::client::service::Service;
 use crate::host::Backend;
 
 /// The ticks for which a shutdown waits until clients have read their replies.

@@ -1,13 +1,13 @@
 //! Work for other cores: batches of commands, and doorbells.
 
 use super::Core;
-use crate::connection::replies::Replies;
-use crate::connection::segment::Segment;
+use crate::dispatch::HeldReply;
 use crate::forward::forwards::{Destination, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::try_again;
-use crate::shards::dispatch::HeldReply;
 use crate::shards::message::{Answer, Batch, Message};
+use crate::wire::replies::Replies;
+use crate::wire::segment::Segment;
 
 /// The most batches of other cores that are executed at a time.
 const BATCHES_AT_A_TIME: usize = 16;

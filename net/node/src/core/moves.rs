@@ -4,10 +4,10 @@
 
 use super::Core;
 use super::arrivals::Arrival;
-use crate::connection::service::Service;
+use crate::client::service::Service;
 use crate::connection::{Connection, Progress};
 use crate::host::{Backend, ConnectionId};
-use crate::process::CoreHandle;
+use crate::process::core_handle::CoreHandle;
 use crate::session::affinity::READS_MIN;
 
 /// The most connections that one core moves per tick, for each of the two reasons.

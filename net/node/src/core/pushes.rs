@@ -1,9 +1,9 @@
-//! Serves the connections for which another one has left a notice: a message (see `crate::push::pushes`), or an element.
+//! Serves the connections for which another one has left a notice: a message (see `crate::client::pushes`), or an element.
 
 use super::Core;
+use crate::client::pushes::Notice;
 use crate::connection::Progress;
 use crate::host::{Backend, ConnectionId};
-use crate::push::pushes::Notice;
 
 impl<B: Backend> Core<'_, B> {
     pub(super) fn deliver_pushes(&mut self) {

@@ -16,7 +16,7 @@ pub(crate) mod state;
 use super::moves::MOVES_PER_TICK;
 use super::{Core, TICK_MS};
 use crate::host::Backend;
-use crate::process::CoreHandle;
+use crate::process::core_handle::CoreHandle;
 
 /// Connections don't move between cores whose loads differ by less than this, in thousandths of the time.
 const UNEVEN: u32 = 300;

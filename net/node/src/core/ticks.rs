@@ -1,9 +1,10 @@
 //! Work that a core does ten times a second.
 
 use super::{Core, TICK_MS};
+use crate::cluster::serving::Serving;
 use crate::host::{Backend, Operation};
-use crate::process::locks::lock;
-use crate::process::serving::Serving;
+use crate::locks::lock;
+use crate::report::collect::totals;
 use crate::request::jobs::news::repeat_listening;
 
 /// A tick comes at most this much earlier than usual.
@@ -26,7 +27,8 @@ impl<B: Backend> Core<'_, B> {
         self.tick_waits();
         if self.index == 0 {
             (self.process.snapshots).tick(&self.process.budget, self.dispatcher.now());
-            lock(&self.process.history).tick(self.process, self.dispatcher.now().unix_ms);
+            let unix_ms = self.dispatcher.now().unix_ms;
+            lock(&self.process.history).tick(unix_ms, || totals(self.process, unix_ms));
             let cluster = self.process.cluster.as_ref();
             let is_informed = cluster.is_none_or(|one| one.serving() == Serving::Everything);
             self.process.tracking.catch_up(is_informed);

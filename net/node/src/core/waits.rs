@@ -4,8 +4,8 @@ use fulmar_shard::Balancer;
 
 use super::Core;
 use crate::connection::Progress;
+use crate::dispatch::waits::Wake;
 use crate::host::{Backend, Operation};
-use crate::shards::dispatch::waits::Wake;
 
 impl<B: Backend> Core<'_, B> {
     /// To be called at the end of a turn.

@@ -27,14 +27,14 @@ use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{Budget, Bug};
 
+use super::frames::FrameOf;
 use super::short_replies::ShortReplies;
-use crate::admin::MapPorts;
-use crate::connection::output::ReplyId;
+use crate::cluster::map::endpoint::MapPorts;
 use crate::host::ConnectionId;
 use crate::link::links::Ended;
-use crate::request::pending::Pending;
-use crate::shards::dispatch::FrameOf;
-use crate::shards::message::ReplyForm;
+use crate::wire::form::ReplyForm;
+use crate::wire::output::ReplyId;
+use crate::wire::pending::Pending;
 
 /// The most forwarded commands of one core at the same time.
 pub(crate) const FORWARDS_MAX: usize = 1 << 16;
@@ -893,8 +893,8 @@ mod tests {
     };
     use crate::host::ConnectionId;
     use crate::link::links::{Ended, LinkName, Remote};
-    use crate::request::pending::Pending;
-    use crate::shards::message::ReplyForm;
+    use crate::wire::form::ReplyForm;
+    use crate::wire::pending::Pending;
 
     const NODE: NodeId = NodeId(1);
 

@@ -18,8 +18,8 @@ use fulmar_shard::Bug;
 use self::merge::{Whole, encode, says_not_executed};
 use super::forwards::{FORWARD_MS_MAX, Failure, Reply};
 use super::transaction_codec::{decode_transaction, encode_transaction};
-use crate::process::view::{Owner, View};
-use crate::request::pending::Pending;
+use crate::cluster::view::{Owner, View};
+use crate::wire::pending::Pending;
 
 /// Parts that came back are sent again after this time, or earlier if the topology changes.
 const RETRY_MS: u64 = 20;

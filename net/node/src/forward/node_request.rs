@@ -3,7 +3,7 @@
 use fulmar_cluster::Epoch;
 use fulmar_protocol::node::{AS_WAITER, AWAIT};
 
-use crate::request::pending::Pending;
+use crate::wire::pending::Pending;
 
 const NEWS: &[u8] = b"NEWS";
 const OVERVIEW: &[u8] = b"SURVEY";

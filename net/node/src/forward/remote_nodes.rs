@@ -22,15 +22,14 @@ use super::frames as command;
 use super::hot_copies::{HotCopies, SentRead};
 use super::patience::Patience;
 use super::short_replies::ShortReplies;
-use crate::SILENT_MS_MAX;
+use crate::cluster::serving::Serving;
+use crate::cluster::shared::Shared;
+use crate::cluster::view::{CachedView, Owner, View};
 use crate::host::{ConnectionId, Delivery};
 use crate::link::greeting::LocalNode;
-use crate::link::links::{BUSY_MS_MAX, Ended, LinkAction, LinkName, Links, Remote};
+use crate::link::links::{BUSY_MS_MAX, Ended, LinkAction, LinkName, Links, Remote, SILENT_MS_MAX};
 use crate::link::relays::Relays;
 use crate::link::replicate::{Broken, replicate};
-use crate::process::cluster::Shared;
-use crate::process::serving::Serving;
-use crate::process::view::{CachedView, Owner, View};
 
 /// The other nodes, as one core sees them.
 pub(crate) struct RemoteNodes<'n> {
@@ -764,16 +763,16 @@ mod tests {
     use fulmar_protocol::resp::RespVersion;
 
     use super::RemoteNodes;
-    use crate::admin::{MemberPorts, MemberView};
+    use crate::cluster::map::endpoint::{MemberPorts, MemberView};
+    use crate::cluster::route::tests::view;
+    use crate::cluster::shared::Shared;
     use crate::config::cluster::{ClusterConfig, Minority};
     use crate::forward::forwards::{Destination, Forward, Target};
     use crate::forward::hot_copies::SentRead;
     use crate::host::ConnectionId;
     use crate::link::links::{LinkName, Remote};
-    use crate::process::cluster::Shared;
-    use crate::request::pending::Pending;
-    use crate::request::place::route::tests::view;
-    use crate::shards::message::ReplyForm;
+    use crate::wire::form::ReplyForm;
+    use crate::wire::pending::Pending;
 
     const OTHER: NodeId = NodeId(2);
 

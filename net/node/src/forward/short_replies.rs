@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use super::forwards::{Destination, Target};
-use crate::connection::output::ReplyId;
 use crate::host::ConnectionId;
-use crate::shards::message::ReplyForm;
+use crate::wire::form::ReplyForm;
+use crate::wire::output::ReplyId;
 
 /// The most bytes of all of them.
 const BYTES_MAX: usize = 64 * 1_024;

@@ -3,7 +3,7 @@
 
 use fulmar_protocol::node::ARGUMENTS_MAX;
 
-use crate::request::pending::Pending;
+use crate::wire::pending::Pending;
 
 const NAME: &[u8] = b"EXEC";
 

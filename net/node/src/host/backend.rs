@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 
 use super::operation::{ConnectionId, Operation, UserData};
 use super::socket::{Descriptor, Socket};
-use crate::connection::replies::Replies;
+use crate::wire::replies::Replies;
 
 /// The operations that are timers.
 pub const TIMERS: [Operation; 4] = [

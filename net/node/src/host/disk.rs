@@ -10,7 +10,7 @@ pub trait Disk: Send {
     fn event(&self) -> Descriptor;
 
     /// Requests to write a state. It replaces one that is still waiting.
-    fn persist(&self, ticket: u64, state: Vec<u8>);
+    fn persist(&self, serial: u64, state: Vec<u8>);
 
     /// Requests to write where the other members are. These are only hints, so it is tried once.
     fn remember(&self, members: String);
@@ -22,8 +22,8 @@ pub trait Disk: Send {
 /// The results of a [`Disk`].
 #[derive(Debug, Default)]
 pub struct Written {
-    /// The newest ticket whose state is on the disk. Earlier states are obsolete.
-    pub ticket: Option<u64>,
+    /// The newest serial whose state is on the disk. Earlier states are obsolete.
+    pub serial: Option<u64>,
     /// Why a state could not be written. It is reported once, until a write succeeds.
     pub error: Option<io::Error>,
 }

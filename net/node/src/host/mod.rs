@@ -12,20 +12,19 @@ pub(crate) mod clock;
 mod disk;
 mod operation;
 mod snapshot_files;
-mod socket;
+pub(crate) mod socket;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-pub use fulmar_shard::snapshot::{ReadAt, read_id};
-
 pub use self::backend::{Backend, BufferId, Completion, TIMERS, failure, timer_index};
 pub use self::disk::{Disk, Written};
 pub use self::operation::{ConnectionId, Operation, UserData};
 pub use self::snapshot_files::{NewSnapshot, SnapshotFiles, kept_names};
 pub use self::socket::{DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
+pub use fulmar_shard::snapshot::{ReadAt, read_id};
 
 /// What all cores of a node share of their surroundings.
 pub trait Host: Clocks + Files + SnapshotFiles + Addresses + Machine + Send + Sync {

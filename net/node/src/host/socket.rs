@@ -1,9 +1,9 @@
 //! Sockets. Each is closed when it is dropped. No call blocks.
 
+use std::fmt;
 use std::io::IoSliceMut;
 use std::net::SocketAddr;
-
-use crate::admin::ClientAddress;
+use std::sync::Arc;
 
 /// The number by which a [`Backend`](crate::host::Backend) knows a socket or an event.
 pub type Descriptor = i32;
@@ -65,4 +65,28 @@ pub trait DatagramSocket: Send {
 
     /// Sends a datagram, which may be lost.
     fn send_to(&self, datagram: &[u8], to: SocketAddr);
+}
+
+/// The two ends of a client's connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClientAddress {
+    /// Over TCP.
+    Tcp {
+        /// The client's address.
+        remote: SocketAddr,
+        /// The address it connected to.
+        local: SocketAddr,
+    },
+    /// Over the Unix socket with this path.
+    Unix(Arc<str>),
+}
+
+impl fmt::Display for ClientAddress {
+    /// The client's end, as in CLIENT LIST.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp { remote, .. } => write!(f, "{remote}"),
+            Self::Unix(path) => write!(f, "{path}:0"),
+        }
+    }
 }

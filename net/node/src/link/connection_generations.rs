@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::NodeId;
 
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// The number of connections that each core of other nodes has made, for cores that have one now.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use fulmar_cluster::{NodeId, ShardIndex};
 
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// A core, a node that it reaches indirectly, and the node between them.
 type Detour = (ShardIndex, NodeId, NodeId);

@@ -11,12 +11,12 @@ use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_engine::Database;
 use fulmar_protocol::command::Argv;
 
-use super::pushes::{Push, Pushes};
-use crate::connection::segment::Shared;
+use crate::client::pushes::{Push, Pushes};
+use crate::client::registry::Registration;
 use crate::host::Clocks;
-use crate::process::locks::lock;
-use crate::session::clients::Registration;
+use crate::locks::lock;
 use crate::users::secrets::hide_secrets;
+use crate::wire::segment::Shared;
 
 /// The clients that use MONITOR.
 #[derive(Default)]

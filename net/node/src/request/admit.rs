@@ -4,10 +4,12 @@ use fulmar_commands::table::{CommandId, CommandSpec, Flags, Group, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 
-use super::{Attempt, Client, Context, Event, Origin, Request};
+use super::{Client, Context, Origin, Request};
 use crate::admin::info_view::InfoView;
-use crate::admin::{ClientState, is_queued, permit};
-use crate::shards::dispatch::Dispatcher;
+use crate::admin::{is_queued, permit};
+use crate::client::state::ClientState;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::{Attempt, Event};
 
 impl Client {
     #[cold]

@@ -10,14 +10,17 @@ use fulmar_shard::{Outcome, ShardSet};
 
 use super::jobs::news::{News, news_of};
 use super::jobs::sleep::Sleep;
-use super::pending::Pending;
-use super::{Attempt, Client, Context, Request};
+use super::{Client, Context, Request};
 use crate::admin::info_view::InfoView;
-use crate::admin::{ClientState, Endpoint, execute_connection, reply_version};
-use crate::session::clients::Registration;
-use crate::shards::dispatch::{Dispatcher, with_sink};
-use crate::shards::message::ReplyForm;
+use crate::admin::{execute_connection, reply_version};
+use crate::client::registry::Registration;
+use crate::client::state::ClientState;
+use crate::cluster::map::endpoint::Endpoint;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Attempt;
 use crate::shards::token::Tokens;
+use crate::wire::form::{ReplyForm, with_sink};
+use crate::wire::pending::Pending;
 
 impl Client {
     /// The shards that the command needs must be held.

@@ -10,17 +10,23 @@ use fulmar_commands::table::CommandId;
 use fulmar_shard::{Now, Waiter};
 
 use super::jobs::news::News;
-use super::place::ClientMode;
 use super::submit::Waiting;
 use super::writes::Writes;
-use super::{Attempt, Context, Stage};
+use super::{Context, Stage};
+use crate::admin::authenticate_by_certificate;
 use crate::admin::info_view::InfoView;
-use crate::admin::{ClientAddress, ClientState, Endpoint, Tracking, authenticate_by_certificate};
-use crate::connection::output::Output;
-use crate::connection::service::Service;
+use crate::client::registry::{Entry, Registration};
+use crate::client::service::Service;
+use crate::client::state::ClientState;
+use crate::client::tracking::Tracking;
+use crate::cluster::map::endpoint::Endpoint;
+use crate::cluster::route::ClientMode;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Attempt;
 use crate::host::Socket;
-use crate::session::clients::{Entry, Registration};
-use crate::shards::dispatch::{Dispatcher, Holding};
+use crate::host::socket::ClientAddress;
+use crate::process::transit::Holding;
+use crate::wire::output::Output;
 
 /// Where requests come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,15 +5,15 @@ use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
 use fulmar_shard::{ShardMask, ValueSink};
 
-use super::{Attempt, Event};
-use crate::connection::output::Output;
-use crate::connection::replies::Replies;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::{Destination, Target};
 use crate::host::ConnectionId;
 use crate::script::Contender;
-use crate::shards::dispatch::{Dispatcher, with_sink};
-use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
+use crate::wire::form::{ReplyForm, with_sink};
+use crate::wire::output::Output;
+use crate::wire::replies::Replies;
 
 /// A connection's place on its core.
 pub(crate) struct Context<'c, 'n> {

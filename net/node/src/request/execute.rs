@@ -13,11 +13,13 @@ use super::jobs::long_reply::LongReply;
 use super::jobs::news::sets_key_events;
 use super::jobs::slices::Slices;
 use super::place::scan_part;
-use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
+use super::{Client, Context, Origin, Request};
+use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::{Call, Dispatcher, Sender};
+use crate::process::transit::Holding;
 use crate::script::Permit;
-use crate::shards::dispatch::{Call, Dispatcher, Holding, Sender};
-use crate::shards::message::ReplyForm;
 use crate::shards::token::Tokens;
+use crate::wire::form::ReplyForm;
 
 impl Client {
     #[inline(always)]

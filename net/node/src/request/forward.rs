@@ -6,18 +6,22 @@ use fulmar_cluster::{NodeId, Range};
 use fulmar_commands::acl::User;
 use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
 use fulmar_shard::{Access, Outcome};
 
-use super::pending::Pending;
-use super::{Attempt, Client, Context, Event, Halt, Origin, Request};
-use crate::connection::output::Output;
-use crate::connection::replies::Replies;
-use crate::connection::translate::append_reply;
+use super::{Client, Context, Origin, Request};
+use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
 use crate::forward::hot_copies::may_be_copied;
-use crate::shards::dispatch::{Dispatcher, Holding, PENDING_REPLIES_MAX, with_sink};
+use crate::process::transit::Holding;
 use crate::shards::message;
 use crate::shards::token::Tokens;
+use crate::wire::form::with_sink;
+use crate::wire::output::Output;
+use crate::wire::pending::Pending;
+use crate::wire::replies::Replies;
+use crate::wire::translate::append_reply;
 
 impl Client {
     /// Reserves the place of the reply, and sends the command. A read of a hot key is answered from a copy here, if
@@ -51,7 +55,7 @@ impl Client {
         }
         let copy = match spec.scope {
             Scope::Script => context.dispatcher.scripts.portable(spec, args),
-            _ => Pending::unstaged(request, context)?,
+            _ => request.unstaged(context)?,
         };
         self.note_foreign_keys(spec, args, false);
         let destination = Destination {
@@ -193,7 +197,8 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
             if replies.is_empty()
                 && !matches!(
                     form,
-                    message::ReplyForm::Silent | message::ReplyForm::Memcached(_)
+                    crate::wire::form::ReplyForm::Silent
+                        | crate::wire::form::ReplyForm::Memcached(_)
                 ) =>
         {
             Returned::Detached
@@ -201,5 +206,35 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         Ok(replies) => Returned::Done(replies),
         Err(_) if is_split => Returned::Failed(Failure::NotExecuted),
         Err(_) => Returned::NotNow,
+    }
+}
+
+impl Request<'_, '_> {
+    /// Copies the arguments for another node. Streamed values are taken out of their shards.
+    pub(super) fn unstaged(&mut self, context: &mut Context<'_, '_>) -> Attempt<Pending> {
+        let Argv { args, staged } = self.argv;
+        if staged.is_empty() {
+            return Ok(Pending::of(args));
+        }
+        if self.chains.iter().any(Option::is_none) {
+            return Err(CommandError::OutOfMemory.into());
+        }
+        context.take(&self.chains.iter().flatten().map(|one| one.shard).collect())?;
+        let (mut bytes, mut ends) = (Vec::with_capacity(self.bytes_count()), Vec::new());
+        let mut values = staged
+            .iter()
+            .zip(self.chains.drain(..).flatten())
+            .peekable();
+        for (position, arg) in args.iter().enumerate() {
+            match values.next_if(|(one, _)| one.position == position) {
+                Some((_, value)) => context
+                    .tokens
+                    .shard(value.shard)
+                    .unstage_to(value, &mut bytes),
+                None => bytes.extend_from_slice(arg),
+            }
+            ends.push(bytes.len());
+        }
+        Ok(Pending::joined(bytes, ends))
     }
 }

@@ -1,9 +1,10 @@
 //! The rest of a request that takes more than one step.
 
-use super::{Attempt, Client, Context};
+use super::{Client, Context};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Attempt;
 use crate::forward::forwards::Reply;
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::message::ReplyForm;
+use crate::wire::form::ReplyForm;
 
 /// Unfinished work that has a reply to make. A client has at most one job, and its later commands wait for it.
 pub(crate) trait Job: Send {

@@ -21,7 +21,6 @@ mod forward;
 mod job;
 pub(crate) mod jobs;
 mod paced;
-pub(crate) mod pending;
 pub(crate) mod place;
 mod queue;
 mod script;
@@ -34,7 +33,6 @@ use fulmar_commands::table::{CommandId, CommandSpec, lookup};
 use fulmar_engine::Key;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
-use fulmar_protocol::node::ForwardStatus;
 use fulmar_shard::StagedChain;
 
 pub(crate) use self::client::{Client, Origin};
@@ -42,10 +40,10 @@ pub(crate) use self::context::Context;
 pub(crate) use self::forward::{Returned, execute_returned, try_again};
 pub(crate) use self::job::{Job, Stage};
 use self::place::Place;
-pub(crate) use self::queue::Rights;
 pub(crate) use self::script::{Ended, resume_script};
 use crate::admin::is_queued;
-use crate::shards::message::ReplyForm;
+use crate::dispatch::halt::Attempt;
+use crate::wire::form::ReplyForm;
 
 /// A command on its way.
 pub(crate) struct Request<'a, 'c> {
@@ -99,51 +97,6 @@ impl<'a, 'c> Request<'a, 'c> {
             .map(|arg| arg.len())
             .chain(staged.iter().map(|staged| staged.bytes_count))
             .sum()
-    }
-}
-
-/// What a request waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
-    /// The next turn, in which a token may be free. A long script ends the wait with BUSY.
-    Turn,
-    /// The next turn as well, since it has taken one of several steps.
-    Step,
-    /// A reply of another core or node, which has its own deadline, or a replica's acknowledgement.
-    Reply,
-    /// An element for its waiter, until its timeout.
-    Element,
-    /// The next tick, until a pause or a sleep is over.
-    Tick,
-    /// Memory that other clients hold, for some seconds.
-    Memory,
-    /// Replicas that lag, as long as they take data.
-    Replicas,
-    /// A change in the cluster, as long as the client's patience lasts.
-    Cluster,
-}
-
-/// Why a request is not done.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Halt {
-    Wait(Event),
-    /// It is not executed, and this is its reply.
-    Refuse(CommandError),
-    /// It goes back to the node that has sent it.
-    Return(ForwardStatus),
-}
-
-pub(crate) type Attempt<T = ()> = Result<T, Halt>;
-
-impl From<Event> for Halt {
-    fn from(event: Event) -> Self {
-        Self::Wait(event)
-    }
-}
-
-impl From<CommandError> for Halt {
-    fn from(error: CommandError) -> Self {
-        Self::Refuse(error)
     }
 }
 

@@ -3,9 +3,11 @@
 use fulmar_cluster::{Range, ShardIndex};
 use fulmar_commands::table::{CommandId, CommandSpec};
 
-use super::{Attempt, Client, Context, Event, Origin, Request};
-use crate::shards::dispatch::{HeldReply, LargeWrites};
-use crate::shards::message::ReplyForm;
+use super::{Client, Context, Origin, Request};
+use crate::dispatch::HeldReply;
+use crate::dispatch::halt::{Attempt, Event};
+use crate::shards::message::LargeWrites;
+use crate::wire::form::ReplyForm;
 
 impl Client {
     /// Like [`execute`](Self::execute), for a request that may write in a cluster.

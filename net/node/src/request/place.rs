@@ -1,7 +1,5 @@
 //! Decides which node executes a request: this one, another, or several. Some clients are redirected instead.
 
-pub(crate) mod route;
-
 use fulmar_cluster::{NodeId, Range, Slot};
 use fulmar_commands::scan_cursor;
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
@@ -9,14 +7,14 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::node::ForwardStatus;
 use fulmar_shard::{Bug, ScanPart};
 
-pub(crate) use self::route::ClientMode;
-use self::route::{ClusterRoute, route_in_cluster};
-use super::{Attempt, Client, Event, Halt, Origin, Request};
+use super::{Client, Origin, Request};
+use crate::cluster::route::{ClientMode, ClusterRoute, route_in_cluster};
+use crate::cluster::serving::Serving;
+use crate::cluster::view::{Owner, View};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::Redirection;
 use crate::forward::remote_nodes::RemoteNodes;
-use crate::process::serving::Serving;
-use crate::process::view::{Owner, View};
-use crate::shards::dispatch::Dispatcher;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {

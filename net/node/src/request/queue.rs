@@ -9,13 +9,16 @@ use fulmar_shard::{Bug, Now, Outcome, ShardSet, ValueSink};
 use super::admit::permit_queued;
 use super::answer::answer_on_node;
 use super::jobs::news::News;
-use super::{Attempt, Client, Context, Request};
-use crate::admin::ClientState;
-use crate::connection::replies::Replies;
-use crate::session::clients::Registration;
-use crate::shards::dispatch::{Dispatcher, Holding, RestOfQueue, with_sink};
-use crate::shards::held_shards::HeldShards;
-use crate::shards::message::ReplyForm;
+use super::{Client, Context, Request};
+use crate::client::registry::Registration;
+use crate::client::state::ClientState;
+use crate::dispatch::halt::Attempt;
+use crate::dispatch::held_shards::HeldShards;
+use crate::dispatch::long_scripts::Rights;
+use crate::dispatch::{Dispatcher, RestOfQueue};
+use crate::process::transit::Holding;
+use crate::wire::form::{ReplyForm, with_sink};
+use crate::wire::replies::Replies;
 
 impl Client {
     #[cold]
@@ -124,16 +127,6 @@ pub(super) fn continue_queue<'n>(
         counts_errors: matches!(form, ReplyForm::Resp(_)),
     };
     rest.transaction.execute(shards, now, &mut replay, sink);
-}
-
-/// Whether it is known that the client may still execute the commands of a queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rights {
-    Unchecked,
-    /// It is this node's part of a queue that was divided.
-    CheckedOnData,
-    /// By another node.
-    Checked,
 }
 
 /// What a queue needs of its client and the node.

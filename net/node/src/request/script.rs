@@ -5,13 +5,14 @@ use std::time::Duration;
 use fulmar_commands::table::CommandId;
 use fulmar_shard::ShardMask;
 
-use super::pending::Pending;
 use super::queue::continue_queue;
 use super::{Client, Context};
-use crate::connection::replies::Replies;
-use crate::script::Suspended;
-use crate::shards::dispatch::{Dispatcher, LargeWrites, LongScript, ScriptOrigin, with_sink};
-use crate::shards::message::ReplyForm;
+use crate::dispatch::script::suspended::Suspended;
+use crate::dispatch::{Dispatcher, LongScript, ScriptOrigin};
+use crate::shards::message::LargeWrites;
+use crate::wire::form::{ReplyForm, with_sink};
+use crate::wire::pending::Pending;
+use crate::wire::replies::Replies;
 
 /// A step that Lua can't interrupt, such as growing a large table, delays the core's clients. After one of this length a
 /// script rests, so that such steps delay far less than 1 % of their requests. One that holds shards must hurry instead.

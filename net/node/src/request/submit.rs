@@ -6,11 +6,12 @@ use fulmar_protocol::command::Argv;
 use fulmar_shard::StagedChain;
 
 use super::jobs::retry::Retry;
-use super::pending::Pending;
-use super::{Attempt, Client, Context, Event, Halt, Job, Request, Stage};
+use super::{Client, Context, Job, Request, Stage};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::Reply;
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::message::ReplyForm;
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 /// The one job for which a client waits.
 pub(super) struct Waiting {

@@ -5,8 +5,9 @@
 
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
 
-use super::{Attempt, Client, Context, Event};
-use crate::connection::output::Output;
+use super::{Client, Context};
+use crate::dispatch::halt::{Attempt, Event};
+use crate::wire::output::Output;
 
 /// The most keys that were read at other nodes and have no reply yet; further commands wait.
 const FOREIGN_KEYS_MAX: usize = 1_024;

@@ -8,8 +8,8 @@ use fulmar_cluster::{Epoch, Range, RangeSet};
 use fulmar_commands::table::{CommandId, CommandSpec, Scope};
 
 use super::{Client, Request};
-use crate::process::view::{Owner, View};
-use crate::shards::dispatch::Dispatcher;
+use crate::cluster::view::{Owner, View};
+use crate::dispatch::Dispatcher;
 
 /// The writes of one connection.
 #[derive(Clone, Debug)]
@@ -159,8 +159,8 @@ mod tests {
     use fulmar_cluster::{ClusterId, Epoch, Incarnation, Member, NodeId, Range, Topology, Zone};
 
     use super::{RangeSet, Writes};
-    use crate::process::view::View;
-    use crate::process::view::tests::{view_behind, view_of};
+    use crate::cluster::view::View;
+    use crate::cluster::view::tests::{view_behind, view_of};
 
     /// Views of epochs 1, 2, ...; in each the primaries of some ranges have died.
     fn views(died: &[&[u16]]) -> Vec<View> {

@@ -8,11 +8,11 @@ use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, DigestMap, declares_all_keys};
 
 use super::libraries::Libraries;
-use super::priority::Tickets;
+use super::priority::Ranks;
 use super::roaming::Roaming;
 use super::watchdog::Watchdog;
 use crate::config::Config;
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// A script's own memory is at most this fraction of the node's limit at the start, and no more than this.
 const SCRIPT_DIVISOR: u64 = 4;
@@ -32,7 +32,7 @@ pub(crate) struct Scripts {
     pub(super) library_changes: AtomicU64,
     pub(crate) watchdog: Watchdog,
     pub(crate) roaming: Roaming,
-    pub(super) tickets: Tickets,
+    pub(super) ranks: Ranks,
     pub(super) script_bytes_max: usize,
 }
 
@@ -65,13 +65,13 @@ impl Scripts {
         let bytes_max = SCRIPT_BYTES_MAX.min(config.memory_bytes_max / SCRIPT_DIVISOR);
         Self {
             script_bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
-            tickets: Tickets::new(config.shards),
+            ranks: Ranks::new(config.shards),
             ..Self::default()
         }
     }
 
     /// The text of a cached script.
-    pub(super) fn text(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
+    pub(crate) fn text(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
         let digest = Digest::parse(digest)?;
         let known = lock(&self.known);
         known.texts.get(&digest).map(|text| Arc::clone(&text.bytes))

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use fulmar_commands::Route;
-use fulmar_commands::server::ScriptCommand;
+use fulmar_commands::server::{ScriptCommand, parse_eval};
 use fulmar_commands::table::CommandSpec;
 use fulmar_protocol::command::{Eval, ScriptSource};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -20,8 +20,7 @@ use super::interpreters::{Interpreters, Pooled};
 use super::libraries::Libraries;
 use super::priority::Priority;
 use crate::host::Host;
-use crate::request::pending::Pending;
-use fulmar_commands::server::parse_eval;
+use crate::wire::pending::Pending;
 
 /// The most CPU time for compiling a script, while its core serves nobody. That is enough for megabytes, but Lua's
 /// parser takes quadratic time for some texts.
@@ -29,15 +28,15 @@ const COMPILE_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// A core's access to scripts.
 pub(crate) struct CoreScripts<'n> {
-    pub(super) shared: &'n Scripts,
-    pub(super) host: &'n dyn Host,
+    pub(crate) shared: &'n Scripts,
+    pub(crate) host: &'n dyn Host,
     recent: Recent,
     /// Those of the node, after this number of changes.
     pub(super) libraries: RefCell<(u64, Arc<Libraries>)>,
     /// Those that took long, and those that needed much memory.
-    pub(super) long: History,
-    pub(super) large: History,
-    pub(super) interpreters: Interpreters,
+    pub(crate) long: History,
+    pub(crate) large: History,
+    pub(crate) interpreters: Interpreters,
     pub(crate) priority: Priority<'n>,
 }
 
@@ -51,13 +50,13 @@ impl<'n> CoreScripts<'n> {
             long: History::default(),
             large: History::default(),
             interpreters: Interpreters::default(),
-            priority: Priority::new(&shared.tickets),
+            priority: Priority::new(&shared.ranks),
         }
     }
 
     /// The identity of a command's script; `None` if its digest or its function is unknown.
     #[inline]
-    pub(super) fn identify(&self, eval: &Eval<'_>) -> Option<Identity> {
+    pub(crate) fn identify(&self, eval: &Eval<'_>) -> Option<Identity> {
         if eval.source == ScriptSource::Function {
             let digest = self.libraries().function(eval.script)?.1.digest;
             return Some(Identity {
@@ -199,7 +198,7 @@ impl<'n> CoreScripts<'n> {
     }
 
     /// The script of a command, and an interpreter that has compiled it.
-    pub(super) fn prepare(&self, eval: &Eval<'_>) -> Result<(Digest, Pooled), CommandError> {
+    pub(crate) fn prepare(&self, eval: &Eval<'_>) -> Result<(Digest, Pooled), CommandError> {
         if eval.source == ScriptSource::Function {
             return self.prepare_function(eval.script);
         }

@@ -12,7 +12,7 @@ use fulmar_script::read_library;
 
 use super::core_scripts::CoreScripts;
 use super::libraries::{Libraries, Library, Stamp, TEXTS_BYTES_MAX};
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 const TOO_LONG: CommandError = CommandError::Other("all libraries together can have at most 1 MiB");
 
@@ -36,7 +36,7 @@ impl Author {
 
 impl CoreScripts<'_> {
     /// The node's libraries. This takes no lock unless they have changed.
-    pub(super) fn libraries(&self) -> Ref<'_, Libraries> {
+    pub(crate) fn libraries(&self) -> Ref<'_, Libraries> {
         let changes = self.shared.library_changes.load(Ordering::Acquire);
         if self.libraries.borrow().0 != changes {
             self.libraries

@@ -8,18 +8,18 @@ use fulmar_script::Digest;
 const COUNT_MAX: usize = 16;
 
 #[derive(Default)]
-pub(super) struct History(RefCell<Vec<Digest>>);
+pub(crate) struct History(RefCell<Vec<Digest>>);
 
 impl History {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }
 
-    pub(super) fn has(&self, digest: Digest) -> bool {
+    pub(crate) fn has(&self, digest: Digest) -> bool {
         self.0.borrow().contains(&digest)
     }
 
-    pub(super) fn record_run(&self, digest: Digest, did_it: bool) {
+    pub(crate) fn record_run(&self, digest: Digest, did_it: bool) {
         let mut digests = self.0.borrow_mut();
         digests.retain(|&other| other != digest);
         digests.extend(did_it.then_some(digest));

@@ -14,8 +14,8 @@ const TEXT_BYTES_MAX: usize = 4_096;
 
 /// What is needed of a script before it runs.
 #[derive(Clone, Copy)]
-pub(super) struct Identity {
-    pub(super) digest: Digest,
+pub(crate) struct Identity {
+    pub(crate) digest: Digest,
     /// It uses only the keys that it declares.
     pub(super) declares_all_keys: bool,
 }

@@ -10,10 +10,10 @@ use crate::host::Host;
 
 /// The interpreters that run no script.
 #[derive(Default)]
-pub(super) struct Interpreters(RefCell<Vec<Pooled>>);
+pub(crate) struct Interpreters(RefCell<Vec<Pooled>>);
 
 /// An interpreter of this core.
-pub(super) struct Pooled {
+pub(crate) struct Pooled {
     interpreter: Box<Interpreter>,
     /// The number of SCRIPT FLUSH commands when it was created.
     flushes: u64,
@@ -41,7 +41,7 @@ impl Interpreters {
     }
 
     /// Keeps one for the next script. Its last one must have ended.
-    pub(super) fn give_back(&self, interpreter: Pooled) {
+    pub(crate) fn give_back(&self, interpreter: Pooled) {
         self.0.borrow_mut().push(interpreter);
     }
 }

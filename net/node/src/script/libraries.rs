@@ -21,14 +21,14 @@ const DELETED_MAX: usize = 1_024;
 /// When a library was changed, by the wall clock, and by which node. Later is greater.
 pub(super) type Stamp = (u64, u64);
 
-pub(super) struct Library {
+pub(crate) struct Library {
     pub(super) name: String,
-    pub(super) text: Box<[u8]>,
+    pub(crate) text: Box<[u8]>,
     pub(super) functions: Vec<Function>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Libraries {
+pub(crate) struct Libraries {
     /// `None`: deleted.
     records: BTreeMap<String, (Stamp, Option<Arc<Library>>)>,
     /// Each function's library and place there, by its name in small letters.
@@ -54,7 +54,7 @@ impl Libraries {
     }
 
     /// The library of the function with this digest.
-    pub(super) fn library_of(&self, digest: Digest) -> Option<&Arc<Library>> {
+    pub(crate) fn library_of(&self, digest: Digest) -> Option<&Arc<Library>> {
         self.iter()
             .find(|library| library.functions.iter().any(|one| one.digest == digest))
     }

@@ -1,8 +1,8 @@
 //! The order of the commands that wait for long scripts. Without it, scripts that follow or overlap each other could keep
 //! a command from ever getting its shards.
 //!
-//! Such a command draws a ticket, and shows it at its shards with each attempt. A script that is likely to be long does not
-//! start on a shard that has seen an older ticket than its own. The oldest yields to none, so there is no deadlock.
+//! Such a command draws a rank, and shows it at its shards with each attempt. A script that is likely to be long does not
+//! start on a shard that has seen a lower rank than its own. The lowest yields to none, so there is no deadlock.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,9 +13,9 @@ use fulmar_engine::Time;
 
 use crate::host::ConnectionId;
 
-const NO_TICKET: u64 = u64::MAX;
-/// A ticket ends after so many sweeps without an attempt: its command was refused or forwarded.
-/// Sweeps are counted instead of time, so that tickets outlast a stall of their core.
+const NO_RANK: u64 = u64::MAX;
+/// A rank ends after so many sweeps without an attempt: its command was refused or forwarded.
+/// Sweeps are counted instead of time, so that ranks outlast a stall of their core.
 const SWEEPS_MAX: u8 = 7;
 const SWEEP_MS: u64 = 10;
 
@@ -23,7 +23,7 @@ const SWEEP_MS: u64 = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Contender {
     Connection(ConnectionId),
-    /// A command of another node, with the ticket of its arrival. So each client behind a link has a place of its own.
+    /// A command of another node, with the rank of its arrival. So each client behind a link has a place of its own.
     Deferred(u64),
     RoamingScript,
     Snapshot,
@@ -31,16 +31,16 @@ pub(crate) enum Contender {
 
 /// What the cores share.
 #[derive(Default)]
-pub(super) struct Tickets {
+pub(super) struct Ranks {
     next: AtomicU64,
     oldest_by_shard: Box<[AtomicU64]>,
 }
 
-impl Tickets {
+impl Ranks {
     pub(super) fn new(shards_count: u16) -> Self {
         Self {
             next: AtomicU64::new(0),
-            oldest_by_shard: (0..shards_count).map(|_| NO_TICKET.into()).collect(),
+            oldest_by_shard: (0..shards_count).map(|_| NO_RANK.into()).collect(),
         }
     }
 
@@ -48,29 +48,29 @@ impl Tickets {
         self.next.fetch_add(1, Relaxed)
     }
 
-    fn withdraw(&self, ticket: u64) {
+    fn withdraw(&self, rank: u64) {
         for oldest in &self.oldest_by_shard {
-            _ = oldest.compare_exchange(ticket, NO_TICKET, Relaxed, Relaxed);
+            _ = oldest.compare_exchange(rank, NO_RANK, Relaxed, Relaxed);
         }
     }
 }
 
 /// The waiting commands of one core.
 pub(crate) struct Priority<'n> {
-    tickets: &'n Tickets,
+    ranks: &'n Ranks,
     waiting: RefCell<BTreeMap<Contender, Waiting>>,
     swept_at: Cell<Time>,
 }
 
 struct Waiting {
-    ticket: u64,
+    rank: u64,
     sweeps: u8,
 }
 
 impl<'n> Priority<'n> {
-    pub(super) fn new(tickets: &'n Tickets) -> Self {
+    pub(super) fn new(ranks: &'n Ranks) -> Self {
         Self {
-            tickets,
+            ranks,
             waiting: RefCell::default(),
             swept_at: Cell::new(Time(0)),
         }
@@ -85,10 +85,10 @@ impl<'n> Priority<'n> {
         self.waiting.borrow().contains_key(&contender)
     }
 
-    fn ticket_of(&self, contender: Contender) -> Option<u64> {
+    fn rank_of(&self, contender: Contender) -> Option<u64> {
         match contender {
-            Contender::Deferred(ticket) => Some(ticket),
-            _ => self.waiting.borrow().get(&contender).map(|one| one.ticket),
+            Contender::Deferred(rank) => Some(rank),
+            _ => self.waiting.borrow().get(&contender).map(|one| one.rank),
         }
     }
 
@@ -98,7 +98,7 @@ impl<'n> Priority<'n> {
         let own = waiting.remove(&connection);
         let deferred = Contender::Deferred(
             own.as_ref()
-                .map_or_else(|| self.tickets.draw(), |own| own.ticket),
+                .map_or_else(|| self.ranks.draw(), |own| own.rank),
         );
         waiting.extend(own.map(|own| (deferred, own)));
         deferred
@@ -110,33 +110,31 @@ impl<'n> Priority<'n> {
         contender: Contender,
         mut shards: impl Iterator<Item = ShardIndex>,
     ) -> bool {
-        let own = self.ticket_of(contender).unwrap_or(NO_TICKET);
-        shards.any(|shard| self.tickets.oldest_by_shard[shard.index()].load(Relaxed) < own)
+        let own = self.rank_of(contender).unwrap_or(NO_RANK);
+        shards.any(|shard| self.ranks.oldest_by_shard[shard.index()].load(Relaxed) < own)
     }
 
     /// To be called after each attempt in vain.
     pub(crate) fn wait(&self, contender: Contender, shards: impl Iterator<Item = ShardIndex>) {
-        let ticket = self
-            .ticket_of(contender)
-            .unwrap_or_else(|| self.tickets.draw());
+        let rank = self.rank_of(contender).unwrap_or_else(|| self.ranks.draw());
         self.waiting
             .borrow_mut()
-            .insert(contender, Waiting { ticket, sweeps: 0 });
+            .insert(contender, Waiting { rank, sweeps: 0 });
         for shard in shards {
-            let oldest = &self.tickets.oldest_by_shard[shard.index()];
-            if ticket < oldest.load(Relaxed) {
-                oldest.fetch_min(ticket, Relaxed);
+            let oldest = &self.ranks.oldest_by_shard[shard.index()];
+            if rank < oldest.load(Relaxed) {
+                oldest.fetch_min(rank, Relaxed);
             }
         }
     }
 
-    /// Ends the ticket of `contender`, if it has one.
+    /// Ends the rank of `contender`, if it has one.
     #[inline]
     pub(crate) fn leave(&self, contender: Contender) {
         if self.has_waiting()
             && let Some(own) = self.waiting.borrow_mut().remove(&contender)
         {
-            self.tickets.withdraw(own.ticket);
+            self.ranks.withdraw(own.rank);
         }
     }
 
@@ -152,7 +150,7 @@ impl<'n> Priority<'n> {
         self.waiting.borrow_mut().retain(|_, one| {
             one.sweeps += 1;
             if one.sweeps >= sweeps_max {
-                self.tickets.withdraw(one.ticket);
+                self.ranks.withdraw(one.rank);
             }
             one.sweeps < sweeps_max
         });
@@ -167,7 +165,7 @@ impl Drop for Priority<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ConnectionId, Contender, Priority, SWEEPS_MAX, ShardIndex, Tickets, Time};
+    use super::{ConnectionId, Contender, Priority, Ranks, SWEEPS_MAX, ShardIndex, Time};
 
     const FIRST: Contender = Contender::Connection(ConnectionId::new(1, 0));
     const SECOND: Contender = Contender::Connection(ConnectionId::new(2, 0));
@@ -177,9 +175,9 @@ mod tests {
     }
 
     #[test]
-    fn those_that_share_a_shard_go_in_the_order_of_their_tickets() {
-        let tickets = Tickets::new(3);
-        let [core, other] = [(); 2].map(|()| Priority::new(&tickets));
+    fn those_that_share_a_shard_go_in_the_order_of_their_ranks() {
+        let ranks = Ranks::new(3);
+        let [core, other] = [(); 2].map(|()| Priority::new(&ranks));
         core.wait(FIRST, shards(&[0, 1]));
         other.wait(SECOND, shards(&[1]));
         assert!(!core.is_behind(FIRST, shards(&[0, 1])));
@@ -196,8 +194,8 @@ mod tests {
 
     #[test]
     fn deferred_commands_keep_the_places_of_their_arrival() {
-        let tickets = Tickets::new(1);
-        let core = Priority::new(&tickets);
+        let ranks = Ranks::new(1);
+        let core = Priority::new(&ranks);
         core.wait(FIRST, shards(&[0]));
         for deferred in [core.defer(FIRST), core.defer(FIRST)] {
             core.wait(SECOND, shards(&[0]));
@@ -208,9 +206,9 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_outlasts_a_stall_but_not_its_command() {
-        let tickets = Tickets::new(1);
-        let core = Priority::new(&tickets);
+    fn a_rank_outlasts_a_stall_but_not_its_command() {
+        let ranks = Ranks::new(1);
+        let core = Priority::new(&ranks);
         core.wait(FIRST, shards(&[0]));
         for second in 1..=u64::from(SWEEPS_MAX) {
             assert!(core.is_behind(SECOND, shards(&[0])));

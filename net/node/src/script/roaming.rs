@@ -37,7 +37,7 @@ impl Drop for Permit {
 }
 
 /// Takes one more shard for the roaming script; false if it must wait.
-pub(super) fn take_shard(tokens: &mut Tokens<'_>, index: ShardIndex, now: Now) -> bool {
+pub(crate) fn take_shard(tokens: &mut Tokens<'_>, index: ShardIndex, now: Now) -> bool {
     if tokens.is_held_long(index) || tokens.is_blocked(index) || !tokens.take_soon(index) {
         return false;
     }

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, Weak};
 
 use fulmar_protocol::CommandError;
 
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 const BUSY_MS: u32 = 5_000;
 const SCRIPT_MS_MAX: u32 = 30_000;
 
-pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+pub(crate) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
 /// The long scripts of all cores.
 pub(crate) struct Watchdog {
@@ -38,7 +38,7 @@ impl Default for Watchdog {
 
 impl Watchdog {
     /// Registers a script until the result is dropped.
-    pub(super) fn register(
+    pub(crate) fn register(
         &self,
         switch: KillSwitch,
         function: Option<(Box<[u8]>, u64)>,
@@ -64,12 +64,12 @@ impl Watchdog {
     }
 
     /// Whether commands should stop waiting for a script that has run for this long.
-    pub(super) fn is_busy(&self, us: u64) -> bool {
+    pub(crate) fn is_busy(&self, us: u64) -> bool {
         exceeds(us, &self.busy_ms)
     }
 
     /// Whether a script that has run for this long must end.
-    pub(super) fn is_late(&self, us: u64) -> bool {
+    pub(crate) fn is_late(&self, us: u64) -> bool {
         exceeds(us, &self.ms_max)
     }
 
@@ -95,7 +95,7 @@ fn exceeds(us: u64, limit_ms: &AtomicU32) -> bool {
 
 /// A script either writes or is killed, whichever comes first, so that a kill leaves nothing half done.
 #[derive(Default)]
-pub(super) struct KillSwitch {
+pub(crate) struct KillSwitch {
     state: AtomicU8,
     /// Other cores can kill the script.
     is_registered: bool,
@@ -108,7 +108,7 @@ impl KillSwitch {
     const KILLED: u8 = 2;
 
     /// False if the script was killed.
-    pub(super) fn begin_write(&self) -> bool {
+    pub(crate) fn begin_write(&self) -> bool {
         if !self.is_registered {
             // This spares short scripts a locked instruction.
             self.state.store(Self::WRITES, Ordering::Relaxed);
@@ -122,7 +122,7 @@ impl KillSwitch {
         self.decide(Self::KILLED)
     }
 
-    pub(super) fn is_killed(&self) -> bool {
+    pub(crate) fn is_killed(&self) -> bool {
         self.state.load(Ordering::Relaxed) == Self::KILLED
     }
 

@@ -11,9 +11,10 @@ use super::pages;
 use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
 };
-use crate::request::{Client, Context, Halt, Origin};
-use crate::shards::dispatch::{Dispatcher, Holding};
-use crate::shards::message;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Halt;
+use crate::process::transit::Holding;
+use crate::request::{Client, Context, Origin};
 
 pub(crate) struct HttpSession {
     decoder: Decoder,
@@ -174,8 +175,10 @@ impl HttpSession {
                     let has_versions = (context.dispatcher.nodes())
                         .is_none_or(|nodes| nodes.format_level() >= FormatLevel::EFFECTS);
                     let submitted = options.with_args(&command, has_versions, |args| {
-                        let (argv, form) =
-                            (Argv { args, staged: &[] }, message::ReplyForm::Http(form));
+                        let (argv, form) = (
+                            Argv { args, staged: &[] },
+                            crate::wire::form::ReplyForm::Http(form),
+                        );
                         self.client
                             .submit_args((argv, &mut Vec::new()), form, context)
                     });

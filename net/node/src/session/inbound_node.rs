@@ -21,17 +21,19 @@ use self::deferred::Deferred;
 use self::tickets::Tickets;
 use super::inbound_waits::InboundWaits;
 use super::stop::{Served, Stop, stop_for, with_copy};
-use crate::connection::output::Output;
+use crate::cluster::shared::ControlMessage;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Halt;
 use crate::forward::frames::Assembly;
 use crate::forward::lateness::Lateness;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::ConnectionId;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
-use crate::process::cluster::ControlMessage;
-use crate::request::{Context, Halt};
-use crate::shards::dispatch::{Dispatcher, Holding};
-use crate::shards::message::ReplyRoom;
+use crate::process::transit::Holding;
+use crate::request::Context;
+use crate::wire::form::ReplyRoom;
+use crate::wire::output::Output;
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 256;

@@ -6,11 +6,11 @@
 use fulmar_cluster::{RangeSet, Time};
 use fulmar_protocol::node::ForwardStatus;
 
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::node_request::AcksRequest;
+use crate::request::Context;
 use crate::request::acknowledgements::Acknowledgements;
-use crate::request::{Attempt, Context, Event, Halt};
-use crate::shards::dispatch::with_sink;
-use crate::shards::message::ReplyForm;
+use crate::wire::form::{ReplyForm, with_sink};
 
 /// The most open requests of one connection; further ones wait until one is answered.
 const WAITS_MAX: usize = 4_096;

@@ -13,10 +13,11 @@ use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, begin_serving, end_serving, stop_after, stop_for,
 };
 use super::streamed::Streamed;
-use crate::request::pending::Pending;
-use crate::request::{Client, Context, Halt, Request};
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::message::ReplyForm;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Halt;
+use crate::request::{Client, Context, Request};
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 pub(crate) struct MemcachedSession {
     decoder: Decoder,

@@ -1,7 +1,6 @@
 //! The protocol of a connection: turns its bytes into commands and passes them to `request`.
 
 pub(crate) mod affinity;
-pub(crate) mod clients;
 mod http;
 mod inbound_node;
 mod inbound_waits;
@@ -17,14 +16,6 @@ mod streamed;
 use fulmar_engine::{Rooms, Time};
 use fulmar_protocol::node::Goodbye;
 use fulmar_shard::Now;
-
-use crate::connection::output::Output;
-use crate::connection::service::Service;
-use crate::host::{ConnectionId, Socket};
-use crate::push::pushes::Mailbox;
-use crate::request::{Client, Context};
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::token::Tokens;
 use http::HttpSession;
 use inbound_node::InboundNodeSession;
 use memcached::MemcachedSession;
@@ -32,8 +23,16 @@ use outbound_node::OutboundNodeSession;
 use relay::RelaySession;
 use resp::RespSession;
 
-pub(crate) use pipeline::{Prefetched, prefetch_single_commands};
-pub(crate) use stop::{Served, Stop};
+pub(crate) use self::pipeline::prefetch_single_commands;
+pub(crate) use self::stop::{Served, Stop};
+use crate::client::pushes::Mailbox;
+use crate::client::registry::Registration;
+use crate::client::service::Service;
+use crate::dispatch::Dispatcher;
+use crate::host::{ConnectionId, Socket};
+use crate::request::{Client, Context};
+use crate::shards::token::Tokens;
+use crate::wire::output::Output;
 
 /// The protocol state of a connection.
 #[repr(u8)]
@@ -182,7 +181,7 @@ impl Session {
     }
 
     #[inline]
-    fn registration(&self) -> Option<&clients::Registration> {
+    fn registration(&self) -> Option<&Registration> {
         Some(&self.listed()?.registration)
     }
 

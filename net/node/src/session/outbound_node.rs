@@ -7,13 +7,15 @@ use fulmar_protocol::node::{
 };
 
 use super::stop::{Served, Stop, stop_for};
-use crate::connection::output::Output;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::Halt;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::{ConnectionId, Host};
 use crate::link::greeting::{Greeter, Refusal};
 use crate::link::links::{LinkName, Remote};
-use crate::request::{Context, Halt};
-use crate::shards::dispatch::{Dispatcher, Holding};
+use crate::process::transit::Holding;
+use crate::request::Context;
+use crate::wire::output::Output;
 
 /// The most frames handled in a turn.
 const FRAMES_PER_TURN: usize = 1_024;

@@ -2,12 +2,11 @@
 
 use fulmar_protocol::http::{ContentType, Encoder, OPENAPI, Options, Page, ReplyForm, Status};
 
+use crate::cluster::serving::Serving;
 use crate::process::Process;
-use crate::process::serving::Serving;
+use crate::report::metrics;
 use crate::request::jobs::overview::Collector;
 use crate::request::{Client, Context};
-use crate::shards::message;
-use crate::stats::metrics;
 
 const SCRIPT: &str = concat!(
     include_str!("page/uplot.min.js"),
@@ -75,7 +74,7 @@ pub(super) fn answer(
         Page::Overview | Page::Prefixes => match user() {
             Some(user) => client.begin(
                 Collector::new(page == Page::Overview, options.is_local, user, context),
-                message::ReplyForm::Http(form),
+                crate::wire::form::ReplyForm::Http(form),
             ),
             None => encoder.refuse(Status::Forbidden, "the user was deleted"),
         },

@@ -10,8 +10,8 @@ use fulmar_engine::{Database, Key};
 use fulmar_protocol::resp::split_short;
 use fulmar_shard::{PREFETCH_KEYS_MAX, Placement, PrefetchBatch};
 
+use crate::dispatch::{Dispatcher, Prefetched};
 use crate::request::Context;
-use crate::shards::dispatch::Dispatcher;
 use crate::shards::token::Tokens;
 
 /// The most arguments of all commands together.
@@ -32,15 +32,6 @@ pub(super) struct Command {
     /// The positions of its arguments and of its first key in the pipeline.
     args: (usize, usize),
     key: usize,
-}
-
-/// The key of a connection's only command, as [`prefetch_single_commands`] has routed it.
-#[derive(Clone, Copy)]
-pub(crate) struct Prefetched {
-    address: usize,
-    hash: u64,
-    range: u16,
-    shard: ShardIndex,
 }
 
 impl<'i> Pipeline<'i> {

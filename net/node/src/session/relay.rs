@@ -3,9 +3,9 @@
 use fulmar_engine::Time;
 
 use super::stop::{Served, Stop};
+use crate::dispatch::Dispatcher;
 use crate::host::ConnectionId;
 use crate::link::relays::Passed;
-use crate::shards::dispatch::Dispatcher;
 
 /// Connected nodes send each other a ping every second.
 const SILENT_MS_MAX: u64 = 5_000;

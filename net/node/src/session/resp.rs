@@ -12,9 +12,10 @@ use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, begin_serving, end_serving, stop_after, stop_for, with_copy,
 };
 use super::streamed::Streamed;
-use crate::request::{Attempt, Client, Context, Halt, Request};
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::message::ReplyForm;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::{Attempt, Halt};
+use crate::request::{Client, Context, Request};
+use crate::wire::form::ReplyForm;
 
 /// The state of a RESP connection.
 pub(crate) struct RespSession {

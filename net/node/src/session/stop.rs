@@ -1,7 +1,8 @@
 //! When and why a session stops serving its input.
 
-use crate::request::{Client, Context, Event};
-use crate::shards::dispatch::waits::Wake;
+use crate::dispatch::halt::Event;
+use crate::dispatch::waits::Wake;
+use crate::request::{Client, Context};
 
 /// The most commands of a connection that are executed in one turn, however fast they are.
 pub(super) const COMMANDS_PER_TURN: usize = 128;

@@ -4,8 +4,9 @@ use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Rooms, StoreError};
 use fulmar_shard::StagedChain;
 
-use crate::request::{Attempt, Client, Context, Event};
-use crate::shards::dispatch::Holding;
+use crate::dispatch::halt::{Attempt, Event};
+use crate::process::transit::Holding;
+use crate::request::{Client, Context};
 
 /// How long a part waits for memory that is leased or staged by others.
 const MEMORY_WAIT_MS: u64 = 2_000;

@@ -4,17 +4,17 @@
 //! its memory can be reused. A core has at most [`BATCHES_IN_FLIGHT_MAX`] batches at each other core, and
 //! every inbox has room for all of them, as requests and as replies. So sending never blocks and never fails.
 
+use fulmar_cluster::ShardIndex;
+use fulmar_cluster::replication::LogOffset;
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Key;
-use fulmar_protocol::resp::RespVersion;
-use fulmar_protocol::{http, memcached};
 use fulmar_shard::Access;
 
-use crate::connection::output::ReplyId;
-use crate::connection::replies::Replies;
-use crate::connection::segment::Segment;
 use crate::host::ConnectionId;
-use crate::shards::dispatch::LargeWrites;
+use crate::wire::form::ReplyForm;
+use crate::wire::output::ReplyId;
+use crate::wire::replies::Replies;
+use crate::wire::segment::Segment;
 
 /// The most batches that one core may have at another.
 pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 8;
@@ -26,103 +26,6 @@ pub(crate) enum Message {
     /// Commands to execute. The batch must be sent back.
     Requests(Batch),
     Replies(Batch),
-}
-
-/// The encoding of a reply.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum ReplyForm {
-    /// RESP2 or RESP3.
-    Resp(RespVersion),
-    /// The same with all its bytes, for a reply that becomes a part of another.
-    Part(RespVersion),
-    /// The same for a reply that gets its frames for another node later.
-    Unframed(RespVersion, ReplyRoom),
-    /// None: the client has turned replies off.
-    Silent,
-    /// One HTTP response.
-    Http(http::ReplyForm),
-    /// The reply to a request of memcached, which may be empty.
-    Memcached(memcached::ReplyForm),
-    /// A reply for another node.
-    Node {
-        /// The request's id.
-        request: u32,
-        /// The client's version of RESP.
-        version: RespVersion,
-        /// Whether that node may reuse the reply.
-        keep: Keep,
-        room: ReplyRoom,
-    },
-}
-
-/// The longest reply that another node has memory for, in MiB.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ReplyRoom(u16);
-
-impl ReplyRoom {
-    pub(crate) const UNLIMITED: Self = Self(u16::MAX);
-
-    pub(crate) fn of(bytes: u64) -> Self {
-        bytes
-            .div_ceil(1 << 20)
-            .try_into()
-            .map_or(Self::UNLIMITED, Self)
-    }
-
-    pub(crate) fn bytes(self) -> usize {
-        usize::from(self.0) << 20
-    }
-}
-
-impl ReplyForm {
-    /// The version of RESP in which a reply is kept before it gets this form.
-    pub(crate) fn version(self) -> RespVersion {
-        match self {
-            Self::Resp(version)
-            | Self::Part(version)
-            | Self::Unframed(version, _)
-            | Self::Node { version, .. } => version,
-            Self::Http(_) | Self::Memcached(_) | Self::Silent => RespVersion::Resp2,
-        }
-    }
-
-    /// The form of a reply that is written in several steps. Another node's frame needs all its bytes.
-    pub(crate) fn unframed(self) -> Self {
-        match self {
-            Self::Node { version, room, .. } => Self::Unframed(version, room),
-            form => form,
-        }
-    }
-
-    /// Gives such a reply this form.
-    pub(crate) fn frame(self, mut reply: Replies) -> Replies {
-        if let Self::Node { request, .. } = self {
-            let payload = std::mem::take(&mut reply.bytes);
-            fulmar_protocol::node::Encoder::new(&mut reply.bytes).whole_reply(request, &payload);
-        }
-        reply
-    }
-}
-
-/// Whether another node may reuse a reply for a while.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
-    /// It may not.
-    No,
-    /// It has asked for permission. Its copy has answered this many reads of the key since it last asked.
-    Asked { copy_reads: u32 },
-    /// It may, for this many milliseconds from its request on.
-    For { ms: u16 },
-}
-
-impl Keep {
-    /// The time in milliseconds that the reply contains.
-    pub(crate) fn ms(self) -> Option<u16> {
-        match self {
-            Self::No | Self::Asked { .. } => None,
-            Self::For { ms } => Some(ms),
-        }
-    }
 }
 
 /// A command in a batch, and the destination of its reply.
@@ -293,6 +196,9 @@ fn split_args<'b>(rest: &mut &'b [u8], count: usize, args: &mut Vec<&'b [u8]>) {
     }
 }
 
+/// The shards to which a command has written much, and where that ends in their logs.
+pub(crate) type LargeWrites = Vec<(ShardIndex, LogOffset)>;
+
 #[cfg(test)]
 mod tests {
     use fulmar_commands::table::CommandId;
@@ -300,8 +206,8 @@ mod tests {
     use fulmar_shard::Access;
 
     use super::{Answer, Attempt, Batch, ReplyForm, Request};
-    use crate::connection::output::Output;
     use crate::host::ConnectionId;
+    use crate::wire::output::Output;
 
     #[test]
     fn what_was_not_executed_comes_back_with_its_arguments() {

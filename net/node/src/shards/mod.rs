@@ -1,9 +1,6 @@
-//! How a core reaches the shards of its process: it takes a shard's `token`, or sends a `message` to the shard's core.
-//! `dispatch` decides which.
+//! The shards of a node: the tokens that guard them, and the batches by which cores send each other commands.
 
 pub(crate) mod cells;
-pub(crate) mod dispatch;
-pub(crate) mod held_shards;
 pub(crate) mod message;
 pub(crate) mod token;
 pub(crate) mod write_gate;

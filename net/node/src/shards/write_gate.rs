@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use fulmar_cluster::replication::{Backlog, LogOffset};
 use fulmar_cluster::{Range, RangeSet, Time};
 
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// A core that has not set its gate for two ticks has not replicated either.
 const STALE_MS: u64 = 200;

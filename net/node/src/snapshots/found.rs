@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::config::snapshots::SnapshotConfig;
 use crate::host::Host;
 
-pub(super) const KEPT: &str = "It is kept, and renamed to cache.snapshot.refused (or .refused.2 and so on) by the next snapshot";
+pub(crate) const KEPT: &str = "It is kept, and renamed to cache.snapshot.refused (or .refused.2 and so on) by the next snapshot";
 
 /// The snapshot that a node starts with.
 pub(crate) struct Found {
@@ -125,7 +125,7 @@ fn mark_of(id: u64) -> Vec<u8> {
 }
 
 /// The id of the snapshot on the disk.
-pub(super) fn stored_id(config: &SnapshotConfig, host: &dyn Host) -> Option<u64> {
+pub(crate) fn stored_id(config: &SnapshotConfig, host: &dyn Host) -> Option<u64> {
     Some(read_id(&*host.open_snapshot(&config.file()).ok()?).ok()?.0)
 }
 
@@ -138,7 +138,7 @@ pub(super) fn mark_used(config: &SnapshotConfig, host: &dyn Host) {
     }
 }
 
-pub(super) fn report_refusal(config: &SnapshotConfig, why: &str, host: &dyn Host) {
+pub(crate) fn report_refusal(config: &SnapshotConfig, why: &str, host: &dyn Host) {
     tracing::error!(
         "starting empty: {} is not loaded, because {why}. {KEPT}",
         config.file().display()

@@ -5,13 +5,14 @@
 //! ```
 //! Each core works on its own shard in its turns. The first core also begins and ends an attempt to save.
 
-mod found;
-mod loading;
-pub(crate) mod saving;
-mod watchdog;
-mod work;
+pub(crate) mod attempt;
+pub(crate) mod found;
+pub(crate) mod load;
+pub(crate) mod stats;
+pub(crate) mod watchdog;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,58 +22,58 @@ use fulmar_protocol::CommandError;
 use fulmar_shard::snapshot::Occasion;
 use fulmar_shard::{Budget, Charge, Now};
 
+use self::attempt::Attempt;
 pub(crate) use self::found::Found;
-use self::loading::Load;
-use self::saving::Attempt;
-pub(crate) use self::work::{Pace, SnapshotWork};
-use crate::admin::Persistence;
+use self::load::Load;
+use self::stats::Persistence;
 use crate::config::snapshots::SnapshotConfig;
+use crate::core::snapshots::saving;
 use crate::host::Host;
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 const NO_DIRECTORY: CommandError =
     CommandError::Other("snapshots are off: start the server with --snapshot-dir");
 
 /// What the cores share.
 pub(crate) struct Snapshots {
-    config: Option<SnapshotConfig>,
-    seeds: [u64; 4],
+    pub(super) config: Option<SnapshotConfig>,
+    pub(super) seeds: [u64; 4],
     /// See [`Found::primaries`].
-    primaries: RangeSet,
+    pub(super) primaries: RangeSet,
     /// See [`Found::skips_expiring`].
-    skips_expiring: bool,
+    pub(super) skips_expiring: bool,
     /// Some core may have work.
-    is_active: AtomicBool,
-    is_loading: AtomicBool,
+    pub(super) is_active: AtomicBool,
+    pub(super) is_loading: AtomicBool,
     /// When a command last failed to take several shards at once.
     contended_ms: AtomicU64,
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
 }
 
-struct State {
-    load: Option<Arc<Load>>,
+pub(crate) struct State {
+    pub(super) load: Option<Arc<Load>>,
     /// The ranges that were loaded and the occasion of their snapshot, until the cluster's control takes them.
-    restored: Option<(RangeSet, Occasion)>,
+    pub(super) restored: Option<(RangeSet, Occasion)>,
     /// The file was loaded, but the node has not served yet.
-    is_unused: bool,
+    pub(super) is_unused: bool,
     /// The id of the file that this process has written, or loaded whole. Any other must be kept.
-    replaceable: Option<u64>,
-    attempt: Option<Arc<Attempt>>,
+    pub(super) replaceable: Option<u64>,
+    pub(super) attempt: Option<Arc<Attempt>>,
     /// One that was given up, but still waits for the disk. All others fail until it has ended.
-    stalled: Option<Arc<Attempt>>,
-    is_wanted: bool,
+    pub(super) stalled: Option<Arc<Attempt>>,
+    pub(super) is_wanted: bool,
     /// The present value of [`SnapshotConfig::every`].
     every: Option<Duration>,
-    last: Last,
+    pub(super) last: Last,
     /// All other members stop as well.
-    is_cluster_stop: bool,
+    pub(super) is_cluster_stop: bool,
     /// The number of attempts that have ended, and why the latest has failed.
-    ended_count: u64,
-    failure: Option<String>,
-    ended_at: Time,
+    pub(super) ended_count: u64,
+    pub(super) failure: Option<String>,
+    pub(super) ended_at: Time,
     /// The memory of the sweeps and the backlog. It is always kept: a full node would evict for it, or find no room.
     set_aside: Charge,
-    stats: Persistence,
+    pub(super) stats: Persistence,
 }
 
 impl State {
@@ -84,7 +85,7 @@ impl State {
 
 /// The snapshot at the node's stop.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Last {
+pub(crate) enum Last {
     /// It is to be written when the clients are gone.
     Planned,
     /// They are gone.
@@ -170,7 +171,7 @@ impl Snapshots {
         let backlog_bytes = if state.load.is_some() {
             0
         } else {
-            saving::backlog_bytes_kept(budget)
+            attempt::backlog_bytes_kept(budget)
         };
         state
             .set_aside
@@ -236,7 +237,7 @@ impl Snapshots {
         }
     }
 
-    fn is_contended(&self, now: Now) -> bool {
+    pub(super) fn is_contended(&self, now: Now) -> bool {
         now.time.0 <= self.contended_ms.load(Relaxed) + 1
     }
 

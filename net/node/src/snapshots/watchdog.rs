@@ -3,13 +3,13 @@
 use fulmar_engine::Time;
 
 const STALL_MS: u64 = 30_000;
-pub(super) const STALLED: &str = "the disk has not answered for 30 s";
+pub(crate) const STALLED: &str = "the disk has not answered for 30 s";
 const LOG_MS: u64 = 10_000;
 /// A longer time between two looks is the process's own pause, which is not held against the disk.
 const GAP_MS_MAX: u64 = 1_000;
 
 /// Watches one attempt to save.
-pub(super) struct Watchdog {
+pub(crate) struct Watchdog {
     looked_at: Time,
     written_bytes: u64,
     /// How long the attempt has waited for the disk: in all, and since that last took something.
@@ -18,7 +18,7 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(super) fn new(now: Time) -> Self {
+    pub(crate) fn new(now: Time) -> Self {
         Self {
             looked_at: now,
             written_bytes: 0,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// Scripts can invent codes. Those beyond this many count as `ERR`, and so do odd or long ones.
 const CODES_MAX: usize = 128;

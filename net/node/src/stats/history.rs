@@ -2,12 +2,9 @@
 
 use std::collections::VecDeque;
 
-use fulmar_commands::table::COMMANDS;
 use serde::{Deserialize, Serialize};
 
 use super::commands::Durations;
-use crate::admin::used_bytes;
-use crate::process::Process;
 
 const STEP_SECONDS: i64 = 10;
 const POINTS_MAX: usize = 360;
@@ -26,13 +23,13 @@ pub(crate) struct History {
 }
 
 #[derive(Clone)]
-struct Totals {
-    unix_ms: i64,
-    counts: [u64; 4],
+pub(crate) struct Totals {
+    pub(crate) unix_ms: i64,
+    pub(crate) counts: [u64; 4],
     /// Both nodes count these commands.
-    forwards_count: u64,
-    used_bytes: u64,
-    durations: Durations,
+    pub(crate) forwards_count: u64,
+    pub(crate) used_bytes: u64,
+    pub(crate) durations: Durations,
 }
 
 impl Point {
@@ -48,7 +45,7 @@ impl Point {
 
 impl History {
     /// To be called at each tick.
-    pub(crate) fn tick(&mut self, process: &Process, unix_ms: i64) {
+    pub(crate) fn tick(&mut self, unix_ms: i64, totals: impl FnOnce() -> Totals) {
         let is_due = |totals: &Option<Totals>, ms: i64| {
             totals
                 .as_ref()
@@ -57,7 +54,7 @@ impl History {
         if !is_due(&self.totals[0], 1_000) {
             return;
         }
-        let totals = Totals::of(process, unix_ms);
+        let totals = totals();
         if is_due(&self.totals[1], STEP_SECONDS * 1_000)
             && let Some(before) = self.totals[1].replace(totals.clone())
         {
@@ -75,41 +72,6 @@ impl History {
 }
 
 impl Totals {
-    fn of(process: &Process, unix_ms: i64) -> Self {
-        let used_bytes = process.budget.buffers_bytes() as u64;
-        let mut totals = Self {
-            unix_ms,
-            counts: [0; 4],
-            forwards_count: process.total(|counters| &counters.forwards_sent),
-            used_bytes,
-            durations: Durations::default(),
-        };
-        for spec in &COMMANDS {
-            let calls: u64 = process
-                .cores
-                .iter()
-                .map(|core| core.commands.of(spec.id).calls)
-                .sum();
-            if calls > 0 {
-                totals.counts[0] += calls;
-                (totals
-                    .durations
-                    .0
-                    .iter_mut()
-                    .zip(process.durations(spec.id).0.0))
-                .for_each(|(sum, more)| *sum += more);
-            }
-        }
-        for engine in process.cores.iter().map(|core| core.shard_stats().engine) {
-            (totals.counts[1..]
-                .iter_mut()
-                .zip([engine.hits, engine.misses, engine.evicted]))
-            .for_each(|(sum, more)| *sum += more);
-            totals.used_bytes += self::used_bytes(&engine);
-        }
-        totals
-    }
-
     fn since(&self, before: &Self) -> Point {
         let seconds = (self.unix_ms - before.unix_ms).max(1_000) as f32 / 1_000.0;
         let rate =

@@ -11,7 +11,7 @@ use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_protocol::command::Argv;
 
 use super::slow_log::SlowLog;
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// How many calls one measured call stands for. A power of two.
 pub(crate) const SAMPLED: u64 = 16;

@@ -17,7 +17,7 @@ use fulmar_protocol::CommandError;
 use super::acl_log::AclLog;
 use super::records::UserRecords;
 use crate::host::Host;
-use crate::process::locks::lock;
+use crate::locks::lock;
 
 /// The file in the node directory with the latest change of each user.
 const RECORDS_NAME: &str = "users.records";

@@ -3,6 +3,5 @@
 
 pub(crate) mod access;
 pub(crate) mod acl_log;
-pub(crate) mod exchange;
 mod records;
 pub(crate) mod secrets;

@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// A state to write.
 struct Request {
-    ticket: u64,
+    serial: u64,
     state: Vec<u8>,
 }
 
@@ -74,8 +74,8 @@ impl Disk for DiskWriter {
         self.writer.event.as_raw_fd()
     }
 
-    fn persist(&self, ticket: u64, state: Vec<u8>) {
-        self.writer.lock().next = Some(Request { ticket, state });
+    fn persist(&self, serial: u64, state: Vec<u8>) {
+        self.writer.lock().next = Some(Request { serial, state });
         self.writer.changed.notify_one();
     }
 
@@ -126,7 +126,7 @@ impl WriterState {
             match outcome {
                 Ok(()) => {
                     is_failing = false;
-                    state.done.ticket = Some(request.ticket);
+                    state.done.serial = Some(request.serial);
                     notify(&self.event);
                 }
                 Err(error) => {
@@ -183,12 +183,12 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let directory = Directory::open(folder.path()).expect("free");
         let disk = DiskWriter::start(directory).expect("a thread");
-        for ticket in 1..=30u64 {
-            disk.persist(ticket, vec![u8::try_from(ticket).expect("small"); 100]);
+        for serial in 1..=30u64 {
+            disk.persist(serial, vec![u8::try_from(serial).expect("small"); 100]);
         }
         until(&disk, |done| {
             assert!(done.error.is_none());
-            done.ticket == Some(30)
+            done.serial == Some(30)
         });
         drop(disk);
         let mut again = Directory::open(folder.path()).expect("unlocked");
@@ -204,13 +204,13 @@ mod tests {
         let disk = DiskWriter::start(directory).expect("a thread");
         disk.persist(1, b"new".to_vec());
         until(&disk, |done| {
-            assert_eq!(done.ticket, None);
+            assert_eq!(done.serial, None);
             done.error.is_some()
         });
         obstruct(folder.path(), false);
         until(&disk, |done| {
             assert!(done.error.is_none(), "said once");
-            done.ticket == Some(1)
+            done.serial == Some(1)
         });
         drop(disk);
         let mut directory = Directory::open(folder.path()).expect("unlocked");

@@ -174,6 +174,40 @@ mod tests {
     }
 
     #[test]
+    fn a_write_follows_its_boundary_and_the_end_of_the_old_value() {
+        let ((mut shard, _), (sender, told)) = (shard(), std::sync::mpsc::channel());
+        let stored = shard.store(
+            None,
+            &key("a"),
+            Content::Bytes(b"1"),
+            Expiry::At(Time(5)),
+            at(1),
+        );
+        stored.expect("room");
+        let listener = move |change: &Change<'_>| {
+            let name = match change {
+                Change::Boundary => "boundary",
+                Change::Flush(None) => "flush",
+                _ => change.event().map_or("silent", |(_, event)| event.name()),
+            };
+            sender.send(name).expect("it is heard");
+        };
+        shard.set_listener("events", Some(Arc::new(listener)));
+        shard.begin_command(at(9));
+        shard.incr(&key("a"), 1, at(9)).expect("a number");
+        for _ in 0..2 {
+            shard.delete(&key("a"), Some(crate::KeyEvent::Del), at(9));
+        }
+        shard.flush(None, at(9));
+        assert_eq!(
+            Vec::from_iter(told.try_iter()),
+            [
+                "boundary", "expired", "new", "incrby", "del", "silent", "flush"
+            ]
+        );
+    }
+
+    #[test]
     fn who_read_a_range_that_goes_is_told() {
         let (mut shard, told) = shard();
         let member = |id| Member {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use fulmar_engine::{Database, Direction, Element, Progress, SnapshotId};
+use fulmar_engine::{Database, Direction, Element, LongReadId, Progress};
 
 use super::{Keyspace, Purpose};
 use crate::{Charge, Now, ShardSet, Steps, ValueSink};
@@ -17,7 +17,7 @@ pub type ElementWriter = Box<dyn FnMut(Element<'_>, &mut dyn ValueSink) + Send>;
 /// The rest of such a read. It sees its collection as that was when the command was executed.
 pub struct LongRead {
     key: (Database, Box<[u8]>),
-    snapshot: SnapshotId,
+    long_read: LongReadId,
     write: ElementWriter,
     /// The memory for the whole reply, if there was any.
     charge: Option<Charge>,
@@ -43,7 +43,7 @@ impl LongRead {
     ) -> Progress {
         let (shard, key) = shards.locate(&self.key.1);
         let (key, mut bytes) = (key.in_database(self.key.0), 0);
-        (shard.cache).snapshot_read((&key, self.snapshot), now.time, &mut |element| {
+        (shard.cache).long_read_step((&key, self.long_read), now.time, &mut |element| {
             (self.write)(element, reply);
             bytes += ELEMENT_COST_BYTES + element.name.len() + element.value.len();
             bytes < STEP_BYTES
@@ -66,7 +66,7 @@ impl Keyspace<'_> {
         let (shard, placed) = self.shards.locate(key);
         let read = LongRead {
             key: (placed.database(), key.into()),
-            snapshot: shard.cache.snapshot_begin(&placed, ranks, self.now.time),
+            long_read: shard.cache.long_read_begin(&placed, ranks, self.now.time),
             write,
             charge: self.copies.take(),
         };

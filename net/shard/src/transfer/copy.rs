@@ -226,3 +226,97 @@ fn copy_piece(
         .push(&piece, cache)
         .then(|| count == 0 || target.assembler.elements_count(cache) == Some(len))
 }
+
+#[cfg(test)]
+mod tests {
+    use fulmar_cluster::HomeTable;
+    use fulmar_engine::{CollectionType, Config, Direction, Expiry, KeyHasher};
+
+    use super::*;
+    use crate::{Entry, Now, Placement, RangeOf, Single};
+
+    const NOW: Now = Now {
+        time: Time(1),
+        unix_ms: 1,
+    };
+    const LATER: Now = Now {
+        time: Time(9),
+        unix_ms: 9,
+    };
+
+    fn entry<'s>(shard: &'s mut Shard, name: &'static [u8], now: Now) -> Entry<'s, 'static> {
+        let key = shard.cache.key(name);
+        Entry::new(shard, key, now)
+    }
+
+    fn push(shard: &mut Shard, numbers: std::ops::Range<u32>, now: Now) {
+        let pushed = entry(shard, b"from", now).edit_collection(
+            CollectionType::List,
+            KeyEvent::RPush,
+            |edit| {
+                numbers.into_iter().try_for_each(|number| {
+                    edit.insert(edit.view().len() / 100, &number.to_le_bytes())
+                })
+            },
+        );
+        pushed.expect("room");
+    }
+
+    fn elements(shard: &mut Shard, name: &'static [u8]) -> Vec<u8> {
+        let (entry, mut all) = (entry(shard, name, LATER), Vec::new());
+        let list = entry
+            .peek_collection(CollectionType::List)
+            .expect("a list")
+            .expect("it exists");
+        list.visit(0..list.len(), Direction::Forward, |one| {
+            all.extend_from_slice(&one.name.bytes());
+            true
+        });
+        all
+    }
+
+    #[test]
+    fn a_copy_equals_its_source_whatever_happens_between_two_steps() {
+        let disturbances: [fn(&mut Shard); 5] = [
+            |_| {},
+            |shard| _ = entry(shard, b"from", NOW).delete(),
+            |shard| _ = entry(shard, b"from", NOW).set_expiry(Expiry::At(Time(5))),
+            |shard| _ = entry(shard, b"from", NOW).set_expiry(Expiry::At(Time(500))),
+            |shard| shard.flush(None, NOW),
+        ];
+        let (hasher, homes) = (KeyHasher::new([1, 2, 3, 4]), &HomeTable::even(1));
+        let placement = &Placement {
+            homes,
+            hasher,
+            range_of: RangeOf::AllBytes,
+        };
+        for (number, disturb) in disturbances.into_iter().enumerate() {
+            let shard = &mut Shard::new(ShardIndex(0), Config::new(16 << 20, hasher), 7)
+                .expect("sane limits");
+            let [from, to] =
+                [&b"from"[..], b"to"].map(|name| (ShardIndex(0), shard.cache.key(name)));
+            let step = |shard: &mut Shard, may_pause, now: Now| {
+                copy(
+                    &mut Single::new(shard, None, placement),
+                    (&from, &to),
+                    may_pause,
+                    now.time,
+                )
+            };
+            push(shard, 0..10_000, NOW);
+            assert!(matches!(step(shard, true, NOW), Copied::Partly));
+            disturb(shard);
+            push(shard, 10_000..20_000, LATER);
+            let Copied::Whole(draft) = step(shard, false, LATER) else {
+                panic!("no room")
+            };
+            shard
+                .store_draft(&to.1, (draft, Expiry::Never), None, LATER)
+                .expect("room");
+            assert!(
+                elements(shard, b"from") == elements(shard, b"to"),
+                "disturbance {number}"
+            );
+        }
+    }
+}

@@ -202,8 +202,8 @@ impl Disk for SimDisk {
         number(self.1)
     }
 
-    fn persist(&self, ticket: u64, state: Vec<u8>) {
-        self.0.lock().persist(self.1, ticket, state);
+    fn persist(&self, serial: u64, state: Vec<u8>) {
+        self.0.lock().persist(self.1, serial, state);
     }
 
     fn remember(&self, members: String) {
@@ -211,9 +211,9 @@ impl Disk for SimDisk {
     }
 
     fn take_done(&self) -> Written {
-        let ticket = self.0.lock().machines[self.1].written.take();
+        let serial = self.0.lock().machines[self.1].written.take();
         Written {
-            ticket,
+            serial,
             error: None,
         }
     }

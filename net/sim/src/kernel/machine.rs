@@ -40,7 +40,7 @@ pub(crate) struct Machine {
     pub(crate) state: Option<Vec<u8>>,
     pub(crate) members: String,
     pub(super) files: BTreeMap<PathBuf, Vec<u8>>,
-    /// The state that is being written, the one behind it, and the last ticket that has not been reported.
+    /// The state that is being written, the one behind it, and the last serial that has not been reported.
     writing: Option<(u64, Vec<u8>)>,
     next_write: Option<(u64, Vec<u8>)>,
     pub(super) written: Option<u64>,
@@ -111,8 +111,8 @@ impl State {
         }
     }
 
-    pub(super) fn persist(&mut self, index: usize, ticket: u64, state: Vec<u8>) {
-        self.machines[index].next_write = Some((ticket, state));
+    pub(super) fn persist(&mut self, index: usize, serial: u64, state: Vec<u8>) {
+        self.machines[index].next_write = Some((serial, state));
         self.begin_write(index);
     }
 

@@ -5,7 +5,7 @@ use fulmar_commands::{combine, is_wrong_type};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
 
-use crate::request::pending::Pending;
+use crate::wire::pending::Pending;
 
 /// The error that a part has got follows.
 const PARTLY_EXECUTED: &[u8] =

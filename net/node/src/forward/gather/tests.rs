@@ -4,12 +4,12 @@ use fulmar_cluster::{NodeId, Time};
 use fulmar_commands::table::lookup;
 use fulmar_protocol::resp::RespVersion;
 
-use super::{FORWARD_MS_MAX, Gather, Next, Part};
-use crate::forward::forwards::{Destination, Failure, Forward, Reply, Target};
+use super::{Gather, Next, Part};
+use crate::cluster::route::tests::view;
+use crate::forward::forwards::{Destination, FORWARD_MS_MAX, Failure, Forward, Reply, Target};
 use crate::host::ConnectionId;
-use crate::request::pending::Pending;
-use crate::request::place::route::tests::view;
-use crate::shards::message::ReplyForm;
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 fn gather(is_queue: bool, commands: &[&str]) -> Gather {
     let mut gather = Gather::new(is_queue, Time(0));

@@ -3,9 +3,10 @@
 use fulmar_commands::server::ChannelKind;
 use fulmar_protocol::ReplySink;
 
-use super::{PubSub, lock};
-use crate::admin::{ClientState, Subscriptions};
-use crate::session::clients::Registration;
+use super::PubSub;
+use crate::client::registry::Registration;
+use crate::client::state::{ClientState, Subscriptions};
+use crate::locks::lock;
 
 /// The first word of the replies.
 fn word(kind: ChannelKind, is_subscribing: bool) -> &'static [u8] {

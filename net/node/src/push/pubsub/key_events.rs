@@ -13,15 +13,14 @@ use fulmar_commands::server::ChannelKind;
 use fulmar_engine::Database;
 use fulmar_protocol::command::Publication;
 use fulmar_protocol::node::Encoder;
-use fulmar_shard::Change;
-use fulmar_shard::{KeyEvent, KeyEventClasses, Shard};
+use fulmar_shard::{Change, KeyEvent, KeyEventClasses, Shard};
 
 use super::PubSub;
-use crate::process::cluster::Shared;
-use crate::process::locks::lock;
-use crate::process::view::{Owner, Views};
-use crate::push::pushes::Pushes;
-use crate::session::clients::Registration;
+use crate::client::pushes::Pushes;
+use crate::client::registry::Registration;
+use crate::cluster::shared::Shared;
+use crate::cluster::view::{Owner, Views};
+use crate::locks::lock;
 
 /// How long another node counts as listening after it has said so.
 const LISTENS_MS: u64 = 5_000;

@@ -5,7 +5,7 @@
 //! lock without contention and a look into a table. No core is woken, and nothing is allocated.
 //!
 //! ```text
-//! PUBLISH, on any core      the channel's part of the register -> the subscribers' mailboxes (`crate::push::pushes`)
+//! PUBLISH, on any core      the channel's part of the register -> the subscribers' mailboxes (`crate::client::pushes`)
 //!                      \--> frames for other nodes at the end of the turn, which do the same
 //! ```
 //! Invariants:
@@ -15,9 +15,7 @@
 
 mod answer;
 mod key_events;
-pub(crate) mod names;
 mod patterns;
-pub(crate) mod publisher;
 mod subscribers;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,18 +27,19 @@ use fulmar_engine::KeyHasher;
 use fulmar_protocol::command::{Publication, glob};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, node};
+use fulmar_shard::Budget;
 
 pub(crate) use self::key_events::{KeyEvents, names_key_events};
 use self::patterns::Patterns;
 pub(crate) use self::subscribers::shrink;
 use self::subscribers::{ByName, Subscribers};
-use super::pushes::{Push, Pushes};
-use crate::admin::{ChannelCounts, Endpoint};
-use crate::connection::segment::Shared;
+use crate::client::pushes::{Push, Pushes};
+use crate::client::registry::Registration;
+use crate::client::subscriptions::KINDS;
+use crate::cluster::map::endpoint::Endpoint;
 use crate::link::links::PUBLISHED_BYTES_MAX;
-use crate::process::locks::lock;
-use crate::session::clients::Registration;
-use fulmar_shard::Budget;
+use crate::locks::lock;
+use crate::wire::segment::Shared;
 
 /// There are many parts, so publishers for different channels hardly ever wait for each other.
 const PARTS_COUNT: usize = 64;
@@ -143,7 +142,7 @@ impl PubSub {
     /// Ends up to `most` subscriptions of a client; true if none is left.
     pub(crate) fn end_subscriptions(&self, client: &Registration, most: usize) -> bool {
         let mut left = most;
-        for kind in names::KINDS {
+        for kind in KINDS {
             let some = lock(&client.names).some(kind, left);
             left -= some.len();
             for name in some {
@@ -198,7 +197,7 @@ impl PubSub {
     }
 
     /// Publishes a message at the other nodes, too, when this core's turn is over.
-    fn publish_remotely(&self, core: usize, message: &Publication<'_>) {
+    pub(crate) fn publish_remotely(&self, core: usize, message: &Publication<'_>) {
         let mut outgoing = lock(&self.outgoing[core]);
         // A script can publish any amount in one turn. No link would take more.
         if outgoing.len() >= PUBLISHED_BYTES_MAX {
@@ -234,7 +233,7 @@ impl PubSub {
     }
 
     /// The channels that have subscribers and match a pattern.
-    fn channels(
+    pub(crate) fn channels(
         &self,
         is_sharded: bool,
         pattern: Option<&[u8]>,
@@ -252,7 +251,7 @@ impl PubSub {
     }
 
     /// The number of patterns that have subscribers.
-    fn patterns_count(&self, endpoint: Endpoint) -> usize {
+    pub(crate) fn patterns_count(&self, endpoint: Endpoint) -> usize {
         let patterns = lock(&self.patterns);
         patterns
             .subscribers()
@@ -261,7 +260,12 @@ impl PubSub {
     }
 
     /// The number of subscribers to a channel, without those to patterns.
-    fn subscribers_count(&self, is_sharded: bool, channel: &[u8], endpoint: Endpoint) -> usize {
+    pub(crate) fn subscribers_count(
+        &self,
+        is_sharded: bool,
+        channel: &[u8],
+        endpoint: Endpoint,
+    ) -> usize {
         let mut part = self.part(channel);
         let subscribers = part.of(is_sharded).get(channel);
         subscribers.map_or(0, |all| {
@@ -277,4 +281,15 @@ fn encode(words: &[&[u8]]) -> Vec<u8> {
     let mut encoder = Encoder::new(&mut out, RespVersion::Resp2);
     words.iter().for_each(|word| encoder.bulk(word));
     out
+}
+
+/// The number of different things that clients have subscribed to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ChannelCounts {
+    /// Channels.
+    pub channels: usize,
+    /// Patterns of channels.
+    pub patterns: usize,
+    /// Channels that belong to a slot.
+    pub shard_channels: usize,
 }

@@ -13,7 +13,7 @@ use fulmar_protocol::command::glob;
 
 use super::subscribers;
 use super::subscribers::{ByName, Subscribers};
-use crate::session::clients::Registration;
+use crate::client::registry::Registration;
 
 /// Only this many bytes of the beginning count, which limits the number of look-ups for a channel.
 const BEGINNING_BYTES_MAX: usize = 32;
@@ -99,7 +99,7 @@ mod tests {
     use fulmar_protocol::command::glob;
 
     use super::Patterns;
-    use crate::session::clients::tests::registration;
+    use crate::client::registry::tests::registration;
 
     const LONG: &str = "a-beginning-of-more-than-thirty-two-bytes";
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use fulmar_engine::KeyHasher;
 
-use crate::session::clients::Registration;
+use crate::client::registry::Registration;
 
 pub(super) type ByName = HashMap<Arc<[u8]>, Subscribers, KeyHasher>;
 

@@ -9,7 +9,7 @@ use fulmar_shard::ShardMask;
 
 /// A client that uses tracking.
 #[derive(Clone, Copy)]
-pub(crate) struct Client {
+pub(crate) struct TrackingClient {
     /// Never 0.
     pub(super) id: u64,
     /// It must be informed when a key changes that the command reads.
@@ -42,7 +42,12 @@ impl Executors {
     }
 
     /// Until the result is dropped, all that `core` executes counts as the client's. `shards` must be held so long.
-    pub(crate) fn begin(&self, client: Client, core: usize, shards: ShardMask) -> Executing<'_> {
+    pub(crate) fn begin(
+        &self,
+        client: TrackingClient,
+        core: usize,
+        shards: ShardMask,
+    ) -> Executing<'_> {
         self.set(core, client);
         self.set_shards(&shards, client.id);
         Executing {
@@ -54,15 +59,15 @@ impl Executors {
 
     /// The core's client has changed its choice inside a transaction.
     pub(crate) fn set_keeps_values(&self, core: usize, keeps_values: bool) {
-        if let Some(Client { id, .. }) = self.client(core) {
-            self.set(core, Client { id, keeps_values });
+        if let Some(TrackingClient { id, .. }) = self.client(core) {
+            self.set(core, TrackingClient { id, keeps_values });
         }
     }
 
     #[inline]
-    pub(crate) fn client(&self, core: usize) -> Option<Client> {
+    pub(crate) fn client(&self, core: usize) -> Option<TrackingClient> {
         let bits = self.0[core].on_core.load(Ordering::Relaxed);
-        (bits != 0).then_some(Client {
+        (bits != 0).then_some(TrackingClient {
             id: bits >> 1,
             keeps_values: bits & 1 == 1,
         })
@@ -74,7 +79,7 @@ impl Executors {
         (id != 0).then_some(id)
     }
 
-    fn set(&self, core: usize, client: Client) {
+    fn set(&self, core: usize, client: TrackingClient) {
         let bits = client.id << 1 | u64::from(client.keeps_values);
         self.0[core].on_core.store(bits, Ordering::Relaxed);
     }

@@ -27,16 +27,16 @@ use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{Cause, Change, Listener, RangeOf, Shard, ShardMask};
 
 use self::executing::Executors;
-pub(crate) use self::executing::{Client as TrackingClient, Executing};
+pub(crate) use self::executing::{Executing, TrackingClient};
 use self::table::Table;
-use super::pushes::{Push, Pushes};
-use crate::admin as session;
-use crate::admin::{ClientState, TrackingCounts};
+use crate::client::pushes::{Push, Pushes};
+use crate::client::registry::Registration;
+use crate::client::state::ClientState;
+use crate::client::tracking::Tracking as TrackingMode;
 use crate::config::Config;
-use crate::connection::segment::Shared;
 use crate::host::Host;
-use crate::session::clients::Registration;
 use crate::shards::token::Tokens;
+use crate::wire::segment::Shared;
 
 /// The default of `tracking-table-max-keys`.
 const KEYS_MAX: u64 = 1_000_000;
@@ -151,7 +151,7 @@ impl Tracking {
     pub(crate) fn set(
         &self,
         client: &Registration,
-        wanted: &session::Tracking,
+        wanted: &TrackingMode,
         target: Option<Registration>,
     ) {
         let id = client.id;
@@ -293,7 +293,7 @@ impl Tracking {
     fn note(&self, change: &Change<'_>, shard: ShardIndex) {
         match (*change, change.outdated_key()) {
             (_, Some((key, Cause::Expiry | Cause::Eviction))) => {
-                self.invalidate_key(key.bytes(), None)
+                self.invalidate_key(key.bytes(), None);
             }
             (_, Some((key, _))) => self.invalidate_key(key.bytes(), self.executors.writer(shard)),
             (Change::Range(range), _) => {
@@ -432,4 +432,17 @@ fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
 
 fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
     lock.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The size of the tables for client-side caching.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TrackingCounts {
+    /// Clients with tracking enabled.
+    pub clients: usize,
+    /// Keys that any of them have read.
+    pub keys: usize,
+    /// Pairs of such a key and a client that has read it.
+    pub items: usize,
+    /// Prefixes of clients that use BCAST.
+    pub prefixes: usize,
 }

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use fulmar_cluster::{RANGES_COUNT, Range};
 use fulmar_engine::KeyHasher;
 
-use crate::process::locks::lock;
+use crate::locks::lock;
 use crate::push::pubsub::shrink;
 
 /// The memory of a key excluding its bytes, with one reader.

@@ -23,19 +23,20 @@ use fulmar_protocol::resp::{Token, next_token};
 use fulmar_shard::{Outcome, Waiter};
 use smallvec::SmallVec;
 
-use crate::connection::translate::append_reply;
+use crate::client::registry::Unblocking;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::fanout::Subcommand;
+use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::waits::{Alarm, ClusterState};
 use crate::forward::forwards::{FORWARD_MS_MAX, Failure, Reply};
 use crate::forward::node_request::NodeRequest;
 use crate::forward::patience::LAST_CHANCE_MS;
 use crate::host::ConnectionId;
-use crate::request::pending::Pending;
 use crate::request::place::Place;
-use crate::request::{Attempt, Client, Context, Event, Halt, Job, Request, Stage};
-use crate::session::clients::Unblocking;
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::dispatch::fanout::Subcommand;
-use crate::shards::dispatch::waits::{Alarm, ClusterState};
-use crate::shards::message::ReplyForm;
+use crate::request::{Client, Context, Job, Request, Stage};
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
+use crate::wire::translate::append_reply;
 
 /// How long one AWAIT lasts at most.
 const AWAIT_MS_MAX: u64 = 10_000;

@@ -13,14 +13,15 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{RespVersion, Token, next_token};
 
 use super::wait::Acknowledged;
+use crate::cluster::route::ClusterRoute;
+use crate::cluster::view::{Owner, View};
+use crate::dispatch::fanout::Subcommand;
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::{Reply, Target};
-use crate::process::view::{Owner, View};
-use crate::request::pending::Pending;
-use crate::request::place::route::ClusterRoute;
 use crate::request::writes::Writes;
-use crate::request::{Attempt, Client, Context, Event, Halt, Job, Request};
-use crate::shards::dispatch::fanout::Subcommand;
-use crate::shards::message::ReplyForm;
+use crate::request::{Client, Context, Job, Request};
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 /// It gives up after so long without progress.
 const PATIENCE_MS: u64 = 30_000;

@@ -12,16 +12,17 @@ use fulmar_protocol::resp::Encoder;
 use fulmar_shard::{Bug, Outcome};
 
 use super::watching::{Guards, Sequel};
-use crate::connection::segment::Shared;
-use crate::connection::translate::{LONG_REPLY_BYTES, append_reply};
+use crate::cluster::route::ClusterRoute;
+use crate::dispatch::fanout::Subcommand;
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::{Reply, Target};
 use crate::forward::gather::{Gather, Next, Piece};
 use crate::request::admit::permit_queued;
-use crate::request::pending::Pending;
-use crate::request::place::route::ClusterRoute;
-use crate::request::{Attempt, Client, Context, Event, Halt, Job, Request, Stage};
-use crate::shards::dispatch::fanout::Subcommand;
-use crate::shards::message::ReplyForm;
+use crate::request::{Client, Context, Job, Request, Stage};
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
+use crate::wire::segment::Shared;
+use crate::wire::translate::{LONG_REPLY_BYTES, append_reply};
 
 struct Gathering {
     gather: Gather,
@@ -119,7 +120,7 @@ impl Client {
             }
             _ => {
                 let mut gather = context.new_gather(false);
-                gather.add(request.spec, Pending::unstaged(request, context)?);
+                gather.add(request.spec, request.unstaged(context)?);
                 self.note_foreign_keys(request.spec, request.argv.args, false);
                 (gather, None)
             }

@@ -10,11 +10,11 @@ use fulmar_protocol::node::{Encoder, PART_BYTES_MAX};
 use fulmar_shard::{LongRead, Progress, ShardMask};
 
 use super::retry::Retry;
-use crate::connection::replies::Replies;
-use crate::request::pending::Pending;
-use crate::request::{Attempt, Client, Context, Event, Job, Request, Stage};
-use crate::shards::dispatch::with_sink;
-use crate::shards::message::ReplyForm;
+use crate::dispatch::halt::{Attempt, Event};
+use crate::request::{Client, Context, Job, Request, Stage};
+use crate::wire::form::{ReplyForm, with_sink};
+use crate::wire::pending::Pending;
+use crate::wire::replies::Replies;
 
 pub(crate) struct LongReply {
     spec: &'static CommandSpec,

@@ -15,7 +15,8 @@ pub(crate) mod watching;
 
 use fulmar_commands::table::CommandId;
 
-use super::{Attempt, Client, Context, Job, Request};
+use super::{Client, Context, Job, Request};
+use crate::dispatch::halt::Attempt;
 
 /// Reads a command's arguments, of which the first is its name.
 type Begin = fn(&[&[u8]], &Client, &mut Context<'_, '_>) -> Attempt<Box<dyn Job>>;

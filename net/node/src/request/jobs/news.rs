@@ -13,16 +13,17 @@ use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{DelayedFlush, KeyEventClasses};
 
 use crate::admin::info_view::InfoView;
+use crate::client::registry::Registration;
+use crate::dispatch::Dispatcher;
+use crate::dispatch::fanout::Broadcast;
+use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::Reply;
 use crate::forward::node_request::NodeRequest;
 use crate::host::ConnectionId;
 use crate::push::pubsub::names_key_events;
-use crate::request::{Attempt, Client, Context, Event, Job};
-use crate::session::clients::Registration;
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::dispatch::fanout::Broadcast;
-use crate::shards::message::ReplyForm;
+use crate::request::{Client, Context, Job};
 use crate::shards::token::Tokens;
+use crate::wire::form::ReplyForm;
 
 /// One of the kinds below, and its text.
 pub(crate) type News = (&'static [u8], Vec<u8>);

@@ -11,12 +11,13 @@ use serde_json::Value;
 
 use crate::admin::Node;
 use crate::admin::info_view::InfoView;
+use crate::dispatch::fanout::Broadcast;
+use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::Reply;
 use crate::forward::node_request::NodeRequest;
-use crate::request::{Attempt, Client, Context, Event, Job};
-use crate::shards::dispatch::fanout::Broadcast;
-use crate::shards::message::ReplyForm;
-use crate::stats::overview::Overview;
+use crate::report::overview::Overview;
+use crate::request::{Client, Context, Job};
+use crate::wire::form::ReplyForm;
 
 pub(crate) struct Collector {
     user: Arc<User>,
@@ -107,7 +108,7 @@ impl Job for Collector {
         {
             let status = view.status_text(&node.progress(context.dispatcher.now()));
             shown["cluster"] = serde_json::from_str(&status).expect("it was written as JSON");
-            shown["risks"] = crate::stats::risks::risks(&shown).into();
+            shown["risks"] = crate::report::risks::risks(&shown).into();
         }
         match (form, self.is_overview) {
             (ReplyForm::Http(form), _) => Encoder::new(form, context.output.writer()).page(

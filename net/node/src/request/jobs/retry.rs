@@ -4,11 +4,12 @@ use fulmar_cluster::Time;
 use fulmar_commands::table::CommandSpec;
 use fulmar_protocol::CommandError;
 
+use crate::dispatch::Dispatcher;
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::FORWARD_MS_MAX;
-use crate::request::pending::Pending;
-use crate::request::{Attempt, Client, Context, Event, Halt, Job, Request, Stage};
-use crate::shards::dispatch::Dispatcher;
-use crate::shards::message::ReplyForm;
+use crate::request::{Client, Context, Job, Request, Stage};
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 pub(crate) struct Retry {
     spec: &'static CommandSpec,

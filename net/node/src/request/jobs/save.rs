@@ -4,8 +4,9 @@ use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
 
-use crate::request::{Attempt, Client, Context, Event, Job};
-use crate::shards::message::ReplyForm;
+use crate::dispatch::halt::{Attempt, Event};
+use crate::request::{Client, Context, Job};
+use crate::wire::form::ReplyForm;
 
 struct Save {
     /// The number of the snapshot that it waits for.

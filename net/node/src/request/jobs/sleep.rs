@@ -2,9 +2,10 @@
 
 use fulmar_commands::table::CommandId;
 
-use crate::request::pending::Pending;
-use crate::request::{Attempt, Client, Context, Event, Job};
-use crate::shards::message::ReplyForm;
+use crate::dispatch::halt::{Attempt, Event};
+use crate::request::{Client, Context, Job};
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 pub(crate) struct Sleep {
     pub(crate) args: Pending,

@@ -4,9 +4,10 @@ use fulmar_commands::SlicedCommand;
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Access, OVERDRAFT_BYTES_MAX, Outcome, ShardSet};
 
-use crate::request::{Attempt, Client, Context, Event, Halt, Job, Stage};
-use crate::shards::dispatch::{WAIT_MS_MAX, with_sink};
-use crate::shards::message::ReplyForm;
+use crate::dispatch::WAIT_MS_MAX;
+use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::request::{Client, Context, Job, Stage};
+use crate::wire::form::{ReplyForm, with_sink};
 
 pub(crate) struct Slices {
     pub(crate) sliced: Box<SlicedCommand>,

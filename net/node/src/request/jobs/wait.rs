@@ -11,13 +11,14 @@ use fulmar_cluster::{Epoch, NodeId, RangeSet, Time};
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::resp::{Token, next_token};
 
+use crate::cluster::view::{Owner, View};
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::Reply;
 use crate::forward::node_request::{AcksRequest, NodeRequest};
-use crate::process::view::{Owner, View};
 use crate::request::acknowledgements::Acknowledgements;
 use crate::request::writes::Writes;
-use crate::request::{Attempt, Client, Context, Event, Halt, Job, Stage};
-use crate::shards::message::ReplyForm;
+use crate::request::{Client, Context, Job, Stage};
+use crate::wire::form::ReplyForm;
 
 /// How long another node may take to answer one request.
 const REQUEST_MS_MAX: u64 = 2_000;

@@ -16,10 +16,10 @@ use fulmar_commands::table::{CommandId, Keys};
 use fulmar_commands::{Transaction, WatchedKey};
 use fulmar_protocol::resp::{Token, next_token, next_value};
 
+use crate::cluster::view::{Owner, View};
 use crate::forward::gather::Gather;
-use crate::process::view::{Owner, View};
 use crate::request::Context;
-use crate::request::pending::Pending;
+use crate::wire::pending::Pending;
 
 /// What follows when a gather has its reply.
 pub(crate) enum Sequel {

@@ -15,21 +15,21 @@ use fulmar_protocol::resp::{RespVersion, Slices};
 use fulmar_shard::Bug;
 
 use super::deferred::{DeferredCommand, State, ranges_of};
-use super::{Context, InboundNodeSession, Phase, Stop};
+use super::{InboundNodeSession, Phase};
+use crate::cluster::serving::Serving;
+use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::DEFERRED_MS_MAX;
-use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
+use crate::forward::frames::{Assembly, FrameOf, Refusal, command_bytes_max};
 use crate::forward::hot_copies::may_be_copied;
 use crate::forward::node_request::NodeRequest;
 use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::link::connection_generations::ConnectionGeneration;
-use crate::process::serving::Serving;
+use crate::report::overview::Overview;
 use crate::request::jobs::news;
-use crate::request::{Attempt, Client, Event, Halt, Origin, Request};
-use crate::session::stop::stop_for;
-use crate::shards::dispatch::{FrameOf, with_sink};
-use crate::shards::message::{self, Keep, ReplyRoom};
-use crate::stats::overview::Overview;
+use crate::request::{Client, Context, Origin, Request};
+use crate::session::stop::{Stop, stop_for};
+use crate::wire::form::{Keep, ReplyRoom, with_sink};
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
@@ -47,18 +47,18 @@ pub(super) struct ForwardedCommand {
 }
 
 impl ForwardedCommand {
-    fn form(&self) -> message::ReplyForm {
+    fn form(&self) -> crate::wire::form::ReplyForm {
         self.form_with(Keep::No)
     }
 
     /// The form of a reply that the other node may reuse, if it asks for that and the key is hot.
-    fn keepable_form(&self) -> message::ReplyForm {
+    fn keepable_form(&self) -> crate::wire::form::ReplyForm {
         let copy_reads = self.head.copy_reads;
         self.form_with(copy_reads.map_or(Keep::No, |copy_reads| Keep::Asked { copy_reads }))
     }
 
-    fn form_with(&self, keep: Keep) -> message::ReplyForm {
-        message::ReplyForm::Node {
+    fn form_with(&self, keep: Keep) -> crate::wire::form::ReplyForm {
+        crate::wire::form::ReplyForm::Node {
             request: self.request,
             version: match self.head.options.form {
                 ReplyForm::Resp2 => RespVersion::Resp2,

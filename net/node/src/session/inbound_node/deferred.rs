@@ -12,11 +12,11 @@ use fulmar_commands::server::parse_eval;
 use fulmar_commands::table::{CommandId, Merge, Scope, lookup};
 use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
+use crate::dispatch::Dispatcher;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::request::Job;
-use crate::request::pending::Pending;
 use crate::script::Contender;
-use crate::shards::dispatch::Dispatcher;
+use crate::wire::pending::Pending;
 
 /// Beyond either limit the whole connection waits.
 const COMMANDS_MAX: usize = 4_096;

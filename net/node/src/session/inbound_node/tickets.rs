@@ -6,11 +6,11 @@ use std::sync::Arc;
 use fulmar_cluster::Time;
 use fulmar_shard::Waiter;
 
+use crate::dispatch::Dispatcher;
+use crate::dispatch::waits::ClusterState;
 use crate::host::ConnectionId;
 use crate::request::Context;
-use crate::shards::dispatch::waits::ClusterState;
-use crate::shards::dispatch::{Dispatcher, with_sink};
-use crate::shards::message::ReplyForm;
+use crate::wire::form::{ReplyForm, with_sink};
 
 /// How long a ticket lasts without an AWAIT.
 const IDLE_MS_MAX: u64 = 5_000;

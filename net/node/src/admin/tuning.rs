@@ -1,0 +1,80 @@
+//! Changes the settings of a running server.
+
+use std::sync::atomic::Ordering;
+
+use fulmar_cluster::ShardIndex;
+
+use crate::config::Config;
+use crate::config::change::ConfigChange;
+use crate::host::Machine;
+use crate::process::Process;
+use crate::shards::token::Tokens;
+
+impl Process {
+    /// Makes a valid change, except for the files of TLS. Shards follow at their next tick.
+    pub(crate) fn change(&self, change: &ConfigChange) {
+        let (monitor, watchdog) = (&self.latency_monitor, &self.scripts.watchdog);
+        match *change {
+            ConfigChange::ClientsMax(count) => self.clients.set_count_max(count),
+            ConfigChange::TimeoutSeconds(seconds) => self.clients.set_timeout_seconds(seconds),
+            ConfigChange::SlowlogSlowerThan(us) => {
+                monitor.slower_than_us.store(us, Ordering::Relaxed);
+            }
+            ConfigChange::SlowlogLenMax(count) => {
+                monitor.commands_max.store(count, Ordering::Relaxed);
+            }
+            ConfigChange::LatencyThreshold(ms) => monitor.event_ms.store(ms, Ordering::Relaxed),
+            ConfigChange::BusyThreshold(ms) => watchdog.busy_ms.store(ms, Ordering::Relaxed),
+            ConfigChange::ScriptTime(ms) => watchdog.ms_max.store(ms, Ordering::Relaxed),
+            ConfigChange::KeyEvents(classes) => self.key_events.set_classes(classes),
+            ConfigChange::TrackedKeysMax(count) => self.tracking.set_keys_max(count),
+            ConfigChange::SubscriberLimit(limit) => self.pushes.set_limit(limit),
+            ConfigChange::ProtectedMode(is_on) => {
+                self.tuning.is_protected.store(is_on, Ordering::Relaxed);
+            }
+            ConfigChange::Password(password) => self.access.set_password(password),
+            ConfigChange::LogLevel(level) => {
+                self.config.log.iter().for_each(|log| log.set_level(level));
+            }
+            ConfigChange::MemoryMax(bytes) => self.set_memory_bytes_max(bytes),
+            ConfigChange::Eviction(eviction) => self.set_eviction(eviction),
+            ConfigChange::SnapshotSeconds(seconds) => self.snapshots.set_every_seconds(seconds),
+            ConfigChange::TlsFile(..) => {}
+        }
+    }
+
+    /// Applies the configured parameters before the cores start.
+    pub(crate) fn apply_parameters(&self) {
+        self.config
+            .parameters
+            .iter()
+            .for_each(|change| self.change(change));
+        let mut tokens = Tokens::new(&self.shards);
+        for shard in (0..self.config.shards).map(ShardIndex) {
+            if tokens.try_take(shard) {
+                self.key_events.listen(tokens.shard(shard));
+            }
+        }
+    }
+}
+
+/// Raises the limit of open files as far as allowed for this many clients; returns how many are possible.
+pub(crate) fn fitting_clients(config: &Config, machine: &dyn Machine, wanted: usize) -> usize {
+    // Listening sockets of further addresses need descriptors, too: at most four per core and address.
+    let more = (config.bind.addresses().len() - 1) * usize::from(config.shards) * 4;
+    let is_clustered = config.cluster.is_some();
+    let fitting = machine.reserve_sockets(wanted.saturating_add(more), config.shards, is_clustered);
+    fitting.saturating_sub(more).max(1)
+}
+
+/// The same, with a warning if fewer are possible.
+pub fn reserve_clients(config: &Config, machine: &dyn Machine, wanted: usize) -> usize {
+    let clients_max = fitting_clients(config, machine, wanted);
+    if clients_max < wanted {
+        tracing::warn!(
+            clients_max,
+            "maxclients was lowered to fit the limit of open files; raise `ulimit -n`"
+        );
+    }
+    clients_max
+}

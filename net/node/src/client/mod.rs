@@ -1,0 +1,10 @@
+//! What the node knows of each client: its state, its entry in CLIENT LIST, and its mailbox.
+
+mod core_lists;
+pub(crate) mod map_ports;
+pub(crate) mod pushes;
+pub(crate) mod registry;
+pub(crate) mod service;
+pub(crate) mod state;
+pub(crate) mod subscriptions;
+pub(crate) mod tracking;

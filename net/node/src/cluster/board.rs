@@ -1,0 +1,136 @@
+//! Where the control thread posts work for all shards, and the cores post their results.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use fulmar_cluster::coordinator::SealedPosition;
+use fulmar_cluster::decision::Ballot;
+use fulmar_cluster::message::HandOver;
+use fulmar_cluster::replication::Unsaved;
+use fulmar_cluster::{NodeId, Range, ShardIndex, Topology};
+use fulmar_shard::{Now, Shard};
+
+use crate::locks::lock;
+
+/// What each shard has to do.
+pub(crate) enum Work {
+    /// Apply a topology, and count what is lost by that.
+    Install(Arc<Topology>),
+    /// Stop following these nodes, and report the positions of the copies.
+    Seal {
+        serial: u64,
+        nodes: Vec<NodeId>,
+        ranges: Vec<Range>,
+    },
+    /// Pause the writes of these ranges until their next primaries have caught up.
+    PauseWrites(Ballot, Vec<HandOver>),
+    /// Execute the paused writes.
+    ResumeWrites,
+    /// Let the copies from a snapshot become primaries.
+    TrustRestored,
+}
+
+/// What the shards that have done some work say about it.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub(crate) shards: Vec<ShardIndex>,
+    /// What other nodes take over without having it.
+    pub(crate) given_up: Unsaved,
+    /// What the copies that are promoted know they lack.
+    pub(crate) writes_behind: u64,
+    pub(crate) positions: Vec<SealedPosition>,
+}
+
+/// Where work is posted, one at a time, and where the cores report.
+#[derive(Default)]
+pub(crate) struct Board {
+    /// The number of the posted work. It changes only under the lock.
+    number: AtomicU64,
+    pub(crate) has_reports: AtomicBool,
+    pub(crate) state: Mutex<BoardState>,
+}
+
+#[derive(Default)]
+pub(crate) struct BoardState {
+    pub(crate) work: Option<Arc<Work>>,
+    pub(crate) outcome: Outcome,
+    /// Paused ranges whose next primaries have caught up.
+    pub(crate) ready: Vec<(Ballot, Vec<Range>)>,
+    /// Learners that are complete in the newest topology that was posted.
+    pub(crate) complete: Vec<Range>,
+}
+
+impl Board {
+    /// Replaces the posted work. Reports about earlier work are void.
+    pub(crate) fn post(&self, work: &Arc<Work>) {
+        let mut state = lock(&self.state);
+        (state.work, state.outcome) = (Some(Arc::clone(work)), Outcome::default());
+        state.complete.clear();
+        self.number.fetch_add(1, Ordering::Release);
+    }
+
+    pub(crate) fn number(&self) -> u64 {
+        self.number.load(Ordering::Acquire)
+    }
+}
+
+impl Outcome {
+    pub(crate) fn add(&mut self, other: Self) {
+        debug_assert!(
+            other
+                .shards
+                .iter()
+                .all(|shard| !self.shards.contains(shard)),
+            "each shard reports once"
+        );
+        self.shards.extend(other.shards);
+        self.given_up += other.given_up;
+        self.writes_behind += other.writes_behind;
+        self.positions.extend(other.positions);
+    }
+}
+
+impl Work {
+    pub(crate) fn run_on(&self, shard: &mut Shard, now: Now) -> Outcome {
+        let mut outcome = Outcome {
+            shards: vec![shard.index()],
+            ..Outcome::default()
+        };
+        match self {
+            Self::Install(topology) => {
+                let behind = |shard: &Shard| {
+                    (shard.replication()).map_or(0, |one| one.counts().writes_behind)
+                };
+                let before = behind(shard);
+                if let Some(replication) = shard.replication() {
+                    replication.count_unsaved(Some(topology), &mut outcome.given_up);
+                }
+                shard.install(topology, now);
+                outcome.writes_behind = behind(shard) - before;
+                shard.resume_writes();
+            }
+            Self::Seal { nodes, ranges, .. } => {
+                shard.replicate(now, |replication, _| {
+                    replication.seal(nodes);
+                    let held = replication.positions(ranges.iter().copied());
+                    outcome
+                        .positions
+                        .extend(held.map(|position| SealedPosition {
+                            range: position.range,
+                            term: position.term,
+                            seq: position.seq,
+                            is_complete: position.is_complete,
+                        }));
+                });
+            }
+            Self::PauseWrites(_, ranges) => {
+                shard.pause_writes(ranges.iter().map(|hand_over| hand_over.range), now);
+            }
+            Self::ResumeWrites => shard.resume_writes(),
+            Self::TrustRestored => {
+                _ = shard.replicate(now, |replication, _| replication.trust_restored());
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,64 @@
+//! The members as clients of Sentinel see them.
+
+use fulmar_protocol::ReplySink;
+
+use super::endpoint::MemberView;
+use super::view::ClusterView;
+
+/// A live node as a client reaches it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Instance {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) replica_port: u16,
+    pub(crate) id: String,
+    pub(crate) is_own: bool,
+}
+
+impl Instance {
+    /// The live members, by seniority.
+    pub(crate) fn all_in(view: &ClusterView, is_encrypted: bool) -> impl Iterator<Item = Self> {
+        let is_live = |(_, one): &(_, &MemberView)| one.is_heard() && !one.host().is_empty();
+        let members = view.topology().members().iter().zip(view.members());
+        members.filter(is_live).map(move |(member, one)| {
+            let ports = one.ports();
+            Self {
+                host: one.host().to_owned(),
+                port: (ports.tls.filter(|_| is_encrypted).or(ports.replaced_resp))
+                    .unwrap_or(ports.resp),
+                replica_port: ports.replica,
+                id: format!("{}{}{:08}", view.topology().cluster(), member.id, 0),
+                is_own: member.id == view.own(),
+            }
+        })
+    }
+
+    /// The message of `+switch-master`, if `next` is another node.
+    pub(crate) fn switch_to(&self, next: &Self, name: &str) -> Option<String> {
+        let [old, new] = [self, next].map(|one| format!("{} {}", one.host, one.port));
+        (old != new).then(|| format!("{name} {old} {new}"))
+    }
+
+    pub(crate) fn describe(
+        &self,
+        (flags, port): (&str, u16),
+        more: &[(&str, &str)],
+        reply: &mut dyn ReplySink,
+    ) {
+        let (address, port) = (format!("{}:{port}", self.host), port.to_string());
+        let name = more.iter().find(|(field, _)| *field == "name");
+        let first = [
+            *name.unwrap_or(&("name", &address)),
+            ("ip", &self.host),
+            ("port", &port),
+            ("runid", &self.id),
+            ("flags", flags),
+        ];
+        let rest = more.iter().filter(|(field, _)| *field != "name");
+        reply.map(first.len() + rest.clone().count());
+        for (field, value) in first.iter().chain(rest) {
+            reply.bulk(field.as_bytes());
+            reply.bulk(value.as_bytes());
+        }
+    }
+}

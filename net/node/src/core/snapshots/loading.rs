@@ -1,0 +1,251 @@
+//! Loads a snapshot. Each core reads some of its streams, a block in each turn, while clients get LOADING.
+//!
+//! When memory is short, the streams advance together. Otherwise the old items of a fast one would take the room of
+//! the others' new items.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fulmar_cluster::{RangeSet, ShardIndex};
+use fulmar_engine::Time;
+use fulmar_shard::snapshot::{Blocks, Damage, Pass, Placed};
+use fulmar_shard::{Charge, ShardMask};
+
+use super::work::{Pace, take_all};
+use crate::dispatch::Dispatcher;
+use crate::locks::lock;
+use crate::shards::token::Tokens;
+use crate::snapshots::found::{KEPT, report_refusal};
+use crate::snapshots::load::Load;
+
+const LOG_MS: u64 = 2_000;
+/// How often a block waits for busy shards that may have room for it.
+const WAITS_MAX: u32 = 32;
+
+/// A core's part.
+pub(super) struct Reader {
+    load: Arc<Load>,
+    /// Its unfinished streams with their items so far; the last is being read. `None` once it has reported its end.
+    streams: Option<Vec<(Blocks, u64)>>,
+    block: Vec<u8>,
+    /// The shards that have yet to get their records of that.
+    unapplied: Option<ShardMask>,
+    /// How often it has waited to make room for that.
+    waits_count: u32,
+    memory: Charge,
+    logged: Time,
+}
+
+impl Reader {
+    pub(super) fn new(load: Arc<Load>, dispatcher: &Dispatcher<'_>) -> Self {
+        let (core, count) = (dispatcher.core(), dispatcher.process().cores.len());
+        let own = load.contents.streams().skip(core).step_by(count);
+        Self {
+            streams: Some(own.map(|blocks| (blocks, 0)).collect()),
+            block: Vec::new(),
+            unapplied: None,
+            waits_count: 0,
+            memory: dispatcher.process().budget.charge(0),
+            logged: dispatcher.now().time,
+            load,
+        }
+    }
+
+    pub(super) fn is_of(&self, load: &Arc<Load>) -> bool {
+        Arc::ptr_eq(&self.load, load)
+    }
+
+    pub(super) fn turn(&mut self, dispatcher: &Dispatcher<'_>) -> Pace {
+        let now = dispatcher.now();
+        let pace = self.step(dispatcher).unwrap_or_else(|damage| {
+            lock(&self.load.damage).get_or_insert(damage);
+            self.load.is_abandoned.store(true, Ordering::Relaxed);
+            Pace::Now
+        });
+        let is_abandoned = self.load.is_abandoned.load(Ordering::Relaxed);
+        if self
+            .streams
+            .take_if(|all| all.is_empty() || is_abandoned)
+            .is_some()
+        {
+            self.load.reading_count.fetch_sub(1, Ordering::Release);
+        }
+        if dispatcher.core() == 0 {
+            if self.load.reading_count.load(Ordering::Acquire) == 0 {
+                self.end_pass(dispatcher);
+            } else if now.time.0 >= self.logged.0 + LOG_MS {
+                let (bytes, all) = self.load.progress();
+                tracing::info!("loading the snapshot: {} %", 100 * bytes / all);
+                self.logged = now.time;
+            }
+        }
+        pace
+    }
+
+    /// Applies a block of its slowest stream, as far as the shards are free.
+    fn step(&mut self, dispatcher: &Dispatcher<'_>) -> Result<Pace, Damage> {
+        let (process, load, now) = (dispatcher.process(), &*self.load, dispatcher.now());
+        let Some(streams) = &mut self.streams else {
+            return Ok(Pace::Soon);
+        };
+        if self.unapplied.is_none() {
+            streams.sort_by_key(|(blocks, _)| std::cmp::Reverse(load.position(blocks.stream())));
+        }
+        let Some((blocks, items_count)) = streams
+            .last_mut()
+            .filter(|_| !process.snapshots.is_contended(now))
+        else {
+            return Ok(Pace::Now);
+        };
+        let stream = blocks.stream();
+        if self.unapplied.is_none() {
+            if load.is_ahead(stream, &process.budget) {
+                return Ok(Pace::Soon);
+            } else if !blocks.next(&load.contents, &mut self.block)? {
+                load.set_position(stream, u64::MAX);
+                streams.pop();
+                return Ok(Pace::Now);
+            }
+            self.waits_count = 0;
+            self.memory.set(self.block.capacity());
+        }
+        let records =
+            load.contents.summary.streams[stream].place(&self.block, dispatcher.placement());
+        let mut records = records.ok_or_else(|| Damage::At(blocks.offset()))?;
+        if process.snapshots.skips_expiring {
+            records.retain(|record| !record.has_deadline());
+        }
+        let shards =
+            (self.unapplied).get_or_insert_with(|| records.iter().map(|one| one.shard).collect());
+        if self.waits_count < WAITS_MAX
+            && !(process.budget).make_room_for(&records, load.used_bytes.load(Ordering::Relaxed))
+        {
+            self.waits_count += 1;
+            return Ok(Pace::Soon);
+        }
+        let is_busy = |&index: &ShardIndex| {
+            let mut tokens = Tokens::new(&process.shards);
+            if tokens.try_take(index) {
+                // What was in memory before may include the reserve.
+                let _reserve = process.budget.claim_rest(0, tokens.shard(index));
+                load.apply(&records, tokens.shard(index), now);
+            }
+            !tokens.holds(index)
+        };
+        *shards = shards.iter().filter(is_busy).collect();
+        if self.unapplied.take_if(|left| left.is_empty()).is_some() {
+            *items_count =
+                items_count.saturating_add_signed(records.iter().map(Placed::items_count).sum());
+            load.set_position(stream, *items_count);
+            load.read_bytes
+                .fetch_add(self.block.len() as u64, Ordering::Relaxed);
+        }
+        Ok(Pace::Now)
+    }
+
+    /// Starts over if a shard wants that, and otherwise finishes.
+    fn end_pass(&self, dispatcher: &Dispatcher<'_>) {
+        let (process, load) = (dispatcher.process(), &*self.load);
+        let Some(mut tokens) = take_all(dispatcher) else {
+            return;
+        };
+        let indices = || (0..process.config.shards).map(ShardIndex);
+        if load.is_abandoned.load(Ordering::Relaxed) {
+            indices().for_each(|index| tokens.shard(index).abandon_pass());
+        }
+        let wanted = indices()
+            .filter_map(|index| tokens.shard(index).wanted_pass())
+            .max();
+        let Some(pass) = wanted.filter(|_| lock(&load.damage).is_none()) else {
+            return self.finish(tokens, dispatcher);
+        };
+        match pass {
+            Pass::All => {
+                tracing::warn!("a value is too large for --max-memory; starting over without it");
+            }
+            Pass::Primaries => tracing::warn!(
+                "the keys that may not be evicted don't fit --max-memory; starting over without the replicas"
+            ),
+            Pass::Protected => tracing::warn!(
+                "the keys that may not be evicted don't fit --max-memory; starting over to keep the most recently used"
+            ),
+        }
+        let (summary, primaries) = (&load.contents.summary, &process.snapshots.primaries);
+        indices().for_each(|index| tokens.shard(index).begin_pass(pass, summary, primaries));
+        // One shard may have taken all memory.
+        let _ = (process.budget).make_room(
+            process.budget.limit().cast_signed(),
+            usize::MAX,
+            &mut tokens,
+        );
+        let mut next = Load::new(Arc::clone(&load.contents), process.cores.len(), load.began);
+        *next.used_bytes.get_mut() = load.used_bytes.load(Ordering::Relaxed);
+        lock(&process.snapshots.state).load = Some(Arc::new(next));
+    }
+
+    /// Lets the node serve, with all of the snapshot or none of it.
+    fn finish(&self, mut tokens: Tokens<'_>, dispatcher: &Dispatcher<'_>) {
+        let (process, summary) = (dispatcher.process(), &self.load.contents.summary);
+        let (snapshots, host) = (&process.snapshots, &*process.host);
+        let Some(config) = &snapshots.config else {
+            return;
+        };
+        let damage = lock(&self.load.damage).take();
+        let whole = damage.is_none().then_some(summary);
+        let (mut items, mut dropped, mut ranges) = (0, 0, RangeSet::EMPTY);
+        for index in (0..process.config.shards).map(ShardIndex) {
+            let loaded = tokens.shard(index).end_loading(whole, dispatcher.now());
+            (items, dropped) = (items + loaded.items_count, dropped + loaded.dropped_count);
+            ranges.insert_all(&loaded.ranges);
+            if tokens.shard(index).cache().may_have_large_tree() {
+                process.note_large_collections();
+            }
+        }
+        let ms = dispatcher.now().time.0 - self.load.began.0;
+        if let Some(damage) = &damage {
+            report_refusal(config, &damage.to_string(), host);
+        } else {
+            dispatcher.scripts.restore_libraries(&summary.libraries);
+            tracing::info!(
+                ms,
+                "loaded {items} of the snapshot's {} items",
+                summary.items_count()
+            );
+        }
+        // A key that was written during the snapshot may have been counted twice.
+        dropped = dropped.min(summary.items_count().saturating_sub(items));
+        if dropped > 0 {
+            tracing::error!(
+                "{dropped} items did not fit --max-memory or --max-value-size, so the snapshot is not loaded whole. {KEPT}"
+            );
+        }
+        if snapshots.skips_expiring {
+            tracing::warn!(
+                "the snapshot's keys with a TTL are left out, since it is older than --snapshot-max-age. {KEPT}"
+            );
+        }
+        if process.cluster.is_none()
+            && let missing @ 1.. = summary.missing_ranges_count()
+        {
+            tracing::error!(
+                ranges = missing,
+                "keys are lost: the snapshot is of one node of a cluster; `fulmar import` restores those of all nodes"
+            );
+        }
+        let mut state = lock(&snapshots.state);
+        (state.load, state.ended_at) = (None, dispatcher.now().time);
+        let is_whole = damage.is_none() && dropped == 0 && !snapshots.skips_expiring;
+        state.replaceable = is_whole.then(|| self.load.contents.id());
+        state.stats.loaded_items = items;
+        if damage.is_none() {
+            state.stats.saved_unix_ms = summary.unix_ms;
+            state.stats.saved_bytes = self.load.contents.bytes_count();
+            (state.restored, state.is_unused) = (Some((ranges, summary.occasion)), true);
+        }
+        drop(state);
+        if process.cluster.is_none() {
+            snapshots.note_serving(host);
+        }
+        snapshots.is_loading.store(false, Ordering::Relaxed);
+    }
+}

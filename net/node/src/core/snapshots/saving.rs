@@ -1,0 +1,272 @@
+//! Writes a snapshot. Each core lets its shard's stream catch up. When all have, the first core takes all shards at once
+//! and ends the file there, so that it has a state that existed.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
+
+use fulmar_cluster::ShardIndex;
+use fulmar_shard::snapshot::{Occasion, Summary, encode_header};
+use fulmar_shard::{Bug, Shard};
+
+use super::work::{Pace, take_all};
+use crate::dispatch::Dispatcher;
+use crate::locks::lock;
+use crate::shards::token::Tokens;
+use crate::snapshots::attempt::{Attempt, backlog_bytes_kept};
+use crate::snapshots::watchdog::{STALLED, Watchdog};
+use crate::snapshots::{Last, State};
+
+/// Deletions and effects can't wait. An attempt is given up once they have added this share of the memory limit
+/// meanwhile, within these bounds.
+const OVERRUN_DIVISOR: usize = 32;
+const OVERRUN_BYTES: (usize, usize) = (4 << 20, 256 << 20);
+/// While commands wait for several shards, all cores pause in every other period of this length.
+const PERIOD_US: u64 = 128;
+
+const ENDLESS: &str = "values are replaced faster than they can be saved";
+const TOO_SLOW: &str = "the disk is too slow for the writes that arrive";
+
+/// A core's part.
+pub(super) struct Writer {
+    attempt: Arc<Attempt>,
+    has_caught_up: bool,
+}
+
+/// The first core's part: begins an attempt, ends it, and takes its result. True if the other cores should look.
+pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
+    let (snapshots, budget) = (
+        &dispatcher.process().snapshots,
+        &dispatcher.process().budget,
+    );
+    let mut state = lock(&snapshots.state);
+    let Some(attempt) = state.attempt.clone() else {
+        let is_wanted = std::mem::take(&mut state.is_wanted);
+        snapshots.is_active.store(is_wanted, Relaxed);
+        if is_wanted && let Err(failure) = begin(&mut state, dispatcher) {
+            end(&mut state, Err(failure), dispatcher);
+        }
+        return is_wanted;
+    };
+    if let Some(outcome) = attempt.file.take_outcome() {
+        attempt.is_closed.store(true, Relaxed);
+        let ending = lock(&attempt.ending).unwrap_or(Err("it was not finished"));
+        let result = (outcome.map_err(|error| describe(&error, dispatcher)))
+            .and_then(|()| ending.map_err(str::to_owned))
+            .map(|(occasion, unix_ms, items)| {
+                let bytes = attempt.bytes_count.load(Relaxed);
+                let ms = dispatcher.now().time.0 - attempt.began.0;
+                tracing::info!(items, bytes, ms, "saved a snapshot");
+                let stats = &mut state.stats;
+                (stats.saved_unix_ms, stats.saved_bytes, stats.saving_ms) = (unix_ms, bytes, ms);
+                occasion
+            });
+        end(&mut state, result, dispatcher);
+        return true;
+    }
+    if attempt.is_stalled(budget, dispatcher.now().time) {
+        attempt.close(Err(STALLED));
+        state.stalled = Some(attempt);
+        end(&mut state, Err(STALLED.to_owned()), dispatcher);
+        return true;
+    }
+    drop(state);
+    lock(&attempt.memory).set(
+        attempt
+            .file
+            .backlog_bytes()
+            .saturating_sub(backlog_bytes_kept(budget)),
+    );
+    if !attempt.is_closed() && attempt.are_caught_up.iter().all(|one| one.load(Relaxed)) {
+        attempt.finish(dispatcher);
+    }
+    false
+}
+
+/// Allows new attempts once the disk has answered. A file that was whole has then taken the old one's place after all.
+pub(crate) fn release_stalled(state: &mut State) {
+    if let Some(attempt) = &state.stalled
+        && let Some(outcome) = attempt.file.take_outcome()
+    {
+        tracing::info!("the disk of the snapshots answers again");
+        if outcome.is_ok() && matches!(*lock(&attempt.ending), Some(Ok(_))) {
+            state.replaceable = Some(attempt.id);
+        }
+        state.stalled = None;
+    }
+}
+
+fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
+    let (process, text) = (dispatcher.process(), error.to_string());
+    (process.snapshots.config.iter()).fold(text, |text, config| {
+        let advice = process.host.access_advice(&config.directory, error);
+        format!("{}.new: {text}{advice}", config.file().display())
+    })
+}
+
+fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
+    assert!(state.attempt.is_none(), "one snapshot is written at a time");
+    if state.stalled.is_some() {
+        return Err(STALLED.to_owned());
+    }
+    let process = dispatcher.process();
+    let config = process
+        .snapshots
+        .require()
+        .map_err(|error| error.to_string())?;
+    if Bug::OverwritesRefusedSnapshot.is_on() {
+        state.replaceable = crate::snapshots::found::stored_id(config, &*process.host);
+    }
+    let file = (process
+        .host
+        .create_snapshot(&config.file(), state.replaceable))
+    .map_err(|error| describe(&error, dispatcher))?;
+    let attempt = Attempt {
+        id: process.host.random(),
+        file,
+        began: dispatcher.now().time,
+        bytes_count: AtomicU64::new(0),
+        overrun_bytes: AtomicUsize::new(0),
+        behind_count: AtomicUsize::new(process.cores.len()),
+        are_caught_up: process
+            .cores
+            .iter()
+            .map(|_| AtomicBool::new(false))
+            .collect(),
+        is_closed: AtomicBool::new(false),
+        ending: Mutex::new(None),
+        memory: Mutex::new(process.budget.charge(0)),
+        watchdog: Mutex::new(Watchdog::new(dispatcher.now().time)),
+    };
+    attempt.append(encode_header(attempt.id));
+    state.attempt = Some(Arc::new(attempt));
+    Ok(())
+}
+
+fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatcher<'_>) {
+    let id = state.attempt.take().map(|attempt| attempt.id);
+    state.ended_at = dispatcher.now().time;
+    state.ended_count += 1;
+    match &result {
+        Ok(_) => {
+            (state.replaceable, state.is_unused) = (id, false);
+            state.stats.saves_count += 1;
+        }
+        Err(failure) => {
+            tracing::error!("cannot save a snapshot: {failure}");
+            state.stats.failures_count += 1;
+        }
+    }
+    // An attempt that began before the clients were gone may have ended too early, or failed because of them.
+    let is_final = result
+        .as_ref()
+        .map_or(!state.is_wanted, |&one| one != Occasion::Running);
+    if is_final && state.last == Last::Due {
+        let has_failed = result.is_err();
+        (state.last, state.is_wanted) = (Last::Over { has_failed }, false);
+    }
+    state.failure = result.err();
+}
+
+impl Writer {
+    /// Joins the attempt that is under way, if the core's shard is free.
+    pub(super) fn join(dispatcher: &Dispatcher<'_>) -> Option<Self> {
+        let (process, own) = (dispatcher.process(), dispatcher.own_shard());
+        let attempt = lock(&process.snapshots.state).attempt.clone();
+        let mut tokens = Tokens::new(&process.shards);
+        let attempt = attempt.filter(|one| !one.is_closed() && tokens.try_take(own))?;
+        tokens.shard(own).begin_saving(attempt.id);
+        Some(Self {
+            attempt,
+            has_caught_up: false,
+        })
+    }
+
+    /// `None` when it is done.
+    pub(super) fn turn(&mut self, dispatcher: &Dispatcher<'_>) -> Option<Pace> {
+        let (process, own, now) = (
+            dispatcher.process(),
+            dispatcher.own_shard(),
+            dispatcher.now(),
+        );
+        let (attempt, mut tokens) = (&*self.attempt, Tokens::new(&process.shards));
+        let is_pausing = || (process.host.clock_us() / PERIOD_US).is_multiple_of(2);
+        if process.snapshots.is_contended(now) && is_pausing() || !tokens.try_take(own) {
+            return Some(Pace::Now);
+        }
+        if attempt.is_closed() {
+            tokens.shard(own).end_saving();
+            return None;
+        }
+        let has_room = attempt.has_room(&process.budget);
+        let takes_step =
+            has_room && (!self.has_caught_up || attempt.behind_count.load(Relaxed) == 0);
+        let saved = tokens.shard(own).save_some(takes_step, now, |block| {
+            match has_room {
+                true => attempt.overrun_bytes.store(0, Relaxed),
+                false => _ = attempt.overrun_bytes.fetch_add(block.len(), Relaxed),
+            }
+            attempt.append(block);
+        });
+        let (least, most) = OVERRUN_BYTES;
+        let overrun_max = (process.budget.limit() / OVERRUN_DIVISOR).clamp(least, most);
+        let is_caught_up = match saved {
+            Ok(is_caught_up) if attempt.overrun_bytes.load(Relaxed) <= overrun_max => is_caught_up,
+            failed => {
+                attempt.close(Err(failed.map_or(ENDLESS, |_| TOO_SLOW)));
+                return Some(Pace::Now);
+            }
+        };
+        attempt.are_caught_up[own.index()].store(is_caught_up, Relaxed);
+        if is_caught_up && !std::mem::replace(&mut self.has_caught_up, true) {
+            let behind_count = attempt.behind_count.fetch_sub(1, Relaxed);
+            assert!(behind_count > 0, "each core catches up once");
+        }
+        Some(if takes_step && !is_caught_up {
+            Pace::Now
+        } else {
+            Pace::Soon
+        })
+    }
+}
+
+impl Attempt {
+    /// Ends the file if all streams can catch up in one step.
+    fn finish(&self, dispatcher: &Dispatcher<'_>) {
+        let (process, now) = (dispatcher.process(), dispatcher.now());
+        let Some(mut tokens) = take_all(dispatcher) else {
+            return;
+        };
+        let indices = || (0..process.config.shards).map(ShardIndex);
+        let step = |shard: &mut Shard| shard.save_some(true, now, |block| self.append(block));
+        if !indices().all(|index| matches!(step(tokens.shard(index)), Ok(true))) {
+            return;
+        }
+        let finish = |index| {
+            let (block, stream) = tokens.shard(index).finish_saving(now);
+            self.append(block);
+            stream
+        };
+        let streams = indices().map(finish).collect();
+        // A SAVE that comes later must see that this attempt is closed.
+        let state = lock(&process.snapshots.state);
+        let summary = Summary {
+            unix_ms: now.unix_ms.max(0).cast_unsigned(),
+            occasion: match state.last {
+                Last::Due if state.is_cluster_stop => Occasion::ClusterStop,
+                Last::Due => Occasion::Stop,
+                _ => Occasion::Running,
+            },
+            seeds: process.snapshots.seeds,
+            node: process.cluster.as_ref().map(|shared| shared.own),
+            libraries: dispatcher.scripts.library_records(),
+            streams,
+        };
+        self.append(summary.seal(self.id));
+        self.close(Ok((
+            summary.occasion,
+            summary.unix_ms,
+            summary.items_count(),
+        )));
+    }
+}

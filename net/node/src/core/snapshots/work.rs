@@ -1,0 +1,66 @@
+//! A core's work on snapshots in one turn.
+
+use fulmar_shard::ShardMask;
+
+use super::loading::Reader;
+use super::saving::{Writer, lead};
+use crate::dispatch::Dispatcher;
+use crate::locks::lock;
+use crate::script::Contender;
+use crate::shards::token::Tokens;
+
+/// When a core must look at its snapshot again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// When another core wakes it.
+    #[default]
+    Idle,
+    /// In a millisecond: it waits for the disk or for other cores.
+    Soon,
+    /// In the next turn.
+    Now,
+}
+
+#[derive(Default)]
+pub(crate) struct SnapshotWork {
+    reader: Option<Reader>,
+    writer: Option<Writer>,
+    pub(crate) pace: Pace,
+}
+
+impl SnapshotWork {
+    /// Takes a step. True if the other cores are to be woken.
+    pub(crate) fn turn(&mut self, dispatcher: &Dispatcher<'_>) -> bool {
+        let snapshots = &dispatcher.process().snapshots;
+        let load = snapshots
+            .is_loading()
+            .then(|| lock(&snapshots.state).load.clone());
+        if let Some(load) = load.flatten() {
+            self.reader.take_if(|reader| !reader.is_of(&load));
+            let reader = (self.reader).get_or_insert_with(|| Reader::new(load, dispatcher));
+            self.pace = reader.turn(dispatcher);
+            return false;
+        }
+        self.reader = None;
+        self.writer = self.writer.take().or_else(|| Writer::join(dispatcher));
+        let pace = self.writer.as_mut().and_then(|one| one.turn(dispatcher));
+        self.writer.take_if(|_| pace.is_none());
+        let wakes_all = dispatcher.core() == 0 && lead(dispatcher);
+        self.pace = match pace {
+            _ if wakes_all => Pace::Now,
+            Some(pace) => pace,
+            None if snapshots.is_active() => Pace::Soon,
+            None => Pace::Idle,
+        };
+        wakes_all
+    }
+}
+
+/// The tokens of all shards, if they are free.
+pub(super) fn take_all<'n>(dispatcher: &Dispatcher<'n>) -> Option<Tokens<'n>> {
+    let mut tokens = Tokens::new(&dispatcher.process().shards);
+    let all = ShardMask::first(tokens.shards_count());
+    dispatcher
+        .try_take_all(&mut tokens, &all, Contender::Snapshot)
+        .then_some(tokens)
+}

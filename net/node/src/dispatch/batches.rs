@@ -1,0 +1,337 @@
+//! Commands for the shards of other cores.
+//!
+//! They are collected in batches while a core serves its connections, and executed at the end of its turn: by
+//! this core if it can take the shard's token, otherwise by the shard's own core. So the memory of a shard
+//! moves to another core's cache once for many commands, and their waits for memory overlap.
+
+use std::collections::VecDeque;
+
+use fulmar_cluster::{Range, ShardIndex};
+use fulmar_engine::Key;
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
+use fulmar_shard::PREFETCH_KEYS_MAX;
+
+use super::halt::{Event, Halt};
+use super::{BLOCKED_BYTES_MAX, Call, Dispatcher, PENDING_REPLIES_MAX, Sender};
+use crate::cluster::serving::Serving;
+use crate::config::Dispatch;
+use crate::host::ConnectionId;
+use crate::process::Process;
+use crate::shards::message::{Attempt, BATCHES_IN_FLIGHT_MAX, Batch, Message, Request};
+use crate::shards::token::Tokens;
+use crate::wire::form::ReplyForm;
+use crate::wire::output::Output;
+use crate::wire::replies::Replies;
+
+/// With this many commands in batches, they are executed before the end of the turn.
+const BATCHED_MAX: usize = 128;
+
+/// Batches that are neither executed nor sent yet.
+pub(super) struct Outboxes {
+    by_core: Vec<Outbox>,
+    /// The number of commands in them.
+    batched: usize,
+    spare: Vec<Batch>,
+}
+
+/// The batch for one core, and how many more can be sent to it.
+struct Outbox {
+    batch: Option<Batch>,
+    credits: usize,
+}
+
+impl Outboxes {
+    pub(super) fn new(cores_count: usize) -> Self {
+        let outbox = || Outbox {
+            batch: None,
+            credits: BATCHES_IN_FLIGHT_MAX,
+        };
+        Self {
+            by_core: (0..cores_count).map(|_| outbox()).collect(),
+            batched: 0,
+            spare: Vec::new(),
+        }
+    }
+}
+
+impl<'n> Dispatcher<'n> {
+    /// Sends the batches for which there are credits. Adds the cores that must be woken to `doorbells`.
+    pub(crate) fn flush(&mut self, doorbells: &mut Vec<u32>) {
+        for (index, outbox) in self.outboxes.by_core.iter_mut().enumerate() {
+            if outbox.credits == 0 {
+                continue;
+            }
+            if let Some(batch) = outbox.batch.take() {
+                outbox.credits -= 1;
+                self.outboxes.batched -= batch.remaining().len();
+                let counters = &self.process.cores[self.own.index()].counters;
+                counters.messages.add(1);
+                counters.commands_by_message.add(batch.len() as u64);
+                send(self.process, index, Message::Requests(batch), doorbells);
+            }
+        }
+    }
+
+    /// Whether the batches have so many commands that they should be executed before the end of the turn.
+    #[inline]
+    pub(crate) fn has_many_batched(&self) -> bool {
+        self.outboxes.batched >= BATCHED_MAX
+    }
+
+    /// Executes the batch for one of the other shards, if there is one that its own core does not use now.
+    pub(crate) fn execute_batched(&mut self) -> Option<Batch> {
+        if self.outboxes.batched == 0 || self.process.config.dispatch == Dispatch::Message {
+            return None;
+        }
+        for shard in (0..self.process.config.shards).map(ShardIndex) {
+            let outbox = &mut self.outboxes.by_core[shard.index()];
+            // It must not overtake a batch that was sent before.
+            let may_borrow = outbox.batch.is_some()
+                && outbox.credits == BATCHES_IN_FLIGHT_MAX
+                && self.process.cores[shard.index()].is_in_kernel();
+            let Some(mut batch) = outbox.batch.take_if(|_| may_borrow) else {
+                continue;
+            };
+            let count = batch.remaining().len();
+            let mut tokens = Tokens::new(&self.process.shards);
+            while tokens.try_take(shard) && self.execute_some(&mut batch, &mut tokens) {
+                tokens.release_all();
+                if batch.remaining().is_empty() {
+                    break;
+                }
+            }
+            let executed = count - batch.remaining().len();
+            self.outboxes.batched -= executed;
+            self.counters().borrows.add(executed as u64);
+            if batch.remaining().is_empty() {
+                self.outboxes.by_core[shard.index()].credits -= 1;
+                return Some(batch);
+            }
+            self.counters().borrows_failed.add(1);
+            self.outboxes.by_core[shard.index()].batch = Some(batch);
+        }
+        None
+    }
+
+    /// Adds a command to the batch for another core's shard.
+    #[inline(never)]
+    pub(super) fn add_to_batch(
+        &mut self,
+        call: Call<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
+        connection: ConnectionId,
+        output: &mut Output,
+    ) -> Result<(), Event> {
+        if output.pending_count() >= PENDING_REPLIES_MAX
+            || output.blocked_bytes() >= BLOCKED_BYTES_MAX
+        {
+            return Err(Event::Reply);
+        }
+        debug_assert_ne!(shard, self.own, "a core sends itself no batch");
+        let core = self.own.index();
+        let outbox = &mut self.outboxes.by_core[shard.index()];
+        let batch = outbox.batch.get_or_insert_with(|| {
+            self.outboxes
+                .spare
+                .pop()
+                .unwrap_or_else(|| Batch::new(core))
+        });
+        batch.home = shard.index();
+        if batch.is_full() {
+            return Err(Event::Turn);
+        }
+        let request = Request {
+            id: call.spec.id,
+            connection,
+            reply_id: output.reserve(),
+            form: *call.form,
+            access: call.access(),
+            key: (key.range(), key.hash()),
+            args_count: call.argv.args.len(),
+        };
+        batch.push(request, call.argv.args);
+        self.outboxes.batched += 1;
+        Ok(())
+    }
+
+    /// Executes at most `count` batches of other cores on this core's shard, and sends them back. If one has
+    /// to wait, it stays in `backlog` with all later ones of its sender.
+    pub(crate) fn execute_batches(
+        &mut self,
+        backlog: &mut VecDeque<Batch>,
+        count: usize,
+        doorbells: &mut Vec<u32>,
+    ) {
+        let mut waiting: Vec<usize> = Vec::new();
+        let mut place = 0;
+        for _ in 0..count {
+            while backlog
+                .get(place)
+                .is_some_and(|batch| waiting.contains(&batch.sender))
+            {
+                place += 1;
+            }
+            let mut tokens = Tokens::new(&self.process.shards);
+            let Some(batch) = backlog.get_mut(place) else {
+                return;
+            };
+            debug_assert_eq!(
+                batch.home,
+                self.own.index(),
+                "a batch goes to its shard's core"
+            );
+            if !tokens.try_take(self.own) {
+                if !tokens.is_blocked(self.own) {
+                    return;
+                }
+                batch.execute(usize::MAX, |request, _, replies| {
+                    self.refuse(Some(request.id), &CommandError::Busy, request.form, replies);
+                    Attempt::Done
+                });
+            }
+            let mut goes_on = true;
+            while goes_on && !batch.remaining().is_empty() {
+                goes_on = self.execute_some(batch, &mut tokens);
+            }
+            if !goes_on {
+                waiting.push(batch.sender);
+                continue;
+            }
+            drop(tokens);
+            let batch = backlog.remove(place).expect("it was executed");
+            let sender = batch.sender;
+            send(self.process, sender, Message::Replies(batch), doorbells);
+        }
+    }
+
+    /// Executes the next commands of a batch on its shard, whose token must be held. False if one has to
+    /// wait.
+    fn execute_some(&mut self, batch: &mut Batch, tokens: &mut Tokens<'n>) -> bool {
+        if self.is_slice_over() {
+            return false;
+        }
+        if self.postpones(batch) {
+            self.wait_for_replicas(ConnectionId::NOBODY);
+            return false;
+        }
+        // The batch may have been sent after this turn began. With the older time a relative TTL would end
+        // early.
+        self.clock.read();
+        self.memory.is_full = self.process.budget.is_full();
+        let home = ShardIndex(u16::try_from(batch.home).expect("at most 1,024 shards"));
+        let next = batch.remaining().iter().take(PREFETCH_KEYS_MAX);
+        if next.len() > 1 {
+            let mut keys = [Key::new(b"", 0, 0); PREFETCH_KEYS_MAX];
+            let count = next.len();
+            for (key, request) in keys.iter_mut().zip(next) {
+                *key = request.key(b"");
+            }
+            tokens.shard(home).cache().prefetch(keys[..count].iter());
+        }
+        let mut large_writes = Vec::new();
+        let goes_on = batch.execute(PREFETCH_KEYS_MAX, |request, args, replies| {
+            if self.is_slice_over() {
+                return Attempt::Paused;
+            }
+            let attempt = self.execute_one(request, args, home, tokens, replies);
+            if self.nodes.is_some()
+                && let Some(end) = tokens.shard(home).take_large_write()
+            {
+                large_writes.push(((request.connection, request.reply_id), vec![(home, end)]));
+            }
+            attempt
+        });
+        batch.large_writes.append(&mut large_writes);
+        batch.is_slow |= self.detect_slow_client() || self.is_slice_over();
+        goes_on
+    }
+
+    /// Whether a batch waits for replication. Its writes have passed the gate, but that may be long ago.
+    fn postpones(&self, batch: &Batch) -> bool {
+        let gate = &self.process.cores[batch.home].gate;
+        let is_held_back = |next: &Request| {
+            let range = Range::from_index(next.key(b"").range());
+            next.id.spec().is_write() && gate.holds_back(range)
+        };
+        batch.is_slow && (self.is_resting() || batch.remaining().first().is_some_and(is_held_back))
+    }
+
+    /// Whether some sender's first batch can go on.
+    #[inline]
+    pub(crate) fn can_execute(&self, backlog: &VecDeque<Batch>) -> bool {
+        let waits = |sender| {
+            backlog
+                .iter()
+                .any(|batch| batch.sender == sender && self.postpones(batch))
+        };
+        backlog.iter().any(|batch| !waits(batch.sender))
+    }
+
+    fn execute_one(
+        &mut self,
+        request: &Request,
+        args: &[&[u8]],
+        home: ShardIndex,
+        tokens: &mut Tokens<'n>,
+        replies: &mut Replies,
+    ) -> Attempt {
+        let (spec, access, form) = (request.id.spec(), request.access, request.form);
+        let call = Call {
+            spec,
+            argv: &Argv { args, staged: &[] },
+            form: &form,
+            sender: Sender::OtherCore(access),
+        };
+        let first = match spec.has_one_key {
+            true => args[1],
+            false => spec.keys_in(args).next().unwrap_or_default(),
+        };
+        let Err(halt) = self.execute_on_one(call, (home, &request.key(first)), tokens, replies)
+        else {
+            return Attempt::Done;
+        };
+        let shard = tokens.shard(home);
+        if (spec.keys_in(args)).any(|key| shard.is_paused(Range::of(key), access)) {
+            let error = match (self.nodes().map(|nodes| nodes.shared().serving()), halt) {
+                (Some(Serving::Reads), _) => CommandError::ClusterDownReadsOnly,
+                (_, Halt::Refuse(error)) => error,
+                _ => return Attempt::Paused,
+            };
+            self.refuse(Some(spec.id), &error, form, replies);
+            return Attempt::Done;
+        }
+        // Its keys have moved to another node meanwhile.
+        let ReplyForm::Node { request, .. } = form else {
+            return Attempt::NotOwned;
+        };
+        NodeEncoder::new(&mut replies.bytes).status(&Status {
+            request,
+            status: ForwardStatus::TryAgain,
+            epoch: self.epoch().0,
+        });
+        Attempt::Done
+    }
+
+    /// Takes a batch back after its replies have been read.
+    pub(crate) fn take_back(&mut self, batch: Batch) {
+        debug_assert_eq!(
+            batch.sender,
+            self.own.index(),
+            "a batch returns to its sender"
+        );
+        debug_assert!(
+            self.outboxes.by_core[batch.home].credits < BATCHES_IN_FLIGHT_MAX,
+            "it has taken a credit"
+        );
+        self.outboxes.by_core[batch.home].credits += 1;
+        self.outboxes.spare.push(batch);
+    }
+}
+
+fn send(process: &Process, core: usize, message: Message, doorbells: &mut Vec<u32>) {
+    if process.cores[core].send(message) {
+        doorbells.push(u32::try_from(core).expect("at most 1,024 cores"));
+    }
+}

@@ -1,0 +1,49 @@
+//! Why a request is not done, and what it waits for.
+
+use fulmar_protocol::CommandError;
+use fulmar_protocol::node::ForwardStatus;
+
+/// What a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// The next turn, in which a token may be free. A long script ends the wait with BUSY.
+    Turn,
+    /// The next turn as well, since it has taken one of several steps.
+    Step,
+    /// A reply of another core or node, which has its own deadline, or a replica's acknowledgement.
+    Reply,
+    /// An element for its waiter, until its timeout.
+    Element,
+    /// The next tick, until a pause or a sleep is over.
+    Tick,
+    /// Memory that other clients hold, for some seconds.
+    Memory,
+    /// Replicas that lag, as long as they take data.
+    Replicas,
+    /// A change in the cluster, as long as the client's patience lasts.
+    Cluster,
+}
+
+/// Why a request is not done.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    Wait(Event),
+    /// It is not executed, and this is its reply.
+    Refuse(CommandError),
+    /// It goes back to the node that has sent it.
+    Return(ForwardStatus),
+}
+
+pub(crate) type Attempt<T = ()> = Result<T, Halt>;
+
+impl From<Event> for Halt {
+    fn from(event: Event) -> Self {
+        Self::Wait(event)
+    }
+}
+
+impl From<CommandError> for Halt {
+    fn from(error: CommandError) -> Self {
+        Self::Refuse(error)
+    }
+}

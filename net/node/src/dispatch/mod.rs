@@ -1,0 +1,615 @@
+//! Executes commands on shards: this core's and those of other cores, here or by message.
+//!
+//! ```text
+//! one shard, token free:   take the token, execute, continue                 (borrow)
+//! another core's, taken or in use: reserve the reply's place, add the command to that core's batch
+//! own shard lent:          the connection tries again next turn
+//! several shards:          take all tokens or none; if none, try again next turn
+//! ```
+//!
+//! Batches are executed by this core or by the shard's own; see `batches`.
+//!
+//! Nothing here blocks. Sending a batch needs a credit (at most `BATCHES_IN_FLIGHT_MAX` per core). Without
+//! one, a full batch makes connections wait.
+
+mod batches;
+mod cleanups;
+pub(crate) mod fanout;
+pub(crate) mod halt;
+pub(crate) mod held_shards;
+pub(crate) mod long_scripts;
+mod memory;
+mod publisher;
+mod replicas;
+pub(crate) mod script;
+mod shard_work;
+mod stats;
+mod time_slice;
+mod upkeep;
+pub(crate) mod waits;
+mod wakeups;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use fulmar_cluster::{self as cluster, ShardIndex};
+use fulmar_commands::execute;
+use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
+use fulmar_engine::{Database, Key};
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::Argv;
+use fulmar_shard::{
+    Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single, StagedChain,
+};
+
+use self::batches::Outboxes;
+pub(crate) use self::cleanups::Cleanups;
+use self::halt::{Attempt, Event};
+use self::held_shards::{HeldShards, serves};
+pub(crate) use self::long_scripts::{LongScript, LongScripts, RestOfQueue, ScriptOrigin};
+pub(crate) use self::memory::{Memory, WAIT_MS_MAX};
+use self::publisher::Publisher;
+pub(crate) use self::replicas::HeldReply;
+use self::shard_work::ShardWorker;
+use self::stats::SLOW_REPLY_BYTES;
+use self::upkeep::{AppliedSettings, shard_bytes};
+pub(crate) use self::wakeups::Wakeups;
+use crate::client::state::ClientState;
+use crate::cluster::map::endpoint::Endpoint;
+use crate::cluster::view::View;
+use crate::config::Dispatch;
+use crate::forward::forwards::FORWARD_MS_MAX;
+use crate::forward::remote_nodes::RemoteNodes;
+use crate::host::clock::TurnClock;
+use crate::host::{ConnectionId, Host};
+use crate::process::Process;
+use crate::process::core_handle::CoreHandle;
+use crate::script::{Contender, CoreScripts};
+use crate::shards::token::Tokens;
+use crate::stats::counters::Counters;
+use crate::wire::form::{Keep, ReplyForm, with_sink};
+use crate::wire::output::Output;
+use crate::wire::replies::Replies;
+
+/// The most pending replies of one connection.
+pub(crate) const PENDING_REPLIES_MAX: usize = 128;
+/// The most bytes of replies that wait behind a pending one.
+pub(crate) const BLOCKED_BYTES_MAX: usize = 64 * 1_024;
+
+/// The most steps of TLS handshakes in a turn; each takes up to a millisecond.
+const HANDSHAKES_PER_TURN: u32 = 2;
+
+/// A command on data, as the core that executes it needs it.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) spec: &'static CommandSpec,
+    pub(crate) argv: &'a Argv<'a>,
+    pub(crate) form: &'a ReplyForm,
+    pub(crate) sender: Sender<'a>,
+}
+
+/// What is known of a command's client.
+#[derive(Clone, Copy)]
+pub(crate) enum Sender<'a> {
+    Client(&'a ClientState),
+    /// It is on another core, and the command may use its shard in this way.
+    OtherCore(Access),
+}
+
+impl<'a> Call<'a> {
+    #[inline]
+    fn access(self) -> Access {
+        match self.sender {
+            Sender::Client(client) => self.spec.access(client.reads_replicas()),
+            Sender::OtherCore(access) => access,
+        }
+    }
+
+    fn client(self) -> Option<&'a ClientState> {
+        match self.sender {
+            Sender::Client(client) => Some(client),
+            Sender::OtherCore(_) => None,
+        }
+    }
+}
+
+/// A core's access to all shards.
+pub(crate) struct Dispatcher<'n> {
+    process: &'n Process,
+    own: ShardIndex,
+    handle: &'n CoreHandle,
+    placement: Placement<'n>,
+    clock: TurnClock<'n>,
+    /// What the commands of the present time slice have taken.
+    slice_us: Cell<u64>,
+    worker: ShardWorker,
+    /// Until then, slow clients leave the core to replication.
+    rests_until_ms: u64,
+    pub(crate) held_replies: Vec<HeldReply>,
+    /// The key of the input that is being received, if that has been routed already.
+    pub(crate) prefetched: Option<Prefetched>,
+    pub(crate) scripts: Rc<CoreScripts<'n>>,
+    outboxes: Outboxes,
+    pub(crate) cleanups: Cleanups<'n>,
+    pub(crate) memory: Memory<'n>,
+    pub(crate) wakeups: Wakeups,
+    pub(crate) waits: waits::Waits,
+    /// The number of the last part that a job of this core has sent.
+    parts_count: usize,
+    pub(crate) long_scripts: LongScripts<'n>,
+    /// The other nodes, if this one belongs to a cluster.
+    nodes: Option<Box<RemoteNodes<'n>>>,
+    applied: AppliedSettings,
+    /// Only this core serves clients, so no other needs its shard.
+    is_only_one: bool,
+    /// The steps of TLS handshakes that are left in this turn.
+    handshakes_left: u32,
+    /// The last turn could not send all writes to copies on other nodes.
+    has_unsent_writes: bool,
+}
+
+impl<'n> Dispatcher<'n> {
+    pub(crate) fn new(process: &'n Process, index: usize) -> Self {
+        let own = ShardIndex(u16::try_from(index).expect("at most 1,024 shards"));
+        let config = &process.config;
+        Self {
+            process,
+            own,
+            handle: process.thread(index),
+            slice_us: Cell::new(0),
+            worker: ShardWorker::default(),
+            rests_until_ms: 0,
+            held_replies: Vec::new(),
+            placement: Placement {
+                homes: &process.homes,
+                hasher: process.hasher,
+                range_of: config.range_of(),
+            },
+            prefetched: None,
+            clock: TurnClock::new(&*process.host),
+            scripts: Rc::new(CoreScripts::new(&process.scripts, &*process.host)),
+            outboxes: Outboxes::new(process.cores.len()),
+            cleanups: Cleanups::new(process),
+            memory: Memory::new(process, own),
+            wakeups: Wakeups::default(),
+            waits: waits::Waits::default(),
+            parts_count: 0,
+            long_scripts: LongScripts::default(),
+            nodes: process.cluster.as_ref().map(|shared| {
+                let value_bytes_max = config.value_bytes_max;
+                let mut nodes = RemoteNodes::new(
+                    shared,
+                    &process.budget,
+                    own,
+                    config.shards,
+                    (value_bytes_max, shard_bytes(process)),
+                );
+                nodes.keep_hot_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
+                Box::new(nodes)
+            }),
+            applied: AppliedSettings::new(config),
+            is_only_one: false,
+            handshakes_left: 0,
+            has_unsent_writes: false,
+        }
+    }
+
+    /// The other nodes, if this one belongs to a cluster.
+    #[inline]
+    pub(crate) fn nodes(&self) -> Option<&RemoteNodes<'n>> {
+        self.nodes.as_deref()
+    }
+
+    #[inline]
+    pub(crate) fn nodes_mut(&mut self) -> Option<&mut RemoteNodes<'n>> {
+        self.nodes.as_deref_mut()
+    }
+
+    /// The topology of this turn; `None` outside of a cluster, and before there is one.
+    #[inline]
+    pub(crate) fn view(&self) -> Option<&Arc<View>> {
+        self.nodes()?.view()
+    }
+
+    /// The epoch of the current topology; 0 without one.
+    pub(crate) fn epoch(&self) -> cluster::Epoch {
+        self.nodes().map_or(cluster::Epoch(0), RemoteNodes::epoch)
+    }
+
+    pub(crate) fn process(&self) -> &'n Process {
+        self.process
+    }
+
+    pub(crate) fn host(&self) -> &'n dyn Host {
+        &*self.process.host
+    }
+
+    /// The index of this core.
+    pub(crate) fn core(&self) -> usize {
+        self.own.index()
+    }
+
+    /// Whether this is the control thread, which has no shard.
+    pub(crate) fn is_control(&self) -> bool {
+        self.core() == self.process.cores.len()
+    }
+
+    pub(crate) fn own_shard(&self) -> ShardIndex {
+        self.own
+    }
+
+    pub(crate) fn publisher(&self) -> Publisher<'n> {
+        Publisher {
+            process: self.process,
+            core: self.core(),
+        }
+    }
+
+    pub(crate) fn counters(&self) -> &'n Counters {
+        &self.handle.counters
+    }
+
+    #[inline]
+    pub(crate) fn placement(&self) -> &Placement<'n> {
+        &self.placement
+    }
+
+    #[inline]
+    pub(crate) fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    // --- one turn ---
+
+    pub(crate) fn start_turn(&mut self) {
+        self.clock.read();
+        self.begin_slice();
+        self.handshakes_left = HANDSHAKES_PER_TURN;
+        self.is_only_one = self.process.serving() == 1;
+        if let Some(nodes) = &mut self.nodes {
+            self.handle.counters.turn_at.set(self.clock.now().time.0);
+            nodes.start_turn(self.clock.now().cluster_time());
+        }
+        if !self.cleanups.is_empty() {
+            self.cleanups.resume();
+        }
+    }
+
+    /// Whether a step of a TLS handshake can be done in this turn; this counts it.
+    pub(crate) fn takes_handshake(&mut self) -> bool {
+        let has_time = self.handshakes_left > 0;
+        self.handshakes_left -= u32::from(has_time);
+        has_time
+    }
+
+    /// Whether something must be tried again in the next turn.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.cleanups.is_empty()
+            || self.has_unsent_writes
+            || self.long_scripts.have_work()
+            || self.scripts.priority.has_waiting()
+            || self.memory.has_work()
+    }
+
+    // --- single shards ---
+
+    /// Whether this core may execute a command for `shard` itself, if its token is free: not while the
+    /// shard's own core is busy.
+    #[inline]
+    pub(crate) fn may_use(&self, shard: ShardIndex) -> bool {
+        let is_free = || self.is_only_one || self.process.cores[shard.index()].is_in_kernel();
+        shard == self.own || self.process.config.dispatch == Dispatch::Borrow && is_free()
+    }
+
+    /// The same for a connection's next command. If an earlier one went to another core, this one must follow
+    /// it, so that commands for the same shard keep their order.
+    #[inline]
+    pub(crate) fn runs_in_place(&self, shard: ShardIndex, output: &Output) -> bool {
+        shard == self.own || output.pending_count() == 0 && self.may_use(shard)
+    }
+
+    /// Executes a command on one shard, or sends it to the shard's core. `key` is its first.
+    #[inline(always)]
+    pub(crate) fn run_on_one(
+        &mut self,
+        call: Call<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
+        connection: ConnectionId,
+        tokens: &mut Tokens<'n>,
+        output: &mut Output,
+    ) -> Attempt {
+        if self.memory.is_full {
+            tokens.release_all();
+        }
+        let (is_own, in_place) = (shard == self.own, self.runs_in_place(shard, output));
+        if in_place && tokens.try_take(shard) {
+            if !is_own {
+                self.counters().borrows.add(1);
+            }
+            return self.execute_on_one(call, (shard, key), tokens, output.replies());
+        }
+        if is_own {
+            return Err(match tokens.is_blocked(shard) {
+                true => CommandError::Busy.into(),
+                false => Event::Turn.into(),
+            });
+        }
+        if in_place {
+            self.counters().borrows_failed.add(1);
+        }
+        Ok(self.add_to_batch(call, (shard, key), connection, output)?)
+    }
+
+    /// Executes such a command, whose shard is held, if this node may.
+    #[inline(always)]
+    fn execute_on_one(
+        &mut self,
+        call: Call<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
+        tokens: &mut Tokens<'n>,
+        out: &mut Replies,
+    ) -> Attempt {
+        if self.nodes.is_some() {
+            self.check_ownership(
+                call.spec,
+                call.argv.args,
+                (call.access(), None),
+                Some((shard, key.range())),
+                tokens,
+            )?;
+        } else if call.spec.is_write() {
+            tokens.shard(shard).begin_command(self.now());
+        }
+        let shard = tokens.shard(shard);
+        let decided;
+        let form = match *call.form {
+            ReplyForm::Node {
+                request,
+                version,
+                keep: Keep::Asked { copy_reads },
+                room,
+            } => {
+                let keep = self.decide_keep(key, copy_reads, shard);
+                decided = ReplyForm::Node {
+                    request,
+                    version,
+                    keep,
+                    room,
+                };
+                &decided
+            }
+            _ => call.form,
+        };
+        let shards = &mut Single::new(shard, Some(key), &self.placement);
+        self.execute(Call { form, ..call }, &mut [], shards, out);
+        Ok(())
+    }
+
+    /// Executes a command on shards that are held and serve its keys, and counts it unless it is unfinished.
+    #[inline(always)]
+    pub(crate) fn execute(
+        &self,
+        call: Call<'_>,
+        chains: &mut [Option<StagedChain>],
+        shards: &mut impl ShardSet,
+        out: &mut Replies,
+    ) {
+        debug_assert!(!self.is_control(), "the control thread executes no command");
+        debug_assert_eq!(
+            chains.len(),
+            call.argv.staged.len(),
+            "each staged argument has a chain"
+        );
+        let (timing, start) = (self.start_timing(call), out.bytes.len());
+        let outcome = match *call.form {
+            _ if self.memory.is_full => self.execute_when_full(call, chains, shards, out),
+            ReplyForm::Resp(version) => execute(
+                call.spec,
+                *call.argv,
+                chains,
+                shards,
+                self.now(),
+                &mut out.sink(version),
+            ),
+            _ => self.execute_in_form(call, chains, shards, out),
+        };
+        if shards.is_unfinished() {
+            return;
+        }
+        if timing.is_some()
+            || outcome == Outcome::Failed
+            || out.bytes.len() - start > SLOW_REPLY_BYTES
+        {
+            self.record(call, timing, outcome, &out.bytes[start..]);
+        }
+        self.count(call.spec.id, outcome);
+    }
+
+    /// Lets the writes that Redis allows on a full server use the reserve, and keeps the others from filling it.
+    #[cold]
+    fn execute_when_full(
+        &self,
+        call: Call<'_>,
+        chains: &mut [Option<StagedChain>],
+        shards: &mut dyn ShardSet,
+        out: &mut Replies,
+    ) -> Outcome {
+        let (budget, flags) = (&self.process.budget, call.spec.flags);
+        let stores = flags.contains(Flags::DENY_OOM);
+        let drains = !stores && flags.contains(Flags::WRITE) && !Bug::RefusesDrainWhenFull.is_on();
+        let is_memcached = matches!(call.form, ReplyForm::Memcached(_));
+        if stores && !is_memcached && chains.is_empty() && budget.is_reserve_low(shards) {
+            with_sink(*call.form, out, |sink| {
+                sink.error(&CommandError::OutOfMemory);
+            });
+            return Outcome::Failed;
+        }
+        let _claim = drains.then(|| budget.claim_all(shards));
+        self.execute_in_form(call, chains, shards, out)
+    }
+
+    #[inline(never)]
+    fn execute_in_form(
+        &self,
+        call: Call<'_>,
+        chains: &mut [Option<StagedChain>],
+        shards: &mut dyn ShardSet,
+        out: &mut Replies,
+    ) -> Outcome {
+        with_sink(*call.form, out, |sink| {
+            execute(call.spec, *call.argv, chains, shards, self.now(), sink)
+        })
+    }
+
+    /// Answers a command with an error instead of executing it.
+    #[cold]
+    pub(crate) fn refuse(
+        &self,
+        id: Option<CommandId>,
+        error: &CommandError,
+        form: ReplyForm,
+        out: &mut Replies,
+    ) {
+        with_sink(form, out, |sink| sink.error(error));
+        if let ReplyForm::Resp(_) = form {
+            self.count_error(&out.bytes);
+        }
+        if let Some(id) = id {
+            self.commands().record_rejected(id);
+        }
+    }
+
+    /// Whether another node, which has asked for it, may reuse the value of a key.
+    fn decide_keep(&self, key: &Key<'_>, copy_reads: u32, shard: &mut Shard) -> Keep {
+        let ms = shard.keep_ms(
+            key,
+            copy_reads,
+            self.process.tuning.hot_copy_ms(),
+            self.now(),
+        );
+        ms.map_or(Keep::No, |ms| Keep::For { ms })
+    }
+
+    // --- ownership ---
+
+    /// Checks that held shards serve the keys of a command now, and notes which it writes to. `first` is the shard and
+    /// the range of its first key, if they are known.
+    #[inline(never)]
+    pub(crate) fn check_ownership(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        (access, guard): (Access, Option<u64>),
+        first: Option<(ShardIndex, u16)>,
+        tokens: &mut Tokens<'n>,
+    ) -> Attempt {
+        let is_write = access == Access::Write;
+        let placement = self.placement;
+        let mut is_served = serves(
+            tokens,
+            &placement,
+            (spec, args),
+            first,
+            (access, guard),
+            |shard| {
+                if is_write {
+                    shard.begin_command(self.now());
+                    self.note_written(shard.index());
+                }
+            },
+        );
+        let held = |tokens: &Tokens<'_>| tokens.held().collect::<Vec<_>>();
+        if is_write && matches!(spec.scope, Scope::AllShards | Scope::Script) {
+            for shard in held(tokens) {
+                tokens.shard(shard).begin_command(self.now());
+                is_served &= tokens.shard(shard).can_write_all();
+                self.note_written(shard);
+            }
+        }
+        if is_served {
+            return Ok(());
+        }
+        // A pause that has lasted this long will not end for this command either.
+        let mut shards = held(tokens).into_iter();
+        match shards.any(|shard| tokens.shard(shard).writes_paused_ms(self.now()) >= FORWARD_MS_MAX)
+        {
+            true => Err(CommandError::TryAgain.into()),
+            false => Err(Event::Cluster.into()),
+        }
+    }
+
+    /// A shard has writes to replicate: its core is informed at the end of the turn.
+    pub(crate) fn note_written(&mut self, shard: ShardIndex) {
+        if shard != self.own && !self.wakeups.written.contains(&shard) {
+            self.wakeups.written.push(shard);
+        }
+    }
+
+    /// The shards of these tokens, in the first database. The rights of `client` limit scripts.
+    pub(crate) fn shards<'t>(
+        &self,
+        tokens: &'t mut Tokens<'n>,
+        client: Option<&'t ClientState>,
+    ) -> HeldShards<'t, 'n> {
+        HeldShards {
+            tokens,
+            scripts: Rc::clone(&self.scripts),
+            placement: self.placement,
+            databases: self.process.config.selectable(),
+            database: Database::FIRST,
+            publisher: self.publisher(),
+            client,
+            allows_stale: false,
+            scan_part: ScanPart::ALL,
+            endpoint: Endpoint::Primary,
+            may_suspend: false,
+            long_since_us: None,
+            suspended: None,
+            permit: None,
+            may_take_steps: false,
+            waiter: None,
+            steps: None,
+            has_shortage: false,
+        }
+    }
+
+    /// Takes all of `shards` or none.
+    pub(crate) fn try_take_all(
+        &self,
+        tokens: &mut Tokens<'n>,
+        shards: &ShardMask,
+        contender: Contender,
+    ) -> bool {
+        let priority = &self.scripts.priority;
+        if tokens.try_take_all(shards.iter()) {
+            priority.leave(contender);
+            return true;
+        }
+        debug_assert!(
+            tokens.held().next().is_none(),
+            "a command takes all its tokens or none"
+        );
+        self.counters().borrows_failed.add(1);
+        if shards.iter().nth(1).is_some() {
+            self.process.snapshots.note_contention(self.now());
+        }
+        if shards.iter().any(|shard| tokens.is_blocked(shard)) {
+            priority.leave(contender);
+        } else if priority.is_waiting(contender)
+            || shards.iter().any(|shard| tokens.is_held_long(shard))
+        {
+            priority.wait(contender, shards.iter());
+        }
+        false
+    }
+}
+
+/// The key of a connection's only command, as [`prefetch_single_commands`] has routed it.
+#[derive(Clone, Copy)]
+pub(crate) struct Prefetched {
+    pub(super) address: usize,
+    pub(super) hash: u64,
+    pub(super) range: u16,
+    pub(super) shard: ShardIndex,
+}

@@ -1,0 +1,141 @@
+//! Keeps the replicas within `--max-replica-lag-ms`.
+//!
+//! 1. Writes to a range wait while its replica is half of that time behind. The other half is for catching up.
+//! 2. A large write takes longer than that to send, so its reply is held until the replicas have it.
+//! 3. After a slow command, the clients that send such commands rest for as long, unless replication has nothing to do.
+
+use fulmar_cluster::{Range, ShardIndex};
+
+use super::Dispatcher;
+use super::time_slice::SLICE_US;
+use super::waits::Wake;
+use crate::forward::forwards::Destination;
+use crate::host::ConnectionId;
+use crate::shards::message::LargeWrites;
+use crate::shards::token::Tokens;
+use crate::wire::replies::Replies;
+
+/// A client whose commands take this long in one turn is slow.
+const SLOW_US: u64 = 10_000;
+/// Replication counts as idle when it has had no bulk of work for this long.
+const IDLE_AFTER_MS: u64 = 20;
+
+/// The reply to a large write.
+pub(crate) struct HeldReply {
+    pub(crate) destination: Destination,
+    pub(crate) reply: Replies,
+    pub(crate) writes: LargeWrites,
+}
+
+impl Tokens<'_> {
+    /// The large writes of the command that has just used these shards.
+    #[inline]
+    pub(crate) fn take_large_writes(&mut self) -> LargeWrites {
+        let mut writes = Vec::new();
+        self.for_each(|shard| {
+            if let Some(end) = shard.take_large_write() {
+                writes.push((shard.index(), end));
+            }
+        });
+        writes
+    }
+}
+
+impl Dispatcher<'_> {
+    /// Does the control thread's tasks on this core's shard, and sends its writes to their copies on other nodes. Returns
+    /// true if the control thread must be woken.
+    pub(crate) fn replicate(&mut self) -> bool {
+        let (now, mut tokens) = (self.now(), Tokens::new(&self.process.shards));
+        self.has_unsent_writes = !tokens.try_take(self.own);
+        let (false, Some(nodes)) = (self.has_unsent_writes, &mut self.nodes) else {
+            self.prefer_replication();
+            return false;
+        };
+        let shard = tokens.shard(self.own);
+        let has_reports = self.worker.turn(shard, self.process, now);
+        self.has_unsent_writes = nodes.replicate(shard, now);
+        if let Some(replication) = shard.replication() {
+            let backlog = nodes.backlog(replication, now.cluster_time());
+            let (gate, last) = (&self.handle.gate, shard.last_large_write());
+            if gate.set(&backlog, last, now.cluster_time())
+                && self.waits.due(Wake::Cluster).is_some()
+            {
+                self.waits.wake_by(Wake::Cluster, now.cluster_time());
+            }
+            if self.has_unsent_writes || gate.is_lagging() || !gate.is_saved(last) {
+                self.prefer_replication();
+            }
+        }
+        has_reports
+    }
+
+    /// Whether a write to this range, or without one to any range of the shard, has to wait for the replicas.
+    #[inline]
+    pub(crate) fn is_held_back(
+        &self,
+        shard: ShardIndex,
+        range: Option<Range>,
+        tokens: &Tokens<'_>,
+    ) -> bool {
+        let gate = &self.process.cores[shard.index()].gate;
+        let is_closed = gate.is_stale(self.now().cluster_time()) || gate.holds_back(range);
+        // Commands that wait for a script have their own order, and end with BUSY.
+        is_closed && self.bounds_lag() && !tokens.is_held_long(shard) && !tokens.is_blocked(shard)
+    }
+
+    fn bounds_lag(&self) -> bool {
+        (self.nodes()).is_some_and(|nodes| nodes.shared().config.replica_lag_ms_max > 0)
+    }
+
+    /// The held replies whose writes the replicas have by now.
+    pub(crate) fn take_saved_replies(&mut self) -> Vec<HeldReply> {
+        let cores = &self.process.cores;
+        let saved = self.held_replies.extract_if(.., |held| {
+            (held.writes.iter()).all(|&(shard, end)| cores[shard.index()].gate.is_saved(end))
+        });
+        let saved = saved.collect();
+        if !self.held_replies.is_empty() {
+            self.wait_for_replicas(ConnectionId::NOBODY);
+        }
+        saved
+    }
+
+    /// Tells the control thread that writes are waiting for replicas.
+    pub(crate) fn report_held_back(&self) {
+        self.counters().held_back_at.set(self.now().time.0);
+    }
+
+    /// Has a connection served again in a moment.
+    pub(crate) fn wait_for_replicas(&mut self, connection: ConnectionId) {
+        self.report_held_back();
+        self.wait(Wake::Cluster, connection);
+    }
+
+    /// Replication has much to do on this node, as a primary or as a follower.
+    pub(crate) fn prefer_replication(&self) {
+        if let Some(nodes) = &self.nodes {
+            nodes.shared().replicating_at.set(self.now().time.0);
+        }
+    }
+
+    /// Whether the client that was just served is slow. If so, a rest begins.
+    #[inline]
+    pub(crate) fn detect_slow_client(&mut self) -> bool {
+        let us = self.slice_us.get();
+        if us >= SLOW_US {
+            self.rests_until_ms = self.rests_until_ms.max(self.now().time.0 + us / 1_000);
+            // The slice stays over, and the next client is not blamed for it.
+            self.slice_us.set(SLICE_US);
+        }
+        us >= SLOW_US
+    }
+
+    /// Whether slow clients have to leave the core to replication for now.
+    pub(crate) fn is_resting(&self) -> bool {
+        let now_ms = self.now().time.0;
+        now_ms < self.rests_until_ms
+            && self.bounds_lag()
+            && (self.nodes())
+                .is_some_and(|nodes| now_ms < nodes.shared().replicating_at.get() + IDLE_AFTER_MS)
+    }
+}

@@ -1,0 +1,351 @@
+//! Executes the commands that a script calls.
+
+use fulmar_cluster::ShardIndex;
+use fulmar_commands::acl::Denied;
+use fulmar_commands::execute;
+use fulmar_commands::server::ConnectionCommand;
+use fulmar_commands::table::{
+    CommandId, CommandSpec, Flags, Handler, Scope, lookup, reply_command, reply_help,
+};
+use fulmar_engine::Key;
+use fulmar_protocol::command::Argv;
+use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
+use fulmar_protocol::{CommandError, ReplySink};
+use fulmar_script::Host;
+use fulmar_shard::{Bug, Now, ShardMask, ShardSet, Single, ValueSink};
+
+use super::memory::ScriptMemory;
+use crate::client::state::refusal;
+use crate::dispatch::held_shards::{HeldShards, serves};
+use crate::host::Clocks;
+use crate::report::collect::report;
+use crate::report::info::render_info;
+use crate::script::Contender;
+use crate::script::roaming::take_shard;
+use crate::script::watchdog::{KILLED, KillSwitch};
+use crate::users::acl_log::{Refusal, RefusedIn};
+
+/// The shortest time slice: less than a sleeping core needs to wake up.
+pub(crate) const SLICE_US_MIN: u64 = 10;
+/// The first time slice of a script, and the longest.
+pub(crate) const SLICE_US_MAX: u64 = 1_000;
+
+/// The script, and the shards that are held for it.
+pub(super) struct Caller<'a, 't, 'n> {
+    pub(super) shards: &'a mut HeldShards<'t, 'n>,
+    /// The keys that the script declares.
+    pub(super) keys: &'a [&'a [u8]],
+    pub(super) now: Now,
+    pub(super) memory: &'a mut ScriptMemory,
+    pub(super) switch: &'a KillSwitch,
+    pub(super) slice: TimeSlice,
+}
+
+/// Why a script's command is not executed.
+enum Stop {
+    Refuse(CommandError),
+    /// For a shard.
+    Wait,
+}
+
+impl From<CommandError> for Stop {
+    fn from(error: CommandError) -> Self {
+        Self::Refuse(error)
+    }
+}
+
+/// How long a script runs before it is suspended.
+pub(super) struct TimeSlice {
+    us: u64,
+    /// It begins with the first check. Most scripts end before that, and never read the clock.
+    pub(super) since_us: Option<u64>,
+}
+
+impl TimeSlice {
+    pub(super) fn new(us: u64) -> Self {
+        Self { us, since_us: None }
+    }
+}
+
+impl Host for Caller<'_, '_, '_> {
+    fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) -> bool {
+        match self.try_call(args, may_write, reply) {
+            Ok(()) => {}
+            Err(Stop::Refuse(error)) => reply.error(&error),
+            Err(Stop::Wait) => {
+                // Its time limits count from now at the latest.
+                self.is_time_up();
+                return false;
+            }
+        }
+        true
+    }
+
+    fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
+        let spec = match lookup(args) {
+            Ok(spec) => spec,
+            Err(CommandError::WrongArity(name)) => CommandId::named(name).spec(),
+            Err(_) => return None,
+        };
+        Some(
+            self.shards
+                .client
+                .is_none_or(|client| client.user.check(spec, args).is_ok()),
+        )
+    }
+
+    fn reserve(&mut self, bytes: usize, received_bytes: usize) -> bool {
+        self.memory.reserve(bytes, received_bytes, self.shards)
+    }
+
+    fn hold(&mut self, bytes: usize) -> usize {
+        self.memory.undo.hold(bytes)
+    }
+
+    fn can_undo(&self) -> bool {
+        !self.memory.undo.is_incomplete
+    }
+
+    fn end(&mut self, is_out_of_memory: bool) {
+        if is_out_of_memory && !Bug::SkipsUndo.is_on() {
+            self.memory.release();
+            self.memory.undo.roll_back(self.shards, self.now);
+            self.shards.note_shortage();
+        } else {
+            self.memory.undo.commit(self.shards);
+        }
+    }
+
+    fn cpu_time(&mut self) -> std::time::Duration {
+        self.shards.scripts.host.cpu_time()
+    }
+
+    fn is_time_up(&mut self) -> bool {
+        let now_us = self.shards.scripts.host.clock_us();
+        now_us >= *self.slice.since_us.get_or_insert(now_us) + self.slice.us
+    }
+
+    fn log(&mut self, level: i64, text: &str) {
+        match level {
+            0 | 1 => tracing::debug!("script: {text}"),
+            2 => tracing::info!("script: {text}"),
+            _ => tracing::warn!("script: {text}"),
+        }
+    }
+}
+
+impl Caller<'_, '_, '_> {
+    fn try_call(
+        &mut self,
+        args: &[&[u8]],
+        may_write: bool,
+        reply: &mut dyn ValueSink,
+    ) -> Result<(), Stop> {
+        let refuse = |text: &str| Err(CommandError::script(text).into());
+        let spec = match lookup(args) {
+            Ok(spec) => spec,
+            Err(CommandError::WrongArity(_)) => {
+                return refuse("ERR Wrong number of args calling Redis command from script");
+            }
+            Err(_) => return refuse("ERR Unknown Redis command called from script"),
+        };
+        if spec.flags.contains(Flags::NO_SCRIPT) {
+            return refuse("ERR This Redis command is not allowed from script");
+        }
+        if (spec.is_write() || spec.is_publish()) && !may_write {
+            return refuse("ERR Write commands are not allowed from read-only scripts.");
+        }
+        let process = self.shards.publisher.process;
+        if let Some(client) = self.shards.client
+            && let Err(denied) = client.user.check(spec, args)
+        {
+            let refusal = Refusal {
+                place: RefusedIn::Script,
+                ..refusal(denied, spec, args, client, self.now)
+            };
+            process.access.log().add(refusal, self.now.time);
+            return refuse(match denied {
+                Denied::Command => {
+                    "ERR The user executing the script can't run this command or subcommand"
+                }
+                Denied::Channel(_) => {
+                    "ERR The user executing the script can't publish to the channel mentioned in the command"
+                }
+                Denied::Key(_) => {
+                    "ERR The user executing the script can't access at least one of the keys mentioned in the \
+                     command arguments"
+                }
+            });
+        }
+        if spec.keys_in(args).any(|key| key.len() > ARGUMENT_BYTES_MAX) {
+            return Err(CommandError::KeyTooLong.into());
+        }
+        // Most commands have one key, which is hashed only once.
+        let only = spec.has_one_key.then(|| args.get(1)).flatten();
+        let only = only.map(|key| self.shards.place(key));
+        match only {
+            Some((shard, _)) => self.require(shard)?,
+            None => self.require_all(spec, args)?,
+        }
+        if process.monitors.are_some() {
+            let argv = Argv { args, staged: &[] };
+            let from = (self.shards.database, &"lua" as _);
+            process
+                .monitors
+                .show(&process.pushes, &*process.host, from, spec, &argv);
+        }
+        if spec.is_write() {
+            self.memory.begin_write(spec, args, self.shards)?;
+        }
+        if spec.is_write() && !self.switch.begin_write() {
+            return refuse(KILLED);
+        }
+        let Handler::Server(parse) = spec.handler else {
+            if !self.execute(spec, args, only, reply) {
+                return refuse("ERR Script attempted to access a non local key in a cluster node");
+            }
+            // As in Redis, this depends not on the keys that were read, but on those that the script
+            // declares.
+            if spec.flags.contains(Flags::READONLY) {
+                let tracking = &self.shards.publisher.process.tracking;
+                tracking.track_keys(self.shards.publisher.core, self.keys.iter().copied());
+            }
+            return Ok(());
+        };
+        match parse(args)? {
+            ConnectionCommand::Select { index } => {
+                let database = self.shards.databases.find(index, "SELECT")?;
+                self.shards.select(database);
+                reply.ok();
+                Ok(())
+            }
+            ConnectionCommand::PubSub(command) => Ok((self.shards.publisher).answer(
+                &command,
+                crate::cluster::map::endpoint::Endpoint::Primary,
+                reply,
+            )?),
+            ConnectionCommand::Info { sections } => {
+                let tokens = &mut *self.shards.tokens;
+                for shard in tokens.held().collect::<Vec<_>>() {
+                    process.cores[shard.index()].publish(tokens.shard(shard).stats(self.now));
+                }
+                reply.verbatim(&render_info(sections, &report(process, self.now)));
+                Ok(())
+            }
+            ConnectionCommand::LastSave => {
+                reply.integer(process.snapshots.stats().saved_unix_seconds());
+                Ok(())
+            }
+            command => Ok(answer(&command, &*process.host, reply)?),
+        }
+    }
+
+    /// Executes a command on data. False if this node may not serve its keys.
+    fn execute(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        only: Option<(ShardIndex, Key<'_>)>,
+        reply: &mut dyn ValueSink,
+    ) -> bool {
+        let (placement, access) = (self.shards.placement, spec.access(self.shards.allows_stale));
+        let first = only.map(|(shard, key)| (shard, key.range()));
+        if !serves(
+            self.shards.tokens,
+            &placement,
+            (spec, args),
+            first,
+            (access, None),
+            |_| {},
+        ) {
+            return false;
+        }
+        let shard = only.map(|(shard, _)| shard);
+        let is_recorded = spec.is_write()
+            && self
+                .memory
+                .undo
+                .begin_write(spec.returns_data(args), shard, self.shards);
+        let shards: &mut dyn ShardSet = match &only {
+            Some((shard, key)) => {
+                &mut Single::new(self.shards.tokens.shard(*shard), Some(key), &placement)
+            }
+            None => self.shards,
+        };
+        execute(
+            spec,
+            Argv { args, staged: &[] },
+            &mut [],
+            shards,
+            self.now,
+            reply,
+        );
+        if is_recorded {
+            self.memory.undo.end_write(shard, self.shards);
+        }
+        true
+    }
+
+    /// Makes sure that a shard is held. A script that does not roam has all, unless it was proven to need fewer.
+    #[inline]
+    fn require(&mut self, shard: ShardIndex) -> Result<(), Stop> {
+        if self.shards.tokens.holds(shard) {
+            return Ok(());
+        }
+        if self.shards.permit.is_none() {
+            let text = "ERR Script attempted to access a key that it did not declare";
+            return Err(CommandError::script(text).into());
+        }
+        let priority = &self.shards.scripts.priority;
+        if take_shard(self.shards.tokens, shard, self.now) {
+            priority.leave(Contender::RoamingScript);
+            self.memory.include(shard);
+            return Ok(());
+        }
+        priority.wait(Contender::RoamingScript, [shard].into_iter());
+        Err(Stop::Wait)
+    }
+
+    /// The same for all shards that a command needs.
+    fn require_all(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Stop> {
+        if spec.scope != Scope::AllShards && !spec.has_other_keys(args) {
+            return (spec.keys_in(args)).try_for_each(|key| self.require(self.shards.place(key).0));
+        }
+        for shard in ShardMask::first(self.shards.count()).iter() {
+            self.require(shard)?;
+            if spec.is_write() && !self.shards.tokens.shard(shard).can_write_all() {
+                return Err(CommandError::TryAgain.into());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Answers commands that need no key and don't depend on the client.
+fn answer(
+    command: &ConnectionCommand<'_>,
+    clocks: &dyn Clocks,
+    reply: &mut dyn ReplySink,
+) -> Result<(), CommandError> {
+    match *command {
+        ConnectionCommand::Ping { message: None } => reply.status("PONG"),
+        ConnectionCommand::Ping {
+            message: Some(message),
+        }
+        | ConnectionCommand::Echo { message } => reply.bulk(message),
+        ConnectionCommand::Command(ref command) => reply_command(command, reply),
+        ConnectionCommand::Help(name) => reply_help(name, reply),
+        ConnectionCommand::Time => {
+            // Unlike the time for deadlines, this continues while a script runs.
+            let now = clocks.unix_time();
+            reply.array(2);
+            reply.bulk(now.as_secs().to_string().as_bytes());
+            reply.bulk(now.subsec_micros().to_string().as_bytes());
+        }
+        _ => {
+            let text = "ERR This Redis command is not allowed from script";
+            return Err(CommandError::script(text));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,143 @@
+//! A running script's part of the memory budget: for its own data, and for what it writes.
+
+use fulmar_commands::table::{CommandSpec, Flags, find};
+use fulmar_protocol::CommandError;
+use fulmar_script::{Digest, Script};
+use fulmar_shard::{Budget, Charge, Claim, ShardIndex};
+
+use super::undo::Undo;
+use crate::dispatch::held_shards::HeldShards;
+
+/// A script needs up to this many times the length of its commands' replies to return them.
+const REPLY_FACTOR: usize = 6;
+
+pub(super) struct ScriptMemory {
+    digest: Digest,
+    charge: Option<Charge>,
+    /// It has asked for memory, with or without success.
+    is_large: bool,
+    pub(super) undo: Undo,
+    /// What its keys and arguments need if they are stored.
+    input_bytes: usize,
+    /// Set by its first write.
+    claim: Option<Claim>,
+}
+
+impl ScriptMemory {
+    pub(super) fn new(script: &Script<'_>, budget: &Budget) -> Self {
+        let lengths = script.keys.iter().chain(script.args).map(|word| word.len());
+        Self {
+            input_bytes: if budget.has_reserve() {
+                budget.bytes_to_store(lengths)
+            } else {
+                0
+            },
+            digest: script.digest,
+            charge: None,
+            is_large: false,
+            undo: Undo::default(),
+            claim: None,
+        }
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.is_large
+    }
+
+    /// Gives back the memory of a script that has ended.
+    pub(super) fn release(&mut self) {
+        self.charge = None;
+    }
+
+    /// It has taken another shard.
+    pub(super) fn include(&mut self, shard: ShardIndex) {
+        (self.claim.iter_mut()).for_each(|claim| claim.include(shard.index()));
+    }
+
+    /// Raises its memory to `bytes`; false if there is no room.
+    pub(super) fn reserve(
+        &mut self,
+        bytes: usize,
+        received_bytes: usize,
+        shards: &mut HeldShards<'_, '_>,
+    ) -> bool {
+        self.is_large = true;
+        let budget = &shards.publisher.process.budget;
+        let charge = self.charge.get_or_insert_with(|| budget.charge(0));
+        let lacking = bytes.saturating_sub(charge.bytes());
+        let more = match bytes <= REPLY_FACTOR * received_bytes {
+            true if self.undo.is_incomplete => Ok(budget.force_reply(lacking, shards)),
+            true => budget
+                .reserve_reply_part(lacking, shards)
+                .or_else(|_| budget.reserve(lacking, shards)),
+            false => budget.reserve(lacking, shards),
+        };
+        let is_reserved = more.map(|more| charge.merge(more)).is_ok();
+        charge.set_in_transit(charge.bytes());
+        is_reserved
+    }
+
+    /// To be called before each write. As in Redis, only the first is refused when memory is full.
+    ///
+    /// # Errors
+    /// Memory might run out before its last write.
+    #[inline]
+    pub(super) fn begin_write(
+        &mut self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        shards: &mut HeldShards<'_, '_>,
+    ) -> Result<(), CommandError> {
+        let process = shards.publisher.process;
+        let stores = spec.flags.contains(Flags::DENY_OOM);
+        if self.claim.is_some() || !process.budget.has_reserve() {
+            return Ok(());
+        }
+        let budget = &process.budget;
+        let bytes = self.input_bytes.max(args.iter().map(|arg| arg.len()).sum());
+        self.claim = stores
+            .then(|| budget.claim(bytes, shards))
+            .flatten()
+            .or_else(|| {
+                let may_go_on = !stores || self.has_text(shards, allows_oom);
+                may_go_on
+                    .then(|| budget.claim_rest(self.input_bytes, shards))?
+                    .or_else(|| {
+                        // Draining must always work, since it is the way out.
+                        let only_drains =
+                            self.has_text(shards, |text| !names_storing_command(text));
+                        only_drains.then(|| budget.claim_all(shards))
+                    })
+            });
+        self.claim
+            .as_ref()
+            .map(drop)
+            .ok_or(CommandError::OutOfMemory)
+    }
+
+    /// Whether the text of the script, or of its library, is of some kind.
+    fn has_text(&self, shards: &HeldShards<'_, '_>, is_so: fn(&[u8]) -> bool) -> bool {
+        let text = shards
+            .publisher
+            .process
+            .scripts
+            .text(self.digest.to_string().as_bytes());
+        let libraries = shards.scripts.libraries();
+        let text = text
+            .as_deref()
+            .or_else(|| Some(&libraries.library_of(self.digest)?.text));
+        text.is_some_and(is_so)
+    }
+}
+
+/// Whether a script, or some function of a library, has the flag `allow-oom`.
+fn allows_oom(text: &[u8]) -> bool {
+    const FLAG: &[u8] = b"allow-oom";
+    text.starts_with(b"#!") && text.windows(FLAG.len()).any(|word| word == FLAG)
+}
+
+/// Whether a string in a script's text is the name of a command that may need memory.
+fn names_storing_command(text: &[u8]) -> bool {
+    let mut words = text.split(|&byte| byte == b'"' || byte == b'\'');
+    words.any(|word| find(word).is_some_and(|spec| spec.flags.contains(Flags::DENY_OOM)))
+}

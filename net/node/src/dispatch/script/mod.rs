@@ -1,0 +1,7 @@
+//! Runs Lua scripts on held shards.
+
+pub(crate) mod caller;
+mod memory;
+pub(crate) mod run;
+pub(crate) mod suspended;
+mod undo;

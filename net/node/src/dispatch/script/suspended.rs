@@ -1,0 +1,131 @@
+//! A script that has outlasted its first time slice.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fulmar_engine::Database;
+use fulmar_script::Digest;
+use fulmar_shard::{Now, Outcome, ValueSink};
+
+use super::caller::{Caller, SLICE_US_MAX, TimeSlice};
+use super::memory::ScriptMemory;
+use crate::dispatch::held_shards::HeldShards;
+use crate::process::Process;
+use crate::push::tracking::TrackingClient;
+use crate::script::interpreters::Pooled;
+use crate::script::watchdog::{KILLED, KillSwitch};
+use crate::script::{CoreScripts, Permit};
+use crate::shards::token::Hold;
+
+/// The time limit while the server is stopping or a failover is waiting.
+const URGENT_US_MAX: u64 = 1_000_000;
+
+/// A script between two time slices. Its shards must stay held until it has ended.
+pub(crate) struct Suspended {
+    pub(super) interpreter: Pooled,
+    pub(super) digest: Digest,
+    pub(super) memory: ScriptMemory,
+    pub(super) switch: Arc<KillSwitch>,
+    /// Its time limits count from then.
+    pub(crate) since_us: u64,
+    /// The sum of its time slices.
+    pub(super) run_us: u64,
+    /// The time for deadlines, which stands still during a script.
+    pub(crate) now: Now,
+    /// The database that it has selected.
+    pub(super) database: Database,
+    pub(super) allows_stale: bool,
+    pub(super) permit: Option<Permit>,
+    /// Its client and its declared keys, if that client uses tracking.
+    pub(crate) tracking: Option<TrackingClient>,
+    pub(super) tracked_keys: Vec<Box<[u8]>>,
+}
+
+impl Suspended {
+    pub(crate) fn elapsed_us(&self, process: &Process) -> u64 {
+        process.host.clock_us().saturating_sub(self.since_us)
+    }
+
+    /// The error with which it must end now, if any.
+    pub(crate) fn ending(&self, process: &Process) -> Option<&'static str> {
+        let (watchdog, elapsed_us) = (&process.scripts.watchdog, self.elapsed_us(process));
+        if self.switch.is_killed() {
+            Some(KILLED)
+        } else if watchdog.is_late(elapsed_us) {
+            Some("ERR Script ended, since it ran for longer than script-time-limit allows.")
+        } else if elapsed_us <= URGENT_US_MAX {
+            None
+        } else if process.is_stopping() && !process.snapshots.will_save() {
+            // A snapshot would keep what it has half done.
+            Some("ERR Script ended, since the server is stopping.")
+        } else if watchdog.is_failover_waiting.load(Ordering::Relaxed) {
+            Some("ERR Script ended, since it delayed a failover.")
+        } else {
+            None
+        }
+    }
+
+    /// Runs it for about `slice_us`. `None`: it is suspended again, and there is no reply yet.
+    pub(crate) fn resume(
+        &mut self,
+        slice_us: u64,
+        shards: &mut HeldShards<'_, '_>,
+        reply: &mut dyn ValueSink,
+    ) -> Option<Outcome> {
+        let process = shards.publisher.process;
+        if let Some(error) = self.ending(process) {
+            self.interpreter.abort(error);
+        }
+        (shards.database, shards.allows_stale) = (self.database, self.allows_stale);
+        shards.permit = self.permit.take();
+        let keys: Vec<&[u8]> = self.tracked_keys.iter().map(|key| &**key).collect();
+        let mut caller = Caller {
+            memory: &mut self.memory,
+            shards,
+            keys: &keys,
+            now: self.now,
+            switch: &self.switch,
+            slice: TimeSlice::new(slice_us),
+        };
+        let outcome = self.interpreter.resume(&mut caller, reply);
+        (self.database, self.permit) = (shards.database, shards.permit.take());
+        self.run_us += slice_us;
+        shards.tokens.set_hold(match outcome {
+            Some(_) => Hold::Brief,
+            None if process.scripts.watchdog.is_busy(self.elapsed_us(process)) => Hold::Blocked,
+            None => Hold::Long,
+        });
+        outcome
+    }
+
+    /// Runs it as a part of something that can't be suspended. Its core serves nobody meanwhile, so it is ended when
+    /// `BUSY` would be due.
+    pub(crate) fn run_to_end(
+        mut self,
+        shards: &mut HeldShards<'_, '_>,
+        reply: &mut dyn ValueSink,
+    ) -> Outcome {
+        let process = shards.publisher.process;
+        loop {
+            if process.scripts.watchdog.is_busy(self.elapsed_us(process)) {
+                let error = "ERR Script ended, since it ran for longer than lua-time-limit allows.";
+                self.interpreter.abort(error);
+            }
+            if let Some(outcome) = self.resume(SLICE_US_MAX, shards, reply) {
+                self.finish(&shards.scripts);
+                return outcome;
+            }
+        }
+    }
+
+    /// To be called when it has ended.
+    pub(crate) fn finish(self, scripts: &CoreScripts<'_>) {
+        scripts
+            .large
+            .record_run(self.digest, self.memory.is_large());
+        scripts
+            .long
+            .record_run(self.digest, self.run_us > SLICE_US_MAX);
+        scripts.interpreters.give_back(self.interpreter);
+    }
+}

@@ -1,0 +1,114 @@
+//! Decides which writes of a script can be undone if it runs out of memory.
+//!
+//! Only what a script has received can be lost with its reply. So recording begins when it gets stored data, and the
+//! logs are bounded by how much of that it holds. A command that exceeds the bound by itself is final. So are all
+//! before it, if they have changed one of its keys or exceed the bound together.
+
+use fulmar_shard::{Now, Shard, ShardIndex};
+
+use crate::dispatch::held_shards::HeldShards;
+
+/// The logs may take this much, and this many times what the script holds.
+const BASE_BYTES: usize = 256 << 10;
+const HELD_FACTOR: usize = 4;
+
+/// The state of the undo logs in all shards of one script.
+#[derive(Default)]
+pub(super) struct Undo {
+    /// 0 until the script has received stored data.
+    bytes_max: usize,
+    bytes: usize,
+    /// The logs were cleared, so the script may have the only copy of something.
+    pub(super) is_incomplete: bool,
+}
+
+impl Undo {
+    /// See [`fulmar_script::Host::hold`].
+    pub(super) fn hold(&mut self, held_bytes: usize) -> usize {
+        self.bytes_max = self.bytes_max.max(BASE_BYTES + HELD_FACTOR * held_bytes);
+        self.bytes
+    }
+
+    /// Prepares for a write to one shard, or to any. True if [`end_write`](Self::end_write) must follow.
+    #[inline]
+    pub(super) fn begin_write(
+        &mut self,
+        returns_data: bool,
+        only: Option<ShardIndex>,
+        shards: &mut HeldShards<'_, '_>,
+    ) -> bool {
+        if self.bytes_max == 0 && !returns_data {
+            return false;
+        }
+        if self.bytes > self.bytes_max.max(BASE_BYTES) {
+            self.give_up(shards);
+        }
+        // A pop removes no more than it has reserved for its reply.
+        let room = if returns_data {
+            usize::MAX
+        } else {
+            self.bytes_max
+        };
+        for_each(only, shards, |shard| {
+            self.bytes -= shard.undo_log.bytes_count();
+            shard.undo_log.open(room);
+        });
+        true
+    }
+
+    pub(super) fn end_write(&mut self, only: Option<ShardIndex>, shards: &mut HeldShards<'_, '_>) {
+        let (mut has_overflowed, mut overlaps) = (false, false);
+        for_each(only, shards, |shard| {
+            let recorded = shard.undo_log.close();
+            has_overflowed |= recorded.has_overflowed;
+            overlaps |= recorded.overlaps;
+        });
+        for_each(only, shards, |shard| {
+            if has_overflowed && !overlaps {
+                shard.undo_log.forget_last();
+            }
+            self.bytes += shard.undo_log.bytes_count();
+        });
+        if has_overflowed && overlaps {
+            self.give_up(shards);
+        }
+    }
+
+    fn give_up(&mut self, shards: &mut HeldShards<'_, '_>) {
+        self.is_incomplete = true;
+        self.commit(shards);
+    }
+
+    /// Makes the writes so far final.
+    #[inline]
+    pub(super) fn commit(&mut self, shards: &mut HeldShards<'_, '_>) {
+        if std::mem::take(&mut self.bytes) > 0 {
+            shards.tokens.for_each(|shard| shard.undo_log.clear());
+        }
+    }
+
+    pub(super) fn roll_back(&mut self, shards: &mut HeldShards<'_, '_>, now: Now) {
+        self.bytes = 0;
+        shards.tokens.for_each(|shard| {
+            if shard.undo_log.bytes_count() > 0
+                && let Err(error) = shard.undo(now)
+            {
+                tracing::error!(
+                    ?error,
+                    "a script ran out of memory, and a key that it had changed was not restored"
+                );
+            }
+        });
+    }
+}
+
+fn for_each(
+    only: Option<ShardIndex>,
+    shards: &mut HeldShards<'_, '_>,
+    mut visit: impl FnMut(&mut Shard),
+) {
+    match only {
+        Some(shard) => visit(shards.tokens.shard(shard)),
+        None => shards.tokens.for_each(visit),
+    }
+}

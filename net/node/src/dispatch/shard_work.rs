@@ -1,0 +1,115 @@
+//! The cores' part in the [tasks](super::tasks) of the control thread, which never takes a shard's token itself.
+//!
+//! ```text
+//! control --post--> Board <--take, report-- each core's ShardWorker
+//! ```
+
+use std::sync::atomic::Ordering;
+
+use fulmar_cluster::decision::Ballot;
+use fulmar_cluster::message::HandOver;
+use fulmar_cluster::{NodeId, Range, Term, Time};
+use fulmar_shard::{Now, Shard};
+
+use crate::cluster::board::Work;
+use crate::cluster::shared::Shared;
+use crate::locks::lock;
+use crate::process::Process;
+
+/// How often a core looks for learners that are complete.
+const LEARNERS_CHECK_MS: u64 = 50;
+
+/// Does the work on one core's shard.
+#[derive(Default)]
+pub(crate) struct ShardWorker {
+    done_number: u64,
+    /// Hand-overs whose next primaries have not caught up yet.
+    paused: Option<(Ballot, Vec<HandOver>)>,
+    learners: Vec<(Range, Term)>,
+    learners_checked_at: Time,
+}
+
+impl ShardWorker {
+    /// To be called in each turn. Returns true if the control thread must be woken.
+    #[inline]
+    pub(crate) fn turn(&mut self, shard: &mut Shard, process: &Process, now: Now) -> bool {
+        process.cluster.as_ref().is_some_and(|shared| {
+            let has_work = shared.board.number() != self.done_number
+                || self.paused.is_some()
+                || self.are_learners_due(now);
+            has_work && self.work(shard, process, shared, now)
+        })
+    }
+
+    fn are_learners_due(&self, now: Now) -> bool {
+        !self.learners.is_empty()
+            && now.cluster_time().ms_since(self.learners_checked_at) >= LEARNERS_CHECK_MS
+    }
+
+    #[cold]
+    fn work(&mut self, shard: &mut Shard, process: &Process, shared: &Shared, now: Now) -> bool {
+        let board = &shared.board;
+        let work = {
+            let state = lock(&board.state);
+            let is_new = std::mem::replace(&mut self.done_number, board.number()) != board.number();
+            state.work.clone().filter(|_| is_new)
+        };
+        let index = shard.index();
+        let is_at_home = |range| process.homes.home(range) == index;
+        let outcome = work.map(|work| {
+            self.follow(&work, shared.own, is_at_home);
+            work.run_on(shard, now)
+        });
+        let (ready, complete) = (self.take_ready(shard), self.complete_learners(shard, now));
+        if outcome.is_none() && ready.is_none() && complete.is_empty() {
+            return false;
+        }
+        let mut state = lock(&board.state);
+        state.ready.extend(ready);
+        if board.number() == self.done_number {
+            outcome.into_iter().for_each(|one| state.outcome.add(one));
+            state.complete.retain(|&range| !is_at_home(range));
+            state.complete.extend(complete);
+        }
+        board.has_reports.store(true, Ordering::Release);
+        true
+    }
+
+    /// Notes which of its ranges it has to watch from now on.
+    fn follow(&mut self, work: &Work, own: NodeId, is_at_home: impl Fn(Range) -> bool) {
+        match work {
+            Work::Install(topology) => {
+                let learned = (topology.ranges())
+                    .filter(|(range, copies)| copies.learners.contains(&own) && is_at_home(*range));
+                self.learners = learned
+                    .map(|(range, copies)| (range, copies.term))
+                    .collect();
+                self.paused = None;
+            }
+            Work::PauseWrites(ballot, hand_overs) => {
+                let own = hand_overs.iter().filter(|one| is_at_home(one.range));
+                self.paused = Some((*ballot, own.copied().collect()));
+            }
+            Work::ResumeWrites => self.paused = None,
+            Work::Seal { .. } | Work::TrustRestored => {}
+        }
+    }
+
+    fn take_ready(&mut self, shard: &mut Shard) -> Option<(Ballot, Vec<Range>)> {
+        let (ballot, hand_overs) = self.paused.as_mut()?;
+        let ready = hand_overs.extract_if(.., |one| shard.try_hand_over(one.range, one.to));
+        let ranges: Vec<Range> = ready.map(|one| one.range).collect();
+        (!ranges.is_empty()).then_some((*ballot, ranges))
+    }
+
+    fn complete_learners(&mut self, shard: &Shard, now: Now) -> Vec<Range> {
+        let Some(replication) = shard.replication().filter(|_| self.are_learners_due(now)) else {
+            return Vec::new();
+        };
+        self.learners_checked_at = now.cluster_time();
+        let complete = self.learners.iter().filter(|&&(range, term)| {
+            (replication.position(range)).is_some_and(|one| one.is_complete && one.term == term)
+        });
+        complete.map(|&(range, _)| range).collect()
+    }
+}

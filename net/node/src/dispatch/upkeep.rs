@@ -1,0 +1,125 @@
+//! A core's periodic work on its own shard: settings that have changed, expiry and statistics.
+
+use fulmar_cluster::ShardIndex;
+use fulmar_engine::Time;
+
+use super::Dispatcher;
+use crate::config::Config;
+use crate::locks::lock;
+use crate::process::Process;
+use crate::shards::token::Tokens;
+
+/// The node's settings as this core has last applied them.
+pub(super) struct AppliedSettings {
+    hot_copy_ms: u16,
+    hot_key_rps: u32,
+}
+
+impl AppliedSettings {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            hot_copy_ms: config.hot_copy_ms,
+            hot_key_rps: config.hot_key_rps,
+        }
+    }
+}
+
+impl<'n> Dispatcher<'n> {
+    /// To be called once a tick.
+    pub(crate) fn tick(&mut self) {
+        self.clock.synchronize();
+        self.memory.tick();
+        if let Some(nodes) = &self.nodes {
+            let (counts, counters) = (nodes.forward_counts(), self.counters());
+            counters.forwards_sent.set(counts.sent);
+            counters.forwards_retried.set(counts.retried);
+            counters.forwards_failed.set(counts.failed);
+            if let Some(copies) = nodes.hot_copies() {
+                counters.hot_copies.set(copies.count() as u64);
+                counters.hot_copy_reads.set(copies.reads());
+            }
+        }
+        let copy_ms = self.process.tuning.hot_copy_ms();
+        if copy_ms != self.applied.hot_copy_ms {
+            self.applied.hot_copy_ms = copy_ms;
+            if let Some(nodes) = &mut self.nodes {
+                nodes.keep_hot_copies(copy_ms, shard_bytes(self.process), self.process.hasher);
+            }
+        }
+        let mut tokens = Tokens::new(&self.process.shards);
+        if tokens.try_take(self.own) {
+            let key_rps = self.process.tuning.hot_key_rps();
+            if key_rps != self.applied.hot_key_rps {
+                self.applied.hot_key_rps = key_rps;
+                tokens.shard(self.own).detect_hot_keys(key_rps);
+            }
+            self.process.key_events.listen(tokens.shard(self.own));
+            self.process.tracking.tick(tokens.shard(self.own));
+            // Loading may evict by another policy.
+            if !self.process.snapshots.is_loading() {
+                let eviction = self.process.tuning.eviction();
+                tokens.shard(self.own).set_eviction(eviction);
+            }
+            if let Some(replication) = tokens.shard(self.own).replication() {
+                self.counters()
+                    .lacks_room
+                    .set(replication.lacks_room().into());
+                let is_frozen = self.process.is_frozen(self.now());
+                tokens.shard(self.own).set_frozen(is_frozen, self.now());
+            }
+            tokens.shard(self.own).tick(self.now());
+            if tokens.shard(self.own).cache().may_have_large_tree() {
+                self.process.note_large_collections();
+            }
+            if let Some(findings) =
+                (tokens.shard(self.own)).continue_survey(shard_bytes(self.process), self.now())
+            {
+                *lock(&self.handle.findings) = findings;
+            }
+            self.publish(self.own, &mut tokens);
+        }
+    }
+
+    /// Updates the memory that is used for other nodes.
+    pub(crate) fn account_nodes(&mut self) {
+        let heap_bytes = self.nodes.as_ref().map_or(0, |nodes| nodes.heap_bytes());
+        let held_bytes: usize = self
+            .held_replies
+            .iter()
+            .map(|held| held.reply.bytes.len())
+            .sum();
+        self.memory.account_nodes(heap_bytes + held_bytes);
+    }
+
+    /// Reclaims expired items and fields. Returns when there will be more: now if there already are, or if the shard is
+    /// lent.
+    pub(crate) fn reclaim_expired(&mut self, items_max: usize) -> Option<Time> {
+        let mut tokens = Tokens::new(&self.process.shards);
+        if !tokens.try_take(self.own) {
+            return Some(self.now().time);
+        }
+        let (shard, now) = (tokens.shard(self.own), self.now());
+        let may_write = !self.process.snapshots.is_loading()
+            && (self.nodes()).is_none_or(|nodes| nodes.shared().serving().executes(true));
+        let for_fields = shard.expire_fields(now, items_max, may_write);
+        if shard.advance(now.time, items_max) {
+            return Some(now.time);
+        }
+        shard
+            .cache()
+            .next_deadline()
+            .into_iter()
+            .chain(for_fields)
+            .min()
+    }
+
+    /// Publishes the statistics of a shard, whose token must be held.
+    pub(crate) fn publish(&self, shard: ShardIndex, tokens: &mut Tokens<'n>) {
+        self.process.cores[shard.index()].publish(tokens.shard(shard).stats(self.now()));
+    }
+}
+
+/// One shard's part of the memory limit.
+pub(super) fn shard_bytes(process: &Process) -> usize {
+    process.budget.limit() / usize::from(process.config.shards)
+}

@@ -1,0 +1,304 @@
+//! `/-/metrics`: statistics of the node as OpenMetrics text, for Prometheus.
+//!
+//! They are read from the cores' counters at each scrape. Those of shards are up to one tick old. Requests do
+//! not need any of this.
+
+mod cluster;
+mod durations;
+mod prefixes;
+mod snapshots;
+
+use std::sync::atomic::AtomicU64;
+
+use fulmar_commands::acl::User;
+use fulmar_commands::table::COMMANDS;
+use fulmar_engine::{Database, Stats};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::info::Info;
+use prometheus_client::registry::Registry;
+
+use crate::process::Process;
+use crate::process::core_handle::CoreHandle;
+use crate::stats::counters::Counters;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Core {
+    core: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CoreCommand {
+    core: u32,
+    command: &'static str,
+}
+
+/// `core`, `key`, and `db` unless the key is in the first database.
+type HotKey = Vec<(&'static str, String)>;
+
+type Total<L> = Family<L, Counter<u64, AtomicU64>>;
+type Level<L> = Family<L, Gauge<u64, AtomicU64>>;
+
+type Read = fn(&CoreHandle, &Stats) -> u64;
+
+/// Counters. The text format appends `_total`.
+const TOTALS: [(&str, &str, Read); 22] = [
+    (
+        "turns",
+        "Iterations of the core's event loop",
+        |handle, _| count(handle, |c| &c.turns),
+    ),
+    (
+        "connections_accepted",
+        "Connections accepted",
+        |handle, _| count(handle, |c| &c.connections_accepted),
+    ),
+    (
+        "connections_refused",
+        "Connections refused because there were too many",
+        |handle, _| count(handle, |c| &c.connections_refused),
+    ),
+    (
+        "accepts_failed",
+        "Failed accepts, usually because file descriptors ran out",
+        |handle, _| count(handle, |c| &c.accepts_failed),
+    ),
+    ("received_bytes", "Bytes received", |handle, _| {
+        count(handle, |c| &c.received_bytes)
+    }),
+    ("sent_bytes", "Bytes sent", |handle, _| {
+        count(handle, |c| &c.sent_bytes)
+    }),
+    (
+        "buffers_exhausted",
+        "Receives that found no buffer",
+        |handle, _| count(handle, |c| &c.buffers_exhausted),
+    ),
+    (
+        "borrows",
+        "Commands executed in place on another core's shard",
+        |handle, _| count(handle, |c| &c.borrows),
+    ),
+    (
+        "borrows_failed",
+        "Times another core's shard was busy and could not be borrowed",
+        |handle, _| count(handle, |c| &c.borrows_failed),
+    ),
+    (
+        "messages",
+        "Batches of commands sent to other cores",
+        |handle, _| count(handle, |c| &c.messages),
+    ),
+    (
+        "message_commands",
+        "Commands sent to other cores in batches",
+        |handle, _| count(handle, |c| &c.commands_by_message),
+    ),
+    ("doorbells", "Sleeping cores woken", |handle, _| {
+        count(handle, |c| &c.doorbells)
+    }),
+    ("hits", "Reads that found their key", |_, stats| stats.hits),
+    ("misses", "Reads that did not find their key", |_, stats| {
+        stats.misses
+    }),
+    ("sets", "Values stored", |_, stats| stats.sets),
+    ("evicted_items", "Items evicted to make room", |_, stats| {
+        stats.evicted
+    }),
+    (
+        "evicted_early_items",
+        "Items evicted early because their page was needed; included in evicted_items",
+        |_, stats| stats.evicted_early,
+    ),
+    ("expired_items", "Items that expired", |_, stats| {
+        stats.expired
+    }),
+    ("deleted_items", "Items deleted by command", |_, stats| {
+        stats.deleted
+    }),
+    ("replaced_items", "Items overwritten", |_, stats| {
+        stats.replaced
+    }),
+    (
+        "flushed_items",
+        "Items dropped by FLUSHALL and FLUSHDB",
+        |_, stats| stats.flushed,
+    ),
+    (
+        "pages_given_up",
+        "Pages emptied for another size class, or to stay below the memory limit",
+        |_, stats| stats.pages_given_up,
+    ),
+];
+
+/// Gauges.
+const LEVELS: [(&str, &str, Read); 11] = [
+    ("items", "Items held", |_, stats| stats.items),
+    (
+        "items_with_ttl",
+        "Stored items that have a TTL",
+        |_, stats| stats.items_with_ttl,
+    ),
+    ("key_bytes", "Bytes of stored keys", |_, stats| {
+        stats.key_bytes
+    }),
+    ("value_bytes", "Bytes of stored values", |_, stats| {
+        stats.value_bytes
+    }),
+    (
+        "memory_limit_bytes",
+        "The shard's memory limit",
+        |_, stats| stats.memory_bytes_max,
+    ),
+    (
+        "pages_in_use",
+        "Pages of 64 KiB that hold items",
+        |_, stats| stats.pages_in_use,
+    ),
+    (
+        "pages",
+        "Pages of 64 KiB that may hold items now",
+        |_, stats| stats.pages_total,
+    ),
+    // The same under an older name, which looks like that of a counter. It will be removed in the next major
+    // version.
+    (
+        "pages_total",
+        "Pages of 64 KiB that may hold items now",
+        |_, stats| stats.pages_total,
+    ),
+    ("index_bytes", "Memory of the index", |_, stats| {
+        stats.index_bytes
+    }),
+    (
+        "leased_bytes",
+        "Bytes of values being sent directly from cache memory",
+        |_, stats| stats.leased_bytes,
+    ),
+    (
+        "connection_bytes",
+        "Memory used by connections",
+        |handle, _| count(handle, |c| &c.connection_bytes),
+    ),
+];
+
+/// The page's text, for this user if there is one.
+pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
+    let mut registry = Registry::with_prefix("fulmar");
+    let cores = process
+        .cores
+        .iter()
+        .map(|handle| (handle, handle.shard_stats().engine));
+    let mut cores: Vec<(&CoreHandle, Stats)> = cores.collect();
+    // What no shard has is divided evenly, so that the sum is the node's limit.
+    let taken_bytes = cores.iter().map(|(_, stats)| stats.memory_bytes_max).sum();
+    let mut left_bytes = (process.budget.limit() as u64).saturating_sub(taken_bytes);
+    for (left_count, (_, stats)) in (1..=cores.len() as u64).rev().zip(&mut cores) {
+        let bytes = left_bytes / left_count;
+        stats.memory_bytes_max += bytes;
+        stats.pages_total += bytes / fulmar_engine::limits::PAGE_BYTES as u64;
+        left_bytes -= bytes;
+    }
+    for (name, help, read) in TOTALS {
+        let family = Total::<Core>::default();
+        for (core, (handle, stats)) in (0..).zip(&cores) {
+            family
+                .get_or_create(&Core { core })
+                .inc_by(read(handle, stats));
+        }
+        registry.register(name, help, family);
+    }
+    for (name, help, read) in LEVELS {
+        let family = Level::<Core>::default();
+        for (core, (handle, stats)) in (0..).zip(&cores) {
+            family
+                .get_or_create(&Core { core })
+                .set(read(handle, stats));
+        }
+        registry.register(name, help, family);
+    }
+    register_commands(process, &mut registry);
+    durations::register(process, &mut registry);
+    register_hot_keys(process, user, &mut registry);
+    prefixes::register(process, user, &mut registry);
+    cluster::register(process, registry.sub_registry_with_prefix("cluster"));
+    if process.config.snapshots.is_some() {
+        snapshots::register(
+            &process.snapshots.stats(),
+            registry.sub_registry_with_prefix("snapshot"),
+        );
+    }
+    let clients = Gauge::<u64, AtomicU64>::default();
+    clients.set(process.clients.count() as u64);
+    registry.register("clients", "Connections open", clients);
+    let server = [
+        ("version", env!("CARGO_PKG_VERSION")),
+        ("io", process.io.name()),
+    ];
+    registry.register(
+        "server",
+        "Information about this server",
+        Info::new(server.to_vec()),
+    );
+    let mut text = String::new();
+    encode(&mut text, &registry).expect("a String takes any text");
+    text
+}
+
+fn register_commands(process: &Process, registry: &mut Registry) {
+    let calls = Total::<CoreCommand>::default();
+    let errors = Total::<CoreCommand>::default();
+    for (core, handle) in (0..).zip(&process.cores) {
+        for spec in &COMMANDS {
+            let counts = handle.commands.of(spec.id);
+            if counts.calls + counts.rejected > 0 {
+                let labels = CoreCommand {
+                    core,
+                    command: spec.name,
+                };
+                calls.get_or_create(&labels).inc_by(counts.calls);
+                errors
+                    .get_or_create(&labels)
+                    .inc_by(counts.failed + counts.rejected);
+            }
+        }
+    }
+    registry.register("commands", "Commands executed", calls);
+    registry.register(
+        "command_errors",
+        "Commands that were answered with an error",
+        errors,
+    );
+}
+
+/// There are at most a few dozen such keys per core.
+fn register_hot_keys(process: &Process, user: Option<&User>, registry: &mut Registry) {
+    let [reads, writes] = [(); 2].map(|()| Level::<HotKey>::default());
+    for (core, handle) in process.cores.iter().enumerate() {
+        let hot_keys = handle.shard_stats().hot_keys.into_iter();
+        for hot in hot_keys.filter(|hot| user.is_none_or(|user| user.may_read(&hot.key))) {
+            let mut label = vec![("core", core.to_string()), ("key", label(&hot.key))];
+            if hot.database != Database::FIRST {
+                label.push(("db", hot.database.0.to_string()));
+            }
+            reads.get_or_create(&label).set(hot.reads_per_second);
+            writes.get_or_create(&label).set(hot.writes_per_second);
+        }
+    }
+    registry.register("hot_key_reads", "Reads per second of a hot key", reads);
+    registry.register("hot_key_writes", "Writes per second of a hot key", writes);
+}
+
+fn count(handle: &CoreHandle, counter: fn(&Counters) -> &crate::stats::counters::Counter) -> u64 {
+    counter(&handle.counters).get()
+}
+
+/// A key as a label's value, in which only `\\` and `\"` may be escaped.
+fn label(key: &[u8]) -> String {
+    super::overview::text(key)
+        .replace('\\', r"\\")
+        .replace('"', r#"\""#)
+}

@@ -1,0 +1,63 @@
+//! The largest patterns of keys, and the hit ratio with other amounts of memory.
+
+use std::sync::atomic::AtomicU64;
+
+use fulmar_commands::acl::User;
+use fulmar_shard::survey::Figure;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use crate::process::Process;
+use crate::report::overview::{Overview, may_see};
+
+const PREFIXES_MAX: usize = 20;
+
+type Estimates = Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>;
+
+/// Without a user there are no patterns.
+pub(super) fn register(process: &Process, user: Option<&User>, registry: &mut Registry) {
+    let (overview, curve) = (Overview::of_keys(process), Estimates::default());
+    let prefixes = overview
+        .prefixes
+        .iter()
+        .filter(|(glob, _)| user.is_some_and(|user| may_see(user, glob)));
+    for (name, help, figure) in [
+        (
+            "prefix_bytes",
+            "Estimated memory of the keys with a pattern",
+            Figure::Bytes,
+        ),
+        ("prefix_keys", "Their estimated number", Figure::Keys),
+        ("prefix_reads", "Their reads per second", Figure::Reads),
+        (
+            "prefix_hits",
+            "Their reads per second that found a key",
+            Figure::Hits,
+        ),
+        ("prefix_writes", "Their writes per second", Figure::Writes),
+        (
+            "prefix_evictions",
+            "Their evictions per second",
+            Figure::Evictions,
+        ),
+    ] {
+        let family = Estimates::default();
+        for (glob, figures) in prefixes.clone().take(PREFIXES_MAX) {
+            family
+                .get_or_create(&[("prefix", super::label(glob))])
+                .set(figures[figure as usize]);
+        }
+        registry.register(name, help, family);
+    }
+    for (factor, ratio) in overview.curve().step_by(4) {
+        curve
+            .get_or_create(&[("memory", factor.to_string())])
+            .set(ratio);
+    }
+    registry.register(
+        "estimated_hit_ratio",
+        "The hit ratio with a multiple of the memory",
+        curve,
+    );
+}

@@ -1,0 +1,9 @@
+//! What the node says about itself: INFO, metrics and overviews. Nothing here changes any state.
+
+mod cluster;
+pub(crate) mod collect;
+pub(crate) mod facts;
+pub(crate) mod info;
+pub(crate) mod metrics;
+pub(crate) mod overview;
+pub(super) mod risks;

@@ -1,0 +1,132 @@
+//! The protocol in which a reply is encoded, and the encoder for each.
+
+use fulmar_protocol::resp::{Encoder, RespVersion};
+use fulmar_protocol::{ReplySink, http, memcached};
+use fulmar_shard::ValueSink;
+
+use super::replies::Replies;
+
+/// The encoding of a reply.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReplyForm {
+    /// RESP2 or RESP3.
+    Resp(RespVersion),
+    /// The same with all its bytes, for a reply that becomes a part of another.
+    Part(RespVersion),
+    /// The same for a reply that gets its frames for another node later.
+    Unframed(RespVersion, ReplyRoom),
+    /// None: the client has turned replies off.
+    Silent,
+    /// One HTTP response.
+    Http(http::ReplyForm),
+    /// The reply to a request of memcached, which may be empty.
+    Memcached(memcached::ReplyForm),
+    /// A reply for another node.
+    Node {
+        /// The request's id.
+        request: u32,
+        /// The client's version of RESP.
+        version: RespVersion,
+        /// Whether that node may reuse the reply.
+        keep: Keep,
+        room: ReplyRoom,
+    },
+}
+
+impl ReplyForm {
+    /// The version of RESP in which a reply is kept before it gets this form.
+    pub(crate) fn version(self) -> RespVersion {
+        match self {
+            Self::Resp(version)
+            | Self::Part(version)
+            | Self::Unframed(version, _)
+            | Self::Node { version, .. } => version,
+            Self::Http(_) | Self::Memcached(_) | Self::Silent => RespVersion::Resp2,
+        }
+    }
+
+    /// The form of a reply that is written in several steps. Another node's frame needs all its bytes.
+    pub(crate) fn unframed(self) -> Self {
+        match self {
+            Self::Node { version, room, .. } => Self::Unframed(version, room),
+            form => form,
+        }
+    }
+
+    /// Gives such a reply this form.
+    pub(crate) fn frame(self, mut reply: Replies) -> Replies {
+        if let Self::Node { request, .. } = self {
+            let payload = std::mem::take(&mut reply.bytes);
+            fulmar_protocol::node::Encoder::new(&mut reply.bytes).whole_reply(request, &payload);
+        }
+        reply
+    }
+}
+
+/// The longest reply that another node has memory for, in MiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReplyRoom(u16);
+
+impl ReplyRoom {
+    pub(crate) const UNLIMITED: Self = Self(u16::MAX);
+
+    pub(crate) fn of(bytes: u64) -> Self {
+        bytes
+            .div_ceil(1 << 20)
+            .try_into()
+            .map_or(Self::UNLIMITED, Self)
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        usize::from(self.0) << 20
+    }
+}
+
+/// Whether another node may reuse a reply for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keep {
+    /// It may not.
+    No,
+    /// It has asked for permission. Its copy has answered this many reads of the key since it last asked.
+    Asked { copy_reads: u32 },
+    /// It may, for this many milliseconds from its request on.
+    For { ms: u16 },
+}
+
+impl Keep {
+    /// The time in milliseconds that the reply contains.
+    pub(crate) fn ms(self) -> Option<u16> {
+        match self {
+            Self::No | Self::Asked { .. } => None,
+            Self::For { ms } => Some(ms),
+        }
+    }
+}
+
+/// Calls `reply` with an encoder for this form.
+#[inline]
+pub(crate) fn with_sink<R>(
+    form: ReplyForm,
+    out: &mut Replies,
+    reply: impl FnOnce(&mut dyn ValueSink) -> R,
+) -> R {
+    match form {
+        ReplyForm::Resp(version) => reply(&mut out.sink(version)),
+        ReplyForm::Part(version) => reply(&mut Encoder::new(&mut out.bytes, version)),
+        ReplyForm::Silent => reply(&mut Encoder::new(&mut Vec::new(), form.version())),
+        ReplyForm::Http(form) => reply(&mut out.http_sink(form)),
+        ReplyForm::Memcached(form) => out.with_memcached_sink(form, |sink| reply(sink)),
+        ReplyForm::Node {
+            request,
+            version,
+            keep,
+            room,
+        } => out.with_frames((request, version, keep.ms()), room.bytes(), reply),
+        ReplyForm::Unframed(version, room) => reply(&mut out.copying_sink(version, room.bytes())),
+    }
+}
+
+pub(crate) fn reply_text_pair(name: &str, value: &str, reply: &mut dyn ReplySink) {
+    reply.bulk(name.as_bytes());
+    reply.bulk(value.as_bytes());
+}
