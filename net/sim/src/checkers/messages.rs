@@ -32,6 +32,15 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
+    /// Whether a subscriber that has just read this message is behind, so that later ones may wait in its socket.
+    pub(crate) fn is_old(&self, publisher: &str, number: u64, now: u64) -> bool {
+        let found = self
+            .published
+            .iter()
+            .rfind(|one| one.number == number && one.publisher == publisher);
+        found.is_some_and(|one| one.case.span.end + DELIVERY_US_MAX / 2 < now)
+    }
+
     pub(crate) fn note_written(
         &mut self,
         key: &str,

@@ -83,14 +83,20 @@ pub(super) async fn subscribe(client: &mut Client) -> Option<()> {
                 latest = Some((key, number));
             }
         }
-        client.scene.judge("messages", |checkers, now| {
-            subscription.check_arrived(
-                &checkers.messages,
-                connection.machine,
-                &checkers.timeline,
-                now,
-            )
-        });
+        let is_old = |(key, number): &(String, u64)| {
+            let now = client.now();
+            client.scene.checkers().messages.is_old(key, *number, now)
+        };
+        if !latest.as_ref().is_some_and(is_old) {
+            client.scene.judge("messages", |checkers, now| {
+                subscription.check_arrived(
+                    &checkers.messages,
+                    connection.machine,
+                    &checkers.timeline,
+                    now,
+                )
+            });
+        }
         if let Some((key, number)) = latest
             && let [value] = reader.call(command!["MGET", key]).await?.items()
             && value.number().unwrap_or(0) < number
