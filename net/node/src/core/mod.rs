@@ -17,7 +17,7 @@ mod messages;
 mod moves;
 mod pushes;
 mod remote_replies;
-pub(crate) mod snapshots;
+mod snapshots;
 mod spread;
 mod ticks;
 mod waits;

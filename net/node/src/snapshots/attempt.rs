@@ -8,6 +8,7 @@ use fulmar_engine::Time;
 use fulmar_shard::snapshot::Occasion;
 use fulmar_shard::{Budget, Charge};
 
+use super::State;
 use super::watchdog::Watchdog;
 use crate::host::NewSnapshot;
 use crate::locks::lock;
@@ -75,5 +76,18 @@ impl Attempt {
         let is_waiting = !self.has_room(budget) || self.is_closed();
         let written_bytes = appended_bytes.saturating_sub(backlog_bytes as u64);
         lock(&self.watchdog).look(written_bytes, is_waiting, now)
+    }
+}
+
+/// Allows new attempts once the disk has answered. A file that was whole has then taken the old one's place after all.
+pub(super) fn release_stalled(state: &mut State) {
+    if let Some(attempt) = &state.stalled
+        && let Some(outcome) = attempt.file.take_outcome()
+    {
+        tracing::info!("the disk of the snapshots answers again");
+        if outcome.is_ok() && matches!(*lock(&attempt.ending), Some(Ok(_))) {
+            state.replaceable = Some(attempt.id);
+        }
+        state.stalled = None;
     }
 }

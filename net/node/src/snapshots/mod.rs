@@ -27,7 +27,6 @@ pub(crate) use self::found::Found;
 use self::load::Load;
 use self::stats::Persistence;
 use crate::config::snapshots::SnapshotConfig;
-use crate::core::snapshots::saving;
 use crate::host::Host;
 use crate::locks::lock;
 
@@ -176,7 +175,7 @@ impl Snapshots {
         state
             .set_aside
             .set(budget.limit() / SWEEP_MEMORY_DIVISOR + backlog_bytes);
-        saving::release_stalled(&mut state);
+        attempt::release_stalled(&mut state);
         let idle_ms = u128::from(now.time.0.saturating_sub(state.ended_at.0));
         let is_idle = state.attempt.is_none() && !state.is_file_current();
         if is_idle

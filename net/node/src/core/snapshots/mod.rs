@@ -1,7 +1,7 @@
 //! Gives snapshots their part of a turn.
 
 mod loading;
-pub(crate) mod saving;
+mod saving;
 pub(crate) mod work;
 
 use self::work::Pace;

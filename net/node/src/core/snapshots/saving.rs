@@ -83,19 +83,6 @@ pub(super) fn lead(dispatcher: &Dispatcher<'_>) -> bool {
     false
 }
 
-/// Allows new attempts once the disk has answered. A file that was whole has then taken the old one's place after all.
-pub(crate) fn release_stalled(state: &mut State) {
-    if let Some(attempt) = &state.stalled
-        && let Some(outcome) = attempt.file.take_outcome()
-    {
-        tracing::info!("the disk of the snapshots answers again");
-        if outcome.is_ok() && matches!(*lock(&attempt.ending), Some(Ok(_))) {
-            state.replaceable = Some(attempt.id);
-        }
-        state.stalled = None;
-    }
-}
-
 fn describe(error: &std::io::Error, dispatcher: &Dispatcher<'_>) -> String {
     let (process, text) = (dispatcher.process(), error.to_string());
     (process.snapshots.config.iter()).fold(text, |text, config| {

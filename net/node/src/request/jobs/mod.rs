@@ -43,13 +43,18 @@ pub(super) fn begin(
 #[cfg(test)]
 mod tests {
     use fulmar_commands::server::ConnectionCommand;
-    use fulmar_commands::table::{COMMANDS, Handler};
+    use fulmar_commands::table::{COMMANDS, Handler, lookup};
 
     #[test]
     fn the_list_has_exactly_the_jobs_of_the_table() {
         for spec in &COMMANDS {
             let count = (1..).find(|&count| spec.takes(count)).expect("some arity");
-            let args = vec![&b"0"[..]; count];
+            let words = spec.name.split('|').chain(std::iter::repeat("0"));
+            let args: Vec<_> = words.take(count).map(str::as_bytes).collect();
+            // A container has no handler of its own.
+            if lookup(&args).is_err() {
+                continue;
+            }
             let is_job = matches!(spec.handler, Handler::Server(parse) if parse(&args) == Ok(ConnectionCommand::Job));
             assert_eq!(
                 super::COMMANDS.iter().any(|(id, _)| *id == spec.id),
