@@ -7,6 +7,7 @@ export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 RUST_BACKTRACE=1 DEBIAN_FRONTE
 # optimized just enough for servers to keep up with their clients.
 host=$(rustc -vV | sed -n 's/^host: //p')
 export CARGO_BUILD_TARGET=$host RUSTFLAGS='-C target-feature=+crt-static' CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=0
+export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/rustc
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 server=$target/$host/debug/fulmar
 venv=$target/ci-venv
