@@ -22,7 +22,7 @@ pub(super) const SEGMENT_HEAD_BYTES: f64 = 12.0;
 pub(super) const LAST_SEGMENT_WASTE_MAX: f64 = 0.06 * 4_096.0;
 /// One shard's cache: docs/engine.md, "Memory".
 pub(super) const SHARD_BYTES_MAX: u64 = (32 << 30) - (64 << 10);
-/// The memory that a process uses on top of its limit: `net/server/src/start.rs`.
+/// The memory that a process uses on top of its limit: `net/server/src/start/`.
 pub(super) const BASE_BYTES: u64 = 24 << 20;
 pub(super) const BASE_BYTES_PER_SHARD: u64 = 12 << 20;
 /// The replication log's share of a shard's memory: `net/cluster/src/replication/limits.rs`.

@@ -11,9 +11,9 @@
 //!
 //! With `--core-ports`, each core is on the map as a primary in the place of its node.
 //!
-//! `operate.rs` and `status.rs` have commands for operators that Redis lacks.
+//! `operate.rs` has the commands for operators that Redis lacks.
 //!
-//! A [`ClusterView`] is a snapshot; the server makes a new one when anything in it changes. The three maps
+//! A [`ClusterView`] is immutable; the server makes a new one when anything in it changes. The three maps
 //! depend on nothing else, so [`ClusterView::render`] needs to run only once per view and version of RESP.
 
 use std::sync::Arc;

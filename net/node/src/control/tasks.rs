@@ -1,6 +1,6 @@
 //! What the coordinator asks of all shards, and what they report back.
 //!
-//! Tasks are done in order. Each core does its [part](super::shard_work) between two commands.
+//! Tasks are done in order. Each core does its [part](crate::dispatch::shard_work) between two commands.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

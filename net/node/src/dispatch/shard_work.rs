@@ -1,4 +1,4 @@
-//! The cores' part in the [tasks](super::tasks) of the control thread, which never takes a shard's token itself.
+//! The cores' part in the tasks of the control thread, which never takes a shard's token itself.
 //!
 //! ```text
 //! control --post--> Board <--take, report-- each core's ShardWorker

@@ -8,8 +8,8 @@
 //! execute   take its shards, check that they are this node's, run it, reply
 //! ```
 //!
-//! A session decodes a command and gives it to its [`Client`]. There it is done, or it [halts](Halt): it is refused, or
-//! waits for one [`Event`]. Until it is done, that client's later commands are not looked at.
+//! A session decodes a command and gives it to its [`Client`]. There it is done, or it halts: it is refused, or
+//! waits for one [`Event`](crate::dispatch::halt::Event). Until it is done, that client's later commands are not looked at.
 
 pub(crate) mod acknowledgements;
 mod admit;

@@ -1,4 +1,4 @@
-//! The waiters of another node's clients, by their tickets; see `request::blocking`.
+//! The waiters of another node's clients, by their tickets; see `request::jobs::blocking`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
