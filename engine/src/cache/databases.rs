@@ -24,8 +24,19 @@ impl Cache {
     /// Swaps the items of two databases. O(databases), plus the cost of a lower limit, since one of them may need its
     /// ranges allocated.
     pub fn swap_databases(&mut self, one: Database, two: Database) {
+        self.swap_databases_and(one, two, |_| {});
+    }
+
+    /// Like [`swap_databases`](Self::swap_databases). `follow` is called after the swap, before anything is evicted.
+    pub fn swap_databases_and(
+        &mut self,
+        one: Database,
+        two: Database,
+        follow: impl FnOnce(&mut Self),
+    ) {
         self.long_reads.give_up(None);
         self.index.swap(one, two, self.wheel.count());
+        follow(self);
         self.fit_budget();
     }
 

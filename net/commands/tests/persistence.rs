@@ -153,6 +153,24 @@ fn a_snapshot_under_writes_has_the_state_at_its_end() {
 }
 
 #[test]
+fn keys_that_a_swap_evicts_leave_the_snapshot() {
+    let (mut store, mut loaded) = (Store::new(4 << 20), Store::new(ROOMY));
+    for number in 0..100_000 {
+        store.ask(&format!("SET {number} 12345678901234567890"));
+    }
+    store.begin_saving();
+    while !store.save_some() {}
+    // Values of another size make the engine empty pages, which each swap continues.
+    for number in 0..1_000 {
+        store.ask(&format!("SETRANGE long{number} 500 x"));
+        store.ask("SWAPDB 0 1");
+    }
+    while !store.save_some() {}
+    loaded.load(store.finish_saving()).expect("it is whole");
+    assert_eq!(loaded.ask("DBSIZE"), store.ask("DBSIZE"));
+}
+
+#[test]
 fn with_less_memory_the_most_recently_used_are_loaded() {
     const COUNT: usize = 100_000;
     let (mut store, mut smaller) = (Store::new(ROOMY), Store::new(8 << 20));

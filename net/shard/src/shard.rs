@@ -95,7 +95,7 @@ impl Shard {
         Ok(Self {
             cache: Cache::new(config)?,
             undo_log: UndoLog::default(),
-            consumers: Consumers::default(),
+            consumers: Consumers::new(),
             hot_keys: HotKeys::new(0, seed),
             survey: Survey::OFF,
             copy_targets: Vec::new(),

@@ -35,7 +35,11 @@ macro_rules! consumers {
 
         impl Consumers {
             pub(crate) fn refresh(&mut self) {
-                self.is_any_active = $(self.$name.is_active())||*;
+                self.is_any_active = self.ask_if_active();
+            }
+
+            fn ask_if_active(&self) -> bool {
+                $(self.$name.is_active())||*
             }
 
             #[inline]
@@ -68,6 +72,12 @@ consumers! {
 }
 
 impl Consumers {
+    pub(crate) fn new() -> Self {
+        let mut all = Self::default();
+        all.refresh();
+        all
+    }
+
     /// Takes a function, so that the change is not even built if nobody wants it.
     #[inline(always)]
     pub(crate) fn emit<'a>(
@@ -76,6 +86,10 @@ impl Consumers {
         cache: &mut Cache,
         now: Time,
     ) {
+        debug_assert!(
+            self.is_any_active || !self.ask_if_active(),
+            "a refresh is missing"
+        );
         if self.is_any_active {
             self.tell(&change(), cache, now);
         }

@@ -31,7 +31,7 @@ use crate::KeyEvent;
 pub enum Change<'a> {
     /// One key was written or removed.
     Key(&'a Key<'a>, Cause, Effect<'a>),
-    /// A keyspace event that is no change by itself, such as a miss, or the second event of a write.
+    /// A keyspace event that is no change by itself, such as a miss, or the second event of a write. Consumers get only `new`.
     Event(&'a Key<'a>, KeyEvent),
     /// One database was emptied, or all.
     Flush(Option<Database>),
@@ -65,7 +65,7 @@ pub enum Cause {
 /// What has become of a key.
 #[derive(Clone, Copy)]
 pub enum Effect<'a> {
-    /// The key is gone.
+    /// The key is gone: also by a rename, with its last element, or for lack of room in a replica.
     Deleted,
     /// The key was to be deleted, but clients could not see it. Replicas may still have it.
     Missing,
@@ -97,16 +97,6 @@ impl<'a> Change<'a> {
             Self::Key(_, Cause::Annotation, _) | Self::Key(_, _, Effect::Missing) => None,
             Self::Key(key, cause, _) => Some((key, cause)),
             _ => None,
-        }
-    }
-}
-
-impl Effect<'_> {
-    pub(crate) fn of_deletion(has_existed: bool) -> Self {
-        if has_existed {
-            Self::Deleted
-        } else {
-            Self::Missing
         }
     }
 }

@@ -218,13 +218,12 @@ impl Shard {
     pub(crate) fn delete(&mut self, key: &Key<'_>, event: Option<KeyEvent>, now: Now) -> bool {
         self.prepare_to_replace(key, now);
         let has_existed = self.cache.delete(key, now.time);
-        self.emit_write(
-            key,
-            Cause::Command(event),
-            Effect::of_deletion(has_existed),
-            false,
-            now,
-        );
+        let effect = if has_existed {
+            Effect::Deleted
+        } else {
+            Effect::Missing
+        };
+        self.emit_write(key, Cause::Command(event), effect, false, now);
         has_existed
     }
 
@@ -263,8 +262,11 @@ impl Shard {
     pub(crate) fn swap_databases(&mut self, [one, two]: [Database; 2], now: Now) {
         if one != two {
             self.undo_log.give_up();
-            self.cache.swap_databases(one, two);
-            self.emit(|| Change::Swap([one, two]), now);
+            // There is no log to tell, since a cluster has only one database.
+            self.cache.swap_databases_and(one, two, |cache| {
+                self.consumers
+                    .emit(|| Change::Swap([one, two]), cache, now.time);
+            });
         }
     }
 

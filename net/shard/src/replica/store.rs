@@ -232,8 +232,9 @@ impl Store for ShardStore<'_> {
 
     fn delete(&mut self, range: Range, key: &[u8]) {
         let key = self.key(range, key);
-        let effect = Effect::of_deletion(self.cache.delete(&key, self.time));
-        self.emit(|| Change::Key(&key, Cause::Replication, effect));
+        // The primary may have had a key that was evicted here.
+        self.cache.delete(&key, self.time);
+        self.emit(|| Change::Key(&key, Cause::Replication, Effect::Deleted));
     }
 
     fn touch(&mut self, range: Range, key: &[u8]) {
