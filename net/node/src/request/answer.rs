@@ -6,7 +6,7 @@ use fulmar_commands::server::{
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::resp::Encoder;
-use fulmar_shard::{Outcome, ShardSet};
+use fulmar_shard::Outcome;
 
 use super::jobs::news::{News, news_of};
 use super::jobs::sleep::Sleep;
@@ -53,8 +53,7 @@ impl Client {
                 is_ok(Ok(()))
             }
             ConnectionCommand::Watch { keys } => {
-                let mut shards = context.dispatcher.shards(context.tokens, None);
-                shards.select(self.state.database);
+                let mut shards = self.shards(context.tokens, context.dispatcher);
                 is_ok(
                     self.transaction
                         .watch(keys, &mut shards, context.dispatcher.now()),

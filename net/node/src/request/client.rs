@@ -23,9 +23,11 @@ use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::route::ClientMode;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Attempt;
+use crate::dispatch::held_shards::HeldShards;
 use crate::host::Socket;
 use crate::host::socket::ClientAddress;
 use crate::process::transit::Holding;
+use crate::shards::token::Tokens;
 use crate::wire::output::Output;
 
 /// Where requests come from.
@@ -199,6 +201,17 @@ impl Client {
             true => self.state.endpoint,
             false => Endpoint::Primary,
         }
+    }
+
+    /// The held shards as this client sees them: in its database, and through its endpoint.
+    pub(super) fn shards<'t, 'n>(
+        &self,
+        tokens: &'t mut Tokens<'n>,
+        dispatcher: &Dispatcher<'n>,
+    ) -> HeldShards<'t, 'n> {
+        let mut shards = dispatcher.shards(tokens, None);
+        (shards.database, shards.endpoint) = (self.state.database, self.endpoint());
+        shards
     }
 
     /// Its state, if its user may not do everything.

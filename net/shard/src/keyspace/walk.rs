@@ -1,4 +1,4 @@
-//! Access to whole databases. All shards must be held.
+//! Access to whole databases. All shards must be held, unless a call says otherwise.
 
 use fulmar_cluster::{MEMBERS_MAX, Range, ShardIndex};
 use fulmar_engine::{Item, cursor_of_range, range_of_cursor};

@@ -2,7 +2,7 @@
 
 use fulmar_commands::SlicedCommand;
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Access, OVERDRAFT_BYTES_MAX, Outcome, ShardSet};
+use fulmar_shard::{Access, OVERDRAFT_BYTES_MAX, Outcome};
 
 use crate::dispatch::WAIT_MS_MAX;
 use crate::dispatch::halt::{Attempt, Event, Halt};
@@ -78,9 +78,7 @@ impl Job for Slices {
         if executing.is_some() {
             tracking.track_read(dispatcher.core(), spec, &sliced.next_args());
         }
-        let mut shards = dispatcher.shards(context.tokens, None);
-        shards.select(client.state.database);
-        shards.endpoint = client.endpoint();
+        let mut shards = client.shards(context.tokens, dispatcher);
         let is_over = with_sink(form, context.output.replies(), |sink| {
             sliced.step(&mut shards, dispatcher.now(), sink)
         });
