@@ -49,6 +49,7 @@ pub fn execute(
     now: Now,
     reply: &mut dyn ValueSink,
 ) -> Outcome {
+    let mut outcome = Outcome::Done;
     let result = match spec.handler {
         Handler::Data(handler) => handler(&mut Call {
             name: spec.name,
@@ -59,9 +60,8 @@ pub fn execute(
             },
             keys: Keyspace::new(shards, now),
             reply: &mut *reply,
-        })
-        .map(|()| Outcome::Done),
-        Handler::Script => run_script(spec, argv.args, shards, now, reply),
+        }),
+        Handler::Script => run_script(spec, argv.args, shards, now, reply).map(|one| outcome = one),
         Handler::Server(_) => unreachable!("the node answers {}", spec.name),
     };
     for unused in staged.iter_mut().filter_map(Option::take) {
@@ -70,13 +70,20 @@ pub fn execute(
     if spec.flags.contains(Flags::WRITE) && shards.may_have_copies() {
         end_write(spec, argv.args, shards, now);
     }
-    result.unwrap_or_else(|error| {
-        if matches!(error, CommandError::OutOfMemory) {
-            shards.note_shortage();
-        }
-        reply.error(&error);
-        Outcome::Failed
-    })
+    match result {
+        Ok(()) => outcome,
+        Err(error) => fail(error, shards, reply),
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn fail(error: CommandError, shards: &mut dyn ShardSet, reply: &mut dyn ValueSink) -> Outcome {
+    if matches!(error, CommandError::OutOfMemory) {
+        shards.note_shortage();
+    }
+    reply.error(&error);
+    Outcome::Failed
 }
 
 #[inline(never)]

@@ -358,10 +358,11 @@ impl<'n> Dispatcher<'n> {
                 Some((shard, key.range())),
                 tokens,
             )?;
-        } else if call.spec.is_write() {
-            tokens.shard(shard).begin_command(self.now());
         }
         let shard = tokens.shard(shard);
+        if shard.has_consumers() && self.nodes.is_none() && call.spec.is_write() {
+            shard.begin_command(self.now());
+        }
         let decided;
         let form = match *call.form {
             ReplyForm::Node {

@@ -30,7 +30,7 @@ macro_rules! consumers {
         pub(crate) struct Consumers {
             $(pub(crate) $name: $kind,)*
             /// Without active consumers, a write tests only this.
-            is_any_active: bool,
+            pub(super) is_any_active: bool,
         }
 
         impl Consumers {

@@ -54,6 +54,12 @@ impl Shard {
         self.cache.peek(key, now.time).is_none()
     }
 
+    /// Whether anything but the replication log follows its changes.
+    #[inline]
+    pub fn has_consumers(&self) -> bool {
+        self.consumers.is_any_active
+    }
+
     /// Emits [`Change::Boundary`]. To be called before each command, script or transaction that writes.
     #[inline]
     pub fn begin_command(&mut self, now: Now) {
