@@ -5,7 +5,7 @@
 //! process knows. [`Transaction`](fulmar_commands::Transaction) answers MULTI, EXEC, DISCARD, WATCH and UNWATCH,
 //! because they hold shards.
 
-pub(crate) mod acl;
+mod acl;
 mod cluster;
 mod config;
 mod hot_keys;
@@ -14,7 +14,7 @@ mod memory;
 mod node;
 mod operate;
 mod persistence;
-pub(crate) mod sentinel;
+mod sentinel;
 mod slow_log;
 mod tracking;
 pub(crate) mod tuning;

@@ -5,7 +5,7 @@
 //! forwards.rs           forwarded commands, their retries and replies; frames.rs: their encoding
 //! node_request.rs       what nodes ask of each other
 //! patience.rs           how long a client may still wait
-//! gather.rs             commands that several nodes execute in parts; scan.rs: SCAN over all members
+//! gather.rs             commands that several nodes execute in parts
 //! transaction_codec.rs  a transaction as one command
 //! hot_copies.rs         other nodes' hot keys, answered here for a moment
 //! ```

@@ -6,4 +6,4 @@ pub(crate) mod facts;
 pub(crate) mod info;
 pub(crate) mod metrics;
 pub(crate) mod overview;
-pub(super) mod risks;
+pub(crate) mod risks;

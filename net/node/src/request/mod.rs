@@ -21,12 +21,12 @@ mod forward;
 mod job;
 pub(crate) mod jobs;
 mod paced;
-pub(crate) mod place;
+mod place;
 mod queue;
 mod script;
 mod submit;
 mod tracked;
-pub(crate) mod writes;
+mod writes;
 
 use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::{CommandId, CommandSpec, lookup};
