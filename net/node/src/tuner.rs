@@ -10,7 +10,7 @@ use crate::config::change::ConfigChange;
 use crate::config::log_level::LogLevel;
 use crate::node::Node;
 
-/// Changes the settings of a running server, from any thread. They have the same meaning as in [`Config`].
+/// Changes the settings of a running server, from any thread. They have the same meaning as in [`Config`](crate::Config).
 #[derive(Clone)]
 pub struct Tuner {
     node: Arc<Node>,
