@@ -17,6 +17,8 @@ use crate::locks::lock;
 
 /// The forms of the map: three commands, two versions of RESP, three kinds of ports.
 const MAPS_COUNT: usize = 18;
+/// The most former members that a view remembers.
+const DEPARTURES_MAX: usize = 64;
 
 /// The node that executes the commands on a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub(crate) struct View {
     is_superseded: AtomicBool,
     /// By range: the last epoch in which writes may have been lost with the range's primary.
     breaks: Box<[Epoch]>,
+    /// Former members, the latest first, each with the last epoch in which this node saw it as a member.
+    departures: Box<[(NodeId, Epoch)]>,
     /// Each form of the map that was requested so far.
     maps: [OnceLock<Box<[u8]>>; MAPS_COUNT],
 }
@@ -73,6 +77,7 @@ impl View {
             is_late: AtomicBool::new(false),
             is_superseded: AtomicBool::new(false),
             breaks: breaks(&topology, before),
+            departures: departures(&topology, before),
             maps: Default::default(),
         }
     }
@@ -155,6 +160,12 @@ impl View {
         self.breaks[usize::from(range.index())]
     }
 
+    /// The epoch that has removed `node`, if that came after `epoch`.
+    pub(crate) fn removal_after(&self, node: NodeId, epoch: Epoch) -> Option<Epoch> {
+        let (_, last) = self.departures.iter().find(|(id, _)| *id == node)?;
+        (epoch <= *last).then(|| last.next())
+    }
+
     /// Whether this node has a replica of `range`, and can answer reads that accept stale values.
     pub(crate) fn is_replica(&self, range: Range) -> bool {
         self.topology().copies(range).replicas.contains(&self.own())
@@ -171,6 +182,20 @@ fn key_holders(topology: &Topology) -> Box<[NodeId]> {
     let is_primary = |id| topology.ranges().any(|(_, copies)| copies.primary == id);
     let members = topology.members().iter().map(|member| member.id);
     (members.filter(|&id| topology.branch().is_none() || is_primary(id))).collect()
+}
+
+fn departures(topology: &Topology, before: Option<&View>) -> Box<[(NodeId, Epoch)]> {
+    let Some(before) = before.filter(|view| view.topology().cluster() == topology.cluster()) else {
+        return Box::default();
+    };
+    let last = before.topology().epoch();
+    let gone = before
+        .other_members()
+        .filter(|&node| last < topology.epoch() && topology.member(node).is_none());
+    gone.map(|node| (node, last))
+        .chain(before.departures.iter().copied())
+        .take(DEPARTURES_MAX)
+        .collect()
 }
 
 /// The epochs that the members are known to have applied when a topology is new. A branch continues the epoch

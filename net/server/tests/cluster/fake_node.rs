@@ -36,6 +36,8 @@ struct FakeNode {
     stream: TcpStream,
     input: Vec<u8>,
     decoder: Decoder,
+    /// Those of the real node.
+    node: u64,
     incarnation: u64,
 }
 
@@ -46,6 +48,7 @@ impl FakeNode {
             stream: connect(node.cluster()),
             input: Vec::new(),
             decoder: Decoder::new(),
+            node: 0,
             incarnation: 0,
         };
         fake.say(|encoder| {
@@ -62,7 +65,7 @@ impl FakeNode {
             other => panic!("not an answer: {other:?}"),
         });
         assert!(secret.is_answer(&[5; 32], Role::Server, &reply.proof));
-        fake.incarnation = reply.identity.incarnation;
+        (fake.node, fake.incarnation) = (reply.identity.node, reply.identity.incarnation);
         let proof = secret.answer(&reply.challenge, Role::Client);
         fake.say(|encoder| encoder.proof(&Proof(proof)));
         fake.decoder.open();
@@ -189,6 +192,36 @@ fn a_write_that_comes_late_is_not_executed() {
     assert_eq!(late, Said::Status(ForwardStatus::Moved));
     let read = second.forward(&earlier, &[b"GET", b"key"]);
     assert_eq!(read, Said::Reply(b"$3\r\nnew\r\n".to_vec()));
+}
+
+#[test]
+fn a_write_from_before_its_senders_removal_is_not_executed() {
+    let first = Node::start(b"secret", &[]);
+    let mut second = Node::start(b"secret", &[&first]);
+    crate::node::wait_until_shared(&[&first, &second]);
+    let node = FakeNode::greet(&second, b"secret", Purpose::Forward, OWN).node;
+    let epoch = || {
+        first
+            .client()
+            .info("cluster_current_epoch")
+            .parse()
+            .expect("a number")
+    };
+    let sent_in = epoch();
+    second.stop();
+    wait("it has left", || first.client().members() == 1);
+    let mut fake = FakeNode::greet(
+        &first,
+        b"secret",
+        Purpose::Forward,
+        Identity { node, ..OWN },
+    );
+    let (late, fresh) = (fake.head(sent_in), fake.head(epoch()));
+    for key in crate::node::keys().take(16) {
+        let set: &[&[u8]] = &[b"SET", &key, b"value"];
+        assert_eq!(fake.forward(&late, set), Said::Status(ForwardStatus::Moved));
+        assert_eq!(fake.forward(&fresh, set), Said::Reply(b"+OK\r\n".to_vec()));
+    }
 }
 
 #[test]

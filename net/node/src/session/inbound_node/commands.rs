@@ -445,12 +445,35 @@ impl InboundNodeSession {
         Ok(())
     }
 
+    /// The epoch that has removed a command's sender, if the command was sent before it.
+    fn removal_of_sender(
+        &self,
+        forwarded: &ForwardedCommand,
+        context: &Context<'_, '_>,
+    ) -> Option<Epoch> {
+        let (view, sent_in) = (
+            context.dispatcher.view()?,
+            Epoch(forwarded.head.fence.epoch),
+        );
+        match &self.phase {
+            Phase::Open(sender) if sent_in < view.topology().epoch() => {
+                view.removal_after(sender.node, sent_in)
+            }
+            _ => None,
+        }
+    }
+
     fn run_command(
         &mut self,
         forwarded: &ForwardedCommand,
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        // A node that was cut off may since have answered the command from its own branch.
+        if let Some(epoch) = self.removal_of_sender(forwarded, context) {
+            put_status(forwarded.request, ForwardStatus::Moved, epoch, context);
+            return Ok(());
+        }
         // An earlier script of the same client may yet come to this command's keys.
         if context.output.has_delayed() && context.dispatcher.process().scripts.roaming.is_on() {
             return Err(Event::Cluster.into());
