@@ -58,6 +58,9 @@ const SPARE_MAX: usize = 1_024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestId(pub(crate) u32);
 
+/// A node, and the node through which it is reached if the link is a detour.
+pub(crate) type Path = (NodeId, Option<NodeId>);
+
 /// Where a reply is to go.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Destination {
@@ -318,6 +321,10 @@ impl Forward {
     /// Whether it may have been executed by a node that was lost, and must not be repeated.
     pub(crate) fn may_be_executed(&self) -> bool {
         self.was_sent && self.may_write()
+    }
+
+    fn path(&self) -> Path {
+        (self.node, self.relay)
     }
 
     fn is_expired(&self, now: Time) -> bool {
@@ -687,13 +694,19 @@ impl Forwards {
         }
     }
 
-    /// Handles a new topology. Only the node that got a command knows whether it was executed, so its answer is
-    /// awaited as long as it is a member. After that, commands are sent again at once if all those of their client
-    /// may be repeated. Otherwise they wait together, and so in their order, while a node that has left may answer.
-    pub(crate) fn handle_members(&mut self, now: Time, is_member: impl Fn(NodeId) -> bool) {
+    /// Handles a new topology. Only the node that got a command knows whether it was executed, and one that has left
+    /// still answers for a while. A client's commands wait for that together, if one of them must not be repeated or is a
+    /// write on a `working` link. Other clients' commands are sent again at once.
+    pub(crate) fn handle_members(
+        &mut self,
+        now: Time,
+        working: &[Path],
+        is_member: impl Fn(NodeId) -> bool,
+    ) {
         let is_orphaned = |forward: &Forward| !is_member(forward.node);
-        let sent = sent_in(&self.places);
-        let awaited = sent.filter(|forward| !forward.is_idempotent && is_orphaned(forward));
+        let is_awaited =
+            |one: &Forward| !one.is_idempotent || one.may_write() && working.contains(&one.path());
+        let awaited = sent_in(&self.places).filter(|one| is_orphaned(one) && is_awaited(one));
         let clients: BTreeSet<_> = awaited
             .filter(|_| !Bug::RepeatsAtNewOwner.is_on())
             .map(|forward| forward.destination.connection)
@@ -786,9 +799,8 @@ impl Forwards {
 
     /// Gives more time to the commands that these nodes have yet to look at. Each node comes with the relay of a link that
     /// reaches it: what was sent another way may be lost.
-    pub(crate) fn wait_for(&mut self, busy: &[(NodeId, Option<NodeId>)], now: Time) {
-        let sent =
-            sent_in_mut(&mut self.places).filter(|one| busy.contains(&(one.node, one.relay)));
+    pub(crate) fn wait_for(&mut self, busy: &[Path], now: Time) {
+        let sent = sent_in_mut(&mut self.places).filter(|one| busy.contains(&one.path()));
         let unsent = (self.waiting.iter_mut())
             .filter(|one| one.refused.is_none() && one.redirection.is_none())
             .filter(|one| busy.iter().any(|&(node, _)| node == one.node));
@@ -1287,15 +1299,15 @@ mod tests {
     fn a_node_that_handed_its_keys_over_says_what_became_of_a_command() {
         let mut forwards = Forwards::new(1_000_000);
         insert(&mut forwards, forward(1, true));
-        forwards.handle_members(Time(0), |node| node == NODE);
+        forwards.handle_members(Time(0), &[], |node| node == NODE);
         assert!(!forwards.has_waiting(), "a member answers");
-        forwards.handle_members(Time(0), |_| false);
+        forwards.handle_members(Time(0), &[], |_| false);
         assert_eq!(forwards.take_waiting().len(), 1, "the first is sent again");
         // A node that has left lingers, and either reports that a command was not executed or stays silent.
         let id = insert(&mut forwards, forward(2, false));
         insert(&mut forwards, forward(3, false));
         insert(&mut forwards, forward(4, true));
-        forwards.handle_members(Time(0), |_| false);
+        forwards.handle_members(Time(0), &[], |_| false);
         assert!(!forwards.has_waiting(), "the fourth must not overtake");
         forwards.handle_status(&status(id, ForwardStatus::Moved, 6), Epoch(6), Time(0));
         assert_eq!(forwards.take_waiting().len(), 1, "the second is sent again");
@@ -1304,6 +1316,16 @@ mod tests {
         forwards.expire(Time(LINGER_MS));
         assert_eq!(filled(&mut forwards), [(3, Err(Failure::Unknown))]);
         assert_eq!(forwards.take_waiting().len(), 1, "the fourth is sent again");
+    }
+
+    #[test]
+    fn a_write_to_a_drained_node_keeps_its_known_outcome() {
+        let (mut forwards, mut write) = (Forwards::new(1_000_000), forward(1, true));
+        write.id = Some(CommandId::named("set"));
+        let id = insert(&mut forwards, write);
+        forwards.handle_members(Time(0), &[(NODE, None)], |_| false);
+        forwards.handle_status(&status(id, ForwardStatus::Moved, 6), Epoch(6), Time(0));
+        assert!(!forwards.take_waiting()[0].may_be_executed());
     }
 
     #[test]

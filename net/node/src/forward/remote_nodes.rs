@@ -190,7 +190,8 @@ impl<'n> RemoteNodes<'n> {
             let topology = view.topology();
             let is_owner = |node, range| topology.copies(range).primary == node;
             let is_member = |node| topology.member(node).is_some();
-            self.forwards.handle_members(self.now, is_member);
+            let working: Vec<_> = self.links.reached(Purpose::Forward, self.now).collect();
+            self.forwards.handle_members(self.now, &working, is_member);
             if let Some(copies) = &mut self.hot_copies {
                 copies.handle_owners(self.now, is_owner);
             }
