@@ -630,13 +630,23 @@ impl Forwards {
             if let Some(forward) = &place.forward
                 && forward.node == node
                 && forward.relay.is_some()
+                // An AWAIT may last for seconds, and has no order to keep.
+                && forward.id.is_some()
             {
                 (self.on_old_detours).push((place.id(index), forward.destination.connection));
             }
         }
     }
 
-    /// Whether the next commands of a client have to wait for such a one.
+    /// The links on which replies to clients' commands are due.
+    pub(crate) fn paths_in_use(&self) -> BTreeSet<Path> {
+        sent_in(&self.places)
+            .filter(|one| one.id.is_some())
+            .map(Forward::path)
+            .collect()
+    }
+
+    /// Whether the next commands of a client have to wait for one on a replaced detour.
     pub(crate) fn is_behind_detour(&self, client: ConnectionId) -> bool {
         self.on_old_detours
             .iter()

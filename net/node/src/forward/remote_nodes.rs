@@ -274,10 +274,24 @@ impl<'n> RemoteNodes<'n> {
             copies.expire(self.now);
         }
         self.links.overload_ms = self.shared.overload_ms.load(Ordering::Relaxed);
+        for (node, relay) in self.forwards.paths_in_use() {
+            self.links.keep_open(
+                LinkName {
+                    relay,
+                    ..Remote::Node(node).link_for(Purpose::Forward)
+                },
+                self.now,
+            );
+        }
         let mut actions = Vec::new();
         for (id, action, ended) in self.links.check_timeouts(self.now) {
-            if action == LinkAction::Break {
-                self.handle_broken_link(ended);
+            match (action, ended.name.remote, ended.name.purpose) {
+                (LinkAction::Break, ..) => self.handle_broken_link(ended),
+                // An AWAIT may still be open on it.
+                (LinkAction::Leave, Remote::Node(node), Purpose::Forward) => {
+                    self.forwards.handle_broken(&ended, node, self.now);
+                }
+                _ => {}
             }
             actions.push((id, action));
         }
@@ -759,7 +773,6 @@ mod tests {
     use fulmar_cluster::{Incarnation, NodeId, Range, ShardIndex, Time, Zone};
     use fulmar_commands::table::CommandId;
     use fulmar_engine::KeyHasher;
-    use fulmar_protocol::command::Argv;
     use fulmar_protocol::node::Purpose;
     use fulmar_protocol::resp::RespVersion;
 
@@ -771,7 +784,7 @@ mod tests {
     use crate::forward::forwards::{Destination, Forward, Target};
     use crate::forward::hot_copies::SentRead;
     use crate::host::ConnectionId;
-    use crate::link::links::{LinkName, Remote};
+    use crate::link::links::{LinkAction, LinkName, Remote};
     use crate::wire::form::ReplyForm;
     use crate::wire::pending::Pending;
 
@@ -816,6 +829,62 @@ mod tests {
         shared
     }
 
+    fn set_bar(now: Time) -> Forward {
+        let destination = Destination {
+            connection: ConnectionId::new(1, 0),
+            target: Target::Part(0),
+            form: ReplyForm::Resp(RespVersion::Resp2),
+        };
+        let (args, range) = (
+            Pending::of(&[b"SET", b"bar", b"w"]),
+            Some(Range::of(b"bar")),
+        );
+        Forward::new(
+            destination,
+            CommandId::named("set"),
+            args,
+            true,
+            OTHER,
+            range,
+            now,
+        )
+    }
+
+    #[test]
+    fn a_replaced_detour_loses_no_reply() {
+        for is_command in [true, false] {
+            let shared = shared();
+            let budget = fulmar_shard::Budget::new(64 << 20, 1, fulmar_engine::Eviction::Never);
+            let mut nodes =
+                RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20));
+            let open = |nodes: &mut RemoteNodes<'_>, index, relay| {
+                let name = LinkName {
+                    relay,
+                    ..Remote::Node(OTHER).link_for(Purpose::Forward)
+                };
+                nodes.link_connected(name, ConnectionId::new(index, 0));
+                nodes.link_opened(name, ConnectionId::new(index, 0));
+            };
+            nodes.start_turn(Time(0));
+            open(&mut nodes, 2, Some(NodeId(3)));
+            let mut forward = set_bar(Time(0));
+            forward.id = forward.id.filter(|_| is_command);
+            nodes.forward(forward);
+            nodes.flush_links(|_, frames| {
+                frames.clear();
+                0
+            });
+            open(&mut nodes, 3, None);
+            nodes.start_turn(Time(2_000));
+            let is_closed = nodes
+                .tick()
+                .iter()
+                .any(|(_, action)| *action == LinkAction::Leave);
+            // A client's command keeps the detour open, and a node's request is sent again.
+            assert_eq!([is_closed, nodes.forwards.has_waiting()], [!is_command; 2]);
+        }
+    }
+
     #[test]
     fn a_detour_that_never_opened_does_not_end_replication() {
         let shared = shared();
@@ -857,26 +926,7 @@ mod tests {
             nodes.read_hot_copy(&[b"GET", key], connection, now),
             Some(&b"v"[..])
         );
-        let argv = Argv {
-            args: &[b"SET", key, b"w"],
-            staged: &[],
-        };
-        let destination = Destination {
-            connection,
-            target: Target::Part(0),
-            form: ReplyForm::Resp(RespVersion::Resp2),
-        };
-        let args = Pending::new(&argv, Vec::new());
-        let range = Some(Range::of(key));
-        nodes.forward(Forward::new(
-            destination,
-            CommandId::named("set"),
-            args,
-            true,
-            OTHER,
-            range,
-            now,
-        ));
+        nodes.forward(set_bar(now));
         assert_eq!(nodes.forward_counts().sent, 0, "it waits");
         assert_eq!(nodes.read_hot_copy(&[b"GET", key], connection, now), None);
     }

@@ -249,6 +249,17 @@ impl Links {
         matches!(link.state, State::Open(_))
     }
 
+    /// Keeps a link from being closed as unused, since replies are due on it.
+    pub(crate) fn keep_open(&mut self, name: LinkName, now: Time) {
+        let mut open = self
+            .links
+            .iter_mut()
+            .filter(|link| matches!(link.state, State::Open(_)));
+        if let Some(link) = open.find(|link| link.name == name) {
+            link.used_at = now;
+        }
+    }
+
     /// The position of the detour that replaces this link, or else of the link itself.
     #[inline]
     fn active_position(&mut self, name: LinkName) -> usize {
