@@ -533,6 +533,13 @@ impl<'n> RemoteNodes<'n> {
                 Some(Owner::Node(node)) => forward.node = node,
                 None => {}
             }
+            // Without a quorum no failover will come.
+            if self.shared.serving() == Serving::Reads
+                && view.is_some_and(|view| !view.is_heard(forward.node))
+            {
+                self.forwards.fail(&forward, Failure::Down);
+                continue;
+            }
             self.note_written(&forward);
             if let Some(forward) = self.send(forward) {
                 waiting = connection;
