@@ -1,6 +1,8 @@
 """What one node is told holds at all of them when its reply is sent; and what tools and cluster clients ask for."""
 
+import concurrent.futures
 import contextlib
+import time
 
 from checks import check
 from cluster import Cluster, fields, slot_of
@@ -136,3 +138,21 @@ def a_replica_lists_its_own_keys(context):
                 require(replica.ok("DBSIZE") == len(own) and replica.ok("RANDOMKEY") in own, "DBSIZE and RANDOMKEY")
                 foreign = next(key for key in keys if node not in holders[slot_of(key)])
                 equal(pipeline(replica, ("MULTI",), ("DBSIZE",), ("GET", foreign), ("EXEC",))[-1], [len(own), b"1"], "beside a forwarded read")
+
+
+@check(timeout=60, shards=(1,), dispatch=("borrow",), only="fulmar")
+def news_passes_a_backlog_of_forwarded_writes(context):
+    with Cluster(context, 3, max_memory="64MiB") as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        near, busy, third = cluster.nodes
+        writes = encode("SET", cluster.key_of(busy), "x" * 200_000) * 100
+        with near.connect() as writer, busy.connect() as hog:
+            hog.send(encode("EVAL", "while true do end", 1, cluster.key_of(busy)))
+            time.sleep(0.1)
+            sent = pool.submit(writer.send, writes)
+            time.sleep(0.5)
+            with near.connect() as loader:
+                loader.send(encode("SCRIPT", "LOAD", "return 1"))
+                time.sleep(0.1)
+                busy.call("SCRIPT", "KILL")
+                equal(third.call("SCRIPT", "EXISTS", loader.reply()), [1], "a script that another node has confirmed")
+            sent.result()

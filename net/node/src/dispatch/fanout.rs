@@ -89,7 +89,10 @@ impl Dispatcher<'_> {
         node: NodeId,
         request: NodeRequest<'_>,
     ) -> Option<usize> {
-        let part = self.can_forward(1).then(|| self.next_part())?;
+        let part = self
+            .nodes()?
+            .has_room_for_request()
+            .then(|| self.next_part())?;
         let command = Subcommand {
             node,
             id: None,

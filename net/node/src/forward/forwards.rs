@@ -38,6 +38,8 @@ use crate::wire::pending::Pending;
 
 /// The most forwarded commands of one core at the same time.
 pub(crate) const FORWARDS_MAX: usize = 1 << 16;
+/// The part of them that clients' commands leave free. News has been applied here already, so it can't be refused.
+const NODE_REQUESTS_RESERVE: usize = 4_096;
 /// How long a node that has left still answers clients and other nodes before it closes their connections, so
 /// that requests which are on their way are redirected and not lost.
 pub(crate) const LINGER_MS: u64 = 500;
@@ -362,9 +364,15 @@ impl Forwards {
         self.args_bytes + self.replies_bytes
     }
 
-    /// Whether there is room for `count` further commands.
+    /// Whether there is room for `count` further commands of clients.
     pub(crate) fn has_room(&self, count: usize) -> bool {
-        self.count() + count <= FORWARDS_MAX && self.args_bytes < self.args_bytes_max
+        self.count() + count + NODE_REQUESTS_RESERVE <= FORWARDS_MAX
+            && self.args_bytes < self.args_bytes_max
+    }
+
+    /// Whether there is room for a request that only nodes send.
+    pub(crate) fn has_room_for_request(&self) -> bool {
+        self.count() < FORWARDS_MAX
     }
 
     /// The command in a box that has been used before, if there is one.

@@ -350,6 +350,10 @@ impl<'n> RemoteNodes<'n> {
         self.forwards.has_room(count)
     }
 
+    pub(crate) fn has_room_for_request(&self) -> bool {
+        self.forwards.has_room_for_request()
+    }
+
     /// Sends a command to another node, now or as soon as that can be reached.
     #[inline]
     pub(crate) fn forward(&mut self, forward: Forward) {
