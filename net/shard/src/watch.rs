@@ -12,6 +12,8 @@
 //!    again was written.
 //! 3. The size is bounded by [`WATCHED_KEYS_MAX`] and [`WATCHED_BYTES_MAX`].
 
+use std::collections::BTreeMap;
+
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Cache, Database, Key, Time};
 use hashbrown::HashTable;
@@ -61,6 +63,8 @@ pub(crate) struct Watches {
     places: Vec<Watched>,
     free: Vec<u32>,
     index: HashTable<u32>,
+    /// How often each range has changed hands. This is added to the versions of its keys.
+    moves: BTreeMap<u16, u64>,
     bytes: usize,
 }
 
@@ -91,12 +95,11 @@ impl Watches {
             Some(place) => place,
             None => self.insert(key)?,
         };
-        let watched = &mut self.places[place as usize];
-        watched.watchers += 1;
+        self.places[place as usize].watchers += 1;
         Ok(WatchToken {
             shard,
             place,
-            version: watched.version,
+            version: self.version(&self.places[place as usize]),
             existed,
         })
     }
@@ -105,7 +108,7 @@ impl Watches {
     pub(crate) fn is_dirty(&self, token: &WatchToken, cache: &Cache, now: Time) -> bool {
         let watched = &self.places[token.place as usize];
         debug_assert!(watched.watchers > 0, "a token keeps its place registered");
-        watched.version != token.version
+        self.version(watched) != token.version
             || cache.peek(&watched.key(), now).is_some() != token.existed
     }
 
@@ -149,6 +152,10 @@ impl Watches {
     /// Keys watched right now.
     pub(crate) fn keys_count(&self) -> usize {
         self.index.len()
+    }
+
+    fn version(&self, watched: &Watched) -> u64 {
+        watched.version + self.moves.get(&watched.range).unwrap_or(&0)
     }
 
     fn find(&self, key: &Key<'_>) -> Option<u32> {
@@ -201,6 +208,9 @@ impl Consumer for Watches {
     fn consume(&mut self, change: &Change<'_>, cache: &mut Cache, now: Time) {
         if let Change::Swap(databases) = *change {
             self.bump_databases(databases, cache, now);
+        } else if let Change::Range(range) = *change {
+            // Later writes at another primary may never come here.
+            *self.moves.entry(range.index()).or_default() += 1;
         } else if let Some(place) = change.outdated_key().and_then(|(key, _)| self.find(key)) {
             self.places[place as usize].version += 1;
         }

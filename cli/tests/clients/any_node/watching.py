@@ -1,6 +1,7 @@
 """WATCH by plain clients, on keys of any nodes."""
 
 import concurrent.futures
+import contextlib
 import random
 import time
 
@@ -100,3 +101,21 @@ def with_scripts_and_inside_multi(context):
         link.ok("MULTI")
         equal({link.call("WATCH", key) for key in KEYS}, {"ERR WATCH inside MULTI is not allowed"}, "WATCH")
         equal(link.call("EXEC"), [], "EXEC")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_change_after_a_hand_over_aborts(context):
+    with Cluster(context, 2, replicas=0, start=False, bootstrap_expect=None, join=None) as cluster:
+        first, second = cluster.nodes
+        second.flags["join"] = first.join_address
+        first.start()
+        wait_until(first.is_ready, 10, "the first node serves")
+        with contextlib.ExitStack() as stack:
+            links = {key: stack.enter_context(first.connect()) for key in MANY_KEYS}
+            for key, link in links.items():
+                link.ok("WATCH", key)
+            second.start()
+            cluster.wait_ready()
+            for key, link in links.items():
+                second.call("SET", key, 1)
+                equal(execute(link, ("PING",)), None, f"after SET {key}")
