@@ -97,17 +97,16 @@ fn route_keys_in_cluster(
     match first_owner {
         Owner::Own => ClusterRoute::Local,
         // Its keys may move to different nodes before it is executed.
-        Owner::Node(_) if spec.merge().is_some() && has_several_ranges(spec, args) => {
-            ClusterRoute::Split
-        }
+        Owner::Node(_) if is_divisible(spec, args) => ClusterRoute::Split,
         Owner::Node(node) => ClusterRoute::Forward(node),
     }
 }
 
-fn has_several_ranges(spec: &CommandSpec, args: &[&[u8]]) -> bool {
+/// Whether a command may have to be split among nodes, now or after a hand-over.
+pub(crate) fn is_divisible(spec: &CommandSpec, args: &[&[u8]]) -> bool {
     let mut ranges = spec.keys_in(args).map(|key| Slot::of(key).range());
     let first = ranges.next();
-    ranges.any(|range| Some(range) != first)
+    spec.merge().is_some() && ranges.any(|range| Some(range) != first)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::jobs::news::sets_key_events;
 use super::jobs::slices::Slices;
 use super::place::scan_part;
 use super::{Client, Context, Origin, Request};
+use crate::cluster::route::is_divisible;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Call, Dispatcher, Sender};
 use crate::process::transit::Holding;
@@ -56,8 +57,18 @@ impl Client {
             self.begin(Box::new(Slices { sliced, us: 0 }), request.form);
             return Ok(());
         }
+        // If only some of its keys leave this node meanwhile, it can't be split once it is in another core's batch.
+        let may_be_split = || {
+            self.origin.can_wait()
+                && context.dispatcher.nodes().is_some()
+                && is_divisible(spec, args)
+        };
         match route_of(request, context.dispatcher) {
-            Route::One(shard, key) if command.is_none() && self.is_movable(request, context) => {
+            Route::One(shard, key)
+                if command.is_none()
+                    && self.is_movable(request, context)
+                    && (shard == context.dispatcher.own_shard() || !may_be_split()) =>
+            {
                 self.execute_on_one(request, (shard, &key), context)
             }
             route => self.execute_on_held(request, command.as_ref(), &route, context),
