@@ -5,9 +5,12 @@ use fulmar_node::Port;
 use super::{Client, Command, command};
 use crate::checkers::Case;
 use crate::checkers::messages::{Published, Subscription};
+use crate::kernel::MS;
 use crate::plan::pick;
 
 const CHANNEL: &str = "news";
+/// The time that a node gets to refill a socket that was full.
+const REFILL_US: u64 = 100 * MS;
 
 pub(super) async fn publish(client: &mut Client) -> Option<()> {
     let mut connection = client.connect(Port::Resp)?;
@@ -62,7 +65,7 @@ pub(super) async fn subscribe(client: &mut Client) -> Option<()> {
         ],
     )]);
     connection.expect_no_reply();
-    let mut subscription = Subscription::default();
+    let (mut subscription, mut behind_until) = (Subscription::default(), 0);
     while client.pause().await {
         let mut latest = None;
         for message in connection.take_messages()? {
@@ -87,7 +90,9 @@ pub(super) async fn subscribe(client: &mut Client) -> Option<()> {
             let now = client.now();
             client.scene.checkers().messages.is_old(key, *number, now)
         };
-        if !latest.as_ref().is_some_and(is_old) {
+        if latest.as_ref().is_some_and(is_old) {
+            behind_until = client.now() + REFILL_US;
+        } else if client.now() >= behind_until {
             client.scene.judge("messages", |checkers, now| {
                 subscription.check_arrived(
                     &checkers.messages,

@@ -127,6 +127,10 @@ impl Connection {
             case.span.end = now;
             if total_us > REPLY_US_MAX && (reply.is_ready() || now > judged_at + REPLY_US_MAX) {
                 judged_at = now;
+                // Replies that are not sent yet are held with one whose news all nodes must confirm.
+                let mut case = case.clone();
+                case.keys
+                    .take_if(|_| self.unanswered.iter().any(Sent::may_be_news));
                 self.scene.judge("replies", |checkers, _| {
                     replies::check_wait(&checkers.timeline, &case, alone_us, total_us)
                 });

@@ -77,6 +77,14 @@ impl Sent {
         }
     }
 
+    pub(super) fn may_be_news(&self) -> bool {
+        let container = self.id.and_then(|id| id.spec().name.split_once('|'));
+        matches!(
+            container,
+            Some(("acl" | "config" | "function" | "script", _))
+        )
+    }
+
     pub(super) fn add_keys(&mut self, other: &Self) {
         self.keys = self
             .keys
