@@ -4,6 +4,7 @@
 //! A module imports only from the rows below its own. `tests/layers.rs` reads this picture.
 //!
 //! ```text
+//! tests             | commands on a whole node, over a host in memory
 //! boot  tuner       | putting a node together; changing its settings from outside
 //! node              | the node as its host sees it
 //! core              | the turn: completions, connections with work, the timer
@@ -29,7 +30,7 @@
 //!
 //! Unsafe code is only in `shards/token.rs` and `wire/`.
 
-pub mod admin;
+mod admin;
 mod boot;
 mod client;
 mod cluster;
@@ -52,18 +53,35 @@ mod session;
 mod shards;
 mod snapshots;
 mod stats;
+
+/// What a [`Node`] shows of its state.
+pub mod status {
+    pub use crate::cluster::map::endpoint::{Endpoint, MapPorts, MemberPorts, MemberView};
+    pub use crate::cluster::map::view::{ClusterStatus, ClusterView};
+    pub use crate::push::pubsub::ChannelCounts;
+    pub use crate::push::tracking::TrackingCounts;
+    pub use crate::report::facts::{ClusterCounts, NodeStats};
+    pub use crate::snapshots::stats::Persistence;
+    pub use crate::stats::commands::{CommandCounts, Counters, Durations};
+}
+#[cfg(test)]
+mod tests;
 mod tls;
 mod tuner;
 mod users;
 mod wire;
 
+pub use self::admin::config::eviction_named;
 pub use self::admin::tuning::reserve_clients;
 pub use self::boot::member::MemberParts;
 pub use self::boot::{Boot, BootError, Ports};
 pub use self::client::service::Port;
 pub use self::config::bind::{Bind, BindAddress, BindError};
+pub use self::config::buffer_limit::BufferLimit;
+pub use self::config::change::{ConfigChange, TlsFile};
 pub use self::config::cluster::{ClusterConfig, Minority};
 pub use self::config::endpoint::{Endpoint, NoEndpoint};
+pub use self::config::log_level::LogLevel;
 pub use self::config::snapshots::SnapshotConfig;
 pub use self::config::{
     Config, Dispatch, HOT_COPY_MS_MAX, Io, Log, MemcachedConfig, SHARD_BYTES_MIN, UnixSocket,

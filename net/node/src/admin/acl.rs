@@ -8,25 +8,25 @@ use fulmar_commands::table::{CommandSpec, lookup};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::Now;
 
-use super::Node;
 use crate::client::state::{ClientState, refusal, refusal_of};
+use crate::process::Process;
 use crate::users::acl_log::{Reason, Refusal};
 
 /// Authenticates a client by name and password.
 pub(super) fn authenticate(
     (command, user, password): (&str, Option<&[u8]>, &[u8]),
     client: &mut ClientState,
-    node: &mut dyn Node,
+    process: &Process,
     now: Now,
 ) -> Result<(), CommandError> {
-    let users = node.users();
+    let users = process.access.users();
     if user.is_none() && users.default_user().takes_any_password() {
         return Err(CommandError::AuthNotConfigured);
     }
     let name = user.unwrap_or_else(|| users.default_user().name());
     let Some(user) = users.authenticate(name, password) else {
         let refusal = refusal_of((Reason::Auth, command.as_bytes(), name), client, now);
-        note(refusal, node, now);
+        note(refusal, process, now);
         return Err(CommandError::WrongPassword);
     };
     client.user = Arc::clone(user);
@@ -36,14 +36,14 @@ pub(super) fn authenticate(
 
 /// Authenticates a client as the user named in its certificate. If that user is missing or disabled, the client keeps
 /// its user and the refusal is logged.
-pub fn authenticate_by_certificate(
+pub(crate) fn authenticate_by_certificate(
     name: &str,
     client: &mut ClientState,
-    node: &mut dyn Node,
+    process: &Process,
     now: Now,
 ) -> bool {
     let name = name.as_bytes();
-    match node.users().get(name).filter(|user| user.is_on()) {
+    match process.access.users().get(name).filter(|user| user.is_on()) {
         Some(user) => {
             client.user = Arc::clone(user);
             (client.is_authenticated, client.has_proven) = (true, true);
@@ -51,15 +51,15 @@ pub fn authenticate_by_certificate(
         }
         None => {
             let refusal = refusal_of((Reason::Certificate, b"", name), client, now);
-            note(refusal, node, now);
+            note(refusal, process, now);
             false
         }
     }
 }
 
 /// Makes a client the default user again, as a new connection is.
-pub(super) fn forget_user(client: &mut ClientState, node: &dyn Node) {
-    let user = Arc::clone(node.users().default_user());
+pub(super) fn forget_user(client: &mut ClientState, process: &Process) {
+    let user = Arc::clone(process.access.users().default_user());
     (client.is_authenticated, client.has_proven) = (user.is_open(), false);
     client.user = user;
 }
@@ -68,29 +68,29 @@ pub(super) fn forget_user(client: &mut ClientState, node: &dyn Node) {
 ///
 /// # Errors
 /// The reply.
-pub fn permit(
+pub(crate) fn permit(
     spec: &CommandSpec,
     args: &[&[u8]],
     client: &ClientState,
-    node: &mut dyn Node,
+    process: &Process,
     now: Now,
 ) -> Result<(), Denied> {
     let checked = client.user.check(spec, args);
     if let Err(denied) = checked {
-        note(refusal(denied, spec, args, client, now), node, now);
+        note(refusal(denied, spec, args, client, now), process, now);
     }
     checked
 }
 
-fn note(refusal: Refusal, node: &mut dyn Node, now: Now) {
-    node.with_acl_log(&mut |log| log.add(refusal.clone(), now.time));
+fn note(refusal: Refusal, process: &Process, now: Now) {
+    process.access.log().add(refusal, now.time);
 }
 
 /// Answers ACL's subcommands.
 pub(super) fn answer(
     command: &AclCommand<'_>,
     client: &ClientState,
-    node: &mut dyn Node,
+    process: &Process,
     now: Now,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
@@ -112,52 +112,52 @@ pub(super) fn answer(
             names.iter().for_each(|name| reply.bulk(name.as_bytes()));
         }
         AclCommand::DelUser { names } => {
-            if names.contains(&node.users().default_user().name()) {
+            if names.contains(&process.access.users().default_user().name()) {
                 let error = "The 'default' user cannot be removed";
                 return Err(CommandError::acl(error, b"", b""));
             }
             let mut count = 0;
-            node.change_users(&mut |users| {
+            process.access.change(|users| {
                 count = names.iter().filter(|name| users.delete(name)).count();
-                Ok(())
+                Ok::<_, CommandError>(())
             })?;
             reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
         }
-        AclCommand::DryRun { name, args } => return dry_run(name, args, node, reply),
+        AclCommand::DryRun { name, args } => return dry_run(name, args, process, reply),
         AclCommand::GenPass { bits } => {
             // Each hexadecimal digit stands for four bits.
-            let digits = std::iter::repeat_with(|| format!("{:016x}", node.random()));
+            let digits = std::iter::repeat_with(|| format!("{:016x}", process.host.random()));
             let digits = digits.take(bits.div_ceil(64)).collect::<String>();
             reply.bulk(&digits.as_bytes()[..bits.div_ceil(4)]);
         }
-        AclCommand::GetUser { name } => match node.users().get(name) {
+        AclCommand::GetUser { name } => match process.access.users().get(name) {
             Some(user) => reply_user(user, reply),
             None => reply.null(),
         },
         AclCommand::List => {
-            let users = node.users();
+            let users = process.access.users();
             reply.array(users.iter().len());
             users.iter().for_each(|user| reply.bulk(&user.line()));
         }
         AclCommand::Load => {
-            node.load_users()?;
+            process.access.load()?;
             reply.ok();
         }
-        AclCommand::Log { count } => reply_log(count, node, now, reply),
+        AclCommand::Log { count } => reply_log(count, process, now, reply),
         AclCommand::LogReset => {
-            node.with_acl_log(&mut |log| log.clear());
+            process.access.log().clear();
             reply.ok();
         }
         AclCommand::Save => {
-            node.save_users()?;
+            process.access.save()?;
             reply.ok();
         }
         AclCommand::SetUser { name, rules } => {
-            node.change_users(&mut |users| users.set(name, rules))?;
+            process.access.change(|users| users.set(name, rules))?;
             reply.ok();
         }
         AclCommand::Users => {
-            let users = node.users();
+            let users = process.access.users();
             reply.array(users.iter().len());
             users.iter().for_each(|user| reply.bulk(user.name()));
         }
@@ -169,10 +169,10 @@ pub(super) fn answer(
 fn dry_run(
     name: &[u8],
     args: &[&[u8]],
-    node: &dyn Node,
+    process: &Process,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
-    let users = node.users();
+    let users = process.access.users();
     let user = users.get(name);
     let user = user.ok_or_else(|| CommandError::acl("User '", name, b"' not found"))?;
     let spec = lookup(args).map_err(|error| match error {
@@ -228,28 +228,27 @@ fn reply_selector([commands, keys, channels]: [Vec<u8>; 3], reply: &mut dyn Repl
     }
 }
 
-fn reply_log(count: usize, node: &mut dyn Node, now: Now, reply: &mut dyn ReplySink) {
-    node.with_acl_log(&mut |log| {
-        reply.array(count.min(log.entries().len()));
-        for (refusal, count, since) in log.entries().take(count) {
-            reply.map(7);
-            reply.bulk(b"count");
-            reply.integer(count.cast_signed());
-            let texts: [(&str, &[u8]); 4] = [
-                ("reason", refusal.reason.name().as_bytes()),
-                ("context", refusal.place.name().as_bytes()),
-                ("object", &refusal.object),
-                ("username", &refusal.user),
-            ];
-            for (name, text) in texts {
-                reply.bulk(name.as_bytes());
-                reply.bulk(text);
-            }
-            let age_ms = now.time.0.saturating_sub(since.0);
-            reply.bulk(b"age-seconds");
-            reply.double(&format!("{}.{:03}", age_ms / 1_000, age_ms % 1_000));
-            reply.bulk(b"client-info");
-            reply.bulk(refusal.client.as_bytes());
+fn reply_log(count: usize, process: &Process, now: Now, reply: &mut dyn ReplySink) {
+    let log = process.access.log();
+    reply.array(count.min(log.entries().len()));
+    for (refusal, count, since) in log.entries().take(count) {
+        reply.map(7);
+        reply.bulk(b"count");
+        reply.integer(count.cast_signed());
+        let texts: [(&str, &[u8]); 4] = [
+            ("reason", refusal.reason.name().as_bytes()),
+            ("context", refusal.place.name().as_bytes()),
+            ("object", &refusal.object),
+            ("username", &refusal.user),
+        ];
+        for (name, text) in texts {
+            reply.bulk(name.as_bytes());
+            reply.bulk(text);
         }
-    });
+        let age_ms = now.time.0.saturating_sub(since.0);
+        reply.bulk(b"age-seconds");
+        reply.double(&format!("{}.{:03}", age_ms / 1_000, age_ms % 1_000));
+        reply.bulk(b"client-info");
+        reply.bulk(refusal.client.as_bytes());
+    }
 }

@@ -18,40 +18,40 @@
 
 use std::sync::Arc;
 
-use fulmar_cluster::{SLOTS_COUNT, SLOTS_PER_RANGE, ShardIndex, Slot};
+use fulmar_cluster::{Range, SLOTS_COUNT, SLOTS_PER_RANGE, ShardIndex, Slot};
 use fulmar_commands::server::ClusterCommand;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Now, Shard, parse_ranges};
+use fulmar_shard::{Now, parse_ranges};
 
-use super::Node;
-use super::operate::Operation;
+use super::NodeHandle;
+use super::operate::parse_moves;
 use crate::client::state::ClientState;
 use crate::cluster::map::endpoint::{Endpoint, EndpointId, MapPorts};
 use crate::cluster::map::view::ClusterView;
+use crate::cluster::operator_requests::AdminRequest;
 
 /// The most keys that one CLUSTER GETKEYSINSLOT returns, whatever its count is.
-pub const SLOT_KEYS_MAX: usize = 10_000;
+pub(crate) const SLOT_KEYS_MAX: usize = 10_000;
 /// The number of items that a walk over a slot reads from the engine at a time.
 const WALK_BATCH: usize = 1_024;
 
-/// The options of CLUSTER FAILOVER.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failover {
-    /// With the primary's help.
-    Orderly,
-    /// FORCE: without the primary.
-    Force,
-    /// TAKEOVER: without a vote.
-    TakeOver,
-}
-
-/// Calls `visit` with the live keys of a slot until it returns `false`. `shard` must be the slot's home;
-/// another one has no such keys.
+/// Calls `visit` with the live keys of a slot until it returns `false`. The slot's shard must be held.
 ///
 /// Looks at all items of the slot's range.
-pub fn visit_slot(shard: &Shard, slot: u16, now: Now, visit: &mut dyn FnMut(&[u8]) -> bool) {
-    let range = slot / SLOTS_PER_RANGE;
+fn visit_slot(
+    node: &mut NodeHandle<'_, '_>,
+    slot: u16,
+    now: Now,
+    visit: &mut dyn FnMut(&[u8]) -> bool,
+) -> Result<(), CommandError> {
+    let range = Range::from_index(slot / SLOTS_PER_RANGE).ok_or(CommandError::InvalidSlot)?;
+    let home = node.process().homes.home(range);
+    let tokens = node.tokens.as_mut().filter(|tokens| tokens.holds(home));
+    let (shard, range) = (
+        tokens.ok_or(CommandError::TryAgain)?.shard(home),
+        range.index(),
+    );
     let mut cursor = 0;
     let mut goes_on = true;
     while goes_on {
@@ -65,18 +65,25 @@ pub fn visit_slot(shard: &Shard, slot: u16, now: Now, visit: &mut dyn FnMut(&[u8
             .walk_range(range, cursor, WALK_BATCH, now.time, &mut visit_item);
         goes_on &= cursor != 0;
     }
+    Ok(())
 }
 
 /// The cluster, or the error if the node has none.
-pub(super) fn require(node: &dyn Node) -> Result<Arc<ClusterView>, CommandError> {
-    node.cluster().ok_or_else(|| node.without_cluster())
+pub(super) fn require(node: &NodeHandle<'_, '_>) -> Result<Arc<ClusterView>, CommandError> {
+    node.cluster().ok_or_else(|| match &node.process().cluster {
+        Some(shared) => {
+            let why = shared.admin.status().waiting_for;
+            CommandError::NoClusterYet(why.unwrap_or_else(|| "it has just started".into()).into())
+        }
+        None => CommandError::ClusterDisabled,
+    })
 }
 
 /// Answers CLUSTER's subcommands.
 pub(super) fn answer(
     command: &ClusterCommand<'_>,
     client: &mut ClientState,
-    node: &mut dyn Node,
+    node: &mut NodeHandle<'_, '_>,
     now: Now,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
@@ -110,7 +117,7 @@ pub(super) fn answer(
             let slot = parse_i64(slot).ok_or(CommandError::NotAnInteger)?;
             let slot = slot_of_number(slot).ok_or(CommandError::InvalidSlot)?;
             let mut count = 0;
-            node.visit_slot(slot, now, &mut |_| {
+            visit_slot(node, slot, now, &mut |_| {
                 count += 1;
                 true
             })?;
@@ -130,11 +137,11 @@ pub(super) fn answer(
             (rank, _) => view.reply_replicas(rank, client.endpoint, reply),
         },
         ClusterCommand::Failover { argv } => {
-            let mode = failover_mode(argv)?;
+            check_failover_options(argv)?;
             if client.endpoint != Endpoint::Replica {
                 return Err(CommandError::FailoverNotReplica);
             }
-            node.fail_over(mode)?;
+            node.fail_over()?;
             reply.ok();
         }
         ClusterCommand::Status => {
@@ -145,8 +152,16 @@ pub(super) fn answer(
         ClusterCommand::Adopt if !view.is_founder_of_branch() => {
             return Err(CommandError::NoBranch);
         }
-        ClusterCommand::Adopt | ClusterCommand::Drain | ClusterCommand::Rebalance { .. } => {
-            node.operate(Operation::of(command)?)?;
+        ClusterCommand::Adopt => {
+            node.submit(AdminRequest::Adopt)?;
+            reply.ok();
+        }
+        ClusterCommand::Drain => {
+            node.process().leave();
+            reply.ok();
+        }
+        ClusterCommand::Rebalance { options } => {
+            node.submit(AdminRequest::Rebalance(parse_moves(options)?))?;
             reply.ok();
         }
         ClusterCommand::Plain => {
@@ -171,7 +186,7 @@ fn slot_of_number(number: i64) -> Option<u16> {
 fn get_keys_in_slot(
     slot: &[u8],
     count: &[u8],
-    node: &mut dyn Node,
+    node: &mut NodeHandle<'_, '_>,
     now: Now,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
@@ -182,7 +197,7 @@ fn get_keys_in_slot(
     let count = count.min(SLOT_KEYS_MAX);
     let mut keys: Vec<Box<[u8]>> = Vec::new();
     if count > 0 {
-        node.visit_slot(slot, now, &mut |key| {
+        visit_slot(node, slot, now, &mut |key| {
             keys.push(key.into());
             keys.len() < count
         })?;
@@ -210,11 +225,15 @@ fn find(view: &ClusterView, text: &[u8]) -> Result<(Option<usize>, Endpoint), Co
     }
 }
 
-fn failover_mode(argv: &[&[u8]]) -> Result<Failover, CommandError> {
+/// FORCE and TAKEOVER change nothing: a dead primary is replaced anyway, and never without a vote.
+fn check_failover_options(argv: &[&[u8]]) -> Result<(), CommandError> {
     match argv {
-        [_, _] => Ok(Failover::Orderly),
-        [_, _, mode] if mode.eq_ignore_ascii_case(b"FORCE") => Ok(Failover::Force),
-        [_, _, mode] if mode.eq_ignore_ascii_case(b"TAKEOVER") => Ok(Failover::TakeOver),
+        [_, _] => Ok(()),
+        [_, _, mode]
+            if mode.eq_ignore_ascii_case(b"FORCE") || mode.eq_ignore_ascii_case(b"TAKEOVER") =>
+        {
+            Ok(())
+        }
         [_, _, _] => Err(CommandError::Syntax),
         _ => {
             let subcommand = argv.get(1).copied().unwrap_or_default();

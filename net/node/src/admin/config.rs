@@ -6,7 +6,7 @@ use fulmar_protocol::command::{glob, number};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::KeyEventClasses;
 
-use super::Node;
+use super::NodeHandle;
 use crate::config::buffer_limit;
 use crate::config::buffer_limit::{BufferLimit, memory_bytes};
 use crate::config::change::{ConfigChange, TlsFile};
@@ -17,7 +17,7 @@ use crate::report::info::maxmemory_policy;
 
 /// Why a change can't be made while the server runs. It is identified by its position in the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotChangeable {
+pub(crate) enum NotChangeable {
     /// It needs a restart.
     Fixed(usize),
     /// The limit of open files does not allow so many clients.
@@ -235,7 +235,7 @@ fn save_seconds(text: &[u8]) -> Option<u32> {
 }
 
 /// Replies with the parameters that match any pattern, each once.
-pub(super) fn get(patterns: &[&[u8]], node: &dyn Node, reply: &mut dyn ReplySink) {
+pub(super) fn get(patterns: &[&[u8]], node: &NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
     let config = node.config();
     let mut wanted: Vec<(&[u8], Parameter)> = Vec::new();
     for &pattern in patterns {
@@ -261,7 +261,7 @@ pub(super) fn get(patterns: &[&[u8]], node: &dyn Node, reply: &mut dyn ReplySink
 
 /// Makes all changes or none. Setting a parameter to its present value is always allowed, so that for example
 /// `appendonly no` succeeds.
-pub(super) fn set(pairs: &[&[u8]], node: &mut dyn Node) -> Result<(), CommandError> {
+pub(super) fn set(pairs: &[&[u8]], node: &mut NodeHandle<'_, '_>) -> Result<(), CommandError> {
     let config = node.config();
     let mut seen = Vec::new();
     let mut changes = Vec::new();

@@ -6,7 +6,7 @@
 use fulmar_protocol::ReplySink;
 use fulmar_shard::{HotKey, hot_key_sample_gap};
 
-use super::Node;
+use super::NodeHandle;
 
 /// A list in the reply: its name, and the rate that it shows of each key.
 type List = (&'static str, fn(&HotKey) -> u64);
@@ -17,7 +17,7 @@ const LISTS: [List; 2] = [
 ];
 
 /// HOTKEYS GET.
-pub(super) fn get(node: &mut dyn Node, reply: &mut dyn ReplySink) {
+pub(super) fn get(node: &mut NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
     let (threshold, copy_ms) = (node.config().hot_key_rps, node.config().hot_copy_ms);
     let stats = node.stats();
     reply.map(4 + LISTS.len());

@@ -2,11 +2,11 @@
 
 use fulmar_protocol::ReplySink;
 
-use super::node::Node;
+use super::NodeHandle;
 use crate::report::info::used_bytes;
 
 /// Replies to MEMORY STATS with those fields of Redis that apply here.
-pub(super) fn reply_memory_stats(node: &mut dyn Node, reply: &mut dyn ReplySink) {
+pub(super) fn reply_memory_stats(node: &mut NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
     let stats = node.stats().shards;
     let engine = &stats.engine;
     let (used, dataset) = (used_bytes(engine), engine.key_bytes + engine.value_bytes);

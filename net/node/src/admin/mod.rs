@@ -1,63 +1,41 @@
 //! Commands that the connection and the node answer without a shard: PING, HELLO, CLIENT, CLUSTER, COMMAND,
 //! CONFIG, INFO, TIME and others.
 //!
-//! Pure like the rest: [`ClientState`] is the state of one connection, and [`Node`] provides what only the
-//! process knows. [`Transaction`](fulmar_commands::Transaction) answers MULTI, EXEC, DISCARD, WATCH and UNWATCH,
-//! because they hold shards.
+//! MULTI, EXEC, DISCARD, WATCH and UNWATCH hold shards, so [`Transaction`](fulmar_commands::Transaction) answers them.
 
 mod acl;
-mod cluster;
-mod config;
+mod client;
+pub(crate) mod cluster;
+pub(crate) mod config;
 mod hot_keys;
-pub(crate) mod info_view;
 mod memory;
 mod node;
 mod operate;
 mod persistence;
+mod pubsub;
 mod sentinel;
 mod slow_log;
 mod tracking;
 pub(crate) mod tuning;
 
-use fulmar_commands::server::{
-    ClientAttribute, ClientCommand, ClientFilter, ConnectionCommand, Replying,
-};
+use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{CommandId, reply_command, reply_help};
-use fulmar_engine::Time;
 use fulmar_protocol::resp::RespVersion;
 use fulmar_protocol::{CommandError, REDIS_VERSION, ReplySink};
 use fulmar_shard::{Now, Outcome};
 
-pub use self::acl::{authenticate_by_certificate, permit};
-pub use self::cluster::{Failover, SLOT_KEYS_MAX, visit_slot};
-pub use self::config::{NotChangeable, eviction_named};
-pub use self::node::Node;
-pub use self::operate::Operation;
+pub(crate) use self::acl::{authenticate_by_certificate, permit};
+pub(crate) use self::node::NodeHandle;
 use crate::client::map_ports::FirstRelease;
-pub use crate::client::state::{ClientState, Subscriptions, refusal};
-pub use crate::client::tracking::Tracking;
-pub use crate::cluster::map::endpoint::{Endpoint, EndpointId, MapPorts, MemberPorts, MemberView};
-pub use crate::cluster::map::status::{NodeLag, Progress};
-pub use crate::cluster::map::view::{ClusterStatus, ClusterView};
-pub use crate::config::buffer_limit::BufferLimit;
-pub use crate::config::change::{ConfigChange, TlsFile};
-pub use crate::config::log_level::LogLevel;
-pub use crate::host::socket::ClientAddress;
-pub use crate::push::pubsub::ChannelCounts;
-pub use crate::push::tracking::TrackingCounts;
-pub use crate::report::facts::{ClusterCounts, NodeConfig, NodeFacts, NodeStats, TlsView};
+use crate::client::state::ClientState;
+use crate::cluster::map::endpoint::Endpoint;
 use crate::report::info;
-use crate::report::info::FULMAR_VERSION;
-pub use crate::report::info::{Report, render_info};
-pub use crate::snapshots::stats::Persistence;
-pub use crate::stats::commands::{CommandCounts, Counters, DURATIONS_COUNT, Durations};
-pub use crate::stats::slow_log::{Moment, Moments, SlowCommand, SlowLog};
-pub use crate::users::acl_log::{AclLog, Reason, Refusal, RefusedIn};
+use crate::report::info::{FULMAR_VERSION, Report, render_info};
 use crate::wire::form::reply_text_pair;
 
 /// Whether a command is queued in an open transaction instead of being executed at once.
 #[inline]
-pub fn is_queued(id: CommandId) -> bool {
+pub(crate) fn is_queued(id: CommandId) -> bool {
     let ends_or_guards = [
         CommandId::MULTI,
         CommandId::EXEC,
@@ -72,7 +50,7 @@ pub fn is_queued(id: CommandId) -> bool {
 /// The version in which the reply to `command` is encoded. HELLO's reply is in the version that it requests.
 ///
 /// The sink given to [`execute_connection`] must use this version.
-pub fn reply_version(command: &ConnectionCommand<'_>, client: &ClientState) -> RespVersion {
+pub(crate) fn reply_version(command: &ConnectionCommand<'_>, client: &ClientState) -> RespVersion {
     match command {
         ConnectionCommand::Hello {
             version: Some(3), ..
@@ -88,10 +66,10 @@ pub fn reply_version(command: &ConnectionCommand<'_>, client: &ClientState) -> R
 /// Executes a command of the connection or the node, and updates `client`.
 ///
 /// After QUIT, `client.is_closing` is set: the connection must close once the reply is sent.
-pub fn execute_connection(
+pub(crate) fn execute_connection(
     command: &ConnectionCommand<'_>,
     client: &mut ClientState,
-    node: &mut dyn Node,
+    node: &mut NodeHandle<'_, '_>,
     now: Now,
     reply: &mut dyn ReplySink,
 ) -> Outcome {
@@ -107,7 +85,7 @@ pub fn execute_connection(
 fn answer(
     command: &ConnectionCommand<'_>,
     client: &mut ClientState,
-    node: &mut dyn Node,
+    node: &mut NodeHandle<'_, '_>,
     now: Now,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
@@ -132,7 +110,7 @@ fn answer(
             name,
         } => {
             if let Some((user, password)) = auth {
-                acl::authenticate(("HELLO", Some(user), password), client, node, now)?;
+                acl::authenticate(("HELLO", Some(user), password), client, node.process(), now)?;
             }
             if !client.is_authenticated {
                 return Err(CommandError::HelloNeedsAuth);
@@ -141,7 +119,7 @@ fn answer(
             reply_hello(client, node.cluster().is_some(), reply);
         }
         ConnectionCommand::Auth { user, password } => {
-            acl::authenticate(("AUTH", user, password), client, node, now)?;
+            acl::authenticate(("AUTH", user, password), client, node.process(), now)?;
             reply.ok();
         }
         // The caller ends the client's transaction.
@@ -153,7 +131,7 @@ fn answer(
             if tracked {
                 node.track(client);
             }
-            acl::forget_user(client, node);
+            acl::forget_user(client, node.process());
             reply.status("RESET");
         }
         ConnectionCommand::Select { index } => {
@@ -161,7 +139,7 @@ fn answer(
             reply.ok();
         }
         ConnectionCommand::Client(ref command) => {
-            answer_client(command, client, node, now, reply)?;
+            client::answer(command, client, node, now, reply)?;
         }
         ConnectionCommand::Command(ref command) => reply_command(command, reply),
         ConnectionCommand::ConfigGet { patterns } => config::get(patterns, node, reply),
@@ -192,14 +170,16 @@ fn answer(
             reply.ok();
         }
         ConnectionCommand::PubSub(ref command) => node.answer_pubsub(command, client, reply)?,
-        ConnectionCommand::Script(ref command) => node.answer_script(command, reply),
+        ConnectionCommand::Script(ref command) => node.dispatcher.scripts.answer(command, reply),
         ConnectionCommand::Function(ref command) => node.answer_function(command, client, reply)?,
         ConnectionCommand::Version => {
             reply.verbatim(&format!(
                 "Fulmar ver. {FULMAR_VERSION}\nRedis ver. {REDIS_VERSION}\n"
             ));
         }
-        ConnectionCommand::Acl(ref command) => acl::answer(command, client, node, now, reply)?,
+        ConnectionCommand::Acl(ref command) => {
+            acl::answer(command, client, node.process(), now, reply)?;
+        }
         ConnectionCommand::Info { sections } => {
             let report = Report {
                 facts: node.facts(),
@@ -231,7 +211,9 @@ fn answer(
         ConnectionCommand::BackgroundSave { may_wait } => {
             persistence::save_in_background(may_wait, node, reply)?;
         }
-        ConnectionCommand::LastSave => reply.integer(node.persistence().saved_unix_seconds()),
+        ConnectionCommand::LastSave => {
+            reply.integer(node.process().snapshots.stats().saved_unix_seconds());
+        }
         ConnectionCommand::Time => reply_time(now, reply),
         // The connection has already slept if it could. Inside MULTI a pause would delay other clients.
         ConnectionCommand::Sleep { .. } => reply.ok(),
@@ -272,116 +254,6 @@ fn answer(
         ConnectionCommand::Exec => return Err(CommandError::ExecWithoutMulti),
         ConnectionCommand::Discard => return Err(CommandError::DiscardWithoutMulti),
         ConnectionCommand::Watch { .. } => return Err(CommandError::WatchInsideMulti),
-    }
-    Ok(())
-}
-
-fn answer_client(
-    command: &ClientCommand<'_>,
-    client: &mut ClientState,
-    node: &mut dyn Node,
-    now: Now,
-    reply: &mut dyn ReplySink,
-) -> Result<(), CommandError> {
-    match *command {
-        ClientCommand::Id => reply.integer(client.id.cast_signed()),
-        ClientCommand::Core => {
-            reply.array(2);
-            node.core()
-                .into_iter()
-                .for_each(|number| reply.integer(number.into()));
-        }
-        ClientCommand::SetName { name } => {
-            client.name = name.into();
-            reply.ok();
-        }
-        ClientCommand::GetName if client.name.is_empty() => reply.null(),
-        ClientCommand::GetName => reply.bulk(&client.name),
-        ClientCommand::SetInfo { attribute, value } => {
-            match attribute {
-                ClientAttribute::LibName => client.lib_name = value.into(),
-                ClientAttribute::LibVer => client.lib_version = value.into(),
-            }
-            reply.ok();
-        }
-        ClientCommand::Info => {
-            client.first_release = FirstRelease::No;
-            let mut line = String::new();
-            client.describe(now, &mut line);
-            reply.verbatim(&line);
-        }
-        ClientCommand::List { ids, kind } => {
-            let mut lines = String::new();
-            node.visit_clients(&mut |listed| {
-                let is_meant = kind.is_none_or(|kind| listed.is_a(kind));
-                if is_meant && (ids.is_empty() || listed.is_among(ids)) {
-                    listed.describe(now, &mut lines);
-                }
-            });
-            reply.verbatim(&lines);
-        }
-        ClientCommand::NoEvict { on } => {
-            client.is_no_evict = on;
-            reply.ok();
-        }
-        ClientCommand::NoTouch { on } => {
-            client.is_no_touch = on;
-            reply.ok();
-        }
-        ClientCommand::Kill(ref filter) => return kill((filter, now), client, node, reply),
-        ClientCommand::Unblock { id, with_error } => {
-            reply.integer(node.unblock_client(id.cast_unsigned(), with_error).into());
-        }
-        ClientCommand::Pause { ms, only_writes } => {
-            node.pause_clients(Some((Time(now.time.0.saturating_add(ms)), only_writes)));
-            reply.ok();
-        }
-        ClientCommand::Reply(replying) => {
-            if (client.replying, replying) != (Replying::Off, Replying::Skip) {
-                client.replying = replying;
-            }
-            reply.ok();
-        }
-        ClientCommand::Unpause => {
-            node.pause_clients(None);
-            reply.ok();
-        }
-        ClientCommand::Caching { mode } => {
-            tracking::set_caching(mode, client)?;
-            reply.ok();
-        }
-        ClientCommand::GetRedir => reply.integer(client.tracking.target()),
-        ClientCommand::Tracking { mode, options } => {
-            tracking::set(mode, options, client, node)?;
-            reply.ok();
-        }
-        ClientCommand::TrackingInfo => tracking::describe(&client.tracking, reply),
-    }
-    Ok(())
-}
-
-/// CLIENT KILL. A client that kills itself gets the reply first.
-fn kill(
-    (filter, now): (&ClientFilter<'_>, Now),
-    client: &mut ClientState,
-    node: &mut dyn Node,
-    reply: &mut dyn ReplySink,
-) -> Result<(), CommandError> {
-    if let Some(name) = filter.user.filter(|name| node.users().get(name).is_none()) {
-        return Err(CommandError::acl("No such user '", name, b"'"));
-    }
-    let own = client.id;
-    let is_meant = |one: &ClientState| {
-        let is_own = one.id == own;
-        one.matches(filter, now) && !(is_own && filter.skips_me)
-    };
-    let others = node.kill_clients(&|one| one.id != own && is_meant(one));
-    let count = others + usize::from(is_meant(client));
-    client.is_closing |= is_meant(client);
-    match filter.is_one {
-        true if count == 0 => return Err(CommandError::NoSuchClient),
-        true => reply.ok(),
-        false => reply.integer(i64::try_from(count).unwrap_or(i64::MAX)),
     }
     Ok(())
 }

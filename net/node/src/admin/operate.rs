@@ -1,37 +1,111 @@
-//! Commands of operators: CLUSTER DRAIN, ADOPT and REBALANCE.
+//! Commands of operators: SHUTDOWN, and CLUSTER STATUS, FREEZE, FAILOVER and REBALANCE.
 
 use std::num::NonZeroU16;
 
 use fulmar_cluster::message::Moves;
-use fulmar_commands::server::ClusterCommand;
+use fulmar_cluster::replication::{Lag, Unsaved};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::Now;
 
-/// An operation that a command starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// Hand over all primaryships and replicas, then stop.
-    Drain,
-    /// Make the branch that this node founded a cluster of its own.
-    Adopt,
-    /// Change how ranges are moved.
-    Rebalance(Moves),
-}
+use super::NodeHandle;
+use crate::cluster::map::status::{NodeLag, Progress};
+use crate::cluster::operator_requests::AdminRequest;
 
-impl Operation {
-    /// The operation that a command starts.
-    pub(super) fn of(command: &ClusterCommand<'_>) -> Result<Self, CommandError> {
-        match command {
-            ClusterCommand::Drain => Ok(Self::Drain),
-            ClusterCommand::Adopt => Ok(Self::Adopt),
-            ClusterCommand::Rebalance { options } => moves(options).map(Self::Rebalance),
-            _ => Err(CommandError::Syntax),
+/// How long CLUSTER FREEZE lasts. Writes wait about as long.
+const FREEZE_MS: u64 = 3_000;
+
+impl NodeHandle<'_, '_> {
+    pub(super) fn submit(&self, request: AdminRequest) -> Result<(), CommandError> {
+        let nodes = self
+            .dispatcher
+            .nodes()
+            .ok_or(CommandError::ClusterDisabled)?;
+        let is_taken = nodes.shared().admin.submit(request);
+        is_taken.then_some(()).ok_or(CommandError::Busy)
+    }
+
+    /// Stops the process as SIGTERM does, or at once without handing over its ranges.
+    pub(super) fn shut_down(&mut self, is_now: bool, saves: bool) {
+        let process = self.process();
+        if !saves {
+            process.snapshots.skip_last();
+        }
+        if let Some(shared) = &process.cluster
+            && process.is_frozen(self.dispatcher.now())
+        {
+            shared.admin.freeze(fulmar_cluster::Time(u64::MAX));
+            process.note_cluster_stop();
+            return process.stop();
+        }
+        match is_now {
+            true => process.stop(),
+            false => process.leave(),
+        }
+    }
+
+    /// Pauses all writes for a while, and returns how many have not reached a replica.
+    pub(super) fn freeze(&mut self) -> Result<u64, CommandError> {
+        let (process, now) = (self.process(), self.dispatcher.now());
+        let shared = process
+            .cluster
+            .as_ref()
+            .ok_or(CommandError::ClusterDisabled)?;
+        process.snapshots.require()?;
+        shared.admin.freeze(now.cluster_time().plus_ms(FREEZE_MS));
+        let mut unsaved = Unsaved::default();
+        self.change_shards(|shard| {
+            shard.set_frozen(true, now);
+            (shard.replication().iter()).for_each(|one| one.count_unsaved(None, &mut unsaved));
+        });
+        Ok(unsaved.writes)
+    }
+
+    /// Begins to make this node the primary of all ranges of which it has replicas.
+    pub(super) fn fail_over(&mut self) -> Result<(), CommandError> {
+        let view = super::cluster::require(self)?;
+        let own = view.own();
+        let mut ranges = view.topology().ranges();
+        if !ranges.any(|(_, copies)| copies.replicas.contains(&own)) {
+            return Err(CommandError::FailoverNotReplica);
+        }
+        self.submit(AdminRequest::FailOver)
+    }
+
+    /// What CLUSTER STATUS shows beside the view.
+    pub(crate) fn progress(&mut self, now: Now) -> Progress {
+        let mut lags = Vec::new();
+        for shard in self.held_shards() {
+            if let Some(tokens) = &mut self.tokens
+                && let Some(replication) = tokens.shard(shard).replication()
+            {
+                let now = now.cluster_time();
+                replication
+                    .lags(now)
+                    .for_each(|lag| add_lag(&mut lags, &lag));
+            }
+        }
+        let Some(nodes) = self.dispatcher.nodes() else {
+            return Progress::default();
+        };
+        let admin = &nodes.shared().admin;
+        let status = admin.status();
+        Progress {
+            is_draining: self.process().is_draining(),
+            is_failing_over: status.is_failing_over,
+            is_synced: admin.is_synced(),
+            moves: status.moves,
+            counters: status.counters,
+            waiting_for: status.waiting_for,
+            writes_behind: status.writes_behind,
+            lags,
+            detours: nodes.shared().detours.all(),
         }
     }
 }
 
 /// Parses REBALANCE [LIMIT count | CANCEL].
-fn moves(options: &[&[u8]]) -> Result<Moves, CommandError> {
+pub(super) fn parse_moves(options: &[&[u8]]) -> Result<Moves, CommandError> {
     match options {
         [] => Ok(Moves::default()),
         [word] if word.eq_ignore_ascii_case(b"CANCEL") => Ok(Moves {
@@ -48,4 +122,29 @@ fn moves(options: &[&[u8]]) -> Result<Moves, CommandError> {
         }
         _ => Err(CommandError::Syntax),
     }
+}
+
+/// Adds the lag of one core of a follower to that of its other cores.
+fn add_lag(lags: &mut Vec<NodeLag>, lag: &Lag) {
+    let node = lag.follower.core.node;
+    let place = lags.iter().position(|one| one.node == node);
+    let place = place.unwrap_or_else(|| {
+        lags.push(NodeLag {
+            node,
+            disconnected: 0,
+            ranges: 0,
+            incomplete: 0,
+            entries: 0,
+            bytes: 0,
+            ms: 0,
+        });
+        lags.len() - 1
+    });
+    let sum = &mut lags[place];
+    sum.disconnected += usize::from(!lag.is_connected);
+    sum.ranges += lag.ranges;
+    sum.incomplete += lag.incomplete;
+    sum.entries += lag.entries;
+    sum.bytes += lag.bytes;
+    sum.ms = sum.ms.max(lag.ms);
 }

@@ -2,18 +2,18 @@
 
 use fulmar_protocol::{CommandError, ReplySink};
 
-use super::Node;
+use super::NodeHandle;
 
 pub(super) fn save_in_background(
     may_wait: bool,
-    node: &mut dyn Node,
+    node: &NodeHandle<'_, '_>,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
-    let is_saving = node.persistence().is_saving;
+    let is_saving = node.process().snapshots.stats().is_saving;
     if is_saving && !may_wait {
         return Err(CommandError::Other("Background save already in progress"));
     }
-    node.request_snapshot()?;
+    node.process().snapshots.request()?;
     reply.status(match is_saving {
         true => "Background saving scheduled",
         false => "Background saving started",

@@ -4,7 +4,7 @@
 use fulmar_commands::server::SentinelCommand;
 use fulmar_protocol::{CommandError, ReplySink};
 
-use super::Node;
+use super::NodeHandle;
 use crate::client::state::ClientState;
 use crate::cluster::map::sentinel::Instance;
 use crate::cluster::map::view::ClusterView;
@@ -18,7 +18,7 @@ fn hears_quorum(view: &ClusterView) -> bool {
 pub(super) fn answer(
     (command, name): (SentinelCommand, Option<&[u8]>),
     client: &ClientState,
-    node: &dyn Node,
+    node: &NodeHandle<'_, '_>,
     reply: &mut dyn ReplySink,
 ) -> Result<(), CommandError> {
     let config = node.config();
@@ -102,7 +102,7 @@ pub(super) fn answer(
 
 impl Instance {
     /// A single server.
-    fn own(client: &ClientState, node: &dyn Node) -> Self {
+    fn own(client: &ClientState, node: &NodeHandle<'_, '_>) -> Self {
         let config = node.config();
         Self {
             host: match &client.address {

@@ -5,24 +5,25 @@ use fulmar_commands::server::{LatencyCommand, SlowlogCommand};
 use fulmar_commands::table::{COMMANDS, find};
 use fulmar_protocol::ReplySink;
 
-use super::Node;
+use super::NodeHandle;
 use crate::stats::slow_log::SlowLog;
 
 /// Answers SLOWLOG's subcommands.
 pub(super) fn answer_slowlog(
     command: SlowlogCommand,
-    node: &mut dyn Node,
+    node: &NodeHandle<'_, '_>,
     reply: &mut dyn ReplySink,
 ) {
+    let log = || node.process().latency_monitor.lock();
     match command {
         SlowlogCommand::Get { count } => {
-            node.with_slow_log(&mut |slow| reply_commands(slow, count, reply));
+            reply_commands(&log(), count, reply);
         }
         SlowlogCommand::Len => {
-            node.with_slow_log(&mut |slow| reply.integer(count_of(slow.commands().len())));
+            reply.integer(count_of(log().commands().len()));
         }
         SlowlogCommand::Reset => {
-            node.with_slow_log(&mut SlowLog::clear_commands);
+            log().clear_commands();
             reply.ok();
         }
     }
@@ -47,11 +48,13 @@ fn reply_commands(slow: &SlowLog, count: Option<usize>, reply: &mut dyn ReplySin
 /// Answers LATENCY's subcommands.
 pub(super) fn answer_latency(
     command: LatencyCommand<'_>,
-    node: &mut dyn Node,
+    node: &NodeHandle<'_, '_>,
     reply: &mut dyn ReplySink,
 ) {
+    let log = || node.process().latency_monitor.lock();
     match command {
-        LatencyCommand::Latest => node.with_slow_log(&mut |slow| {
+        LatencyCommand::Latest => {
+            let slow = log();
             let events = slow.events().iter();
             let latest: Vec<_> = events
                 .filter_map(|(event, moments)| Some((event, moments, moments.latest.back()?)))
@@ -64,8 +67,9 @@ pub(super) fn answer_latency(
                 reply.integer(last.ms.cast_signed());
                 reply.integer(moments.ms_max.cast_signed());
             }
-        }),
-        LatencyCommand::History { event } => node.with_slow_log(&mut |slow| {
+        }
+        LatencyCommand::History { event } => {
+            let slow = log();
             let mut events = slow.events().iter();
             let found = events.find(|(name, _)| event.eq_ignore_ascii_case(name.as_bytes()));
             let moments = found.map(|(_, moments)| &moments.latest);
@@ -75,16 +79,16 @@ pub(super) fn answer_latency(
                 reply.integer(moment.unix_seconds);
                 reply.integer(moment.ms.cast_signed());
             }
-        }),
+        }
         LatencyCommand::Reset { events } => {
-            node.with_slow_log(&mut |slow| reply.integer(count_of(slow.clear_events(events))));
+            reply.integer(count_of(log().clear_events(events)));
         }
         LatencyCommand::Histogram { names } => reply_histograms(names, node, reply),
     }
 }
 
 /// As in Redis, this shows only commands that have been called, and ignores unknown names.
-fn reply_histograms(names: &[&[u8]], node: &mut dyn Node, reply: &mut dyn ReplySink) {
+fn reply_histograms(names: &[&[u8]], node: &NodeHandle<'_, '_>, reply: &mut dyn ReplySink) {
     let is_wanted = |name: &str| {
         names.is_empty()
             || names.iter().any(|&wanted| {
@@ -95,7 +99,7 @@ fn reply_histograms(names: &[&[u8]], node: &mut dyn Node, reply: &mut dyn ReplyS
     };
     let wanted = COMMANDS.iter().filter(|spec| is_wanted(spec.name));
     let all: Vec<(&str, Durations)> = wanted
-        .map(|spec| (spec.name, node.durations(spec.id)))
+        .map(|spec| (spec.name, node.process().durations(spec.id).0))
         .filter(|(_, durations)| durations.count() > 0)
         .collect();
     reply.map(all.len());

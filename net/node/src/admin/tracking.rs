@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::{CommandError, ReplySink};
 
-use super::Node;
+use super::NodeHandle;
 use crate::client::state::ClientState;
 use crate::client::tracking::Tracking;
 
@@ -17,7 +17,7 @@ pub(super) fn set(
     mode: &[u8],
     options: &[&[u8]],
     client: &mut ClientState,
-    node: &mut dyn Node,
+    node: &mut NodeHandle<'_, '_>,
 ) -> Result<(), CommandError> {
     let (mut wanted, prefixes) = read_options(options, node)?;
     if mode.eq_ignore_ascii_case(b"off") {
@@ -47,7 +47,7 @@ pub(super) fn set(
 /// Parses the options into settings and prefixes.
 fn read_options<'a>(
     mut options: &[&'a [u8]],
-    node: &mut dyn Node,
+    node: &mut NodeHandle<'_, '_>,
 ) -> Result<(Tracking, Vec<&'a [u8]>), CommandError> {
     let (mut wanted, mut prefixes) = (Tracking::default(), Vec::new());
     while let [option, rest @ ..] = options {
@@ -60,7 +60,7 @@ fn read_options<'a>(
                 }
                 let id = parse_i64(id).ok_or(CommandError::NotAnInteger)?;
                 wanted.redirect = id.cast_unsigned();
-                if !node.is_connected(wanted.redirect) {
+                if node.process().clients.get(wanted.redirect).is_none() {
                     return refuse("The client ID you want redirect to does not exist");
                 }
                 options = rest;
@@ -200,4 +200,21 @@ fn up_to_zero(text: &[u8]) -> &[u8] {
 
 fn refuse<T>(text: &str) -> Result<T, CommandError> {
     Err(CommandError::script(format!("ERR {text}")))
+}
+
+impl NodeHandle<'_, '_> {
+    /// Applies a client's new tracking settings.
+    pub(super) fn track(&mut self, client: &ClientState) {
+        let process = self.process();
+        let Some(registration) = process.clients.get(client.id) else {
+            return;
+        };
+        let wanted = &client.tracking;
+        let target = process.clients.get(wanted.redirect);
+        process.tracking.set(&registration, wanted, target);
+        // A broadcast needs shards to report their changes now. Otherwise the first read sees to that.
+        if wanted.is_broadcast {
+            self.change_shards(|shard| _ = process.tracking.listen(shard));
+        }
+    }
 }

@@ -4,8 +4,10 @@ use std::sync::atomic::Ordering;
 
 use fulmar_cluster::ShardIndex;
 
+use super::NodeHandle;
+use super::config::NotChangeable;
 use crate::config::Config;
-use crate::config::change::ConfigChange;
+use crate::config::change::{ConfigChange, TlsFile};
 use crate::host::Machine;
 use crate::process::Process;
 use crate::shards::token::Tokens;
@@ -77,4 +79,79 @@ pub fn reserve_clients(config: &Config, machine: &dyn Machine, wanted: usize) ->
         );
     }
     clients_max
+}
+
+impl NodeHandle<'_, '_> {
+    /// Makes all changes or none.
+    pub(super) fn change_config(&mut self, changes: &[ConfigChange]) -> Result<(), NotChangeable> {
+        let process = self.process();
+        let log = &process.config.log;
+        for (position, change) in changes.iter().enumerate() {
+            match change {
+                &ConfigChange::ClientsMax(count) => {
+                    let fitting = fitting_clients(&process.config, &*process.host, count as usize);
+                    let most = u32::try_from(fitting).unwrap_or(u32::MAX);
+                    if most < count {
+                        return Err(NotChangeable::ClientsMax { position, most });
+                    }
+                }
+                ConfigChange::LogLevel(_) if log.is_none() => {
+                    return Err(NotChangeable::Fixed(position));
+                }
+                &ConfigChange::MemoryMax(bytes) => {
+                    if let Some(reason) = process.tuning.memory_limit.refusal(bytes) {
+                        return Err(NotChangeable::Refused { position, reason });
+                    }
+                }
+                _ => {}
+            }
+        }
+        change_tls(process, changes)?;
+        for change in changes {
+            process.change(change);
+            // Shards that are in use by other cores follow at their next tick.
+            match *change {
+                ConfigChange::KeyEvents(_) => {
+                    self.change_shards(|shard| process.key_events.listen(shard));
+                }
+                ConfigChange::Eviction(eviction) => {
+                    if let Some(tokens) = &mut self.tokens {
+                        for shard in (0..process.config.shards).map(ShardIndex) {
+                            if tokens.try_take(shard) {
+                                tokens.shard(shard).set_eviction(eviction);
+                            }
+                        }
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the files for TLS, all of them or none.
+fn change_tls(process: &Process, changes: &[ConfigChange]) -> Result<(), NotChangeable> {
+    let is_file = |change: &ConfigChange| matches!(change, ConfigChange::TlsFile(..));
+    let (Some(tls), Some(position)) = (&process.tls, changes.iter().position(is_file)) else {
+        return Ok(());
+    };
+    let changed = tls.change(&*process.host, |config| {
+        for change in changes {
+            match change {
+                ConfigChange::TlsFile(TlsFile::Certificate, path) => {
+                    config.certificate = path.into();
+                }
+                ConfigChange::TlsFile(TlsFile::Key, path) => config.key = path.into(),
+                ConfigChange::TlsFile(TlsFile::Authority, path) => {
+                    config.authority = (!path.is_empty()).then(|| path.into());
+                }
+                _ => {}
+            }
+        }
+    });
+    changed.map_err(|error| NotChangeable::Refused {
+        position,
+        reason: error.to_string(),
+    })
 }

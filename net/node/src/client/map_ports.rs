@@ -18,7 +18,7 @@ pub(crate) enum FirstRelease {
 
 impl ClientState {
     /// The ports that this client is sent to.
-    pub fn map_ports(&self) -> MapPorts {
+    pub(crate) fn map_ports(&self) -> MapPorts {
         match self.first_release {
             _ if self.is_encrypted => MapPorts::Encrypted,
             FirstRelease::Yes => MapPorts::Resp,

@@ -19,7 +19,7 @@ use crate::users::acl_log::{Reason, Refusal, RefusedIn};
 
 /// How much a client has subscribed to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Subscriptions {
+pub(crate) struct Subscriptions {
     /// Channels.
     pub channels: usize,
     /// Patterns of channels.
@@ -32,7 +32,7 @@ pub struct Subscriptions {
 
 /// What a connection knows about its client. The connection updates the public fields.
 #[derive(Clone, Debug)]
-pub struct ClientState {
+pub(crate) struct ClientState {
     /// Unique in this process; newer clients have higher ids.
     pub id: u64,
     /// The ends of its connection.
@@ -98,7 +98,7 @@ pub struct ClientState {
 
 impl ClientState {
     /// A client that just connected.
-    pub fn new(id: u64, address: ClientAddress, user: Arc<User>, now: Now) -> Self {
+    pub(crate) fn new(id: u64, address: ClientAddress, user: Arc<User>, now: Now) -> Self {
         Self {
             id,
             address,
@@ -136,13 +136,13 @@ impl ClientState {
 
     /// The encoding of its replies, which HELLO changes.
     #[inline]
-    pub fn version(&self) -> RespVersion {
+    pub(crate) fn version(&self) -> RespVersion {
         self.version
     }
 
     /// Whether it has subscriptions.
     #[inline]
-    pub fn is_subscriber(&self) -> bool {
+    pub(crate) fn is_subscriber(&self) -> bool {
         let all = self.subscriptions;
         all.channels + all.patterns + all.shard_channels > 0
     }
@@ -156,7 +156,7 @@ impl ClientState {
     /// Whether it gets messages in the same form as replies, because it speaks RESP2. Then it may send few
     /// commands.
     #[inline]
-    pub fn is_only_subscriber(&self) -> bool {
+    pub(crate) fn is_only_subscriber(&self) -> bool {
         self.is_subscriber() && self.version == RespVersion::Resp2
     }
 
@@ -293,7 +293,7 @@ impl ClientState {
 }
 
 /// The ACL log entry for a denied command.
-pub fn refusal(
+pub(crate) fn refusal(
     denied: Denied,
     spec: &CommandSpec,
     args: &[&[u8]],

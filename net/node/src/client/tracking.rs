@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// A client's settings for invalidation messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tracking {
+pub(crate) struct Tracking {
     /// It gets invalidation messages.
     pub is_on: bool,
     /// BCAST: for all keys with its prefixes, whether it has read them or not.
@@ -27,13 +27,13 @@ pub struct Tracking {
 
 impl Tracking {
     /// Whether the keys that the next command reads are tracked.
-    pub fn is_next_kept(&self) -> bool {
+    pub(crate) fn is_next_kept(&self) -> bool {
         let is_refused = self.is_opt_in && !self.is_choice_given;
         self.is_on && !is_refused && !(self.is_opt_out && self.is_choice_given)
     }
 
     /// Whether they are tracked one by one, and not by their prefixes.
-    pub fn is_next_noted(&self) -> bool {
+    pub(crate) fn is_next_noted(&self) -> bool {
         self.is_next_kept() && !self.is_broadcast
     }
 

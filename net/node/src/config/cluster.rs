@@ -66,3 +66,30 @@ impl ClusterConfig {
         u64::try_from(self.hang_timeout.as_millis()).unwrap_or(u64::MAX)
     }
 }
+
+#[cfg(test)]
+impl ClusterConfig {
+    pub(crate) fn for_tests() -> Self {
+        Self {
+            port: 0,
+            announce_host: "127.0.0.1".to_owned(),
+            announce_port: None,
+            client_port: Some(0),
+            has_core_ports: false,
+            join: Vec::new(),
+            bootstrap_expect: None,
+            replicas: 1,
+            zone: Zone::default(),
+            weight: 1,
+            directory: "".into(),
+            minority: Minority::Serve,
+            rebuild_delay: Duration::ZERO,
+            repeats_writes: false,
+            drain_timeout: Duration::from_secs(20),
+            hang_timeout: Duration::from_secs(60),
+            replica_lag_ms_max: 250,
+            format_level: FormatLevel::NEWEST,
+            secret: Vec::new(),
+        }
+    }
+}

@@ -779,9 +779,8 @@ impl<'n> RemoteNodes<'n> {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Duration;
 
-    use fulmar_cluster::{Incarnation, NodeId, Range, ShardIndex, Time, Zone};
+    use fulmar_cluster::{Incarnation, NodeId, Range, ShardIndex, Time};
     use fulmar_commands::table::CommandId;
     use fulmar_engine::KeyHasher;
     use fulmar_protocol::node::Purpose;
@@ -791,7 +790,7 @@ mod tests {
     use crate::cluster::map::endpoint::{MemberPorts, MemberView};
     use crate::cluster::route::tests::view;
     use crate::cluster::shared::Shared;
-    use crate::config::cluster::{ClusterConfig, Minority};
+    use crate::config::cluster::ClusterConfig;
     use crate::forward::forwards::{Destination, Forward, Target};
     use crate::forward::hot_copies::SentRead;
     use crate::host::ConnectionId;
@@ -803,27 +802,6 @@ mod tests {
 
     /// Node 1 of the view that has `foo`; node 2 has `bar`.
     fn shared() -> Shared {
-        let config = ClusterConfig {
-            port: 0,
-            announce_host: String::new(),
-            announce_port: None,
-            client_port: Some(0),
-            has_core_ports: false,
-            join: Vec::new(),
-            bootstrap_expect: None,
-            replicas: 1,
-            zone: Zone::default(),
-            weight: 1,
-            directory: "".into(),
-            minority: Minority::Serve,
-            rebuild_delay: Duration::ZERO,
-            repeats_writes: false,
-            drain_timeout: Duration::from_secs(20),
-            hang_timeout: Duration::from_secs(60),
-            replica_lag_ms_max: 250,
-            format_level: fulmar_cluster::FormatLevel::NEWEST,
-            secret: Vec::new(),
-        };
         let ports = MemberPorts {
             resp: 1,
             replaced_resp: None,
@@ -835,7 +813,12 @@ mod tests {
             cluster: 3,
         };
         let member_view = MemberView::new("host".into(), ports, true);
-        let shared = Shared::new(config, NodeId(1), Incarnation(1), member_view);
+        let shared = Shared::new(
+            ClusterConfig::for_tests(),
+            NodeId(1),
+            Incarnation(1),
+            member_view,
+        );
         shared.views.publish(Arc::new(view()));
         shared
     }

@@ -23,7 +23,9 @@ pub use self::backend::{Backend, BufferId, Completion, TIMERS, failure, timer_in
 pub use self::disk::{Disk, Written};
 pub use self::operation::{ConnectionId, Operation, UserData};
 pub use self::snapshot_files::{NewSnapshot, SnapshotFiles, kept_names};
-pub use self::socket::{DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
+pub use self::socket::{
+    ClientAddress, DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket,
+};
 pub use fulmar_shard::snapshot::{ReadAt, read_id};
 
 /// What all cores of a node share of their surroundings.

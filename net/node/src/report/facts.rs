@@ -13,7 +13,7 @@ use crate::stats::commands::Durations;
 
 /// Properties of the process, most of which never change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeFacts {
+pub(crate) struct NodeFacts {
     /// 40 hexadecimal digits, different at every start.
     pub run_id: String,
     /// The process's id.
@@ -42,7 +42,7 @@ pub struct NodeFacts {
 
 /// The configuration that CONFIG shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeConfig {
+pub(crate) struct NodeConfig {
     /// The addresses of the listening sockets, separated by spaces.
     pub bind: String,
     /// The port for RESP.
@@ -169,7 +169,7 @@ pub struct ClusterCounts {
 
 /// The settings of TLS that CONFIG shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsView {
+pub(crate) struct TlsView {
     /// `tls-port`; 0: there is none.
     pub port: u16,
     /// `tls-cert-file`

@@ -19,8 +19,7 @@ pub(crate) const FULMAR_VERSION: &str = env!("CARGO_PKG_VERSION");
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 /// The data for all sections of INFO.
-#[expect(missing_docs, reason = "their types describe them")]
-pub struct Report {
+pub(crate) struct Report {
     pub facts: NodeFacts,
     pub config: NodeConfig,
     pub stats: NodeStats,
@@ -51,7 +50,7 @@ const SECTIONS: [Section; 14] = [
 ];
 
 /// The text of INFO with the sections of these names; without names, with the default ones.
-pub fn render_info(names: &[&[u8]], report: &Report) -> String {
+pub(crate) fn render_info(names: &[&[u8]], report: &Report) -> String {
     let asks = |word: &str| {
         names
             .iter()

@@ -5,7 +5,6 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 
 use super::{Client, Context, Origin, Request};
-use crate::admin::info_view::InfoView;
 use crate::admin::{is_queued, permit};
 use crate::client::state::ClientState;
 use crate::dispatch::Dispatcher;
@@ -45,9 +44,14 @@ impl Client {
         }
         self.state.queued_commands =
             (self.transaction.is_open()).then(|| self.transaction.commands_count());
-        let mut view = InfoView::new(dispatcher, None);
-        permit(spec, args, &self.state, &mut view, dispatcher.now())
-            .map_err(|denied| CommandError::from((denied, spec.name)))?;
+        permit(
+            spec,
+            args,
+            &self.state,
+            dispatcher.process(),
+            dispatcher.now(),
+        )
+        .map_err(|denied| CommandError::from((denied, spec.name)))?;
         self.check_mode(spec)?;
         if self.origin == Origin::Operator && !is_about_the_server(spec) {
             self.state.is_closing = true;
@@ -130,8 +134,8 @@ pub(super) fn permit_queued(
     if state.user.may_do_everything() {
         return Ok(());
     }
-    let mut view = InfoView::new(dispatcher, None);
-    permit(spec, args, state, &mut view, dispatcher.now()).map_err(CommandError::NoLongerPermitted)
+    permit(spec, args, state, dispatcher.process(), dispatcher.now())
+        .map_err(CommandError::NoLongerPermitted)
 }
 
 fn show(spec: &CommandSpec, args: &[&[u8]], state: &ClientState, dispatcher: &Dispatcher<'_>) {

@@ -11,7 +11,7 @@ use fulmar_shard::Outcome;
 use super::jobs::news::{News, news_of};
 use super::jobs::sleep::Sleep;
 use super::{Client, Context, Request};
-use crate::admin::info_view::InfoView;
+use crate::admin::NodeHandle;
 use crate::admin::{execute_connection, reply_version};
 use crate::client::registry::Registration;
 use crate::client::state::ClientState;
@@ -177,7 +177,7 @@ pub(super) fn answer_on_node<'n>(
     let outcome = execute_connection(
         command,
         state,
-        &mut InfoView::new(dispatcher, tokens),
+        &mut NodeHandle::new(dispatcher, tokens),
         now,
         reply,
     );

@@ -14,7 +14,6 @@ use super::submit::Waiting;
 use super::writes::Writes;
 use super::{Context, Stage};
 use crate::admin::authenticate_by_certificate;
-use crate::admin::info_view::InfoView;
 use crate::client::registry::{Entry, Registration};
 use crate::client::service::Service;
 use crate::client::state::ClientState;
@@ -256,9 +255,12 @@ impl Client {
 
     /// Makes it the user of this name; false if there is none.
     pub(crate) fn take_certified(&mut self, name: &str, dispatcher: &Dispatcher<'_>) -> bool {
-        let mut view = InfoView::new(dispatcher, None);
-        let is_known =
-            authenticate_by_certificate(name, &mut self.state, &mut view, dispatcher.now());
+        let is_known = authenticate_by_certificate(
+            name,
+            &mut self.state,
+            dispatcher.process(),
+            dispatcher.now(),
+        );
         self.registration.publish_client(&self.state);
         self.restrict(dispatcher);
         is_known

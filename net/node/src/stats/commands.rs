@@ -16,7 +16,7 @@ pub struct CommandCounts {
 }
 
 /// The steps of [`Durations`]: up to 8 s, and one for all longer calls.
-pub const DURATIONS_COUNT: usize = 25;
+pub(crate) const DURATIONS_COUNT: usize = 25;
 
 /// A histogram of the time of calls, in steps of 1, 2, 4 ... microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

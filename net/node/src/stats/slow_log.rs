@@ -12,7 +12,7 @@ const MOMENTS_MAX: usize = 160;
 
 /// A slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SlowCommand {
+pub(crate) struct SlowCommand {
     /// Counted from 0 since the server's start.
     pub id: u64,
     /// When the command ended, in Unix seconds.
@@ -29,7 +29,7 @@ pub struct SlowCommand {
 
 /// A second in which an event happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub(crate) struct Moment {
     /// The second, in Unix time.
     pub unix_seconds: i64,
     /// The longest time in this second.
@@ -38,7 +38,7 @@ pub struct Moment {
 
 /// The entries for one event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Moments {
+pub(crate) struct Moments {
     /// The oldest first.
     pub latest: VecDeque<Moment>,
     /// The longest ever.
@@ -47,7 +47,7 @@ pub struct Moments {
 
 /// Slow commands, and the times of latency events.
 #[derive(Clone, Debug, Default)]
-pub struct SlowLog {
+pub(crate) struct SlowLog {
     commands: VecDeque<SlowCommand>,
     next_id: u64,
     events: BTreeMap<&'static str, Moments>,
@@ -55,12 +55,12 @@ pub struct SlowLog {
 
 impl SlowLog {
     /// The slow log, the newest first.
-    pub fn commands(&self) -> impl ExactSizeIterator<Item = &SlowCommand> {
+    pub(crate) fn commands(&self) -> impl ExactSizeIterator<Item = &SlowCommand> {
         self.commands.iter().rev()
     }
 
     /// Adds a command to the slow log, which keeps `count_max` of them.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         (unix_seconds, us): (i64, u64),
         args: &[&[u8]],
@@ -81,12 +81,12 @@ impl SlowLog {
     }
 
     /// Empties the slow log.
-    pub fn clear_commands(&mut self) {
+    pub(crate) fn clear_commands(&mut self) {
         self.commands.clear();
     }
 
     /// Adds an event that took `ms` milliseconds.
-    pub fn note(&mut self, event: &'static str, unix_seconds: i64, ms: u64) {
+    pub(crate) fn note(&mut self, event: &'static str, unix_seconds: i64, ms: u64) {
         let moments = self.events.entry(event).or_default();
         moments.ms_max = moments.ms_max.max(ms);
         match moments.latest.back_mut() {
@@ -99,12 +99,12 @@ impl SlowLog {
     }
 
     /// All events that have happened, by name.
-    pub fn events(&self) -> &BTreeMap<&'static str, Moments> {
+    pub(crate) fn events(&self) -> &BTreeMap<&'static str, Moments> {
         &self.events
     }
 
     /// Deletes the entries of these events, or all if none is named; returns how many events there were.
-    pub fn clear_events(&mut self, names: &[&[u8]]) -> usize {
+    pub(crate) fn clear_events(&mut self, names: &[&[u8]]) -> usize {
         let before = self.events.len();
         let is_named = |event: &str| {
             names

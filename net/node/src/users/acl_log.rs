@@ -12,7 +12,7 @@ const TEXT_BYTES_MAX: usize = 256;
 
 /// The kind of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     /// The user may not execute the command.
     Command,
     /// The user may not use the key.
@@ -27,7 +27,7 @@ pub enum Reason {
 
 impl Reason {
     /// Redis's word for it.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Command => "command",
             Self::Key => "key",
@@ -40,7 +40,7 @@ impl Reason {
 
 /// Where a user was refused something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefusedIn {
+pub(crate) enum RefusedIn {
     /// A command outside of a transaction or script.
     TopLevel,
     /// A transaction.
@@ -51,7 +51,7 @@ pub enum RefusedIn {
 
 impl RefusedIn {
     /// Redis's word for it.
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::TopLevel => "toplevel",
             Self::Transaction => "multi",
@@ -62,7 +62,7 @@ impl RefusedIn {
 
 /// A refusal; equal ones share an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// Why.
     pub reason: Reason,
     /// Where.
@@ -87,14 +87,14 @@ impl Refusal {
 
 /// The entries of ACL LOG.
 #[derive(Debug, Default)]
-pub struct AclLog {
+pub(crate) struct AclLog {
     /// Each with its count and the time of the first refusal; the newest first.
     entries: VecDeque<(Refusal, u64, Time)>,
 }
 
 impl AclLog {
     /// Adds a refusal.
-    pub fn add(&mut self, mut refusal: Refusal, now: Time) {
+    pub(crate) fn add(&mut self, mut refusal: Refusal, now: Time) {
         for text in [&mut refusal.object, &mut refusal.user] {
             if text.len() > TEXT_BYTES_MAX {
                 *text = text[..TEXT_BYTES_MAX].into();
@@ -111,12 +111,12 @@ impl AclLog {
     }
 
     /// The refusals, each with its count and the time of the first one; the newest first.
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = &(Refusal, u64, Time)> {
+    pub(crate) fn entries(&self) -> impl ExactSizeIterator<Item = &(Refusal, u64, Time)> {
         self.entries.iter()
     }
 
     /// Deletes all entries.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 }

@@ -6,8 +6,9 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use fulmar_node::SILENT_MS_MAX;
-use fulmar_node::admin::ClientAddress;
-use fulmar_node::host::{Addresses, DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
+use fulmar_node::host::{
+    Addresses, ClientAddress, DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket,
+};
 use rustix::net::sockopt::set_socket_linger;
 use rustix::net::{
     RecvAncillaryBuffer, RecvFlags, SendFlags, Shutdown, SocketAddrUnix, getpeername, getsockname,

@@ -2,7 +2,7 @@
 
 use fulmar_engine::Stats;
 use fulmar_engine::limits::PAGE_BYTES;
-use fulmar_node::admin::NodeStats;
+use fulmar_node::status::NodeStats;
 
 use super::replicas::content;
 use super::timeline::Timeline;

@@ -1,6 +1,6 @@
 //! When the faults are over, all running nodes agree on a topology in which every range has all its copies.
 
-use fulmar_node::admin::ClusterView;
+use fulmar_node::status::ClusterView;
 
 use crate::plan::Setup;
 use crate::world::Process;

@@ -1,6 +1,6 @@
 //! A snapshot ends, and succeeds if its disk has room. It replaces no file that could not be loaded.
 
-use fulmar_node::admin::NodeStats;
+use fulmar_node::status::NodeStats;
 
 use super::timeline::Timeline;
 use super::{Case, Excuse, Verdict, require};

@@ -3,8 +3,9 @@
 use std::io::IoSliceMut;
 use std::net::SocketAddr;
 
-use fulmar_node::admin::ClientAddress;
-use fulmar_node::host::{DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket};
+use fulmar_node::host::{
+    ClientAddress, DatagramSocket, Delivery, Descriptor, ListeningSocket, Socket,
+};
 
 use super::tcp::Listening;
 use super::{Kernel, MS, StreamId, number};

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fulmar_cluster::{FormatLevel, NodeId, ShardIndex, Zone};
-use fulmar_node::admin::{ClusterView, ConfigChange};
+use fulmar_node::status::ClusterView;
 use fulmar_node::{
-    Boot, ClusterConfig, Config, Core, Endpoint, Io, Listener, MemberParts, Node, Pause, Port,
-    Ports, SnapshotConfig, State, TakenShard,
+    Boot, ClusterConfig, Config, ConfigChange, Core, Endpoint, Io, Listener, MemberParts, Node,
+    Pause, Port, Ports, SnapshotConfig, State, TakenShard,
 };
 use fulmar_shard::Bug;
 

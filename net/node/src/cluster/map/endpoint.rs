@@ -47,7 +47,7 @@ impl Endpoint {
 
 /// The id of an endpoint: `Display` writes its 40 digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EndpointId {
+pub(crate) struct EndpointId {
     /// The cluster.
     pub cluster: ClusterId,
     /// The node.

@@ -11,7 +11,7 @@ use super::view::ClusterView;
 
 /// What this node is doing in the cluster, which its view does not include.
 #[derive(Clone, Debug, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// It is handing over its ranges before it stops.
     pub is_draining: bool,
     /// It has asked for primaryships that other nodes still have.
@@ -34,7 +34,7 @@ pub struct Progress {
 
 /// How far a follower is behind, summed over the cores of both nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeLag {
+pub(crate) struct NodeLag {
     /// The follower.
     pub node: NodeId,
     /// Connections between the two that are not open.

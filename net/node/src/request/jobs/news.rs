@@ -12,7 +12,7 @@ use fulmar_commands::server::{
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_shard::{DelayedFlush, KeyEventClasses};
 
-use crate::admin::info_view::InfoView;
+use crate::admin::NodeHandle;
 use crate::client::registry::Registration;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fanout::Broadcast;
@@ -128,7 +128,7 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
         [FLUSH, text] => {
             let now = context.dispatcher.now();
             if let Some(flush) = DelayedFlush::decode(text, now) {
-                InfoView::new(context.dispatcher, Some(context.tokens))
+                NodeHandle::new(context.dispatcher, Some(context.tokens))
                     .change_shards(|shard| shard.delayed_flush.merge(flush, now));
             }
             return;
@@ -139,7 +139,7 @@ pub(crate) fn apply(kind: &[u8], text: &[u8], from: NodeId, context: &mut Contex
             .add_listener(from, classes(low, high), now),
         _ => return,
     }
-    InfoView::new(context.dispatcher, Some(context.tokens))
+    NodeHandle::new(context.dispatcher, Some(context.tokens))
         .change_shards(|shard| process.key_events.listen(shard));
 }
 

@@ -9,8 +9,7 @@ use fulmar_protocol::resp::{Token, next_token};
 use fulmar_protocol::{CommandError, ReplySink};
 use serde_json::Value;
 
-use crate::admin::Node;
-use crate::admin::info_view::InfoView;
+use crate::admin::NodeHandle;
 use crate::dispatch::fanout::Broadcast;
 use crate::dispatch::halt::{Attempt, Event};
 use crate::forward::forwards::Reply;
@@ -101,7 +100,7 @@ impl Job for Collector {
             .prefix_separators
             .is_some()
             .into();
-        let mut node = InfoView::new(context.dispatcher, None);
+        let mut node = NodeHandle::new(context.dispatcher, None);
         if let Some(view) = node
             .cluster()
             .filter(|_| self.is_overview && self.user.may(&[b"CLUSTER", b"STATUS"]))

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use fulmar_cluster::{NodeId, Range, Topology};
 use fulmar_engine::probe::Evicted;
-use fulmar_node::admin::ClusterView;
+use fulmar_node::status::ClusterView;
 
 use self::period::Period;
 use self::spans::Spans;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::{Strategy, prop_assert_eq, prop_oneof, proptest};
 
-use crate::support::{Client, Rig};
+use super::rig::Server;
+use crate::tests::rig::{Client, Rig};
 
 const KEYS_COUNT: u8 = 12;
 
@@ -161,16 +162,15 @@ fn array(items: &[Vec<u8>]) -> Vec<u8> {
 }
 
 /// The node under test and its model.
-struct Pair {
-    rig: Rig,
+struct Pair<'s> {
+    rig: Rig<'s>,
     client: Client,
     model: Model,
 }
 
-impl Pair {
-    fn new(shards_count: u16) -> Self {
-        let rig = Rig::new(shards_count);
-        let (client, now) = (rig.client(), rig.now.time.0);
+impl<'s> Pair<'s> {
+    fn new(server: &'s Server) -> Self {
+        let ((rig, client), now) = (server.open(), server.now().time.0);
         Self {
             rig,
             client,
@@ -182,7 +182,7 @@ impl Pair {
     }
 
     fn run(&mut self, args: &[&[u8]]) -> Vec<u8> {
-        self.rig.run(&mut self.client, args)
+        self.rig.run(self.client, args)
     }
 
     fn run_keys(&mut self, command: &str, keys: &[u8]) -> Vec<u8> {
@@ -245,8 +245,8 @@ impl Pair {
             Step::Walk { count } => self.walk(*count),
             Step::RandomKey => self.random_key(),
             Step::Advance { ms } => {
-                self.rig.advance_ms(*ms);
-                self.model.advance(self.rig.now.time.0);
+                self.rig.server.advance_ms(*ms);
+                self.model.advance(self.rig.server.now().time.0);
                 (Vec::new(), Vec::new())
             }
             write => self.write(write),
@@ -440,7 +440,8 @@ proptest! {
         shards_count in 1u16..6,
         steps in proptest::collection::vec(step(), 1..120),
     ) {
-        let mut pair = Pair::new(shards_count);
+        let server = Server::new(shards_count);
+        let mut pair = Pair::new(&server);
         for (index, step) in steps.iter().enumerate() {
             let (ours, expected) = pair.step(step);
             prop_assert_eq!(
@@ -449,6 +450,6 @@ proptest! {
                 "step {}, {:?}", index, step
             );
         }
-        pair.rig.check_integrity();
+        pair.rig.server.check_integrity();
     }
 }

@@ -3,24 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use fulmar_cluster::ShardIndex;
 use fulmar_shard::Change;
 
-use crate::support::{Client, Rig, words};
-
-fn rig() -> (Rig, Client) {
-    let rig = Rig::new(2);
-    let client = rig.client();
-    (rig, client)
-}
-
-fn text(reply: &[u8]) -> String {
-    String::from_utf8(reply.to_vec()).expect("replies here are text")
-}
+use super::rig::Server;
 
 #[test]
 fn one_shard_reports_a_flush_for_all() {
     for listening in [&[0][..], &[1], &[0, 1]] {
-        let (mut rig, mut client) = rig();
+        let server = Server::new(2);
+        let (mut rig, client) = server.open();
         let reports = Arc::new(AtomicU32::new(0));
         for &index in listening {
             let reports = Arc::clone(&reports);
@@ -30,16 +22,22 @@ fn one_shard_reports_a_flush_for_all() {
                     Ordering::Relaxed,
                 );
             };
-            rig.shards[index].set_listener("test", Some(Arc::new(note)));
+            server
+                .node
+                .take_shard(ShardIndex(index))
+                .expect("free")
+                .get()
+                .set_listener("test", Some(Arc::new(note)));
         }
-        rig.run(&mut client, &words("FLUSHALL"));
+        rig.ask(client, "FLUSHALL");
         assert_eq!(reports.load(Ordering::Relaxed), 1, "{listening:?}");
     }
 }
 
 #[test]
 fn hello_introduces_and_switches_the_version() {
-    let (mut rig, mut client) = rig();
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
     let fields = |proto: u8| {
         format!(
             "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.4.0\r\n$5\r\nproto\r\n:{proto}\r\n\
@@ -47,34 +45,26 @@ fn hello_introduces_and_switches_the_version() {
              $7\r\nmodules\r\n*0\r\n"
         )
     };
-    assert_eq!(
-        text(&rig.run(&mut client, &words("HELLO"))),
-        format!("*14\r\n{}", fields(2))
-    );
-    let reply = rig.run(&mut client, &words("HELLO 3 SETNAME me"));
-    assert_eq!(text(&reply), format!("%7\r\n{}", fields(3)));
-    assert_eq!(rig.run(&mut client, &words("GET missing")), b"_\r\n");
-    assert_eq!(
-        rig.run(&mut client, &words("CLIENT GETNAME")),
-        b"$2\r\nme\r\n"
-    );
-    assert_eq!(
-        text(&rig.run(&mut client, &words("HELLO"))),
-        format!("%7\r\n{}", fields(3))
-    );
+    assert_eq!(rig.ask(client, "HELLO"), format!("*14\r\n{}", fields(2)));
+    let reply = rig.ask(client, "HELLO 3 SETNAME me");
+    assert_eq!(reply, format!("%7\r\n{}", fields(3)));
+    assert_eq!(rig.ask(client, "GET missing"), "_\r\n");
+    assert_eq!(rig.ask(client, "CLIENT GETNAME"), "$2\r\nme\r\n");
+    assert_eq!(rig.ask(client, "HELLO"), format!("%7\r\n{}", fields(3)));
     // The only user has no password, in which case Redis accepts any.
     assert!(
-        rig.run(&mut client, &words("HELLO 2 AUTH default any"))
-            .starts_with(b"*14")
+        rig.ask(client, "HELLO 2 AUTH default any")
+            .starts_with("*14")
     );
-    let reply = rig.run(&mut client, &words("HELLO 3 AUTH other any"));
-    assert!(reply.starts_with(b"-WRONGPASS"));
-    assert_eq!(rig.run(&mut client, &words("GET missing")), b"$-1\r\n");
+    let reply = rig.ask(client, "HELLO 3 AUTH other any");
+    assert!(reply.starts_with("-WRONGPASS"));
+    assert_eq!(rig.ask(client, "GET missing"), "$-1\r\n");
 }
 
 #[test]
 fn a_password_that_nobody_asked_for_is_answered_in_words_that_clients_know() {
-    let (mut rig, mut client) = rig();
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
     for (line, expected) in [
         (
             "AUTH secret",
@@ -84,20 +74,21 @@ fn a_password_that_nobody_asked_for_is_answered_in_words_that_clients_know() {
         ("AUTH alice secret", "-WRONGPASS"),
         ("AUTH a b c", "-ERR syntax error"),
     ] {
-        let reply = text(&rig.run(&mut client, &words(line)));
+        let reply = rig.ask(client, line);
         assert!(reply.starts_with(expected), "{line}: {reply}");
     }
 }
 
 #[test]
 fn a_reset_connection_is_as_it_was_at_its_start() {
-    let (mut rig, mut client) = rig();
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
     for line in ["HELLO 3", "CLIENT SETNAME worker", "CLIENT NO-EVICT ON"] {
-        rig.run(&mut client, &words(line));
+        rig.ask(client, line);
     }
-    assert_eq!(rig.run(&mut client, &words("RESET")), b"+RESET\r\n");
-    assert_eq!(rig.run(&mut client, &words("CLIENT GETNAME")), b"$-1\r\n");
-    let line = text(&rig.run(&mut client, &words("CLIENT INFO")));
+    assert_eq!(rig.ask(client, "RESET"), "+RESET\r\n");
+    assert_eq!(rig.ask(client, "CLIENT GETNAME"), "$-1\r\n");
+    let line = rig.ask(client, "CLIENT INFO");
     assert!(
         line.contains(" flags=N ") && line.contains(" resp=2 "),
         "{line}"
@@ -106,27 +97,19 @@ fn a_reset_connection_is_as_it_was_at_its_start() {
 
 #[test]
 fn clients_describe_themselves() {
-    let (mut rig, mut client) = rig();
-    assert_eq!(rig.run(&mut client, &words("CLIENT GETNAME")), b"$-1\r\n");
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
+    assert_eq!(rig.ask(client, "CLIENT GETNAME"), "$-1\r\n");
+    assert_eq!(rig.ask(client, "CLIENT SETNAME worker"), "+OK\r\n");
     assert_eq!(
-        rig.run(&mut client, &words("CLIENT SETNAME worker")),
-        b"+OK\r\n"
+        rig.ask(client, "CLIENT SETINFO LIB-NAME redis-py"),
+        "+OK\r\n"
     );
-    assert_eq!(
-        rig.run(&mut client, &words("CLIENT SETINFO LIB-NAME redis-py")),
-        b"+OK\r\n"
-    );
-    assert_eq!(
-        rig.run(&mut client, &words("CLIENT SETINFO lib-ver 5.0")),
-        b"+OK\r\n"
-    );
-    assert_eq!(
-        rig.run(&mut client, &words("CLIENT NO-EVICT ON")),
-        b"+OK\r\n"
-    );
-    assert_eq!(rig.run(&mut client, &words("CLIENT ID")), b":1\r\n");
-    rig.advance_ms(2_500);
-    let line = text(&rig.run(&mut client, &words("CLIENT INFO")));
+    assert_eq!(rig.ask(client, "CLIENT SETINFO lib-ver 5.0"), "+OK\r\n");
+    assert_eq!(rig.ask(client, "CLIENT NO-EVICT ON"), "+OK\r\n");
+    assert_eq!(rig.ask(client, "CLIENT ID"), ":1\r\n");
+    rig.server.advance_ms(2_500);
+    let line = rig.ask(client, "CLIENT INFO");
     for field in [
         "id=1 addr=127.0.0.1:1",
         " name=worker",
@@ -143,21 +126,16 @@ fn clients_describe_themselves() {
     ] {
         assert!(line.contains(field), "{field} in {line}");
     }
-    assert_eq!(
-        rig.run(&mut client, &words("CLIENT LIST TYPE replica")),
-        b"$0\r\n\r\n"
-    );
-    assert_eq!(
-        rig.run(&mut client, &[b"CLIENT", b"SETNAME", b""]),
-        b"+OK\r\n"
-    );
-    assert_eq!(rig.run(&mut client, &words("CLIENT GETNAME")), b"$-1\r\n");
+    assert_eq!(rig.ask(client, "CLIENT LIST TYPE replica"), "$0\r\n\r\n");
+    assert_eq!(rig.ask(client, "CLIENT SETNAME "), "+OK\r\n");
+    assert_eq!(rig.ask(client, "CLIENT GETNAME"), "$-1\r\n");
 }
 
 #[test]
 fn config_shows_what_exists_and_refuses_what_cannot_change() {
-    let (mut rig, mut client) = rig();
-    let mut run = |line: &str| text(&rig.run(&mut client, &words(line)));
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
+    let mut run = |line: &str| rig.ask(client, line);
     assert_eq!(run("CONFIG GET save"), "*2\r\n$4\r\nsave\r\n$0\r\n\r\n");
     assert_eq!(
         run("CONFIG GET APPEND*"),
@@ -172,7 +150,7 @@ fn config_shows_what_exists_and_refuses_what_cannot_change() {
     assert_eq!(run("CONFIG GET nosuch"), "*0\r\n");
     assert_eq!(run("CONFIG SET maxclients 5"), "+OK\r\n");
     assert_eq!(run("CONFIG SET appendonly no"), "+OK\r\n");
-    assert_eq!(run("CONFIG SET loglevel VERBOSE"), "+OK\r\n");
+    assert_eq!(run("CONFIG SET timeout 5"), "+OK\r\n");
     // The error messages of redis-server 7.0.15.
     let failed = "-ERR CONFIG SET failed (possibly related to argument";
     for (line, reply) in [
@@ -185,8 +163,8 @@ fn config_shows_what_exists_and_refuses_what_cannot_change() {
             format!("{failed} 'port') - can't set immutable config\r\n"),
         ),
         (
-            "timeout 5",
-            format!("{failed} 'timeout') - can't set immutable config\r\n"),
+            "loglevel verbose",
+            format!("{failed} 'loglevel') - can't set immutable config\r\n"),
         ),
         (
             "maxclients 5 maxclients 6",
@@ -224,8 +202,9 @@ fn config_shows_what_exists_and_refuses_what_cannot_change() {
 
 #[test]
 fn info_has_the_sections_asked_for() {
-    let (mut rig, mut client) = rig();
-    let mut run = |line: &str| text(&rig.run(&mut client, &words(line)));
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
+    let mut run = |line: &str| rig.ask(client, line);
     let default = run("INFO");
     for field in [
         "# Server\r\nredis_version:7.4.0\r\nfulmar_version:",
@@ -233,7 +212,7 @@ fn info_has_the_sections_asked_for() {
         "\r\nrole:master\r\n",
         "\r\nloading:0\r\n",
         "\r\nmaxmemory_policy:allkeys-lru\r\n",
-        "\r\nused_memory_human:0B\r\n",
+        "\r\nmaxmemory_human:256.00M\r\n",
         "\r\nused_cpu_sys:0.000000\r\n",
         "\r\n# Keyspace\r\n",
     ] {
@@ -249,7 +228,8 @@ fn info_has_the_sections_asked_for() {
 
 #[test]
 fn node_commands_run_inside_transactions() {
-    let (mut rig, mut client) = rig();
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
     for line in [
         "MULTI",
         "PING",
@@ -259,16 +239,13 @@ fn node_commands_run_inside_transactions() {
         "SELECT 0",
         "GET a",
     ] {
-        rig.run(&mut client, &words(line));
+        rig.ask(client, line);
     }
-    let reply = text(&rig.run(&mut client, &words("EXEC")));
+    let reply = rig.ask(client, "EXEC");
     let time = "*2\r\n$10\r\n1700000000\r\n$1\r\n0\r\n";
     assert_eq!(
         reply,
         format!("*6\r\n+PONG\r\n{time}+OK\r\n+OK\r\n+OK\r\n$-1\r\n")
     );
-    assert_eq!(
-        rig.run(&mut client, &words("CLIENT GETNAME")),
-        b"$2\r\nme\r\n"
-    );
+    assert_eq!(rig.ask(client, "CLIENT GETNAME"), "$2\r\nme\r\n");
 }

@@ -18,12 +18,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use commands::{any_command, bits, episode};
 use proptest::prelude::{ProptestConfig, Strategy, prop_oneof};
 use proptest::test_runner::{TestCaseError, TestRunner};
 
-use commands::{any_command, bits, episode};
-
-use crate::support::{DATABASES_COUNT, Rig, encode, words};
+use super::rig::Server;
+use crate::tests::rig::{DATABASES_COUNT, Rig, encode, words};
 
 mod commands;
 
@@ -249,13 +249,13 @@ struct Setup {
 
 fn compare(referee: &mut Referee, setup: Setup, lines: &[Line]) -> Result<(), String> {
     let hello = format!("HELLO {}", setup.version);
-    let mut rig = Rig::new(setup.shards_count);
-    let mut clients = [rig.client(), rig.client()];
-    for (connection, client) in referee.connections.iter_mut().zip(&mut clients) {
+    let server = Server::start(setup.shards_count, now_unix_ms(), None);
+    let (mut rig, first) = server.open();
+    let clients = [first, rig.client()];
+    for (connection, client) in referee.connections.iter_mut().zip(clients) {
         connection.ask(&["DISCARD", "UNWATCH", "SELECT 0", "FLUSHALL", &hello].map(args_of));
         rig.run(client, &words(&hello));
     }
-    rig.now.unix_ms = now_unix_ms();
     let mut theirs = Vec::new();
     // Consecutive commands of the same client are pipelined.
     for run in lines.chunk_by(|a, b| a.client == b.client) {
@@ -264,7 +264,7 @@ fn compare(referee: &mut Referee, setup: Setup, lines: &[Line]) -> Result<(), St
     }
     for (index, (line, theirs)) in lines.iter().zip(&theirs).enumerate() {
         let args: Vec<&[u8]> = line.args.iter().map(Vec::as_slice).collect();
-        let ours = rig.run(&mut clients[line.client], &args);
+        let ours = rig.run(clients[line.client], &args);
         if !agree(&ours, theirs) {
             return Err(format!(
                 "command {index}, {line:?}: ours {}, redis-server's {}",
@@ -273,7 +273,7 @@ fn compare(referee: &mut Referee, setup: Setup, lines: &[Line]) -> Result<(), St
             ));
         }
     }
-    rig.check_integrity();
+    rig.server.check_integrity();
     Ok(())
 }
 
@@ -404,12 +404,12 @@ fn transactions_abort_when_those_of_redis_do() {
 
 #[test]
 fn expiry_agrees_with_redis_in_real_time() {
-    let Some(mut server) = Referee::start() else {
+    let Some(mut referee) = Referee::start() else {
         eprintln!("skipped: there is no redis-server on PATH");
         return;
     };
-    let mut rig = Rig::new(2);
-    let mut client = rig.client();
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
     let before = [
         "SET short x PX 30",
         "SET long x PX 100000",
@@ -426,13 +426,13 @@ fn expiry_agrees_with_redis_in_real_time() {
         "EXEC",
         "GET other",
     ];
-    let mut ask_both = |line: &str, rig: &mut Rig| {
-        let ours = rig.run(&mut client, &words(line));
-        assert_eq!(ours, server.ask(0, &args_of(line)), "{line}");
+    let mut ask_both = |line: &str, rig: &mut Rig<'_>| {
+        let ours = rig.run(client, &words(line));
+        assert_eq!(ours, referee.ask(0, &args_of(line)), "{line}");
     };
     before.iter().for_each(|line| ask_both(line, &mut rig));
     // Redis's clock cannot be set, so 30 ms must really pass.
     std::thread::sleep(Duration::from_millis(40));
-    rig.advance_ms(40);
+    rig.server.advance_ms(40);
     after.iter().for_each(|line| ask_both(line, &mut rig));
 }

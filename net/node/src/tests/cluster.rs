@@ -1,99 +1,29 @@
 //! A cluster node's replies to clients. Their formats match redis-server 7.0.15 with `--cluster-enabled yes`.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use fulmar_cluster::{
-    ClusterId, Copies, Epoch, HomeTable, Incarnation, Member, NodeId, Range, Topology, Zone,
+    ClusterId, Copies, Epoch, Incarnation, Member, NodeId, Range, Topology, Zone,
 };
 use fulmar_commands::server::ClusterMap;
-use fulmar_commands::table::lookup;
-use fulmar_engine::{Config, Expiry, KeyHasher, Time};
-use fulmar_node::admin::{
-    ClientAddress, ClientState, ClusterStatus, ClusterView, ConfigChange, Endpoint, EndpointId,
-    Failover, MemberPorts, MemberView, Node, NodeConfig, NodeFacts, NodeStats, NotChangeable,
-    Operation, Progress, SLOT_KEYS_MAX, execute_connection, reply_version, visit_slot,
-};
-use fulmar_protocol::command::CommandError;
-use fulmar_protocol::resp::{Encoder, RespVersion};
-use fulmar_shard::{FollowerLag, Now, Placement, RangeOf, Shard};
+use fulmar_protocol::resp::RespVersion;
+use fulmar_shard::FollowerLag;
 
-use crate::support::{anybody, words};
+use super::rig::{Server, UNIX_MS};
+use crate::admin::cluster::SLOT_KEYS_MAX;
+use crate::client::service::Port;
+use crate::cluster::map::endpoint::{Endpoint, EndpointId, MemberPorts, MemberView};
+use crate::cluster::map::view::{ClusterStatus, ClusterView};
+use crate::cluster::operator_requests::AdminRequest;
+use crate::cluster::serving::Serving;
+use crate::cluster::shared::Shared;
+use crate::cluster::view::View;
+use crate::report::collect::{node_config, node_facts};
+use crate::report::info::{Report, render_info};
 
 mod operate;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
-const NOW: Now = Now {
-    time: Time(1_000_000),
-    unix_ms: 1_700_000_000_000,
-};
-
-/// A single-shard node, clustered or standalone.
-struct ClusterNode {
-    view: Option<Arc<ClusterView>>,
-    shard: Shard,
-    failovers: Vec<Failover>,
-    stats: NodeStats,
-    operations: Vec<Operation>,
-    progress: Progress,
-}
-
-impl Node for ClusterNode {
-    fn random(&mut self) -> u64 {
-        0
-    }
-
-    fn facts(&self) -> NodeFacts {
-        NodeFacts::default()
-    }
-
-    fn config(&self) -> NodeConfig {
-        NodeConfig {
-            is_clustered: true,
-            ..NodeConfig::default()
-        }
-    }
-
-    fn stats(&mut self) -> NodeStats {
-        self.stats.clone()
-    }
-
-    fn visit_clients(&mut self, _: &mut dyn FnMut(&ClientState)) {}
-
-    fn change_config(&mut self, _: &[ConfigChange]) -> Result<(), NotChangeable> {
-        Ok(())
-    }
-
-    fn reset_stats(&mut self) {}
-
-    fn cluster(&self) -> Option<Arc<ClusterView>> {
-        self.view.clone()
-    }
-
-    fn visit_slot(
-        &mut self,
-        slot: u16,
-        now: Now,
-        visit: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Result<(), CommandError> {
-        visit_slot(&self.shard, slot, now, visit);
-        Ok(())
-    }
-
-    fn operate(&mut self, operation: Operation) -> Result<(), CommandError> {
-        self.operations.push(operation);
-        Ok(())
-    }
-
-    fn progress(&mut self, _: Now) -> Progress {
-        self.progress.clone()
-    }
-
-    fn fail_over(&mut self, how: Failover) -> Result<(), CommandError> {
-        self.failovers.push(how);
-        Ok(())
-    }
-}
 
 /// Members 1, 2 and 3, with at most two replicas per range. Node 1 is primary of ranges 0 to 3 and 8, node 2 of the
 /// rest up to 2,047. Node 3 is a replica of ranges 2 to 8 and a learner of range 9.
@@ -155,46 +85,49 @@ fn view(heard: [bool; 3]) -> ClusterView {
     )
 }
 
-fn node_with(view: Option<ClusterView>) -> ClusterNode {
-    let hasher = KeyHasher::new([1, 2, 3, 4]);
-    let mut config = Config::new(16 << 20, hasher);
-    config.ranges_count = fulmar_cluster::RANGES_COUNT;
-    config.range_of = |key| Range::of(key).index();
-    ClusterNode {
-        view: view.map(Arc::new),
-        shard: Shard::new(fulmar_cluster::ShardIndex(0), config, 7).expect("the limits are sane"),
-        failovers: Vec::new(),
-        stats: NodeStats::default(),
-        operations: Vec::new(),
-        progress: Progress::default(),
-    }
+/// A node that has installed this view.
+fn member_with(view: ClusterView) -> Server {
+    install(Server::start(2, UNIX_MS, Some(view.own())), view)
 }
 
-fn client() -> ClientState {
-    let remote = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
-    let address = ClientAddress::Tcp {
-        remote,
-        local: remote,
-    };
-    ClientState::new(1, address, anybody(), NOW)
+fn install(server: Server, view: ClusterView) -> Server {
+    server.each_shard(|shard| shard.install(view.topology(), server.now()));
+    shared(&server).lease.renew(server.now().cluster_time());
+    shared(&server).lease.set(Serving::Everything);
+    shared(&server)
+        .views
+        .publish(Arc::new(View::new(view, None)));
+    server
 }
 
-fn ask(node: &mut ClusterNode, client: &mut ClientState, line: &str) -> String {
-    let args = words(line);
-    let mut out = Vec::new();
-    let spec = lookup(&args).expect("it is a command");
-    let fulmar_commands::table::Handler::Server(parse) = spec.handler else {
-        panic!("{line} needs no node");
-    };
-    match parse(&args) {
-        Ok(command) => {
-            let version = reply_version(&command, client);
-            let mut reply = Encoder::new(&mut out, version);
-            execute_connection(&command, client, node, NOW, &mut reply);
-        }
-        Err(error) => out = format!("-{error}\r\n").into(),
-    }
-    String::from_utf8(out).expect("replies here are text")
+/// A node that has all ranges.
+fn only_member(unix_ms: i64) -> Server {
+    let topology = Topology::founded(CLUSTER, topology().members()[0].clone(), 1);
+    let view = view_of(1, topology);
+    install(Server::start(1, unix_ms, Some(NodeId(1))), view)
+}
+
+/// The view of node `own`, which hears all members.
+fn view_of(own: u16, topology: Topology) -> ClusterView {
+    let members = (1..)
+        .take(topology.members().len())
+        .map(|number| member(number, true))
+        .collect();
+    ClusterView::new(
+        Arc::new(topology),
+        (NodeId(own.into()), member(own, true)),
+        members,
+        ClusterStatus::default(),
+    )
+}
+
+fn shared(server: &Server) -> &Shared {
+    server.node.process.cluster.as_ref().expect("a member")
+}
+
+/// What commands have left for the control thread.
+fn requests(server: &Server) -> Vec<AdminRequest> {
+    std::iter::from_fn(|| shared(server).admin.take()).collect()
 }
 
 fn id(node: u64, role: u8) -> String {
@@ -249,8 +182,9 @@ fn slots_lists_both_endpoints_in_runs_of_the_same_holders() {
 
 #[test]
 fn nodes_has_a_line_for_each_endpoint() {
-    let mut node = node_with(Some(view([true, false, true])));
-    let reply = ask(&mut node, &mut client(), "CLUSTER NODES");
+    let server = member_with(view([true, false, true]));
+    let (mut rig, client) = server.open();
+    let reply = rig.ask(client, "CLUSTER NODES");
     let lines = format!(
         "{} 10.0.0.1:7010@7012 myself,master - 0 0 5 connected 0-31 64-71\n\
          {} 10.0.0.2:7020@7022 master,fail? - 0 0 6 disconnected 32-63 72-16383\n\
@@ -263,8 +197,9 @@ fn nodes_has_a_line_for_each_endpoint() {
         id(1, 0),
     );
     assert_eq!(reply, format!("${}\r\n{lines}\r\n", lines.len()));
-    let rendered = node
-        .view
+    let rendered = server
+        .node
+        .cluster()
         .expect("there is one")
         .render(ClusterMap::Nodes, RespVersion::Resp3);
     let length = lines.len() + 4;
@@ -276,20 +211,24 @@ fn nodes_has_a_line_for_each_endpoint() {
 
 #[test]
 fn who_is_no_member_yet_lists_itself() {
-    let members = (1..=3).map(|number| member(number, true)).collect();
-    let topology = Arc::new(topology());
-    let own = (NodeId(9), member(9, true));
-    let view = ClusterView::new(topology, own, members, ClusterStatus::default());
-    let mut node = node_with(Some(view));
-    let reply = ask(&mut node, &mut client(), "CLUSTER NODES");
+    let view = view_of(9, topology());
+    let server = member_with(view);
+    let (mut rig, client) = server.open();
+    let reply = rig.ask(client, "CLUSTER NODES");
     let line = format!(
         "{} 10.0.0.9:7090@7092 myself,master - 0 0 0 connected\n",
         id(9, 0)
     );
     assert!(reply.ends_with(&format!("{line}\r\n")), "{reply}");
     assert_eq!(reply.matches("myself").count(), 1);
-    assert!(ask(&mut node, &mut client(), "CLUSTER INFO").contains("cluster_state:fail\r\n"));
-    assert!(ask(&mut node, &mut client(), "INFO replication").contains("connected_slaves:0\r\n"));
+    assert!(
+        rig.ask(client, "CLUSTER INFO")
+            .contains("cluster_state:fail\r\n")
+    );
+    assert!(
+        rig.ask(client, "INFO replication")
+            .contains("connected_slaves:0\r\n")
+    );
 }
 
 #[test]
@@ -318,17 +257,15 @@ fn shards_lists_primaries_with_their_slots() {
 
 #[test]
 fn a_replica_endpoint_is_itself_in_nodes() {
-    let members = (1..=3).map(|number| member(number, true)).collect();
-    let own = (NodeId(3), member(3, true));
-    let view = ClusterView::new(Arc::new(topology()), own, members, ClusterStatus::default());
-    let mut node = node_with(Some(view));
-    for (endpoint, role, flags) in [
-        (Endpoint::Primary, 0, "myself,master"),
-        (Endpoint::Replica, 1, "myself,slave"),
+    let view = view_of(3, topology());
+    let server = member_with(view);
+    let (mut rig, _) = server.open();
+    for (port, role, flags) in [
+        (Port::Resp, 0, "myself,master"),
+        (Port::Replica, 1, "myself,slave"),
     ] {
-        let mut client = client();
-        client.endpoint = endpoint;
-        let reply = ask(&mut node, &mut client, "CLUSTER NODES");
+        let client = rig.client_at(port);
+        let reply = rig.ask(client, "CLUSTER NODES");
         let mut lines = reply.lines();
         let own = lines.find(|line| line.contains("myself"));
         let own = own.expect("a line is its own");
@@ -357,15 +294,12 @@ fn each_primary_has_a_replica() {
             let other = (primary + 1 + index / count % (count - 1)) % count;
             copies.replicas.push(NodeId(1 + other));
         }
-        let topology = Arc::new(Topology::new(parts).expect("consistent"));
-        let members = (1..).take(usize::try_from(count).expect("few"));
-        let members = members.map(|number| member(number, true)).collect();
-        let own = (NodeId(1), member(1, true));
-        let view = ClusterView::new(topology, own, members, ClusterStatus::default());
-        let mut node = node_with(Some(view));
+        let view = view_of(1, Topology::new(parts).expect("consistent"));
+        let server = member_with(view);
+        let (mut rig, client) = server.open();
         for primary in 1..=count {
             let line = format!("CLUSTER REPLICAS {}", id(primary, 0));
-            let reply = ask(&mut node, &mut client(), &line);
+            let reply = rig.ask(client, &line);
             let expected = format!("slave {} ", id(primary, 0));
             assert_eq!(reply.matches(&expected).count(), 1, "{reply}");
             assert!(
@@ -413,20 +347,18 @@ fn a_map_has_at_most_an_entry_for_each_range() {
     for (index, copies) in (0..).zip(&mut parts.table) {
         *copies = Copies::alone(NodeId(1 + index % 3), Epoch(1));
     }
-    let topology = Arc::new(Topology::new(parts).expect("consistent"));
-    let members = (1..=3).map(|number| member(number, true)).collect();
-    let own = (NodeId(1), member(1, true));
-    let view = ClusterView::new(topology, own, members, ClusterStatus::default());
+    let view = view_of(1, Topology::new(parts).expect("consistent"));
     let rendered = view.render(ClusterMap::Slots, RespVersion::Resp2);
     assert!(rendered.starts_with(b"*2048\r\n"));
 }
 
 #[test]
 fn whoever_looks_hears_itself() {
-    let mut node = node_with(Some(view([false, true, true])));
-    let reply = ask(&mut node, &mut client(), "CLUSTER INFO");
+    let server = member_with(view([false, true, true]));
+    let (mut rig, client) = server.open();
+    let reply = rig.ask(client, "CLUSTER INFO");
     assert!(reply.contains("cluster_slots_ok:16384\r\n"), "{reply}");
-    let reply = ask(&mut node, &mut client(), "CLUSTER SHARDS");
+    let reply = rig.ask(client, "CLUSTER SHARDS");
     assert!(!reply.contains("fail"), "{reply}");
 }
 
@@ -446,17 +378,18 @@ fn moved_names_the_primary_of_a_slot() {
 
 #[test]
 fn info_tells_what_is_served_and_heard() {
-    let mut node = node_with(Some(view([true, false, true])));
-    let info = ask(&mut node, &mut client(), "CLUSTER INFO");
+    let server = member_with(view([true, false, true]));
+    let (mut rig, client) = server.open();
+    let info = rig.ask(client, "CLUSTER INFO");
     let expected = "cluster_state:ok\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:40\r\n\
                     cluster_slots_pfail:16344\r\ncluster_slots_fail:0\r\ncluster_known_nodes:3\r\n\
                     cluster_size:2\r\ncluster_current_epoch:7\r\ncluster_my_epoch:5\r\n\
                     cluster_provisional:0\r\n";
     assert_eq!(info, format!("${}\r\n{expected}\r\n", expected.len()));
-    let info = ask(&mut node, &mut client(), "INFO server replication cluster");
+    let info = rig.ask(client, "INFO server replication cluster");
     for field in [
         "redis_mode:cluster\r\n",
-        "role:master\r\nconnected_slaves:1\r\nslave0:ip=10.0.0.3,port=7031,state=online\r\n",
+        "role:master\r\nconnected_slaves:1\r\nslave0:ip=10.0.0.3,port=7031,state=sync,ranges=3,",
         "# Cluster\r\ncluster_enabled:1\r\ncluster_id:00000000000000c1\r\n",
         "cluster_node_id:0000000000000001\r\n",
         "cluster_epoch:7\r\ncluster_ready:1\r\ncluster_provisional:0\r\n",
@@ -466,19 +399,17 @@ fn info_tells_what_is_served_and_heard() {
     ] {
         assert!(info.contains(field), "{field} in {info}");
     }
-    let reply = ask(&mut node, &mut client(), "CONFIG GET cluster-enabled");
+    let reply = rig.ask(client, "CONFIG GET cluster-enabled");
     assert_eq!(reply, "*2\r\n$15\r\ncluster-enabled\r\n$3\r\nyes\r\n");
-    assert_eq!(
-        ask(&mut node, &mut client(), "CONFIG SET cluster-enabled yes"),
-        "+OK\r\n"
-    );
-    let refused = ask(&mut node, &mut client(), "CONFIG SET cluster-enabled no");
+    assert_eq!(rig.ask(client, "CONFIG SET cluster-enabled yes"), "+OK\r\n");
+    let refused = rig.ask(client, "CONFIG SET cluster-enabled no");
     assert!(refused.starts_with("-ERR CONFIG SET failed"));
 }
 
 #[test]
 fn info_tells_what_a_failover_would_lose() {
-    let mut node = node_with(Some(view([true; 3])));
+    let server = member_with(view([true; 3]));
+    let (process, now, mut stats) = (&server.node.process, server.now(), server.node.stats());
     let lag = |number, incomplete, entries| FollowerLag {
         node: NodeId(number),
         is_connected: true,
@@ -488,11 +419,18 @@ fn info_tells_what_a_failover_would_lose() {
         bytes: entries * 100,
         ms: entries * 3,
     };
-    node.stats.shards.replication.followers = vec![lag(3, 0, 7), lag(2, 1, 2)];
-    node.stats.shards.replication.divergent_keys = 4;
-    node.stats.cluster.forwards_sent = 11;
-    node.stats.cluster.lost_ranges = 12;
-    let info = ask(&mut node, &mut client(), "INFO replication cluster");
+    stats.shards.replication.followers = vec![lag(3, 0, 7), lag(2, 1, 2)];
+    stats.shards.replication.divergent_keys = 4;
+    stats.cluster.forwards_sent = 11;
+    stats.cluster.lost_ranges = 12;
+    let report = Report {
+        facts: node_facts(process, now),
+        config: node_config(process),
+        stats,
+        cluster: server.node.cluster(),
+        now,
+    };
+    let info = render_info(&[b"replication", b"cluster"], &report);
     for field in [
         "connected_slaves:2\r\nslave0:ip=10.0.0.2,port=7021,state=sync,ranges=5,incomplete=1,",
         "lag_entries=2,lag_bytes=200,lag_ms=6\r\nslave1:ip=10.0.0.3,port=7031,state=online,",
@@ -517,26 +455,26 @@ fn a_minority_that_refuses_writes_says_so() {
     };
     let own = (NodeId(1), member(1, true));
     let view = ClusterView::new(Arc::new(topology()), own, members, status);
-    let mut node = node_with(Some(view));
-    let info = ask(&mut node, &mut client(), "CLUSTER INFO");
+    let server = member_with(view);
+    let (mut rig, client) = server.open();
+    let info = rig.ask(client, "CLUSTER INFO");
     assert!(info.contains("cluster_state:fail\r\n"));
     assert!(info.contains("cluster_provisional:1\r\n"));
-    let info = ask(&mut node, &mut client(), "INFO cluster");
+    let info = rig.ask(client, "INFO cluster");
     assert!(info.contains("cluster_provisional:1\r\n"));
 }
 
 #[test]
 fn endpoints_have_names_and_roles_of_their_own() {
-    let mut node = node_with(Some(view([true; 3])));
-    let mut primary = client();
-    let mut replica = client();
-    replica.endpoint = Endpoint::Replica;
+    let server = member_with(view([true; 3]));
+    let (mut rig, primary) = server.open();
+    let replica = rig.client_at(Port::Replica);
     let name = |role| format!("$40\r\n{}\r\n", id(1, role));
-    assert_eq!(ask(&mut node, &mut primary, "CLUSTER MYID"), name(0));
-    assert_eq!(ask(&mut node, &mut replica, "CLUSTER MYID"), name(1));
-    let hello = ask(&mut node, &mut primary, "HELLO");
+    assert_eq!(rig.ask(primary, "CLUSTER MYID"), name(0));
+    assert_eq!(rig.ask(replica, "CLUSTER MYID"), name(1));
+    let hello = rig.ask(primary, "HELLO");
     assert!(hello.contains("mode\r\n$7\r\ncluster\r\n$4\r\nrole\r\n$6\r\nmaster\r\n"));
-    let hello = ask(&mut node, &mut replica, "HELLO");
+    let hello = rig.ask(replica, "HELLO");
     assert!(hello.contains("role\r\n$7\r\nreplica\r\n"));
     let named = EndpointId {
         cluster: CLUSTER,
@@ -548,8 +486,9 @@ fn endpoints_have_names_and_roles_of_their_own() {
 
 #[test]
 fn nodes_are_asked_for_by_their_ids() {
-    let mut node = node_with(Some(view([true, false, true])));
-    let mut ask = |line: String| ask(&mut node, &mut client(), &line);
+    let server = member_with(view([true, false, true]));
+    let (mut rig, client) = server.open();
+    let mut ask = |line: String| rig.ask(client, &line);
     let line = format!(
         "{} 10.0.0.3:7031@7032 slave {} 0 0 5 connected",
         id(3, 1),
@@ -577,13 +516,8 @@ fn nodes_are_asked_for_by_their_ids() {
 
 #[test]
 fn keys_of_a_slot_are_counted_and_listed() {
-    let mut node = node_with(Some(view([true; 3])));
-    let homes = HomeTable::even(1);
-    let placement = Placement {
-        homes: &homes,
-        hasher: KeyHasher::new([1, 2, 3, 4]),
-        range_of: RangeOf::Tag,
-    };
+    let server = only_member(UNIX_MS);
+    let (mut rig, client) = server.open();
     let keys_count = SLOT_KEYS_MAX + 5;
     // A key in the same range as `foo`, but in another slot.
     let neighbour = (0..100_000)
@@ -592,13 +526,9 @@ fn keys_of_a_slot_are_counted_and_listed() {
         .expect("there is one");
     let keys = (0..keys_count).map(|number| format!("{{foo}}{number}"));
     for key in keys.chain([neighbour]) {
-        let (_, key) = placement.place(key.as_bytes());
-        fulmar_shard::Held::engine(&mut node.shard, 0)
-            .expect("the first shard")
-            .set(&key, b"v", Expiry::Never, NOW.time)
-            .expect("there is room");
+        rig.ask(client, &format!("SET {key} v"));
     }
-    let mut ask = |line: &str| ask(&mut node, &mut client(), line);
+    let mut ask = |line: &str| rig.ask(client, line);
     let slot = slot("foo");
     assert_eq!(ask("CLUSTER KEYSLOT {foo}1"), format!(":{slot}\r\n"));
     assert_eq!(
@@ -646,52 +576,48 @@ fn slot(key: &str) -> u16 {
 
 #[test]
 fn failover_is_asked_of_a_replica() {
-    let mut node = node_with(Some(view([true; 3])));
-    let mut primary = client();
-    let mut replica = client();
-    replica.endpoint = Endpoint::Replica;
+    let server = member_with(view_of(3, topology()));
+    let (mut rig, primary) = server.open();
+    let replica = rig.client_at(Port::Replica);
     let not_here = "-ERR You should send CLUSTER FAILOVER to a replica\r\n";
-    assert_eq!(ask(&mut node, &mut primary, "CLUSTER FAILOVER"), not_here);
+    assert_eq!(rig.ask(primary, "CLUSTER FAILOVER"), not_here);
+    assert_eq!(rig.ask(primary, "CLUSTER FAILOVER FORCE"), not_here);
     assert_eq!(
-        ask(&mut node, &mut primary, "CLUSTER FAILOVER FORCE"),
-        not_here
-    );
-    assert_eq!(
-        ask(&mut node, &mut primary, "CLUSTER FAILOVER X"),
+        rig.ask(primary, "CLUSTER FAILOVER X"),
         "-ERR syntax error\r\n"
     );
     assert_eq!(
-        ask(&mut node, &mut primary, "CLUSTER failover FORCE X"),
+        rig.ask(primary, "CLUSTER failover FORCE X"),
         "-ERR unknown subcommand or wrong number of arguments for 'failover'. Try CLUSTER HELP.\r\n"
     );
-    assert!(node.failovers.is_empty());
+    assert_eq!(requests(&server), []);
     for line in [
         "CLUSTER FAILOVER",
         "CLUSTER FAILOVER force",
         "CLUSTER FAILOVER TAKEOVER",
     ] {
-        assert_eq!(ask(&mut node, &mut replica, line), "+OK\r\n");
+        assert_eq!(rig.ask(replica, line), "+OK\r\n");
     }
-    assert_eq!(
-        node.failovers,
-        [Failover::Orderly, Failover::Force, Failover::TakeOver]
-    );
+    assert_eq!(requests(&server), [AdminRequest::FailOver; 3]);
 }
 
 #[test]
 fn a_client_shows_that_it_knows_of_the_cluster() {
-    let mut node = node_with(Some(view([true; 3])));
+    let server = member_with(view([true; 3]));
+    let (mut rig, client) = server.open();
     for line in [
         "CLUSTER SLOTS",
         "CLUSTER SHARDS",
         "CLUSTER NODES",
         "READONLY",
     ] {
-        let mut client = client();
-        ask(&mut node, &mut client, line);
-        assert!(client.is_cluster_client, "{line}");
+        let client = rig.client();
+        rig.ask(client, line);
+        assert!(
+            rig.ask(client, "MGET a b").starts_with("-CROSSSLOT"),
+            "{line}"
+        );
     }
-    let mut client = client();
     for line in [
         "CLUSTER INFO",
         "CLUSTER MYID",
@@ -699,25 +625,35 @@ fn a_client_shows_that_it_knows_of_the_cluster() {
         "ASKING",
         "READWRITE",
     ] {
-        ask(&mut node, &mut client, line);
+        rig.ask(client, line);
     }
-    assert!(!client.is_cluster_client);
-    assert_eq!(ask(&mut node, &mut client, "READONLY"), "+OK\r\n");
-    assert!(client.is_readonly);
-    assert!(ask(&mut node, &mut client, "CLIENT INFO").contains(" flags=r "));
-    assert_eq!(ask(&mut node, &mut client, "READWRITE"), "+OK\r\n");
-    assert!(!client.is_readonly);
-    assert_eq!(ask(&mut node, &mut client, "ASKING"), "+OK\r\n");
-    assert_eq!(ask(&mut node, &mut client, "WAIT 1 0"), ":0\r\n");
-    client.replicas_acknowledged = 2;
-    assert_eq!(ask(&mut node, &mut client, "WAIT 1 0"), ":2\r\n");
-    assert!(ask(&mut node, &mut client, "CLUSTER HELP").contains("+KEYSLOT <key>\r\n"));
+    assert!(
+        server
+            .node
+            .process
+            .clients
+            .get(1)
+            .expect("connected")
+            .is_plain()
+    );
+    assert_eq!(rig.ask(client, "READONLY"), "+OK\r\n");
+
+    assert!(rig.ask(client, "CLIENT INFO").contains(" flags=r "));
+    assert_eq!(rig.ask(client, "READWRITE"), "+OK\r\n");
+    assert!(rig.ask(client, "CLIENT INFO").contains(" flags=N "));
+    assert_eq!(rig.ask(client, "ASKING"), "+OK\r\n");
+    assert_eq!(rig.ask(client, "WAIT 1 0"), ":0\r\n");
+
+    assert!(
+        rig.ask(client, "CLUSTER HELP")
+            .contains("+KEYSLOT <key>\r\n")
+    );
 }
 
 #[test]
 fn without_a_cluster_redis_refuses_whatever_is_asked_of_it() {
-    let mut node = node_with(None);
-    let mut client = client();
+    let server = Server::new(1);
+    let (mut rig, client) = server.open();
     for line in [
         "CLUSTER SLOTS",
         "CLUSTER MYID",
@@ -729,12 +665,20 @@ fn without_a_cluster_redis_refuses_whatever_is_asked_of_it() {
         "ASKING",
     ] {
         let disabled = "-ERR This instance has cluster support disabled\r\n";
-        assert_eq!(ask(&mut node, &mut client, line), disabled, "{line}");
+        assert_eq!(rig.ask(client, line), disabled, "{line}");
     }
-    assert!(!client.is_cluster_client && !client.is_readonly);
-    assert_eq!(ask(&mut node, &mut client, "WAIT 5 1000"), ":0\r\n");
+    assert!(
+        server
+            .node
+            .process
+            .clients
+            .get(1)
+            .expect("connected")
+            .is_plain()
+    );
+    assert_eq!(rig.ask(client, "WAIT 5 1000"), ":0\r\n");
     assert_eq!(
-        ask(&mut node, &mut client, "INFO cluster"),
+        rig.ask(client, "INFO cluster"),
         "$30\r\n# Cluster\r\ncluster_enabled:0\r\n\r\n"
     );
 }

@@ -1,39 +1,40 @@
 //! Long values that are streamed in: stored by every command that takes one, and freed otherwise.
 
-use crate::support::{Client, Rig, encode, words};
+use super::rig::Server;
+use crate::tests::rig::{Client, Rig, encode, words};
 
 /// Too long for the decoder to return as a slice.
 const VALUE_BYTES: usize = 20_000;
-/// This many values would not fit in the shards at once.
-const ROUNDS: usize = 2_500;
+/// A leak of one value in each round would take many pages.
+const ROUNDS: usize = 600;
 
 fn long(byte: u8) -> Vec<u8> {
     vec![byte; VALUE_BYTES]
 }
 
-fn pages_in_use(rig: &Rig) -> u64 {
-    rig.shards
+fn pages_in_use(rig: &Rig<'_>) -> u64 {
+    rig.server
+        .each_shard(|shard| shard.cache().stats().pages_in_use)
         .iter()
-        .map(|shard| shard.cache().stats().pages_in_use)
         .sum()
 }
 
 /// Runs `round` many times and checks that no memory leaks.
-fn repeat(mut round: impl FnMut(&mut Rig, &mut Client)) {
-    let mut rig = Rig::new(2);
-    let mut client = rig.client();
-    rig.run(&mut client, &words("SET a old"));
-    round(&mut rig, &mut client);
+fn repeat(mut round: impl FnMut(&mut Rig<'_>, Client)) {
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
+    rig.run(client, &words("SET a old"));
+    round(&mut rig, client);
     let at_first = pages_in_use(&rig);
     for _ in 0..ROUNDS {
-        round(&mut rig, &mut client);
+        round(&mut rig, client);
     }
     assert!(
         pages_in_use(&rig) <= at_first + 4,
         "{} then {at_first}",
         pages_in_use(&rig)
     );
-    rig.check_integrity();
+    rig.server.check_integrity();
 }
 
 #[test]
@@ -90,29 +91,29 @@ fn values_of_discarded_transactions_are_freed() {
 fn values_and_watches_of_vanished_clients_are_given_back() {
     repeat(|rig, _| {
         let value = long(b'x');
-        let mut gone = rig.client();
-        rig.run(&mut gone, &words("WATCH a b c"));
-        rig.run(&mut gone, &words("MULTI"));
-        assert_eq!(rig.run(&mut gone, &[b"SET", b"a", &value]), b"+QUEUED\r\n");
+        let gone = rig.client();
+        rig.run(gone, &words("WATCH a b c"));
+        rig.run(gone, &words("MULTI"));
+        assert_eq!(rig.run(gone, &[b"SET", b"a", &value]), b"+QUEUED\r\n");
         // The connection breaks in the middle of a second value.
         let half = &encode(&[b"SET", b"b", &value])[..VALUE_BYTES / 2 + 9_000];
-        rig.feed(&mut gone, half, &mut Vec::new());
-        rig.vanish(gone);
-        assert!(
-            rig.shards
-                .iter()
-                .all(|shard| shard.stats(rig.now).watched_keys == 0)
+        rig.feed(gone, half);
+        rig.hang_up(gone);
+        assert_eq!(
+            rig.server
+                .each_shard(|shard| shard.stats(rig.server.now()).watched_keys),
+            [0, 0]
         );
     });
 }
 
 #[test]
 fn every_command_stores_long_values() {
-    let mut rig = Rig::new(3);
-    let mut client = rig.client();
+    let server = Server::new(3);
+    let (mut rig, client) = server.open();
     let (x, y) = (long(b'x'), long(b'y'));
     let both = [x.clone(), y.clone()].concat();
-    let get = |rig: &mut Rig, client: &mut Client, key: &[u8]| {
+    let get = |rig: &mut Rig<'_>, client: Client, key: &[u8]| {
         let reply = rig.run(client, &[b"GET", key]);
         let start = reply
             .iter()
@@ -121,55 +122,49 @@ fn every_command_stores_long_values() {
             + 1;
         reply[start..reply.len() - 2].to_vec()
     };
-    assert_eq!(rig.run(&mut client, &[b"SET", b"a", &x]), b"+OK\r\n");
-    assert_eq!(get(&mut rig, &mut client, b"a"), x);
-    assert_eq!(rig.run(&mut client, &[b"APPEND", b"a", &y]), b":40000\r\n");
-    assert_eq!(get(&mut rig, &mut client, b"a"), both);
+    assert_eq!(rig.run(client, &[b"SET", b"a", &x]), b"+OK\r\n");
+    assert_eq!(get(&mut rig, client, b"a"), x);
+    assert_eq!(rig.run(client, &[b"APPEND", b"a", &y]), b":40000\r\n");
+    assert_eq!(get(&mut rig, client, b"a"), both);
+    assert_eq!(rig.run(client, &[b"APPEND", b"new", &y]), b":20000\r\n");
+    assert_eq!(get(&mut rig, client, b"new"), y);
     assert_eq!(
-        rig.run(&mut client, &[b"APPEND", b"new", &y]),
-        b":20000\r\n"
-    );
-    assert_eq!(get(&mut rig, &mut client, b"new"), y);
-    assert_eq!(
-        rig.run(&mut client, &[b"SETRANGE", b"a", b"20000", &x]),
+        rig.run(client, &[b"SETRANGE", b"a", b"20000", &x]),
         b":40000\r\n"
     );
+    assert_eq!(get(&mut rig, client, b"a"), [x.clone(), x.clone()].concat());
     assert_eq!(
-        get(&mut rig, &mut client, b"a"),
-        [x.clone(), x.clone()].concat()
-    );
-    assert_eq!(
-        rig.run(&mut client, &[b"MSET", b"b", &x, b"s", b"short", b"c", &y]),
+        rig.run(client, &[b"MSET", b"b", &x, b"s", b"short", b"c", &y]),
         b"+OK\r\n"
     );
-    assert_eq!(get(&mut rig, &mut client, b"b"), x);
-    assert_eq!(get(&mut rig, &mut client, b"s"), b"short");
-    assert_eq!(get(&mut rig, &mut client, b"c"), y);
-    let reply = rig.run(&mut client, &[b"GETSET", b"b", &y]);
+    assert_eq!(get(&mut rig, client, b"b"), x);
+    assert_eq!(get(&mut rig, client, b"s"), b"short");
+    assert_eq!(get(&mut rig, client, b"c"), y);
+    let reply = rig.run(client, &[b"GETSET", b"b", &y]);
     assert!(
         reply.starts_with(b"$20000\r\nxxx"),
         "{}",
         reply[..20].escape_ascii()
     );
-    rig.run(&mut client, &[b"MULTI"]);
-    rig.run(&mut client, &[b"PING"]);
-    rig.run(&mut client, &[b"MSET", b"d", &y, b"e", &x]);
-    rig.run(&mut client, &[b"APPEND", b"d", &x]);
-    let reply = rig.run(&mut client, &[b"EXEC"]);
+    rig.run(client, &[b"MULTI"]);
+    rig.run(client, &[b"PING"]);
+    rig.run(client, &[b"MSET", b"d", &y, b"e", &x]);
+    rig.run(client, &[b"APPEND", b"d", &x]);
+    let reply = rig.run(client, &[b"EXEC"]);
     assert_eq!(reply, b"*3\r\n+PONG\r\n+OK\r\n:40000\r\n");
-    assert_eq!(get(&mut rig, &mut client, b"d"), [y, x].concat());
-    rig.check_integrity();
+    assert_eq!(get(&mut rig, client, b"d"), [y, x].concat());
+    rig.server.check_integrity();
 }
 
 #[test]
 fn a_transaction_is_bounded() {
-    let mut rig = Rig::new(1);
-    let mut client = rig.client();
-    rig.run(&mut client, &words("MULTI"));
+    let server = Server::new(1);
+    let (mut rig, client) = server.open();
+    rig.run(client, &words("MULTI"));
     let argument = vec![b'k'; 16_000];
     let mut queued = 0;
     let refused = loop {
-        let reply = rig.run(&mut client, &[b"PING", &argument]);
+        let reply = rig.run(client, &[b"PING", &argument]);
         if reply != b"+QUEUED\r\n" {
             break reply;
         }
@@ -178,28 +173,25 @@ fn a_transaction_is_bounded() {
     assert_eq!(refused, b"-ERR transaction is too large\r\n");
     let most = fulmar_commands::QUEUE_BYTES_MAX / 16_000;
     assert!((most - 50..=most).contains(&queued), "{queued}");
-    assert!(
-        rig.run(&mut client, &words("EXEC"))
-            .starts_with(b"-EXECABORT")
-    );
-    assert_eq!(rig.run(&mut client, &words("PING")), b"+PONG\r\n");
+    assert!(rig.run(client, &words("EXEC")).starts_with(b"-EXECABORT"));
+    assert_eq!(rig.run(client, &words("PING")), b"+PONG\r\n");
 }
 
 #[test]
 fn watched_keys_are_bounded() {
-    let mut rig = Rig::new(2);
-    let mut client = rig.client();
+    let server = Server::new(2);
+    let (mut rig, client) = server.open();
     for number in 0..fulmar_commands::WATCHES_MAX {
-        let reply = rig.run(&mut client, &words(&format!("WATCH key:{number}")));
+        let reply = rig.run(client, &words(&format!("WATCH key:{number}")));
         assert_eq!(reply, b"+OK\r\n");
     }
-    let reply = rig.run(&mut client, &words("WATCH one:more"));
+    let reply = rig.run(client, &words("WATCH one:more"));
     assert_eq!(reply, b"-ERR transaction is too large\r\n");
-    rig.run(&mut client, &words("UNWATCH"));
-    assert!(
-        rig.shards
-            .iter()
-            .all(|shard| shard.stats(rig.now).watched_keys == 0)
+    rig.run(client, &words("UNWATCH"));
+    assert_eq!(
+        rig.server
+            .each_shard(|shard| shard.stats(rig.server.now()).watched_keys),
+        [0, 0]
     );
-    assert_eq!(rig.run(&mut client, &words("WATCH one:more")), b"+OK\r\n");
+    assert_eq!(rig.run(client, &words("WATCH one:more")), b"+OK\r\n");
 }

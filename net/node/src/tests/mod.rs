@@ -1,0 +1,9 @@
+//! Commands on a whole node, from bytes to bytes. The simulator tests many nodes together.
+
+mod cluster;
+mod host;
+mod model;
+mod redis;
+mod rig;
+mod session;
+mod staged;
