@@ -8,7 +8,7 @@ use fulmar_commands::table::{CommandSpec, lookup};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::Now;
 
-use crate::client::state::{ClientState, refusal, refusal_of};
+use crate::client::state::{ClientState, Login, refusal, refusal_of};
 use crate::process::Process;
 use crate::users::acl_log::{Reason, Refusal};
 
@@ -30,7 +30,7 @@ pub(super) fn authenticate(
         return Err(CommandError::WrongPassword);
     };
     client.user = Arc::clone(user);
-    (client.is_authenticated, client.has_proven) = (true, true);
+    client.login = Login::Proven;
     Ok(())
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn authenticate_by_certificate(
     match process.access.users().get(name).filter(|user| user.is_on()) {
         Some(user) => {
             client.user = Arc::clone(user);
-            (client.is_authenticated, client.has_proven) = (true, true);
+            client.login = Login::Proven;
             true
         }
         None => {
@@ -60,7 +60,7 @@ pub(crate) fn authenticate_by_certificate(
 /// Makes a client the default user again, as a new connection is.
 pub(super) fn forget_user(client: &mut ClientState, process: &Process) {
     let user = Arc::clone(process.access.users().default_user());
-    (client.is_authenticated, client.has_proven) = (user.is_open(), false);
+    client.login = Login::of_new_client(&user);
     client.user = user;
 }
 

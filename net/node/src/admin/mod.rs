@@ -112,7 +112,7 @@ fn answer(
             if let Some((user, password)) = auth {
                 acl::authenticate(("HELLO", Some(user), password), client, node.process(), now)?;
             }
-            if !client.is_authenticated {
+            if !client.is_authenticated() {
                 return Err(CommandError::HelloNeedsAuth);
             }
             client.apply_hello(version, name);
@@ -125,7 +125,7 @@ fn answer(
         // The caller ends the client's transaction.
         ConnectionCommand::Reset => {
             node.end_subscriptions(client);
-            let tracked = client.tracking.is_on;
+            let tracked = client.tracking.is_on();
             client.reset();
             node.set_monitor(client);
             if tracked {

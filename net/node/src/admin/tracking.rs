@@ -8,6 +8,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use super::NodeHandle;
 use crate::client::state::ClientState;
 use crate::client::tracking::Tracking;
+use crate::client::tracking::TrackingMode::{self, Broadcast, OptIn, OptOut};
 
 /// The most bytes for the prefixes of one client, each of which counts 64 bytes more.
 const PREFIX_BYTES_MAX: usize = 64 * 1024;
@@ -19,15 +20,19 @@ pub(super) fn set(
     client: &mut ClientState,
     node: &mut NodeHandle<'_, '_>,
 ) -> Result<(), CommandError> {
-    let (mut wanted, prefixes) = read_options(options, node)?;
+    let Options {
+        mut wanted,
+        modes,
+        prefixes,
+    } = read_options(options, node)?;
     if mode.eq_ignore_ascii_case(b"off") {
         wanted = Tracking::default();
     } else if mode.eq_ignore_ascii_case(b"on") {
         let current = &client.tracking;
-        check(current, &wanted, &prefixes)?;
-        wanted.is_on = true;
+        check(current, &modes, &prefixes)?;
+        wanted.mode = modes.first().copied().unwrap_or(TrackingMode::Reads);
         wanted.is_choice_given = current.is_choice_given;
-        if wanted.is_broadcast {
+        if wanted.mode == Broadcast {
             wanted.prefixes.clone_from(&current.prefixes);
             let all = if prefixes.is_empty() {
                 &[&b""[..]][..]
@@ -44,12 +49,18 @@ pub(super) fn set(
     Ok(())
 }
 
-/// Parses the options into settings and prefixes.
+/// The options of CLIENT TRACKING, which may contradict each other.
+struct Options<'a> {
+    wanted: Tracking,
+    modes: Vec<TrackingMode>,
+    prefixes: Vec<&'a [u8]>,
+}
+
 fn read_options<'a>(
     mut options: &[&'a [u8]],
     node: &mut NodeHandle<'_, '_>,
-) -> Result<(Tracking, Vec<&'a [u8]>), CommandError> {
-    let (mut wanted, mut prefixes) = (Tracking::default(), Vec::new());
+) -> Result<Options<'a>, CommandError> {
+    let (mut wanted, mut modes, mut prefixes) = (Tracking::default(), Vec::new(), Vec::new());
     while let [option, rest @ ..] = options {
         options = rest;
         let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
@@ -69,35 +80,45 @@ fn read_options<'a>(
                 prefixes.push(*prefix);
                 options = rest;
             }
-            _ if is(b"bcast") => wanted.is_broadcast = true,
-            _ if is(b"optin") => wanted.is_opt_in = true,
-            _ if is(b"optout") => wanted.is_opt_out = true,
+            _ if is(b"bcast") => modes.push(Broadcast),
+            _ if is(b"optin") => modes.push(OptIn),
+            _ if is(b"optout") => modes.push(OptOut),
             _ if is(b"noloop") => wanted.is_no_loop = true,
             _ => return Err(CommandError::Syntax),
         }
     }
-    Ok((wanted, prefixes))
+    Ok(Options {
+        wanted,
+        modes,
+        prefixes,
+    })
 }
 
 /// Checks whether the new settings are compatible with each other and with the current ones.
-fn check(current: &Tracking, wanted: &Tracking, prefixes: &[&[u8]]) -> Result<(), CommandError> {
-    let is_choosing = wanted.is_opt_in || wanted.is_opt_out;
-    if !wanted.is_broadcast && !prefixes.is_empty() {
+fn check(
+    current: &Tracking,
+    modes: &[TrackingMode],
+    prefixes: &[&[u8]],
+) -> Result<(), CommandError> {
+    let is_choosing = modes.contains(&OptIn) || modes.contains(&OptOut);
+    if !modes.contains(&Broadcast) && !prefixes.is_empty() {
         return refuse("PREFIX option requires BCAST mode to be enabled");
     }
-    if current.is_on && current.is_broadcast != wanted.is_broadcast {
+    if current.is_on() && (current.mode == Broadcast) != modes.contains(&Broadcast) {
         return refuse(
             "You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it \
              with a different mode.",
         );
     }
-    if wanted.is_broadcast && is_choosing {
+    if modes.contains(&Broadcast) && is_choosing {
         return refuse("OPTIN and OPTOUT are not compatible with BCAST");
     }
-    if wanted.is_opt_in && wanted.is_opt_out {
+    if modes.contains(&OptIn) && modes.contains(&OptOut) {
         return refuse("You can't specify both OPTIN mode and OPTOUT mode");
     }
-    if wanted.is_opt_in && current.is_opt_out || wanted.is_opt_out && current.is_opt_in {
+    if modes.contains(&OptIn) && current.mode == OptOut
+        || modes.contains(&OptOut) && current.mode == OptIn
+    {
         return refuse(
             "You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it \
              with a different mode.",
@@ -138,19 +159,19 @@ fn check_prefixes(current: &BTreeSet<Box<[u8]>>, new: &[&[u8]]) -> Result<(), Co
 /// CLIENT CACHING.
 pub(super) fn set_caching(mode: &[u8], client: &mut ClientState) -> Result<(), CommandError> {
     let tracking = &mut client.tracking;
-    if !tracking.is_on {
+    if !tracking.is_on() {
         return refuse(
             "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
         );
     }
     if mode.eq_ignore_ascii_case(b"yes") {
-        if !tracking.is_opt_in {
+        if tracking.mode != OptIn {
             return refuse(
                 "CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
             );
         }
     } else if mode.eq_ignore_ascii_case(b"no") {
-        if !tracking.is_opt_out {
+        if tracking.mode != OptOut {
             return refuse(
                 "CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
             );
@@ -165,17 +186,17 @@ pub(super) fn set_caching(mode: &[u8], client: &mut ClientState) -> Result<(), C
 /// CLIENT TRACKINGINFO.
 pub(super) fn describe(tracking: &Tracking, reply: &mut dyn ReplySink) {
     let flags = [
-        (tracking.is_on, "on"),
-        (!tracking.is_on, "off"),
-        (tracking.is_broadcast, "bcast"),
-        (tracking.is_opt_in, "optin"),
+        (tracking.is_on(), "on"),
+        (!tracking.is_on(), "off"),
+        (tracking.mode == Broadcast, "bcast"),
+        (tracking.mode == OptIn, "optin"),
         (
-            tracking.is_opt_in && tracking.is_choice_given,
+            tracking.mode == OptIn && tracking.is_choice_given,
             "caching-yes",
         ),
-        (tracking.is_opt_out, "optout"),
+        (tracking.mode == OptOut, "optout"),
         (
-            tracking.is_opt_out && tracking.is_choice_given,
+            tracking.mode == OptOut && tracking.is_choice_given,
             "caching-no",
         ),
         (tracking.is_no_loop, "noloop"),
@@ -213,7 +234,7 @@ impl NodeHandle<'_, '_> {
         let target = process.clients.get(wanted.redirect);
         process.tracking.set(&registration, wanted, target);
         // A broadcast needs shards to report their changes now. Otherwise the first read sees to that.
-        if wanted.is_broadcast {
+        if wanted.mode == Broadcast {
             self.change_shards(|shard| _ = process.tracking.listen(shard));
         }
     }

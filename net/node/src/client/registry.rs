@@ -403,10 +403,10 @@ impl Entry {
 
     /// Fills in the sizes of its buffers, and the state of its transaction.
     pub(crate) fn describe_load(&self, state: &mut ClientState) {
-        state.input_bytes = self.input_bytes.load(Ordering::Relaxed);
-        state.output_bytes = self.output_bytes.load(Ordering::Relaxed);
-        state.queued_commands = self.queued.load(Ordering::Relaxed).checked_sub(1);
-        state.watched_keys = self.watched_keys.load(Ordering::Relaxed);
+        state.activity.input_bytes = self.input_bytes.load(Ordering::Relaxed);
+        state.activity.output_bytes = self.output_bytes.load(Ordering::Relaxed);
+        state.activity.queued_commands = self.queued.load(Ordering::Relaxed).checked_sub(1);
+        state.activity.watched_keys = self.watched_keys.load(Ordering::Relaxed);
         state.tracking.is_redirect_broken = self.is_redirect_broken.load(Ordering::Relaxed);
     }
 
@@ -415,7 +415,7 @@ impl Entry {
         state.last_active = self.last_active();
         let last_command = self.last_command.load(Ordering::Relaxed);
         state.last_command = COMMANDS.get(last_command).map(|spec| spec.id);
-        state.is_blocked = self.is_blocked();
+        state.activity.is_blocked = self.is_blocked();
         self.describe_load(&mut state);
         state
     }

@@ -12,7 +12,7 @@ use fulmar_protocol::resp::RespVersion;
 use fulmar_shard::Now;
 
 use super::map_ports::FirstRelease;
-use super::tracking::Tracking;
+use super::tracking::{Tracking, TrackingMode};
 use crate::cluster::map::endpoint::Endpoint;
 use crate::host::socket::ClientAddress;
 use crate::users::acl_log::{Reason, Refusal, RefusedIn};
@@ -28,6 +28,40 @@ pub(crate) struct Subscriptions {
     pub shard_channels: usize,
     /// The memory that all of them take, in bytes.
     pub bytes: usize,
+}
+
+/// Whether a client may act as its user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Login {
+    Required,
+    /// The user had no password.
+    Unneeded,
+    /// By a password or a certificate.
+    Proven,
+}
+
+impl Login {
+    pub(crate) fn of_new_client(user: &User) -> Self {
+        if user.is_open() {
+            Self::Unneeded
+        } else {
+            Self::Required
+        }
+    }
+}
+
+/// What a client is doing. These figures are filled in only when they are shown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Activity {
+    /// A command waits for an element.
+    pub is_blocked: bool,
+    /// `None` without an open transaction.
+    pub queued_commands: Option<usize>,
+    pub watched_keys: usize,
+    /// Received, but not executed yet.
+    pub input_bytes: usize,
+    /// Replies that are not sent yet.
+    pub output_bytes: usize,
 }
 
 /// What a connection knows about its client. The connection updates the public fields.
@@ -52,16 +86,11 @@ pub(crate) struct ClientState {
     pub last_command: Option<CommandId>,
     /// Its user.
     pub user: Arc<User>,
-    /// It has authenticated itself, or need not.
-    pub is_authenticated: bool,
-    /// It has done so with a password or a certificate.
-    pub has_proven: bool,
+    pub login: Login,
     /// CLIENT REPLY.
     pub replying: Replying,
     /// It speaks TLS.
     pub is_encrypted: bool,
-    /// It waits for an element.
-    pub is_blocked: bool,
     /// CLIENT NO-EVICT ON: it is the last to be disconnected when memory is short.
     pub is_no_evict: bool,
     /// CLIENT NO-TOUCH ON: its commands don't count as uses of the keys.
@@ -86,14 +115,7 @@ pub(crate) struct ClientState {
     pub subscriptions: Subscriptions,
     /// Its settings for client-side caching.
     pub tracking: Tracking,
-    /// Commands queued in its open transaction.
-    pub queued_commands: Option<usize>,
-    /// Keys watched.
-    pub watched_keys: usize,
-    /// Bytes received but not yet executed.
-    pub input_bytes: usize,
-    /// Bytes of replies that are not yet sent.
-    pub output_bytes: usize,
+    pub activity: Activity,
 }
 
 impl ClientState {
@@ -109,12 +131,10 @@ impl ClientState {
             created: now.time,
             last_active: now.time,
             last_command: None,
-            is_authenticated: user.is_open(),
+            login: Login::of_new_client(&user),
             user,
-            has_proven: false,
             replying: Replying::On,
             is_encrypted: false,
-            is_blocked: false,
             is_no_evict: false,
             is_no_touch: false,
             endpoint: Endpoint::Primary,
@@ -127,10 +147,7 @@ impl ClientState {
             is_monitor: false,
             subscriptions: Subscriptions::default(),
             tracking: Tracking::default(),
-            queued_commands: None,
-            watched_keys: 0,
-            input_bytes: 0,
-            output_bytes: 0,
+            activity: Activity::default(),
         }
     }
 
@@ -138,6 +155,11 @@ impl ClientState {
     #[inline]
     pub(crate) fn version(&self) -> RespVersion {
         self.version
+    }
+
+    #[inline]
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.login != Login::Required
     }
 
     /// Whether it has subscriptions.
@@ -237,17 +259,21 @@ impl ClientState {
         write!(out, " db={} sub={}", self.database.0, subscribed.channels)?;
         write!(out, " psub={}", subscribed.patterns)?;
         write!(out, " ssub={} multi=", subscribed.shard_channels)?;
-        match self.queued_commands {
+        match self.activity.queued_commands {
             Some(count) => write!(out, "{count}")?,
             None => out.write_str("-1")?,
         }
         write!(
             out,
             " watch={} qbuf={} qbuf-free=0 argv-mem=0 obl=0 oll=0",
-            self.watched_keys, self.input_bytes
+            self.activity.watched_keys, self.activity.input_bytes
         )?;
-        let buffered_bytes = self.input_bytes + self.output_bytes;
-        write!(out, " omem={} tot-mem={buffered_bytes}", self.output_bytes)?;
+        let buffered_bytes = self.activity.input_bytes + self.activity.output_bytes;
+        write!(
+            out,
+            " omem={} tot-mem={buffered_bytes}",
+            self.activity.output_bytes
+        )?;
         write!(
             out,
             " cmd={}",
@@ -272,11 +298,11 @@ impl ClientState {
         let flags = [
             (self.is_monitor, 'O'),
             (self.is_subscriber(), 'P'),
-            (self.queued_commands.is_some(), 'x'),
-            (self.is_blocked, 'b'),
-            (self.tracking.is_on, 't'),
+            (self.activity.queued_commands.is_some(), 'x'),
+            (self.activity.is_blocked, 'b'),
+            (self.tracking.is_on(), 't'),
             (self.tracking.is_redirect_broken, 'R'),
-            (self.tracking.is_broadcast, 'B'),
+            (self.tracking.mode == TrackingMode::Broadcast, 'B'),
             (self.is_closing, 'c'),
             (matches!(self.address, ClientAddress::Unix(_)), 'U'),
             (self.is_readonly, 'r'),
@@ -317,7 +343,7 @@ pub(crate) fn refusal_of(
     client.describe(now, &mut line);
     Refusal {
         reason,
-        place: match client.queued_commands {
+        place: match client.activity.queued_commands {
             Some(_) => RefusedIn::Transaction,
             None => RefusedIn::TopLevel,
         },

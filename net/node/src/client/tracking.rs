@@ -2,17 +2,25 @@
 
 use std::collections::BTreeSet;
 
+/// The keys for which a client gets invalidation messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum TrackingMode {
+    #[default]
+    Off,
+    /// All keys that the client reads.
+    Reads,
+    /// Only those that it reads after CLIENT CACHING YES.
+    OptIn,
+    /// All but those that it reads after CLIENT CACHING NO.
+    OptOut,
+    /// All keys with its prefixes, whether it has read them or not.
+    Broadcast,
+}
+
 /// A client's settings for invalidation messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tracking {
-    /// It gets invalidation messages.
-    pub is_on: bool,
-    /// BCAST: for all keys with its prefixes, whether it has read them or not.
-    pub is_broadcast: bool,
-    /// OPTIN: only for keys that it reads after CLIENT CACHING YES.
-    pub is_opt_in: bool,
-    /// OPTOUT: not for keys that it reads after CLIENT CACHING NO.
-    pub is_opt_out: bool,
+    pub mode: TrackingMode,
     /// NOLOOP: not for its own writes.
     pub is_no_loop: bool,
     /// CLIENT CACHING was given for the next command.
@@ -26,20 +34,29 @@ pub(crate) struct Tracking {
 }
 
 impl Tracking {
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.mode != TrackingMode::Off
+    }
+
     /// Whether the keys that the next command reads are tracked.
     pub(crate) fn is_next_kept(&self) -> bool {
-        let is_refused = self.is_opt_in && !self.is_choice_given;
-        self.is_on && !is_refused && !(self.is_opt_out && self.is_choice_given)
+        match self.mode {
+            TrackingMode::Off => false,
+            TrackingMode::Reads | TrackingMode::Broadcast => true,
+            TrackingMode::OptIn => self.is_choice_given,
+            TrackingMode::OptOut => !self.is_choice_given,
+        }
     }
 
     /// Whether they are tracked one by one, and not by their prefixes.
     pub(crate) fn is_next_noted(&self) -> bool {
-        self.is_next_kept() && !self.is_broadcast
+        self.is_next_kept() && self.mode != TrackingMode::Broadcast
     }
 
     /// The id of the client that gets the messages; -1: none does.
     pub(crate) fn target(&self) -> i64 {
-        if self.is_on {
+        if self.is_on() {
             self.redirect.cast_signed()
         } else {
             -1

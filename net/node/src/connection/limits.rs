@@ -86,11 +86,12 @@ impl Connection {
         let unread = self.unsent_bytes().min(self.output.pushed_bytes()) + mailbox.bytes();
         let (hard, soft) = pushes.bytes_max();
         let now = dispatcher.now().time;
-        self.too_much_since = (unread > soft).then(|| self.too_much_since.unwrap_or(now));
+        self.reader.too_much_since =
+            (unread > soft).then(|| self.reader.too_much_since.unwrap_or(now));
         let is_late = |since: Time| now.0 > since.0 + pushes.limit().soft_ms();
         let reason = if mailbox.is_overfull() || unread > hard {
             format!("more than {hard}")
-        } else if self.too_much_since.is_some_and(is_late) {
+        } else if self.reader.too_much_since.is_some_and(is_late) {
             format!("more than {soft} for too long")
         } else {
             dispatcher.memory.must_shed |=
@@ -125,7 +126,7 @@ impl Connection {
                     has_parts_in_flight: true,
                 });
         // A tick may have come before a new reply was even sent.
-        let is_growing = self.writes_first
+        let is_growing = self.reader.writes_first
             && (self.unparsed_bytes() > 0 || now.0 >= self.progress_at.0 + UNREAD_MS)
             && (!may_have_taken || self.unparsed_bytes() > OUTPUT_BYTES_MAX)
             || self.output.pushed_bytes() > 0;

@@ -8,7 +8,7 @@ use std::io::IoSliceMut;
 
 use fulmar_engine::Rooms;
 
-use super::{Connection, Phase, Progress};
+use super::{Connection, Phase, Progress, Receive};
 use crate::dispatch::Dispatcher;
 use crate::wire::pool::Pool;
 
@@ -60,7 +60,7 @@ impl Connection {
     pub(crate) fn may_receive_value(&self) -> bool {
         let is_open = self.phase == Phase::Open && self.moves_to.is_none();
         self.long_values.has_more
-            && !self.receiving
+            && self.receive == Receive::Idle
             && self.input.is_empty()
             && is_open
             && self.session.value_bytes_left() > 0

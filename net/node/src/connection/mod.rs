@@ -10,6 +10,7 @@ mod late_replies;
 mod limits;
 mod long_values;
 mod refusal;
+mod states;
 
 use fulmar_engine::Time;
 use fulmar_protocol::node::Goodbye;
@@ -18,6 +19,8 @@ use long_values::LongValues;
 
 pub(crate) use self::encrypted::Encryption;
 pub(crate) use self::refusal::Refusal;
+pub(crate) use self::states::Receive;
+use self::states::{Listed, Phase, Reader, Sending};
 use crate::client::service::Service;
 use crate::dispatch::Dispatcher;
 use crate::forward::forwards::Redirection;
@@ -42,24 +45,6 @@ pub(crate) enum Progress {
     Again,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Open,
-    /// It accepts no more commands, and closes when all replies are sent.
-    Finishing,
-    /// It closes at once.
-    Aborted,
-}
-
-/// Replies that are being sent.
-#[derive(Clone, Copy, Debug)]
-struct Sending {
-    length: usize,
-    sent: usize,
-    /// The memory of the replies outside of the shards.
-    buffer_bytes: usize,
-}
-
 /// The state of a connection.
 pub(crate) struct Connection {
     id: ConnectionId,
@@ -82,33 +67,19 @@ pub(crate) struct Connection {
     accounted_bytes: usize,
     /// When it was last served, or received or sent something.
     pub(crate) progress_at: Time,
-    /// The client has read some replies since the last tick.
-    has_taken: bool,
-    /// Since when the client has left more messages unread than the soft limit allows.
-    too_much_since: Option<Time>,
-    /// The client sends commands and does not read the replies. It may do so once it has sent all, so its
-    /// input is still accepted.
-    writes_first: bool,
-    /// It is in the core's list of slow readers.
-    pub(crate) is_watched: bool,
-    /// Its last commands took long.
+    reader: Reader,
+    pub(crate) listed: Listed,
+    /// The client's last commands took long.
     is_slow: bool,
-    /// More input would only take more of it.
+    /// No input is taken meanwhile, since it would need more memory.
     waits_for_memory: bool,
-    /// A receive is in flight.
-    pub(crate) receiving: bool,
-    /// The receive ends after its first bytes.
-    pub(crate) receives_once: bool,
-    /// The receive is being cancelled.
+    pub(crate) receive: Receive,
+    /// A cancellation of the receive has not completed yet.
     pub(crate) cancelling: bool,
     /// The index of the core to which it is moving.
     pub(crate) moves_to: Option<usize>,
     /// The other end has closed its sending side.
     pub(crate) has_remote_closed: bool,
-    /// It is in the core's list of connections with work left.
-    pub(crate) is_queued: bool,
-    /// It is in the core's list of connections with replies to send.
-    pub(crate) is_sendable: bool,
 }
 
 impl Connection {
@@ -141,19 +112,14 @@ impl Connection {
             is_shut_down: false,
             accounted_bytes: 0,
             progress_at: dispatcher.now().time,
-            has_taken: false,
-            too_much_since: None,
-            writes_first: false,
-            is_watched: false,
+            reader: Reader::default(),
+            listed: Listed::default(),
             is_slow: false,
             waits_for_memory: false,
-            receiving: false,
-            receives_once: false,
+            receive: Receive::Idle,
             cancelling: false,
             moves_to: None,
             has_remote_closed: false,
-            is_queued: false,
-            is_sendable: false,
         }
     }
 
@@ -201,7 +167,7 @@ impl Connection {
         let waits = self.is_full() || self.output.is_between_epochs(dispatcher.epoch());
         if !self.input.is_empty() || waits || self.phase != Phase::Open {
             self.keep(received, pool);
-            if self.writes_first {
+            if self.reader.writes_first {
                 self.limit_buffers(dispatcher);
             }
             return self.serve(dispatcher, pool);
@@ -337,7 +303,7 @@ impl Connection {
     pub(crate) fn wants_input(&self) -> bool {
         let bytes_max = self.session.needed_bytes().max(INPUT_BYTES_MAX);
         let has_room =
-            self.unparsed_bytes() < bytes_max && !self.waits_for_memory || self.writes_first;
+            self.unparsed_bytes() < bytes_max && !self.waits_for_memory || self.reader.writes_first;
         self.phase == Phase::Open && !self.has_remote_closed && has_room && self.moves_to.is_none()
     }
 
@@ -347,7 +313,7 @@ impl Connection {
         let is_open =
             self.phase == Phase::Open && !self.has_remote_closed && self.moves_to.is_none();
         is_open
-            && self.receiving
+            && self.receive != Receive::Idle
             && self.input.is_empty()
             && self.receive_bytes_max(false).is_none()
     }
@@ -363,7 +329,10 @@ impl Connection {
             .session
             .client()
             .is_none_or(|client| client.has_used_links);
-        self.phase == Phase::Open && !self.has_remote_closed && !self.is_watched && !is_tied
+        self.phase == Phase::Open
+            && !self.has_remote_closed
+            && !self.listed.as_slow_reader
+            && !is_tied
     }
 
     /// The core that is to serve another node's link, once that is known to be for commands or replication.
@@ -383,9 +352,9 @@ impl Connection {
 
     /// Whether it has no work in progress, so that another core can continue with it.
     pub(crate) fn is_quiet(&self) -> bool {
-        let is_listed = self.is_queued || self.is_sendable || self.is_watched;
+        let is_listed = self.listed != Listed::default();
         let is_sent = self.output.is_empty() && !self.is_sending();
-        let is_received = !self.receiving && !self.cancelling;
+        let is_received = self.receive == Receive::Idle && !self.cancelling;
         let is_quiet = self.encryption.is_quiet() && !self.session.has_pending();
         self.may_move() && !is_listed && is_sent && is_received && is_quiet
     }
@@ -423,7 +392,7 @@ impl Connection {
     /// For a client that sends first, commands are kept unexecuted while they are shorter than their replies
     /// would be, and executed otherwise. So the memory for it is at most twice the minimum.
     fn more_bytes(&self) -> usize {
-        if self.writes_first {
+        if self.reader.writes_first {
             self.unparsed_bytes()
         } else {
             0
@@ -438,14 +407,14 @@ impl Connection {
     /// Whether it must be served at the next tick.
     #[inline]
     pub(crate) fn wants_tick(&self) -> bool {
-        self.too_much_since.is_some() || self.is_slow_reader()
+        self.reader.too_much_since.is_some() || self.is_slow_reader()
     }
 
     /// Checks whether a slow reader has read something since the last tick. If not, it may be sending a long
     /// pipeline before it reads anything. If the server waited for it, neither side would ever continue.
     pub(crate) fn check_slow_reader(&mut self) {
-        let has_taken = std::mem::take(&mut self.has_taken);
-        self.writes_first = !has_taken && self.is_slow_reader();
+        let has_taken = std::mem::take(&mut self.reader.has_taken);
+        self.reader.writes_first = !has_taken && self.is_slow_reader();
     }
 
     /// Appends messages from other connections to the output. A client that reads too few of them is
@@ -485,7 +454,7 @@ impl Connection {
     /// Notes that `count` more bytes were sent; returns where to continue if there are more.
     #[inline]
     pub(crate) fn sent_part(&mut self, count: usize) -> Option<usize> {
-        self.has_taken |= count > 0;
+        self.reader.has_taken |= count > 0;
         let sending = self.sending.as_mut()?;
         sending.sent += count;
         if sending.sent < sending.length {
@@ -653,7 +622,10 @@ impl Connection {
     /// then, so that it can tell when its last commands can't be executed any more.
     pub(crate) fn has_work_in_flight(&self) -> bool {
         let has_commands = self.service.is_for_clients() && self.output.pending_count() > 0;
-        self.receiving || self.is_sending() || has_commands || self.session.is_gathering()
+        self.receive != Receive::Idle
+            || self.is_sending()
+            || has_commands
+            || self.session.is_gathering()
     }
 
     /// Makes its operations in flight complete.

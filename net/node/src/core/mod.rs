@@ -35,7 +35,7 @@ use self::expiry_pacer::ExpiryPacer;
 use self::snapshots::work::{Pace, SnapshotWork};
 use self::spread::state::Spread;
 use crate::client::service::{Port, Service};
-use crate::connection::{Connection, Progress};
+use crate::connection::{Connection, Progress, Receive};
 use crate::control::{Control, Parts as ControlParts};
 use crate::dispatch::{Dispatcher, HeldReply, Prefetched};
 use crate::forward::forwards::{Destination, Reply, Target};
@@ -375,7 +375,9 @@ impl<'n, B: Backend> Core<'n, B> {
     fn handle_received(&mut self, id: ConnectionId, completion: Completion) {
         let bytes_count = usize::try_from(completion.result).unwrap_or(0);
         if let Some(connection) = self.connections.get_mut(id) {
-            connection.receiving = completion.more;
+            if !completion.more {
+                connection.receive = Receive::Idle;
+            }
             if let Some(buffer) = completion.buffer {
                 self.reads_count += 1;
                 self.handle.counters.received_bytes.add(bytes_count as u64);
@@ -428,17 +430,19 @@ impl<'n, B: Backend> Core<'n, B> {
         let Some(connection) = self.connections.get_mut(id) else {
             return;
         };
-        if progress == Progress::Again && !connection.is_queued {
-            connection.is_queued = true;
+        if progress == Progress::Again && !connection.listed.as_ready {
+            connection.listed.as_ready = true;
             self.ready.push_back(id);
         }
         // Replies are sent at the end of the turn, never earlier. The completion of a short send is only seen
         // in the next turn, and there may be no event that starts one.
-        if connection.has_output() && !connection.is_sending() && !connection.is_sendable {
-            connection.is_sendable = true;
+        if connection.has_output() && !connection.is_sending() && !connection.listed.as_sendable {
+            connection.listed.as_sendable = true;
             self.sendable.push(id);
         }
-        if connection.wants_tick() && !std::mem::replace(&mut connection.is_watched, true) {
+        if connection.wants_tick()
+            && !std::mem::replace(&mut connection.listed.as_slow_reader, true)
+        {
             self.slow_readers.push(id);
         }
         if !connection.is_steady() || self.dispatcher.memory.is_tight() || self.control.is_some() {
@@ -467,18 +471,22 @@ impl<'n, B: Backend> Core<'n, B> {
         }
         let wanted = connection.wants_input();
         let once = connection.receive_bytes_max(self.dispatcher.memory.is_tight());
-        let may_go_on = wanted && (once.is_none() || connection.receives_once);
-        if wanted && !connection.receiving {
-            connection.receiving = true;
-            connection.receives_once = once.is_some();
-            connection.cancelling = false;
-            match once {
-                Some(bytes_max) => self.network.receive_once(connection.fd(), id, bytes_max),
-                None => self.network.receive(connection.fd(), id),
+        match (connection.receive, wanted, once) {
+            (Receive::Idle, true, Some(bytes_max)) => {
+                (connection.receive, connection.cancelling) = (Receive::Once, false);
+                self.network.receive_once(connection.fd(), id, bytes_max);
             }
-        } else if !may_go_on && connection.receiving && !connection.cancelling {
-            connection.cancelling = true;
-            self.network.cancel_receive(id);
+            (Receive::Idle, true, None) => {
+                (connection.receive, connection.cancelling) = (Receive::Repeating, false);
+                self.network.receive(connection.fd(), id);
+            }
+            (Receive::Once | Receive::Repeating, false, _) | (Receive::Repeating, _, Some(_))
+                if !connection.cancelling =>
+            {
+                connection.cancelling = true;
+                self.network.cancel_receive(id);
+            }
+            _ => {}
         }
     }
 
@@ -504,7 +512,7 @@ impl<'n, B: Backend> Core<'n, B> {
 
     fn serve_again(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(id) {
-            connection.is_queued = false;
+            connection.listed.as_ready = false;
             self.serve_now(id);
         }
     }
@@ -575,7 +583,7 @@ impl<'n, B: Backend> Core<'n, B> {
         let mut sendable = std::mem::take(&mut self.sendable);
         for id in sendable.drain(..) {
             if let Some(connection) = self.connections.get_mut(id) {
-                connection.is_sendable = false;
+                connection.listed.as_sendable = false;
                 let replies = connection.take_output(&mut self.dispatcher, &mut self.pool);
                 if replies.is_empty() {
                     self.settle(id);

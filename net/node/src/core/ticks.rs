@@ -112,7 +112,7 @@ impl<B: Backend> Core<'_, B> {
             let Some(connection) = self.connections.get_mut(id) else {
                 continue;
             };
-            connection.is_watched = false;
+            connection.listed.as_slow_reader = false;
             connection.check_slow_reader();
             connection.limit_pushes(&mut self.dispatcher);
             let progress = connection.serve(&mut self.dispatcher, &mut self.pool);

@@ -26,7 +26,7 @@ impl Client {
         {
             return Err(CommandError::Loading.into());
         }
-        match self.is_paused && self.is_held_up(spec, args, context.dispatcher) {
+        match self.checks.is_paused && self.is_held_up(spec, args, context.dispatcher) {
             true => Err(Event::Tick.into()),
             false => Ok(()),
         }
@@ -38,11 +38,11 @@ impl Client {
         args: &[&[u8]],
         dispatcher: &Dispatcher<'_>,
     ) -> Result<(), CommandError> {
-        if !self.state.is_authenticated {
+        if !self.state.is_authenticated() {
             let goes = spec.flags.contains(Flags::NO_AUTH);
             return goes.then_some(()).ok_or(CommandError::AuthRequired);
         }
-        self.state.queued_commands =
+        self.state.activity.queued_commands =
             (self.transaction.is_open()).then(|| self.transaction.commands_count());
         permit(
             spec,
@@ -105,7 +105,7 @@ impl Client {
         let (spec, args) = (request.spec, request.argv.args);
         let show_if_allowed = |client: &Self, dispatcher: &Dispatcher<'_>| {
             let state = &client.state;
-            let is_allowed = state.is_authenticated
+            let is_allowed = state.is_authenticated()
                 && state.user.check(spec, args).is_ok()
                 && client.check_mode(spec).is_ok();
             let is_queued = client.transaction.is_open() && is_queued(spec.id);

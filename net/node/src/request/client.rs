@@ -16,7 +16,7 @@ use super::{Context, Stage};
 use crate::admin::authenticate_by_certificate;
 use crate::client::registry::{Entry, Registration};
 use crate::client::service::Service;
-use crate::client::state::ClientState;
+use crate::client::state::{ClientState, Login};
 use crate::client::tracking::Tracking;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::route::ClientMode;
@@ -56,6 +56,19 @@ impl Origin {
     }
 }
 
+/// The checks that a client's requests need. They are worked out when users, pauses or monitors change, not for each request.
+#[derive(Default)]
+pub(super) struct Checks {
+    /// Requests must be [admitted](Client::admit): for one of the reasons below, or by the client's mode.
+    pub(super) is_restricted: bool,
+    /// The client's user may not do everything.
+    pub(super) is_limited: bool,
+    /// Some commands are paused.
+    pub(super) is_paused: bool,
+    /// There are clients that use MONITOR.
+    pub(super) is_monitored: bool,
+}
+
 /// The sender of requests.
 pub(crate) struct Client {
     pub(crate) state: Box<ClientState>,
@@ -73,14 +86,7 @@ pub(crate) struct Client {
     pub(super) foreign_keys: Vec<Box<[u8]>>,
     /// The version of the users when its own was last looked up.
     users_generation: u64,
-    /// Its requests must be [admitted](Self::admit): for one of the reasons below, or by its mode.
-    pub(super) is_restricted: bool,
-    /// Its user may not do everything.
-    pub(super) is_limited: bool,
-    /// Some commands are paused.
-    pub(super) is_paused: bool,
-    /// There are clients that use MONITOR.
-    pub(super) is_monitored: bool,
+    pub(super) checks: Checks,
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
     /// Set while a command is executed that may wait for an element.
@@ -156,10 +162,7 @@ impl Client {
             news: Vec::new(),
             foreign_keys: Vec::new(),
             users_generation,
-            is_restricted: false,
-            is_limited: false,
-            is_paused: false,
-            is_monitored: false,
+            checks: Checks::default(),
             reads_at_once: false,
             waiter: None,
             resolved: Box::default(),
@@ -177,7 +180,7 @@ impl Client {
         reads_replicas: bool,
         user: Option<Arc<User>>,
     ) {
-        (self.origin, self.state.is_readonly, self.is_limited) =
+        (self.origin, self.state.is_readonly, self.checks.is_limited) =
             (origin, reads_replicas, user.is_some());
         if let Some(user) = user {
             self.state.user = user;
@@ -216,7 +219,7 @@ impl Client {
     /// Its state, if its user may not do everything.
     #[inline]
     pub(super) fn limited(&self) -> Option<&ClientState> {
-        self.is_limited.then_some(&self.state)
+        self.checks.is_limited.then_some(&self.state)
     }
 
     // --- rights ---
@@ -239,13 +242,16 @@ impl Client {
             };
             // It was let in only because this node had yet to learn the cluster's password.
             let connected_ms = dispatcher.now().unix_ms_at(self.state.created);
-            if !self.state.has_proven && !user.is_open() && access.was_closed_before(connected_ms) {
+            if self.state.login != Login::Proven
+                && !user.is_open()
+                && access.was_closed_before(connected_ms)
+            {
                 if self.state.is_subscriber() || self.state.is_monitor {
                     return false;
                 }
-                self.state.is_authenticated = false;
+                self.state.login = Login::Required;
             }
-            self.state.is_authenticated |= user.is_open();
+            self.state.login = self.state.login.max(Login::of_new_client(user));
             self.state.user = Arc::clone(user);
         }
         self.users_generation = generation;
@@ -269,17 +275,19 @@ impl Client {
     /// Updates the flags that tell whether its requests need further checks.
     pub(super) fn restrict(&mut self, dispatcher: &Dispatcher<'_>) {
         let (process, state) = (dispatcher.process(), &self.state);
-        self.is_paused = self.origin.can_wait()
+        self.checks.is_paused = self.origin.can_wait()
             && (process.clients.paused(dispatcher.now()).is_some()
                 || process.snapshots.is_loading());
         if self.origin.is_resp() {
-            self.is_monitored = process.monitors.are_some();
-            self.is_limited = !state.is_authenticated || !state.user.may_do_everything();
+            self.checks.is_monitored = process.monitors.are_some();
+            self.checks.is_limited = !state.is_authenticated() || !state.user.may_do_everything();
         }
-        self.is_restricted = self.is_paused
+        self.checks.is_restricted = self.checks.is_paused
             || self.origin == Origin::Operator
             || self.origin == Origin::Resp
-                && (self.is_monitored || self.is_limited || state.is_only_subscriber());
+                && (self.checks.is_monitored
+                    || self.checks.is_limited
+                    || state.is_only_subscriber());
     }
 
     // --- its connection ---
@@ -368,7 +376,7 @@ impl Client {
             process.monitors.remove(&self.registration);
             process.access.renew();
         }
-        if self.state.tracking.is_on {
+        if self.state.tracking.is_on() {
             (process.tracking).set(&self.registration, &Tracking::default(), None);
         }
         self.registration.mailbox.close();

@@ -78,7 +78,7 @@ impl Client {
     /// Whether another core could execute a command on its shard, since that needs nothing of this client.
     #[inline(always)]
     fn is_movable(&self, request: &Request<'_, '_>, context: &Context<'_, '_>) -> bool {
-        !self.state.tracking.is_on
+        !self.state.tracking.is_on()
             && !self.state.is_no_touch
             && request.chains.is_empty()
             && context.aside.is_none()
@@ -185,7 +185,7 @@ impl Client {
             );
             self.has_used_links |= pubsub.has_outgoing(core);
         }
-        if is_exec && executing.is_none() && self.state.tracking.is_on {
+        if is_exec && executing.is_none() && self.state.tracking.is_on() {
             // Tracking began in the transaction, so it has missed the reads after that.
             tracking.invalidate(self.state.id, None);
         }
@@ -201,7 +201,7 @@ impl Client {
         let (spec, dispatcher) = (request.spec, &*context.dispatcher);
         // These settings, and the order of the parts of a command, apply to the shards that are taken first.
         let is_plain =
-            !self.state.tracking.is_on && !self.state.is_no_touch && context.aside.is_none();
+            !self.state.tracking.is_on() && !self.state.is_no_touch && context.aside.is_none();
         if spec.scope != Scope::Script || !is_plain || context.tokens.shards_count() == 1 {
             return None;
         }
@@ -385,7 +385,7 @@ impl Client {
             context.dispatcher.process().has_large_collections()
                 && matches!(request.form, ReplyForm::Resp(_) | ReplyForm::Node { .. })
                 && context.aside.is_none()
-                && (request.spec.is_write() || !self.state.tracking.is_on && !self.reads_at_once)
+                && (request.spec.is_write() || !self.state.tracking.is_on() && !self.reads_at_once)
         };
         request.spec.may_take_steps && (self.waiter.is_some() || is_large())
     }

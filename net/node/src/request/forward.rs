@@ -36,7 +36,7 @@ impl Client {
         let (spec, args, mode) = (request.spec, request.argv.args, self.mode());
         // A transaction must not be decided by a value that is older than its WATCH.
         let accepts_hot_copies = !mode.is_cluster_aware
-            && !self.state.tracking.is_on
+            && !self.state.tracking.is_on()
             && !self.transaction.has_foreign_watches();
         if may_be_copied(spec.id, args.len())
             && accepts_hot_copies

@@ -116,7 +116,7 @@ impl Client {
         if spec.has_one_key && request.first.is_none() {
             return self.route_and_attempt(request, context);
         }
-        if self.is_restricted {
+        if self.checks.is_restricted {
             self.admit(spec, request.argv.args, context)?;
         }
         if self.transaction.is_open() && is_queued(spec.id) {

@@ -79,14 +79,14 @@ impl Client {
             "no command overtakes the one that its client waits for"
         );
         self.state.last_command = Some(request.spec.id);
-        let attempt = match self.is_monitored {
+        let attempt = match self.checks.is_monitored {
             true => self.attempt_monitored(request, context),
             false => self.attempt(request, context),
         };
         if attempt.is_ok()
             && self.waiting.is_none()
             && self.news.is_empty()
-            && !self.state.tracking.is_on
+            && !self.state.tracking.is_on()
         {
             return Ok(());
         }

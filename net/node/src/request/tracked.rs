@@ -35,7 +35,7 @@ impl Client {
     /// A command goes to other nodes. `is_asked`: it follows CLIENT CACHING or TRACKING in a queue.
     pub(super) fn note_foreign_keys(&mut self, spec: &CommandSpec, args: &[&[u8]], is_asked: bool) {
         let reads = spec.flags.contains(Flags::READONLY) || spec.scope == Scope::Script;
-        if reads && (is_asked || self.state.tracking.is_on && self.state.tracking.is_next_kept()) {
+        if reads && (is_asked || self.state.tracking.is_next_kept()) {
             self.foreign_keys.extend(spec.keys_in(args).map(Into::into));
         }
     }

@@ -119,7 +119,7 @@ impl MemcachedSession {
         }
         let limits = Limits {
             value_bytes_max: context.dispatcher.process().config.value_bytes_max,
-            is_authenticated: self.client.state.is_authenticated,
+            is_authenticated: self.client.state.is_authenticated(),
         };
         let (mut commands, mut keys) = (
             ArrayVec::<Ahead<'_>, PREFETCH_KEYS_MAX>::new(),

@@ -245,7 +245,7 @@ impl Session {
         match self {
             Self::Http(session) => session.is_unproven_for(ms, now),
             _ => (self.listed()).is_some_and(|Client { state, .. }| {
-                !state.is_authenticated && now.0 > state.created.0 + ms
+                !state.is_authenticated() && now.0 > state.created.0 + ms
             }),
         }
     }

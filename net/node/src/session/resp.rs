@@ -164,7 +164,7 @@ impl RespSession {
                 }
             }
         }
-        if self.decoder.is_guarded() && self.client.state.is_authenticated {
+        if self.decoder.is_guarded() && self.client.state.is_authenticated() {
             self.decoder.trust(
                 context.dispatcher.process().config.value_bytes_max,
                 long_argument,

@@ -56,7 +56,7 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
 pub(super) fn begin_serving(client: &mut Client, context: &mut Context<'_, '_>) -> Option<Stop> {
     client.registration.set_busy(true);
     if !client.renew(context.dispatcher)
-        || !client.state.is_authenticated && context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
+        || !client.state.is_authenticated() && context.output.bytes() > UNPROVEN_OUTPUT_BYTES_MAX
     {
         context.output.is_held = false;
         return Some(Stop::Close);

@@ -155,7 +155,7 @@ impl Tracking {
         target: Option<Registration>,
     ) {
         let id = client.id;
-        let tracker = wanted.is_on.then(|| {
+        let tracker = wanted.is_on().then(|| {
             Arc::new(Tracker {
                 client: Arc::clone(client),
                 redirect: (wanted.redirect != 0).then_some((wanted.redirect, target)),
@@ -223,7 +223,7 @@ impl Tracking {
         tokens: &mut Tokens<'_>,
     ) -> Option<Executing<'n>> {
         let tracking = &client.tracking;
-        if !tracking.is_on {
+        if !tracking.is_on() {
             return None;
         }
         for shard in shards.iter() {

@@ -313,7 +313,7 @@ impl Blocked {
         if *division == Division::Counted {
             args[keys.start - 1] = count.format(run.keys.len()).as_bytes();
         }
-        if client.is_restricted {
+        if client.checks.is_restricted {
             client.admit(spec, &args, context)?;
         }
         let chains = &mut Vec::new();

@@ -132,7 +132,7 @@ impl Job for Deletion {
             )
             .into());
         }
-        if client.is_restricted {
+        if client.checks.is_restricted {
             client.admit(
                 CommandId::DELMATCH.spec(),
                 &[b"DELMATCH", &self.pattern],
