@@ -24,3 +24,9 @@ pub(crate) mod strings;
 pub use collections::algebra::{combine, is_wrong_type, operand_command};
 pub use databases::scan_cursor;
 pub use dump::{decode_library_record, dump_libraries, rdb, restore_libraries};
+
+/// Whether an option is among these arguments.
+fn has_word(args: &[&[u8]], option: &str) -> bool {
+    args.iter()
+        .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+}

@@ -7,6 +7,7 @@ use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_shard::{Expiry, KeyEvent};
 
+use super::has_word;
 use crate::arguments::{Clock, Time, Unit, is, positive_deadline, time_option};
 use crate::table::declare::*;
 
@@ -20,12 +21,14 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key value [NX|XX|IFEQ expected] [GET] [EX seconds|PX milliseconds|EXAT unix-seconds|\
             PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(2, 1))
+        .replies_with_data_if(|args| has_word(&args[3..], "GET"))
         .docs("1.0.0", "O(1)", "Set the string value of a key"),
     write(("getset", 3), Group::String, STORES.and(FAST), Repeat::Never,
         Keys::first(&["RW", "access", "update"]), get_set)
         .syntax("key value")
         .values(Span::one(2))
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
+        .replies_with_data()
         .docs("1.0.0", "O(1)", "Set the string value of a key and return its old value"),
     write(("setnx", 3), Group::String, STORES.and(FAST), Repeat::Never, Keys::first(&["OW", "insert"]), set_nx)
         .syntax("key value")

@@ -8,6 +8,7 @@ use fulmar_shard::{CollectionType, Expiry, KeyEvent, Purpose, Value};
 
 use super::collections::hashes::live_field;
 use super::collections::score::score;
+use super::has_word;
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
@@ -31,6 +32,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA] [STORE destination]")
         .reads_other_keys(has_patterns)
         .only_categories(CATEGORIES)
+        .replies_with_data_if(|args| !has_word(&args[2..], "STORE"))
         .docs("1.0.0", "O(N log N)", "Sort the elements of a list, a set or a sorted set, and return or store them"),
     read(("sort_ro", -2), Group::Generic, SLOW, Keys::Together(&[SOURCE]), |call| execute(call, false))
         .syntax("key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC|DESC] [ALPHA]")

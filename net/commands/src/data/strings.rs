@@ -27,6 +27,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         ),
     write(("getdel", 2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), get_del)
         .syntax("key")
+        .replies_with_data()
         .docs("6.2.0", "O(1)", "Get the value of a key and delete the key"),
     write(("delifeq", 3), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "delete"]), del_if_equal)
         .syntax("key expected")
@@ -44,6 +45,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("8.4.0", "O(N) where N is the length of the value", "Get the XXH3 digest of a key's value"),
     write(("getex", -2), Group::String, FAST, Repeat::Never, Keys::first(&["RW", "access", "update"]), get_ex)
         .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST]")
+        .replies_with_data()
         .docs("6.2.0", "O(1)", "Get the value of a key and optionally set its expiration"),
     read(("strlen", 2), Group::String, FAST, Keys::first(&["RO"]), str_len)
         .syntax("key")

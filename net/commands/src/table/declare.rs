@@ -97,16 +97,6 @@ pub(crate) const fn container(name: &'static str, group: Group) -> CommandSpec {
     })
 }
 
-const fn contains(name: &str, verb: &str) -> bool {
-    match name.split_at_checked(verb.len()) {
-        Some((start, _)) => {
-            super::id::are_equal(start.as_bytes(), verb.as_bytes())
-                || contains(name.split_at(1).1, verb)
-        }
-        None => false,
-    }
-}
-
 const fn row(
     (name, arity): Signature,
     group: Group,
@@ -123,13 +113,7 @@ const fn row(
         repeat,
         keys: Keys::None,
         has_one_key: false,
-        is_taker: contains(name, "get")
-            || contains(name, "pop")
-            || contains(name, "lmove")
-            || contains(name, "read")
-            || contains(name, "claim")
-            || contains(name, "sort")
-            || contains(name, "radius"),
+        replies_with_data: None,
         may_take_steps: false,
         blocks: None,
         reads_other_keys: None,
@@ -221,6 +205,16 @@ impl CommandSpec {
     pub(crate) const fn blocks(mut self, blocks: Blocks) -> Self {
         self.blocks = Some(blocks);
         self.may_take_steps()
+    }
+
+    /// For a write that replies with what is stored, as a pop does.
+    pub(crate) const fn replies_with_data(self) -> Self {
+        self.replies_with_data_if(|_| true)
+    }
+
+    pub(crate) const fn replies_with_data_if(mut self, does: fn(&[&[u8]]) -> bool) -> Self {
+        self.replies_with_data = Some(does);
+        self
     }
 
     pub(crate) const fn reads_other_keys(mut self, does: fn(&[&[u8]]) -> bool) -> Self {

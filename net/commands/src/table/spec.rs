@@ -54,8 +54,8 @@ pub struct CommandSpec {
     pub(super) subcommands_count: u8,
     /// The first argument is the only key.
     pub has_one_key: bool,
-    /// If it is a write: it replies with stored data, as a pop does.
-    pub(super) is_taker: bool,
+    /// For a write that may reply with stored data: whether it does with these arguments.
+    pub(super) replies_with_data: Option<Holds>,
     /// It may handle very many elements, and then leaves [`Steps`](fulmar_shard::Steps) if it can.
     pub may_take_steps: bool,
     /// If it may wait for elements: checks its arguments, and says for what it waits with these.
@@ -132,20 +132,9 @@ impl CommandSpec {
     /// Whether a command on data may reply with what is stored.
     #[inline]
     pub fn returns_data(&self, args: &[&[u8]]) -> bool {
-        let has = |first, option: &[u8]| {
-            args.iter()
-                .skip(first)
-                .any(|word| word.eq_ignore_ascii_case(option))
-        };
-        match self.id {
-            CommandId::SET => has(3, b"GET"),
-            _ if self.is_taker
-                && self.is_write()
-                && matches!(self.group, Group::Generic | Group::Geo) =>
-            {
-                !has(2, b"STORE") && !has(2, b"STOREDIST")
-            }
-            _ => self.is_taker || self.scope == Scope::Script || !self.is_write(),
+        match self.replies_with_data {
+            Some(does) => self.takes(args.len()) && does(args),
+            None => self.scope == Scope::Script || !self.is_write(),
         }
     }
 

@@ -61,6 +61,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("hgetex", -5), Group::Hash, FAST, Repeat::Never, INCREMENTED, get_and_expire)
         .syntax("key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST] FIELDS numfields field...")
         .ruled_like("hincrby")
+        .replies_with_data()
         .docs("8.0.0", EACH, "Read fields, and change when they expire"),
     write(("hsetex", -6), Group::Hash, FAST_STORES, Repeat::Never, UPDATED, set_and_expire)
         .syntax("key [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|\
@@ -70,6 +71,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("hgetdel", -5), Group::Hash, FAST, Repeat::Never, POPPED, get_and_delete)
         .syntax("key FIELDS numfields field...")
         .ruled_like("hdel")
+        .replies_with_data()
         .docs("8.0.0", EACH, "Read fields, and remove them"),
 ];
 

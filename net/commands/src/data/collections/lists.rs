@@ -25,21 +25,26 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("2.2.0", "O(log N) for each element", "Add elements at the end of a list that exists"),
     write(("lpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::LEFT))
         .syntax("key [count]")
+        .replies_with_data()
         .docs("1.0.0", "O(log N + count)", "Take elements from a list's beginning"),
     write(("rpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::RIGHT))
         .syntax("key [count]")
+        .replies_with_data()
         .docs("1.0.0", "O(log N + count)", "Take elements from a list's end"),
     write(("lmpop", -4), Group::List, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
         |call| pop_from_first(call, List))
         .syntax("numkeys key... (LEFT|RIGHT) [COUNT count]")
+        .replies_with_data()
         .docs("7.0.0", "O(keys + log N + count)", "Take elements from the first list that has any"),
     write(("lmove", 5), Group::List, STORES, Repeat::Never, MOVED,
         |call| move_or_null(call, (End::parse(call.args[3], List)?, End::parse(call.args[4], List)?)))
         .syntax("key destination (LEFT|RIGHT) (LEFT|RIGHT)")
+        .replies_with_data()
         .docs("6.2.0", "O(log N)", "Move an element from an end of one list to an end of another"),
     write(("rpoplpush", 3), Group::List, STORES, Repeat::Never, MOVED, |call| move_or_null(call, (End::RIGHT, End::LEFT)))
         .syntax("key destination")
         .deprecated("6.2.0", "`LMOVE`")
+        .replies_with_data()
         .docs("1.2.0", "O(log N)", "Move a list's last element to the beginning of another"),
     write(("linsert", 5), Group::List, STORES, Repeat::Never, INSERTED, insert)
         .syntax("key (BEFORE|AFTER) pivot element")

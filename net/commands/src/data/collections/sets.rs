@@ -18,6 +18,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("spop", -2), Group::Set, FAST, Repeat::Never, POPPED, pop)
         .syntax("key [count]")
         .tips(ANY_OUTPUT)
+        .replies_with_data()
         .docs("1.0.0", "O(log N) for each member", "Take members out at random"),
     write(("smove", 4), Group::Set, FAST, Repeat::Never, MOVED, move_member)
         .syntax("key destination member")

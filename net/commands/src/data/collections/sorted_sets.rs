@@ -27,13 +27,16 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("1.2.0", "O(log N) for each member", "Remove members"),
     write(("zpopmin", -2), Group::SortedSet, FAST, Repeat::Never, POPPED, |call| pop(call, End::MIN))
         .syntax("key [count]")
+        .replies_with_data()
         .docs("5.0.0", "O(log N) for each member", "Take the members with the lowest scores"),
     write(("zpopmax", -2), Group::SortedSet, FAST, Repeat::Never, POPPED, |call| pop(call, End::MAX))
         .syntax("key [count]")
+        .replies_with_data()
         .docs("5.0.0", "O(log N) for each member", "Take the members with the highest scores"),
     write(("zmpop", -4), Group::SortedSet, SLOW, Repeat::Never, Keys::One(KeySpec::counted(1, TAKEN)),
         |call| pop_from_first(call, SortedSet))
         .syntax("numkeys key... (MIN|MAX) [COUNT count]")
+        .replies_with_data()
         .docs("7.0.0", "O(keys), and O(log N) for each member", "Take members from the first sorted set that has any"),
     read(("zcard", 2), Group::SortedSet, FAST, COUNTED, |call| count_elements(call, SortedSet))
         .syntax("key")

@@ -5,6 +5,7 @@ use fulmar_shard::{Collection, Direction, Expiry, Purpose};
 use super::point::Shape;
 use super::*;
 use crate::arguments::integer;
+use crate::data::has_word;
 
 /// About what a place takes in a list of them and in the reply, beside its name.
 const PLACE_BYTES: usize = 200;
@@ -38,6 +39,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key longitude latitude distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|\
             DESC] [(STORE|STOREDIST) destination]")
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE`")
+        .replies_with_data_if(stores_nothing)
         .docs("3.2.0", COMPLEXITY, "Find or store the places around a point"),
     read(("georadius_ro", -6), Group::Geo, SLOW, READ, |call| execute(call, Form::Point, false))
         .syntax("key longitude latitude distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|\
@@ -48,6 +50,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key member distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC] \
             [(STORE|STOREDIST) destination]")
         .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE`")
+        .replies_with_data_if(stores_nothing)
         .docs("3.2.0", COMPLEXITY, "Find or store the places around another"),
     read(("georadiusbymember_ro", -5), Group::Geo, SLOW, READ, |call| execute(call, Form::Member, false))
         .syntax("key member distance (M|KM|FT|MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC]")
@@ -356,4 +359,8 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
         },
     )?;
     call.reply_count(count)
+}
+
+fn stores_nothing(args: &[&[u8]]) -> bool {
+    !has_word(&args[2..], "STORE") && !has_word(&args[2..], "STOREDIST")
 }

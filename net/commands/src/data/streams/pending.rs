@@ -24,10 +24,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key group consumer idle-ms id... [IDLE idle-ms|TIME unix-milliseconds] [RETRYCOUNT count] [FORCE] \
             [JUSTID] [LASTID id]")
         .tips(ANY_OUTPUT)
+        .replies_with_data()
         .docs("5.0.0", "O(log² N) for each entry", "Give pending entries to another consumer"),
     write(("xautoclaim", -6), Group::Stream, FAST, Repeat::Never, Keys::first(&["RW", "delete"]), claim_idle)
         .syntax("key group consumer idle-ms id [COUNT count] [JUSTID]")
         .tips(ANY_OUTPUT)
+        .replies_with_data()
         .docs("6.2.0", "O(log² N) for each entry", "Give the next idle entries to another consumer"),
 ];
 

@@ -26,6 +26,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         |call| execute(call, true))
         .syntax("GROUP group consumer [COUNT count] [BLOCK timeout-ms] [NOACK] STREAMS key... (id|>)...")
         .blocks(|args| Ok(Read::parse(args, true)?.blocking))
+        .replies_with_data()
         .docs("5.0.0", "O(log² N) for each entry", "Give a consumer new entries of its group, or its pending ones again"),
 ];
 
