@@ -3,6 +3,7 @@
 //! The changes that commands make are appended to the log. Writes that other nodes send
 //! as primaries are applied through [`ShardStore`].
 
+mod old_values;
 mod pieces;
 mod pins;
 mod store;
@@ -11,6 +12,7 @@ use fulmar_cluster::replication::{LogOffset, Replication, Stamp};
 use fulmar_cluster::{Range, Time};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Item, Key, KeyHasher};
+use old_values::OldValues;
 use pieces::Arriving;
 use pins::Pins;
 
@@ -30,6 +32,7 @@ pub(crate) struct Replica {
     /// Long values that are arriving, by the number of their stage.
     stages: Vec<Option<Arriving>>,
     pins: Pins,
+    old_values: OldValues,
     /// The hash of the key that the present command has logged last.
     last_logged: Option<u64>,
     /// About how much followers must be sent for the present command's long values.
@@ -48,6 +51,7 @@ impl Replica {
             Change::Boundary => {
                 self.replication.begin_command();
                 self.command_bytes = 0;
+                self.old_values.transaction_at = Some(self.replication.log_head());
             }
             Change::Event(..) | Change::Swap(_) | Change::AllShards | Change::Range(_) => {}
         }
@@ -60,7 +64,8 @@ impl Replica {
         self.last_logged = Some(key.hash());
         let stamp = match effect {
             Effect::Deleted | Effect::Missing => {
-                return self.replication.log_deletion(range, bytes, time);
+                self.replication.log_deletion(range, bytes, time);
+                None
             }
             Effect::Short => self.replication.log_change(range, bytes, time).and(None),
             Effect::Whole | Effect::Edited(None, _) => {
@@ -78,6 +83,8 @@ impl Replica {
                 (self.replication).log_effect(range, bytes, (before, changes), deadline, time)
             }
         };
+        self.old_values
+            .set_logged_until(key, self.replication.log_head());
         set_stamp(cache, key, stamp);
     }
 
@@ -99,6 +106,7 @@ impl Shard {
             hasher,
             stages: Vec::new(),
             pins: Pins::default(),
+            old_values: OldValues::new(),
             last_logged: None,
             command_bytes: 0,
             last_large_write: LogOffset(0),
@@ -129,6 +137,7 @@ impl Shard {
             hasher,
             stages,
             pins,
+            old_values,
             ..
         } = replica.as_deref_mut()?;
         let mut store = ShardStore {
@@ -137,12 +146,16 @@ impl Shard {
             stages,
             budget: budget.as_ref(),
             pins,
+            old_values,
             hasher: *hasher,
             time: now.time,
             late_ms: 0,
         };
         let result = act(replication, &mut store);
         pins.release_unused(cache);
+        if !old_values.is_empty() {
+            old_values.trim(replication, budget.as_ref());
+        }
         Some(result)
     }
 
@@ -172,19 +185,37 @@ impl Shard {
             && self.cache.peek_any(key, now.time).is_none()
         {
             (replica.replication).log_deletion(range_of(key), key.bytes(), now.cluster_time());
+            replica
+                .old_values
+                .set_logged_until(key, replica.replication.log_head());
         }
     }
 
-    /// A key is about to be replaced or deleted. If its value is on its way to a follower, that can still arrive.
+    /// The command that has just begun writes only one key, so followers may get its value early.
     #[inline]
-    pub(crate) fn pin_if_sending(&mut self, key: &Key<'_>, now: Now) {
+    pub fn limit_to_one_key(&mut self) {
+        if let Some(replica) = &mut self.replica {
+            replica.old_values.transaction_at = None;
+        }
+    }
+
+    /// A key is about to be replaced or deleted. Keeps its value if a follower is being sent it, or may be.
+    #[inline]
+    pub(crate) fn keep_for_followers(&mut self, key: &Key<'_>, now: Now) {
         if self.replica.is_some() {
-            self.pin_for_followers(key, now);
+            self.keep_replicated_value(key, now);
         }
     }
 
     #[inline(never)]
-    fn pin_for_followers(&mut self, key: &Key<'_>, now: Now) {
+    fn keep_replicated_value(&mut self, key: &Key<'_>, now: Now) {
+        if let Some(replica) = &mut self.replica
+            && let Some(at) = replica.old_values.transaction_at
+        {
+            replica
+                .old_values
+                .keep(key, at, &replica.replication, &self.cache, now.time);
+        }
         if self.replication().is_some_and(Replication::has_transfers) {
             self.replicate(now, |replication, store| {
                 replication.pin_if_sending(key.bytes(), store);

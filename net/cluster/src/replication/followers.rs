@@ -51,6 +51,7 @@ impl Replication {
             log: &self.log,
             touches: &self.touches,
             store,
+            has_old_values: store.has_old_values(),
             limits: &self.limits,
             format_level: self.format_level,
             now,

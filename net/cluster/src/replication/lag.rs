@@ -83,6 +83,17 @@ impl Replication {
         self.log.head()
     }
 
+    /// The first entry of the log that may still be sent, in this session or the next.
+    pub fn first_unacknowledged(&self) -> LogOffset {
+        let cursors = self
+            .senders
+            .iter()
+            .map(|sender| sender.first_unacknowledged());
+        cursors
+            .fold(self.log.head(), LogOffset::min)
+            .max(self.log.oldest())
+    }
+
     /// Whether a sender has stopped amid entries that are not for its follower, so that no acknowledgement will wake it.
     pub fn has_unread_log(&self) -> bool {
         self.senders.iter().any(|sender| sender.can_read(&self.log))

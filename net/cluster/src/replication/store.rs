@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Stamp;
+use super::{LogOffset, Stamp};
 use crate::Range;
 
 /// What is known of an item without reading its value.
@@ -72,6 +72,23 @@ pub trait Store {
         let mut head = None;
         self.read(range, key, &mut |item| head = Some(item.head));
         head
+    }
+
+    /// If a later command than that of the log's `entry` has written this key among others: visits the short string that
+    /// the key had before, unless it had nothing, and returns true.
+    fn read_old(
+        &self,
+        _range: Range,
+        _key: &[u8],
+        _entry: LogOffset,
+        _visit: &mut dyn FnMut(ItemView<'_>),
+    ) -> bool {
+        false
+    }
+
+    /// Whether [`read_old`](Self::read_old) may find something.
+    fn has_old_values(&self) -> bool {
+        false
     }
 
     /// Pins a key's live value; `None` if there is none, or too much is pinned.

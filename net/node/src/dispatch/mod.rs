@@ -516,6 +516,9 @@ impl<'n> Dispatcher<'n> {
             |shard| {
                 if is_write {
                     shard.begin_command(self.now());
+                    if first.is_some() && spec.has_one_key {
+                        shard.limit_to_one_key();
+                    }
                     self.note_written(shard.index());
                 }
             },

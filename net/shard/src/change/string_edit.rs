@@ -112,7 +112,7 @@ impl Shard {
         let effect_bytes = extent.bytes_count + extent.writes_count * WRITE_HEADER_BYTES;
         let before = self.stamp_for_effect(key, effect_bytes, now);
         if before.is_none() {
-            self.pin_if_sending(key, now);
+            self.keep_for_followers(key, now);
         }
         let is_effect = before.is_some()
             || effect_bytes <= EFFECTS_BYTES_MAX && self.consumers.want_edits(key, &self.cache);

@@ -68,11 +68,11 @@ impl Shard {
 
     // --- one key ---
 
-    /// Keeps a value for an undo, and for a follower to which it is on its way.
+    /// Keeps a value for an undo, and for followers.
     #[inline(always)]
     fn prepare_to_replace(&mut self, key: &Key<'_>, now: Now) {
         self.undo_log.save_value(&self.cache, key, now.time);
-        self.pin_if_sending(key, now);
+        self.keep_for_followers(key, now);
     }
 
     /// Lets `store` give a key a new value. Without an `event` the value is moved or restored, so the key counts as new.
@@ -207,7 +207,7 @@ impl Shard {
     /// Adds `delta` to a key's integer.
     pub(crate) fn incr(&mut self, key: &Key<'_>, delta: i64, now: Now) -> Result<i64, IncrError> {
         let is_new = self.is_new(key, now);
-        self.undo_log.save_value(&self.cache, key, now.time);
+        self.prepare_to_replace(key, now);
         let sum = self.cache.incr(key, delta, now.time)?;
         self.emit_write(
             key,
@@ -246,7 +246,7 @@ impl Shard {
         let item = self.cache.peek_any(key, now.time);
         let before = item.and_then(|item| self.stamp_of(&item, ENCODED_BYTES_MAX));
         if before.is_none() {
-            self.pin_if_sending(key, now);
+            self.keep_for_followers(key, now);
         }
         if !(self.cache.set_attributes(key, expiry, attributes, now.time))
             .map_err(failure::store)?

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use fulmar_cluster::Range;
-use fulmar_cluster::replication::{Elements, ItemHead, ItemView, Pinned, StageId, Stamp, Store};
+use fulmar_cluster::replication::{
+    Elements, ItemHead, ItemView, LogOffset, Pinned, StageId, Stamp, Store,
+};
 use fulmar_engine::{Cache, Expiry, Item, Key, KeyHasher, Time};
 
+use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
 use super::pins::Pins;
 use super::set_stamp;
@@ -22,6 +25,7 @@ pub struct ShardStore<'s> {
     pub(super) stages: &'s mut Vec<Option<Arriving>>,
     pub(super) budget: Option<&'s Arc<Budget>>,
     pub(super) pins: &'s mut Pins,
+    pub(super) old_values: &'s OldValues,
     pub(super) hasher: KeyHasher,
     pub(super) time: Time,
     /// How long the changes that are being applied were on their way: the time to live of their keys is
@@ -154,6 +158,21 @@ impl Store for ShardStore<'_> {
         };
         self.view(&item, visit);
         true
+    }
+
+    fn read_old(
+        &self,
+        range: Range,
+        key: &[u8],
+        entry: LogOffset,
+        visit: &mut dyn FnMut(ItemView<'_>),
+    ) -> bool {
+        let old = self.old_values.after(entry, &self.key(range, key));
+        old.map(|old| old.visit(self.time, visit)).is_some()
+    }
+
+    fn has_old_values(&self) -> bool {
+        !self.old_values.is_empty()
     }
 
     fn pin(&mut self, range: Range, key: &[u8]) -> Option<Pinned> {
@@ -309,6 +328,6 @@ impl Store for ShardStore<'_> {
     }
 }
 
-fn ms_left(deadline: Option<Time>, now: Time) -> Option<u64> {
+pub(super) fn ms_left(deadline: Option<Time>, now: Time) -> Option<u64> {
     deadline.map(|deadline| deadline.0.saturating_sub(now.0).max(1))
 }

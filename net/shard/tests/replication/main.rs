@@ -9,5 +9,6 @@ mod held;
 mod long_values;
 mod random;
 mod simulation;
+mod transactions;
 mod wire;
 mod world;

@@ -518,7 +518,7 @@ impl World {
         panic!("it does not come to rest");
     }
 
-    fn pipe(&mut self, from: RemoteCore, to: RemoteCore) -> &mut Pipe {
+    pub(crate) fn pipe(&mut self, from: RemoteCore, to: RemoteCore) -> &mut Pipe {
         self.pipes.get_mut(&(from, to)).expect("it is open")
     }
 
@@ -529,6 +529,30 @@ impl World {
 
     /// Executes a command on a node and returns its reply.
     pub(crate) fn run(&mut self, index: usize, args: &[&[u8]]) -> Vec<u8> {
+        for shard in &mut self.nodes[index].shards {
+            shard.begin_command(self.now);
+            if lookup(args).is_ok_and(|spec| spec.has_one_key) {
+                shard.limit_to_one_key();
+            }
+        }
+        self.execute(index, args)
+    }
+
+    /// Executes commands as one transaction.
+    pub(crate) fn run_all(&mut self, index: usize, lines: &[String]) {
+        self.nodes[index]
+            .shards
+            .iter_mut()
+            .for_each(|shard| shard.begin_command(self.now));
+        for line in lines {
+            self.execute(
+                index,
+                &line.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
+            );
+        }
+    }
+
+    fn execute(&mut self, index: usize, args: &[&[u8]]) -> Vec<u8> {
         let now = self.now;
         let node = &mut self.nodes[index];
         let spec = lookup(args).expect("the command exists");
@@ -538,9 +562,7 @@ impl World {
             hasher: node.hasher,
             range_of: RangeOf::Tag,
         };
-        node.shards
-            .iter_mut()
-            .for_each(|shard| shard.begin_command(self.now));
+
         let mut held: Vec<&mut Shard> = node.shards.iter_mut().collect();
         let mut shards = Held::new(&mut held, placement);
         let mut out = Vec::new();

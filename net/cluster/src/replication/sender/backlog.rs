@@ -35,6 +35,10 @@ impl FollowerSender {
         }
     }
 
+    pub(in crate::replication) fn first_unacknowledged(&self) -> LogOffset {
+        self.acked_cursor.min(self.cursor)
+    }
+
     /// The first entry of the log that a failover to this follower might lose.
     pub(in crate::replication) fn first_unsaved(&self, copies: &Copies) -> LogOffset {
         let oldest = self.in_flight.front();

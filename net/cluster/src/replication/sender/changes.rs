@@ -111,8 +111,8 @@ impl FollowerSender {
         if !is_wanted {
             return true;
         }
-        // A string is sent as it is by now. A collection goes through all its states, so that an element that moves
-        // from one to another is always in exactly one.
+        // A string is sent as it is by now, or as it was before the next transaction. A collection goes through all its
+        // states, so that an element that moves from one to another is always in exactly one.
         let head = || context.store.head(range, key);
         let has_collection = || head().is_some_and(|head| head.elements_count > 0);
         if matches!(entry.kind, LogKind::Deleted(_)) && has_collection() {
@@ -121,7 +121,9 @@ impl FollowerSender {
             return true;
         }
         let Some(effect) = effect.filter(|_| head().is_none_or(|head| head.stamp.is_some())) else {
-            if batch.keys.insert(context.log, at, range, key)
+            if context.has_old_values && context.send_old_item(range, key, at, batch) {
+                batch.keys.remove(context.log, range, key);
+            } else if batch.keys.insert(context.log, at, range, key)
                 && self.send_value(context, (range, term), key, Origin::Change, batch)
                     != Sent::Whole
             {

@@ -1,10 +1,10 @@
-//! One key's value as it is now, as an entry.
+//! One key's value as an entry.
 
 use arrayvec::ArrayVec;
 
 use super::batch::{Batch, SendContext};
 use crate::replication::limits::{ELEMENT_COST_BYTES, SET_BYTES_MAX, SET_PARTS_MAX};
-use crate::replication::{Elements, EntryKind, ItemHead};
+use crate::replication::{Elements, EntryKind, ItemHead, ItemView, LogOffset};
 use crate::{Range, Seq, Term};
 
 /// The result of sending a key.
@@ -68,6 +68,54 @@ impl SendContext<'_> {
             batch.push(range, term, seq, EntryKind::Delete { key }, key.len());
         }
         sent
+    }
+
+    /// Sends what a key was before the first transaction behind `entry`; false if none has changed it.
+    #[inline(never)]
+    pub(super) fn send_old_item(
+        &self,
+        range: Range,
+        key: &[u8],
+        entry: LogOffset,
+        batch: &mut Batch<'_>,
+    ) -> bool {
+        let (copy, entries_before) = (
+            self.copies.get(range).expect("it is at home here"),
+            batch.entries,
+        );
+        let send = &mut |item: ItemView<'_>| {
+            let (value, attributes) = (
+                item.parts.next().unwrap_or_default(),
+                self.understood(item.attributes),
+            );
+            let kind = EntryKind::Set {
+                key,
+                value: &[value],
+                ttl_ms: item.head.ttl_ms,
+                stamp: None,
+                attributes,
+            };
+            batch.push(
+                range,
+                copy.term,
+                copy.seq,
+                kind,
+                key.len() + value.len() + attributes.len(),
+            );
+        };
+        // A value from an earlier term may have been undone by a rewind.
+        let is_old = entry >= copy.start_offset().max(copy.rewound_at)
+            && self.store.read_old(range, key, entry, send);
+        if is_old && batch.entries == entries_before {
+            batch.push(
+                range,
+                copy.term,
+                copy.seq,
+                EntryKind::Delete { key },
+                key.len(),
+            );
+        }
+        is_old
     }
 }
 

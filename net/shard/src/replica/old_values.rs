@@ -1,0 +1,174 @@
+//! What short strings were before a transaction changed them.
+//!
+//! The log has only keys, and a value is read when its entry is sent. A follower that lags would so get one key of a
+//! transaction early, with an older entry of that key. Such an entry is sent with the old value instead. Here a
+//! *transaction* is anything that may write several keys.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use fulmar_cluster::replication::{ItemHead, ItemView, LogOffset, Replication};
+use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
+use fulmar_engine::{Cache, Key, Time};
+
+use super::store::ms_left;
+use crate::{Budget, Charge, attributes};
+
+/// The size of the table that tells which keys may have an entry to be sent.
+const PLACES_COUNT: usize = 2_048;
+/// Old values take at most this fraction of the log's size.
+const LOG_DIVISOR: usize = 4;
+
+pub(super) struct OldValues {
+    /// Where the present transaction begins in the log; `None` in a command on one key.
+    pub(super) transaction_at: Option<LogOffset>,
+    /// By a key's hash: where the last entry of such a key ends.
+    logged_until: [LogOffset; PLACES_COUNT],
+    /// By the key's hash and the place of the transaction.
+    values: BTreeMap<(u64, LogOffset), OldValue>,
+    oldest_first: VecDeque<(u64, LogOffset)>,
+    heap_bytes: usize,
+    charge: Option<Charge>,
+}
+
+pub(super) struct OldValue {
+    /// The key, its attributes and its value.
+    bytes: Vec<u8>,
+    attributes: std::ops::Range<usize>,
+    /// That of a missing key has passed.
+    deadline: Option<Time>,
+}
+
+impl OldValues {
+    pub(super) fn new() -> Self {
+        Self {
+            transaction_at: None,
+            logged_until: [LogOffset(0); PLACES_COUNT],
+            values: BTreeMap::new(),
+            oldest_first: VecDeque::new(),
+            heap_bytes: 0,
+            charge: None,
+        }
+    }
+
+    #[inline]
+    pub(super) fn set_logged_until(&mut self, key: &Key<'_>, end: LogOffset) {
+        self.logged_until[place_of(key)] = end;
+    }
+
+    /// Keeps the value of a key that the transaction `at` is about to change, if a follower may still be sent it.
+    #[inline(never)]
+    pub(super) fn keep(
+        &mut self,
+        key: &Key<'_>,
+        at: LogOffset,
+        replication: &Replication,
+        cache: &Cache,
+        now: Time,
+    ) {
+        let name = (key.hash(), at);
+        if self.logged_until[place_of(key)].min(at) > replication.first_unacknowledged()
+            && self.heap_bytes < replication.log_bytes_max() / LOG_DIVISOR
+            && !self.values.contains_key(&name)
+            && let Some(value) = OldValue::of(key, cache, now)
+        {
+            self.heap_bytes += value.heap_bytes();
+            self.values.insert(name, value);
+            self.oldest_first.push_back(name);
+        }
+    }
+
+    /// What a key was before the first transaction behind `entry` that has changed it.
+    #[inline]
+    pub(super) fn after(&self, entry: LogOffset, key: &Key<'_>) -> Option<&OldValue> {
+        let ((hash, _), value) = self
+            .values
+            .range((key.hash(), LogOffset(entry.0 + 1))..)
+            .next()?;
+        (*hash == key.hash() && value.key() == key.bytes()).then_some(value)
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    /// Drops the values that no follower needs any more, and tells the budget of the rest.
+    pub(super) fn trim(&mut self, replication: &Replication, budget: Option<&Arc<Budget>>) {
+        let first = replication.first_unacknowledged();
+        while let Some(name) = self.oldest_first.front().filter(|(_, at)| *at <= first) {
+            self.heap_bytes -= self
+                .values
+                .remove(name)
+                .map_or(0, |value| value.heap_bytes());
+            self.oldest_first.pop_front();
+        }
+        if self.is_empty() {
+            (self.oldest_first, self.charge) = (VecDeque::new(), None);
+        } else if let Some(budget) = budget {
+            self.charge
+                .get_or_insert_with(|| budget.charge(0))
+                .set(self.heap_bytes);
+        }
+    }
+}
+
+impl OldValue {
+    /// `None` if the key has something other than a short string.
+    fn of(key: &Key<'_>, cache: &Cache, now: Time) -> Option<Self> {
+        let key_end = key.bytes().len();
+        let Some(item) = cache.peek_any(key, now) else {
+            return Some(Self {
+                bytes: key.bytes().to_vec(),
+                attributes: key_end..key_end,
+                deadline: Some(Time(0)),
+            });
+        };
+        let value = item
+            .string()
+            .filter(|value| value.len() <= INLINE_ITEM_BYTES_MAX)?;
+        let attributes = attributes::encode(&item, now);
+        let mut bytes = Vec::with_capacity(key_end + attributes.len() + value.len());
+        bytes.extend_from_slice(key.bytes());
+        bytes.extend_from_slice(&attributes);
+        value.parts().for_each(|part| bytes.extend_from_slice(part));
+        Some(Self {
+            bytes,
+            attributes: key_end..key_end + attributes.len(),
+            deadline: item.deadline(),
+        })
+    }
+
+    /// Calls `visit` unless the key was missing or has expired.
+    pub(super) fn visit(&self, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
+        if self.deadline.is_none_or(|deadline| deadline > now) {
+            let value = &self.bytes[self.attributes.end..];
+            visit(ItemView {
+                key: self.key(),
+                head: ItemHead {
+                    value_bytes: value.len(),
+                    elements_count: 0,
+                    ttl_ms: ms_left(self.deadline, now),
+                    stamp: None,
+                },
+                attributes: &self.bytes[self.attributes.clone()],
+                parts: &mut std::iter::once(value),
+                elements: None,
+            });
+        }
+    }
+
+    fn key(&self) -> &[u8] {
+        &self.bytes[..self.attributes.start]
+    }
+
+    /// An estimate, with its share of the map and the queue.
+    fn heap_bytes(&self) -> usize {
+        self.bytes.capacity() + 3 * size_of::<Self>()
+    }
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "only the low bits count")]
+fn place_of(key: &Key<'_>) -> usize {
+    key.hash() as usize % PLACES_COUNT
+}
