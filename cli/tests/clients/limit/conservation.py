@@ -150,8 +150,9 @@ def each_taker_between_two_full_nodes(context):
             context.note(str(take_all(link, owner, far, "noeviction", 300_000, 32)))
 
 
-@check(timeout=60, **ONCE)
+@check(timeout=60, **{**ONCE, "shards": (1,)})
 def a_long_reply_evicts_next_to_nothing(context):
+    """With several shards, moving memory between them would evict keys as well."""
     with context.serve(max_memory="64MiB") as server, Connection(server.port, timeout=30) as link:
         pad(link, "", range(5_000))
         pipeline(link, [("SADD", "set", "m" * 1_000), *[("RPUSH", "list", "e" * 10_000)] * 2_400])
@@ -163,7 +164,7 @@ def a_long_reply_evicts_next_to_nothing(context):
         require(len(link.ok("DUMP", "list")) > 24_000_000, "so is a dump")
         reply = in_transaction(link, [("LRANGE", "list", 0, -1), ("DEL", "list")], ())
         require(link.ok("LLEN", "list") == 2_400 or len(reply[0]) == 2_400, "the batch is lost")
-        require(link.ok("DBSIZE") > count * 0.9, f"{link.ok('DBSIZE')} of {count} keys are left")
+        require(link.ok("DBSIZE") > count * 0.95, f"{link.ok('DBSIZE')} of {count} keys are left")
 
 
 @check(timeout=60, **ONCE)
