@@ -191,6 +191,14 @@ impl Shard {
         }
     }
 
+    /// Whether writers should wait for the followers, since the values that transactions have replaced take much memory.
+    #[inline]
+    pub fn has_many_old_values(&self) -> bool {
+        self.replica
+            .as_ref()
+            .is_some_and(|one| one.old_values.is_half_full(&one.replication))
+    }
+
     /// The command that has just begun writes only one key, so followers may get its value early.
     #[inline]
     pub fn limit_to_one_key(&mut self) {

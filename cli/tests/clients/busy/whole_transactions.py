@@ -20,7 +20,7 @@ def transfers(keys, chance):
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar")
 def accounts_add_up_at_a_replica(context):
-    with Cluster(context, 2, max_replica_lag_ms=0) as cluster:
+    with Cluster(context, 2, max_memory="128MiB", max_replica_lag_ms=2_000) as cluster:
         primary, replica = cluster.nodes
         tag = cluster.key_of(primary)
         keys, chance = [f"{{{tag}}}{number:0300}" for number in range(ACCOUNTS_COUNT)], random.Random(1)

@@ -55,7 +55,8 @@ impl Dispatcher<'_> {
         let has_reports = self.worker.turn(shard, self.process, now);
         self.has_unsent_writes = nodes.replicate(shard, now);
         if let Some(replication) = shard.replication() {
-            let backlog = nodes.backlog(replication, now.cluster_time());
+            let backlog =
+                nodes.backlog(replication, shard.has_many_old_values(), now.cluster_time());
             let (gate, last) = (&self.handle.gate, shard.last_large_write());
             if gate.set(&backlog, last, now.cluster_time())
                 && self.waits.due(Wake::Cluster).is_some()

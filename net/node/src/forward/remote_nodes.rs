@@ -559,11 +559,20 @@ impl<'n> RemoteNodes<'n> {
         left.is_more
     }
 
-    /// What the replicas that are alive and take data have yet to acknowledge.
+    /// What the replicas that are alive and take data have yet to acknowledge. With `is_urgent`, all of that is late.
     #[inline]
-    pub(crate) fn backlog(&mut self, replication: &Replication, now: Time) -> Backlog {
+    pub(crate) fn backlog(
+        &mut self,
+        replication: &Replication,
+        is_urgent: bool,
+        now: Time,
+    ) -> Backlog {
         let lag_ms_max = u64::from(self.shared.config.replica_lag_ms_max);
-        let due = Time(now.0.saturating_sub(lag_ms_max / 2));
+        let due = if is_urgent {
+            now
+        } else {
+            Time(now.0.saturating_sub(lag_ms_max / 2))
+        };
         let is_busy = |node| {
             self.links.busy.contains(&node)
                 && self.shared.overloaded.contains(node)

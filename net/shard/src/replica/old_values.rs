@@ -68,7 +68,7 @@ impl OldValues {
     ) {
         let name = (key.hash(), at);
         if self.logged_until[place_of(key)].min(at) > replication.first_unacknowledged()
-            && self.heap_bytes < replication.log_bytes_max() / LOG_DIVISOR
+            && self.heap_bytes < bytes_max(replication)
             && !self.values.contains_key(&name)
             && let Some(value) = OldValue::of(key, cache, now)
         {
@@ -91,6 +91,11 @@ impl OldValues {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.values.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn is_half_full(&self, replication: &Replication) -> bool {
+        self.heap_bytes > bytes_max(replication) / 2
     }
 
     /// Drops the values that no follower needs any more, and tells the budget of the rest.
@@ -166,6 +171,10 @@ impl OldValue {
     fn heap_bytes(&self) -> usize {
         self.bytes.capacity() + 3 * size_of::<Self>()
     }
+}
+
+fn bytes_max(replication: &Replication) -> usize {
+    replication.log_bytes_max() / LOG_DIVISOR
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "only the low bits count")]
