@@ -90,6 +90,7 @@ impl Connection {
         let (mut bytes, now) = (Vec::new(), self.scene.kernel.now());
         for command in commands {
             tracing::debug!("{} <- {}", self.machine, describe(command));
+            let start = bytes.len();
             match self.port {
                 Port::Http => http::encode(command, &mut bytes),
                 Port::Memcached => memcached::encode(command, &mut bytes),
@@ -97,6 +98,7 @@ impl Connection {
             }
             self.unanswered.push_back(Sent {
                 at: now,
+                bytes_count: bytes.len() - start,
                 waited_before_us: self.waited_us,
                 ..self.mode.describe(command)
             });
@@ -141,6 +143,7 @@ impl Connection {
         if reply.is_disturbed() {
             // The commands behind it share its fate, since their time is spent.
             self.waited_us += case.span.end - since;
+            self.restart_undelivered();
             if case.span.end - since > LOOK_US {
                 self.unanswered
                     .iter_mut()
@@ -167,6 +170,17 @@ impl Connection {
             replies::check_errors(&checkers.timeline, &reply, traits, &case)
         });
         Some(reply)
+    }
+
+    /// A node can't know how long a command has waited on its client's machine, behind a long pipeline.
+    fn restart_undelivered(&mut self) {
+        let mut bytes_count = self.scene.kernel.lock().undelivered_bytes(self.stream);
+        for sent in self.unanswered.iter_mut().rev() {
+            let Some(rest) = bytes_count.checked_sub(sent.bytes_count) else {
+                break;
+            };
+            (bytes_count, sent.waited_before_us) = (rest, self.waited_us);
+        }
     }
 
     /// Skips all replies up to the one with this text, which must be the last.

@@ -13,6 +13,7 @@ pub(super) struct Sent {
     pub(super) keys: Option<Vec<String>>,
     pub(super) traits: Traits,
     pub(super) at: u64,
+    pub(super) bytes_count: usize,
     /// How long its connection had waited for errors by then.
     pub(super) waited_before_us: u64,
 }

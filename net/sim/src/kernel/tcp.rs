@@ -260,6 +260,11 @@ impl State {
         Received::Bytes(count)
     }
 
+    /// What was written to a stream, and has not reached the other machine.
+    pub(crate) fn undelivered_bytes(&self, id: StreamId) -> usize {
+        self.streams[id.0].outbox.len()
+    }
+
     fn begin_delivery(&mut self, id: StreamId) {
         let stream = &mut self.streams[id.0];
         if let Some(other) = stream.other
