@@ -199,6 +199,13 @@ impl Shard {
             .is_some_and(|one| one.old_values.is_half_full(&one.replication))
     }
 
+    /// Whether [`has_many_old_values`](Self::has_many_old_values) has become true since the last call.
+    pub fn take_old_values_alarm(&mut self) -> bool {
+        self.replica
+            .as_mut()
+            .is_some_and(|one| std::mem::take(&mut one.old_values.is_newly_half_full))
+    }
+
     /// The command that has just begun writes only one key, so followers may get its value early.
     #[inline]
     pub fn limit_to_one_key(&mut self) {

@@ -42,6 +42,11 @@ impl WriteGate {
         was_lagging && backlog.lagging.is_none()
     }
 
+    /// Holds writers back until the shard's own core has set the gate again.
+    pub(crate) fn mark_stale(&self) {
+        self.set_at.store(0, Relaxed);
+    }
+
     #[inline]
     pub(crate) fn is_stale(&self, now: Time) -> bool {
         now.0 > self.set_at.load(Relaxed) + STALE_MS

@@ -28,6 +28,8 @@ pub(super) struct OldValues {
     values: BTreeMap<(u64, LogOffset), OldValue>,
     oldest_first: VecDeque<(u64, LogOffset)>,
     heap_bytes: usize,
+    /// The values have just reached half of their memory.
+    pub(super) is_newly_half_full: bool,
     charge: Option<Charge>,
 }
 
@@ -47,6 +49,7 @@ impl OldValues {
             values: BTreeMap::new(),
             oldest_first: VecDeque::new(),
             heap_bytes: 0,
+            is_newly_half_full: false,
             charge: None,
         }
     }
@@ -72,7 +75,9 @@ impl OldValues {
             && !self.values.contains_key(&name)
             && let Some(value) = OldValue::of(key, cache, now)
         {
+            let was_half_full = self.is_half_full(replication);
             self.heap_bytes += value.heap_bytes();
+            self.is_newly_half_full |= !was_half_full && self.is_half_full(replication);
             self.values.insert(name, value);
             self.oldest_first.push_back(name);
         }
