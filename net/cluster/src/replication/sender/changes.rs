@@ -121,11 +121,11 @@ impl FollowerSender {
             return true;
         }
         let Some(effect) = effect.filter(|_| head().is_none_or(|head| head.stamp.is_some())) else {
-            if context.has_old_values && context.send_old_item(range, key, at, batch) {
-                batch.keys.remove(context.log, range, key);
-            } else if batch.keys.insert(context.log, at, range, key)
-                && self.send_value(context, (range, term), key, Origin::Change, batch)
-                    != Sent::Whole
+            let sent_old = context.has_old_values && context.send_old_item(range, key, at, batch);
+            if sent_old
+                || batch.keys.insert(context.log, at, range, key)
+                    && self.send_value(context, (range, term), key, Origin::Change, batch)
+                        != Sent::Whole
             {
                 batch.keys.remove(context.log, range, key);
             }
