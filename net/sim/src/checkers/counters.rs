@@ -17,20 +17,19 @@ struct Counter {
     sent: i64,
     /// The last result.
     last: i64,
-    /// When the newest increment was sent, and the one with the last result.
-    sent_at: u64,
+    /// When the increment with the last result was sent.
     last_sent_at: u64,
 }
 
 impl Counters {
-    pub(crate) fn begin(&mut self, key: &str, now: u64) {
-        let counter = self.0.entry(key.to_owned()).or_default();
-        (counter.sent, counter.sent_at) = (counter.sent + 1, now);
+    pub(crate) fn begin(&mut self, key: &str) {
+        self.0.entry(key.to_owned()).or_default().sent += 1;
     }
 
     pub(crate) fn end(
         &mut self,
         key: &str,
+        sent_at: u64,
         reply: &Reply,
         outcome: Outcome,
         timeline: &Timeline,
@@ -42,7 +41,7 @@ impl Counters {
             return Ok(());
         };
         let (sent, last) = (counter.sent, std::mem::replace(&mut counter.last, value));
-        let since = std::mem::replace(&mut counter.last_sent_at, counter.sent_at);
+        let since = std::mem::replace(&mut counter.last_sent_at, sent_at);
         require(value <= sent, || {
             format!("{key} is {value} after {sent} increments")
         })?;

@@ -30,7 +30,8 @@ enum Access {
     Write(String, u64),
     /// A write that returns the old value.
     Swap(Read, u64),
-    Increment(String),
+    /// The counter, and when the command was sent.
+    Increment(String, u64),
 }
 
 /// Commands that belong together. The last one's reply tells what has become of the accesses.
@@ -208,12 +209,11 @@ fn next_step(
         15 => maker.many_writes(),
         16 => maker.many_reads(),
         17 if connection.port == Port::Resp => {
-            maker
-                .client
-                .checkers()
-                .counters
-                .begin(&session.counter, maker.client.now());
-            let accesses = vec![Access::Increment(session.counter.clone())];
+            maker.client.checkers().counters.begin(&session.counter);
+            let accesses = vec![Access::Increment(
+                session.counter.clone(),
+                maker.client.now(),
+            )];
             Step {
                 commands: vec![command!["INCR", session.counter]],
                 accesses,
@@ -413,11 +413,11 @@ fn judge(client: &Client, step: Step, last: &Reply, written: &mut Vec<(String, u
                 end_read(client, &read, reply);
                 continue;
             }
-            Access::Increment(key) => {
+            Access::Increment(key, sent_at) => {
                 client.scene.judge("counters", |checkers, now| {
                     checkers
                         .counters
-                        .end(&key, reply, outcome, &checkers.timeline, now)
+                        .end(&key, sent_at, reply, outcome, &checkers.timeline, now)
                 });
                 continue;
             }
