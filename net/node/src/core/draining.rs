@@ -17,11 +17,8 @@ impl<B: Backend> Core<'_, B> {
             }
             self.finish_those(Service::is_for_clients);
         }
-        // Clients may be waiting for replies from other nodes.
-        let has_clients = self.connections.ids().into_iter().any(|id| {
-            let connection = self.connections.get_mut(id);
-            connection.is_some_and(|connection| connection.service().is_for_clients())
-        });
+        // Clients may be waiting for replies from other nodes, and need new topologies to reach them.
+        let has_clients = self.process.clients.count() > 0;
         if ticks > DRAIN_TICKS / 2 || !has_clients {
             self.finish_those(|service| !service.is_for_clients());
         }
