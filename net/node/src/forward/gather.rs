@@ -74,6 +74,8 @@ pub(crate) struct Gather {
     hidden_count: usize,
     /// It checks watched keys without reservations, which is right only while one node has all its keys.
     pub(crate) is_for_one_node: bool,
+    /// Each node executes its part, even if all others have refused theirs.
+    pub(crate) ignores_failures: bool,
     /// In the order of their commands.
     unsent: Vec<Piece>,
     in_flight: BTreeMap<usize, Vec<Label>>,
@@ -97,6 +99,7 @@ impl Gather {
             commands: Vec::new(),
             hidden_count: 0,
             is_for_one_node: false,
+            ignores_failures: false,
             unsent: Vec::new(),
             in_flight: BTreeMap::new(),
             has_run: false,
@@ -194,7 +197,7 @@ impl Gather {
         if let Some(failure) = self
             .failure
             .clone()
-            .filter(|_| !self.has_run || !self.is_queue)
+            .filter(|_| !(self.ignores_failures || self.has_run && self.is_queue))
         {
             self.end_unsent(
                 |_| true,

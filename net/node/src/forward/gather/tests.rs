@@ -201,3 +201,12 @@ fn a_part_that_comes_back_is_sent_again_until_the_deadline() {
     gather.fill(1, returned(part));
     assert!(reply(&mut gather, FORWARD_MS_MAX).starts_with("-TRYAGAIN"));
 }
+
+#[test]
+fn own_reservations_are_released_although_the_other_node_refuses() {
+    let mut gather = gather(true, &["CLUSTER RELEASE a 7 1", "CLUSTER RELEASE foo 7 1"]);
+    gather.ignores_failures = true;
+    send(&mut gather, 0);
+    gather.fill(1, bytes("-BUSY~script"));
+    assert_eq!(run_own(&mut gather, "*1 +OK"), ["CLUSTER RELEASE foo 7 1"]);
+}

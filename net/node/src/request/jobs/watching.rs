@@ -185,6 +185,7 @@ impl Guards {
         };
         next.push_back(queue);
         let mut release = Box::new(context.new_gather(true));
+        release.ignores_failures = true;
         for (key, _) in self.by_node.values().flatten() {
             self.add(
                 CommandId::CLUSTER_RELEASE,
