@@ -21,8 +21,8 @@ use std::ops::Range;
 use fulmar_protocol::command::{Argv, StagedArgument};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{
-    Bug, Claim, Database, Keyspace, LEASED_BYTES_MIN, Now, Outcome, Placement, ShardMask, ShardSet,
-    StagedChain, ValueSink, WatchToken,
+    Account, Bug, Charge, Claim, Database, Keyspace, LEASED_BYTES_MIN, Now, Outcome, Placement,
+    ShardMask, ShardSet, StagedChain, ValueSink, WatchToken, Writes,
 };
 
 use crate::guards::{self, WatchedKey, is_guard};
@@ -518,7 +518,7 @@ impl Transaction {
             spec.flags.contains(Flags::DENY_OOM) || spec.scope == Scope::Script && has_others
         }) {
             let budget = shards.budget().filter(|budget| budget.is_full()).cloned();
-            self.claim = budget.map(|budget| budget.claim_all(shards));
+            self.claim = budget.and_then(|budget| budget.claim(Writes::Draining, shards));
             return true;
         }
         let lengths = self
@@ -550,8 +550,7 @@ impl Transaction {
             reply.array(rest.len());
         }
         let (mut args, bytes_max) = (Vec::new(), shards.reply_bytes_max());
-        let (budget, start) = (shards.budget().cloned(), reply.written().len());
-        let mut charge = None;
+        let (start, mut charge) = (reply.written().len(), None);
         let last = executed.last();
         let (mut args_start, mut staged_start) =
             last.map_or((0, 0), |last| (last.args_end, last.staged_end));
@@ -571,12 +570,9 @@ impl Transaction {
             let chains = &mut self.chains[staged];
             let written = reply.written().len();
             // The next commands must know of the memory that the replies so far have taken.
-            if let Some(budget) = budget
-                .as_ref()
-                .filter(|_| written - start >= LEASED_BYTES_MIN)
-            {
+            if written - start >= LEASED_BYTES_MIN {
                 charge
-                    .get_or_insert_with(|| budget.charge(0))
+                    .get_or_insert_with(|| Charge::new(Account::Commands, shards.budget()))
                     .set(written - start);
             }
             self.has_shortage |= shards.take_shortage();

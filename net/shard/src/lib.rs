@@ -13,9 +13,6 @@
 #![forbid(unsafe_code)]
 
 mod attributes;
-mod balance;
-mod balancer;
-mod budget;
 mod change;
 mod databases;
 mod delayed_flush;
@@ -27,6 +24,7 @@ mod key_events;
 mod keyspace;
 mod listed_keys;
 mod memcached_counts;
+mod memory;
 mod now;
 mod prefetch;
 mod random;
@@ -46,8 +44,6 @@ mod value_sink;
 mod waiters;
 mod watch;
 
-pub use balancer::Balancer;
-pub use budget::{Budget, Charge, Claim, Engines, Held, OVERDRAFT_BYTES_MAX, Shortage};
 pub use change::{Cause, Change, CollectionEdit, Edit, Effect, Extent, Listener};
 pub use databases::Databases;
 pub use delayed_flush::DelayedFlush;
@@ -60,10 +56,13 @@ pub use fulmar_engine::{
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses};
 pub use keyspace::{
-    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, Purpose, SCAN_COUNT_MAX, ScanPart,
-    Value,
+    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, SCAN_COUNT_MAX, ScanPart, Value,
 };
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
+pub use memory::{
+    Account, Balancer, Budget, Buffer, Charge, Claim, Denial, Engines, Held, Input,
+    OVERDRAFT_BYTES_MAX, Purpose, Shortage, Transit, UNASKED_BYTES_MAX, Writes,
+};
 pub use now::Now;
 pub use prefetch::{PREFETCH_KEYS_MAX, PrefetchBatch};
 pub use random::Random;

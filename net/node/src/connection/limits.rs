@@ -1,10 +1,10 @@
 //! Counts a connection's memory, and disconnects a client that holds too much.
 
 use fulmar_engine::Time;
+use fulmar_shard::UNASKED_BYTES_MAX;
 
 use super::{Connection, Phase};
 use crate::dispatch::Dispatcher;
-use crate::process::transit::Holding;
 use crate::request::Stage;
 use crate::wire::output::OUTPUT_BYTES_MAX;
 
@@ -48,14 +48,14 @@ impl Connection {
         let bytes = self
             .session
             .arriving_bytes()
-            .saturating_sub(Holding::FREE_BYTES)
+            .saturating_sub(UNASKED_BYTES_MAX)
             + output_bytes.saturating_sub(USUAL_OUTPUT_BYTES);
         if let Some(client) = self
             .session
             .client_mut()
-            .filter(|client| bytes > 0 || !client.holding.is_empty())
+            .filter(|client| bytes > 0 || !client.transit.is_empty())
         {
-            dispatcher.memory.hold(&mut client.holding, bytes);
+            client.transit.set(bytes, &dispatcher.process().budget);
         }
         self.encryption.buffered_bytes() + self.session.buffered_bytes()
     }

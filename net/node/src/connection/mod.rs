@@ -268,7 +268,7 @@ impl Connection {
             && self
                 .session
                 .client()
-                .is_some_and(|client| client.holding.is_waiting());
+                .is_some_and(|client| client.transit.is_waiting());
         match stop {
             Stop::Again => return Progress::Again,
             Stop::Wait => {}
@@ -641,7 +641,7 @@ impl Connection {
         self.session.close(self.id, dispatcher);
         (dispatcher.scripts.priority).leave(Contender::Connection(self.id));
         if let Some(client) = self.session.client_mut() {
-            dispatcher.memory.hold(&mut client.holding, 0);
+            client.transit.set(0, &dispatcher.process().budget);
         }
         dispatcher.memory.account(self.accounted_bytes, 0);
         self.drop_input(pool);

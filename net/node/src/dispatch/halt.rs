@@ -2,6 +2,7 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::node::ForwardStatus;
+use fulmar_shard::Denial;
 
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +40,15 @@ pub(crate) type Attempt<T = ()> = Result<T, Halt>;
 impl From<Event> for Halt {
     fn from(event: Event) -> Self {
         Self::Wait(event)
+    }
+}
+
+impl From<Denial> for Halt {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::Wait => Event::Memory.into(),
+            Denial::Refuse => CommandError::OutOfMemory.into(),
+        }
     }
 }
 

@@ -40,7 +40,8 @@ use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::{
-    Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single, StagedChain,
+    Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single,
+    StagedChain, Writes,
 };
 
 use self::batches::Outboxes;
@@ -48,7 +49,7 @@ pub(crate) use self::cleanups::Cleanups;
 use self::halt::{Attempt, Event};
 use self::held_shards::{HeldShards, serves};
 pub(crate) use self::long_scripts::{LongScript, LongScripts, RestOfQueue, ScriptOrigin};
-pub(crate) use self::memory::{Memory, WAIT_MS_MAX};
+pub(crate) use self::memory::Memory;
 use self::publisher::Publisher;
 pub(crate) use self::replicas::HeldReply;
 use self::shard_work::ShardWorker;
@@ -446,7 +447,7 @@ impl<'n> Dispatcher<'n> {
             });
             return Outcome::Failed;
         }
-        let _claim = drains.then(|| budget.claim_all(shards));
+        let _claim = drains.then(|| budget.claim(Writes::Draining, shards));
         self.execute_in_form(call, chains, shards, out)
     }
 

@@ -25,9 +25,8 @@ use fulmar_commands::table::{CommandId, Group};
 use fulmar_protocol::node::{ForwardStatus, HOPS_MAX, OutOfStep, Part, Status};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Budget, Bug};
+use fulmar_shard::{Budget, Bug, Input};
 
-use super::frames::FrameOf;
 use super::short_replies::ShortReplies;
 use crate::cluster::map::endpoint::MapPorts;
 use crate::host::ConnectionId;
@@ -307,11 +306,11 @@ impl Forward {
             && (spec.group != Group::String || budget.has_reserve())
     }
 
-    pub(crate) fn kind_of_reply(&self) -> FrameOf {
+    pub(crate) fn kind_of_reply(&self) -> Input {
         match self.id.map(CommandId::spec) {
-            _ if self.may_write() => FrameOf::WriteReply,
-            Some(spec) if spec.has_one_key && spec.group == Group::String => FrameOf::String,
-            _ => FrameOf::ReadReply,
+            _ if self.may_write() => Input::WriteReply,
+            Some(spec) if spec.has_one_key && spec.group == Group::String => Input::NodeData,
+            _ => Input::ReadReply,
         }
     }
 

@@ -145,17 +145,6 @@ impl Assembly {
     }
 }
 
-/// What a frame from another node is a part of.
-#[derive(Clone, Copy)]
-pub(crate) enum FrameOf {
-    Command,
-    /// One stored string, which gets room on its way out as it did on its way in.
-    String,
-    ReadReply,
-    /// It may have the only copy of what the write has removed, so it is never refused.
-    WriteReply,
-}
-
 #[cfg(test)]
 mod tests {
     use fulmar_protocol::node::{

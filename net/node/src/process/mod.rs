@@ -2,7 +2,6 @@
 
 pub(crate) mod command_counters;
 pub(crate) mod core_handle;
-pub(crate) mod transit;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,7 +12,7 @@ use fulmar_engine::KeyHasher;
 use fulmar_shard::{Budget, Shard, ShardStats};
 
 use self::core_handle::CoreHandle;
-use self::transit::Transit;
+
 use crate::client::pushes::Pushes;
 use crate::client::registry::Clients;
 use crate::cluster::operator_requests::AdminRequest;
@@ -46,7 +45,8 @@ pub(crate) struct Process {
     /// The control thread of a cluster's node. Its index follows those of the cores.
     pub(crate) control: CoreHandle,
     pub(crate) budget: Arc<Budget>,
-    pub(crate) transit: Transit,
+    /// For each core, the memory of the client that it would disconnect first.
+    pub(crate) sheddable_bytes: Box<[AtomicUsize]>,
     pub(crate) clients: Clients,
     pub(crate) pushes: Arc<Pushes>,
     pub(crate) pubsub: Arc<PubSub>,
@@ -121,7 +121,7 @@ impl Process {
                 parts.started,
             ),
             budget,
-            transit: Transit::new(cores_count),
+            sheddable_bytes: (0..cores_count).map(|_| AtomicUsize::new(0)).collect(),
             clients: Clients::new(&parts.config),
             key_events: Arc::new(KeyEvents::new(&pubsub, &pushes, parts.cluster.as_ref())),
             tracking: Arc::new(Tracking::new(

@@ -7,7 +7,7 @@ use fulmar_cluster::Epoch;
 use fulmar_commands::Transaction;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::CommandId;
-use fulmar_shard::{Now, Waiter};
+use fulmar_shard::{Input, Now, Transit, Waiter};
 
 use super::jobs::news::News;
 use super::submit::Waiting;
@@ -25,7 +25,6 @@ use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::host::Socket;
 use crate::host::socket::ClientAddress;
-use crate::process::transit::Holding;
 use crate::shards::token::Tokens;
 use crate::wire::output::Output;
 
@@ -77,7 +76,7 @@ pub(crate) struct Client {
     pub(crate) transaction: Transaction,
     /// The request that is not done yet.
     pub(super) waiting: Option<Waiting>,
-    pub(crate) holding: Holding,
+    pub(crate) transit: Transit,
     /// Its writes, in a cluster.
     pub(super) writes: Option<Box<Writes>>,
     /// What other nodes must learn before it gets its reply.
@@ -157,7 +156,7 @@ impl Client {
             origin,
             transaction: Transaction::default(),
             waiting: None,
-            holding: Holding::default(),
+            transit: Transit::default(),
             writes: None,
             news: Vec::new(),
             foreign_keys: Vec::new(),
@@ -317,21 +316,20 @@ impl Client {
     /// Whether it has something to do without new input.
     #[inline]
     pub(crate) fn has_pending(&self) -> bool {
-        self.waiting.is_some() || !self.foreign_keys.is_empty() || self.holding.is_waiting()
+        self.waiting.is_some() || !self.foreign_keys.is_empty() || self.transit.is_waiting()
     }
 
     /// Makes room for `bytes` more of a long command.
     #[cold]
     pub(crate) fn make_room(&mut self, bytes: usize, context: &mut Context<'_, '_>) -> Attempt {
-        let now = context.dispatcher.now().time;
-        (context.dispatcher.memory).admit(&mut self.holding, bytes, context.tokens, now)
+        context.make_room(Input::Command, bytes, &mut self.transit)
     }
 
     /// Whether it has no memory to account for.
     #[inline(always)]
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_none()
-            && self.holding.is_empty()
+            && self.transit.is_empty()
             && self.transaction.is_unused()
             && self.state.subscriptions.bytes == 0
     }

@@ -3,7 +3,7 @@
 use fulmar_cluster::Time;
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::CommandError;
-use fulmar_shard::{ShardMask, ValueSink};
+use fulmar_shard::{Input, ShardMask, Transit, ValueSink};
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event};
@@ -70,6 +70,22 @@ impl<'c, 'n> Context<'c, 'n> {
         }
         self.dispatcher.park(self.id);
         Err(Event::Reply.into())
+    }
+
+    /// Makes room for `bytes` that the connection is about to take in this turn.
+    #[cold]
+    pub(crate) fn make_room(
+        &mut self,
+        kind: Input,
+        bytes: usize,
+        transit: &mut Transit,
+    ) -> Attempt {
+        let (budget, now) = (
+            &self.dispatcher.process().budget,
+            self.dispatcher.now().time,
+        );
+        let charge = &mut self.dispatcher.memory.reserved;
+        Ok(budget.admit(kind, bytes, charge, transit, self.tokens, now)?)
     }
 
     /// Takes all of `shards` or none.

@@ -7,7 +7,7 @@ use fulmar_commands::{Route, SlicedCommand, route};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
-use fulmar_shard::{Bug, ShardMask, ShardSet, Steps};
+use fulmar_shard::{Bug, ShardMask, ShardSet, Steps, UNASKED_BYTES_MAX};
 
 use super::jobs::long_reply::LongReply;
 use super::jobs::news::sets_key_events;
@@ -17,7 +17,6 @@ use super::{Client, Context, Origin, Request};
 use crate::cluster::route::is_divisible;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Call, Dispatcher, Sender};
-use crate::process::transit::Holding;
 use crate::script::Permit;
 use crate::shards::token::Tokens;
 use crate::wire::form::ReplyForm;
@@ -142,7 +141,7 @@ impl Client {
         if !mask.is_empty() || is_exec || is_publish || spec.scope == Scope::Script {
             context.require_no_pending()?;
         }
-        if is_publish && request.bytes_count() > Holding::FREE_BYTES {
+        if is_publish && request.bytes_count() > UNASKED_BYTES_MAX {
             // One copy is for the subscribers here, and each link has another.
             let view = context.dispatcher.view();
             let copies = view.map_or(1, |view| 1 + view.topology().members().len());

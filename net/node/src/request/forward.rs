@@ -7,14 +7,13 @@ use fulmar_commands::acl::User;
 use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
-use fulmar_shard::{Access, Outcome};
+use fulmar_shard::{Access, Outcome, UNASKED_BYTES_MAX};
 
 use super::{Client, Context, Origin, Request};
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::dispatch::{Dispatcher, PENDING_REPLIES_MAX};
 use crate::forward::forwards::{Destination, Failure, Forward, Redirection, Target};
 use crate::forward::hot_copies::may_be_copied;
-use crate::process::transit::Holding;
 use crate::shards::message;
 use crate::shards::token::Tokens;
 use crate::wire::form::with_sink;
@@ -49,7 +48,7 @@ impl Client {
         }
         self.require_room_for_foreign_keys()?;
         context.require_room(1)?;
-        if request.bytes_count() > Holding::FREE_BYTES {
+        if request.bytes_count() > UNASKED_BYTES_MAX {
             // It is kept for another attempt, and copied into frames.
             self.make_room(2 * request.bytes_count(), context)?;
         }

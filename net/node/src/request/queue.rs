@@ -4,7 +4,7 @@ use fulmar_commands::Replay;
 use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags};
 use fulmar_protocol::{CommandError, ReplySink};
-use fulmar_shard::{Bug, Now, Outcome, ShardSet, ValueSink};
+use fulmar_shard::{Bug, Now, Outcome, ShardSet, UNASKED_BYTES_MAX, ValueSink};
 
 use super::admit::permit_queued;
 use super::answer::answer_on_node;
@@ -16,7 +16,6 @@ use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
 use crate::dispatch::long_scripts::Rights;
 use crate::dispatch::{Dispatcher, RestOfQueue};
-use crate::process::transit::Holding;
 use crate::wire::form::{ReplyForm, with_sink};
 use crate::wire::replies::Replies;
 
@@ -36,7 +35,7 @@ impl Client {
         if let (true, Some(nodes)) = (request.spec.is_on_data(), context.dispatcher.nodes()) {
             self.place_queued(request.spec, request.argv.args, nodes)?;
         }
-        if self.arriving_bytes() > Holding::FREE_BYTES && !self.transaction.is_aborted() {
+        if self.arriving_bytes() > UNASKED_BYTES_MAX && !self.transaction.is_aborted() {
             self.make_room(request.argv.args.iter().map(|arg| arg.len()).sum(), context)?;
         }
         let placement = context.dispatcher.placement();

@@ -139,7 +139,7 @@ impl Client {
     fn finish(&mut self, context: &mut Context<'_, '_>) {
         if self.waiting.is_none() {
             self.reads_at_once = false;
-            self.holding.end_wait();
+            self.transit.end_wait();
             self.end_tracked(context.output);
             self.send_news(context);
         }

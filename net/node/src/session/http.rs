@@ -6,6 +6,7 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::http::{
     CONTINUE, Decoded, Decoder, Encoder, ReplyForm, Request, RequestError, Status,
 };
+use fulmar_shard::UNASKED_BYTES_MAX;
 
 use super::pages;
 use super::stop::{
@@ -13,7 +14,6 @@ use super::stop::{
 };
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Halt;
-use crate::process::transit::Holding;
 use crate::request::{Client, Context, Origin};
 
 pub(crate) struct HttpSession {
@@ -108,8 +108,7 @@ impl HttpSession {
             {
                 return Stop::Close;
             }
-            if self.decoder.is_mid_request() && self.decoder.buffered_bytes() > Holding::FREE_BYTES
-            {
+            if self.decoder.is_mid_request() && self.decoder.buffered_bytes() > UNASKED_BYTES_MAX {
                 match self.client.make_room(input.len() - *consumed, context) {
                     Ok(()) => {}
                     Err(Halt::Wait(event)) => return stop_for(event, context),

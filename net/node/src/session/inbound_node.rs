@@ -15,6 +15,7 @@ use fulmar_cluster::{NodeId, ShardIndex, Time};
 use fulmar_protocol::command::Publication;
 use fulmar_protocol::node::{Decoded, Decoder, Encoder, Frame, Goodbye, Hello, Proof, Purpose};
 use fulmar_protocol::resp::FRAME_BYTES_MAX;
+use fulmar_shard::{Transit, Writes};
 
 use self::commands::ForwardedCommand;
 use self::deferred::Deferred;
@@ -30,7 +31,6 @@ use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::ConnectionId;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
-use crate::process::transit::Holding;
 use crate::request::Context;
 use crate::wire::form::ReplyRoom;
 use crate::wire::output::Output;
@@ -85,7 +85,7 @@ pub(crate) struct InboundNodeSession {
     published: Vec<u8>,
     /// There was no memory for that message.
     is_message_dropped: bool,
-    holding: Holding,
+    transit: Transit,
     /// A complete command that has not been executed yet.
     complete: Option<Assembly>,
     deferred: Deferred<ForwardedCommand>,
@@ -116,7 +116,7 @@ impl InboundNodeSession {
             reply_room: ReplyRoom::UNLIMITED,
             published: Vec::new(),
             is_message_dropped: false,
-            holding: Holding::default(),
+            transit: Transit::default(),
             complete: None,
             deferred: Deferred::new(),
             tried: (now, 0),
@@ -467,7 +467,9 @@ impl InboundNodeSession {
         let time = now.cluster_time();
         // The primary has had its reserve for these writes.
         let budget = &context.dispatcher.process().budget;
-        let _claim = budget.is_full().then(|| budget.claim(0, context.tokens));
+        let _claim = budget
+            .is_full()
+            .then(|| budget.claim(Writes::Storing(0), context.tokens));
         let sent_ms = self.sent_ms;
         let late_ms = sent_ms.map_or(0, |sent_ms| self.lateness.of(sent_ms, time));
         let applied = context

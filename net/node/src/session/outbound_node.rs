@@ -5,6 +5,7 @@ use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{
     Decoded, Decoder, Encoder, Frame, Goodbye, HelloReply, KEEPS_EARLIER, OutOfStep, Purpose,
 };
+use fulmar_shard::Transit;
 
 use super::stop::{Served, Stop, stop_for};
 use crate::dispatch::Dispatcher;
@@ -13,7 +14,6 @@ use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::{ConnectionId, Host};
 use crate::link::greeting::{Greeter, Refusal};
 use crate::link::links::{LinkName, Remote};
-use crate::process::transit::Holding;
 use crate::request::Context;
 use crate::wire::output::Output;
 
@@ -33,7 +33,7 @@ pub(crate) struct OutboundNodeSession {
     is_open: bool,
     /// One side has refused the other.
     is_refused: bool,
-    holding: Holding,
+    transit: Transit,
     /// Length of the incomplete frame in the input; 0 if there is none.
     pub(crate) needed_bytes: usize,
 }
@@ -48,7 +48,7 @@ impl OutboundNodeSession {
             is_relayed: false,
             is_open: false,
             is_refused: false,
-            holding: Holding::default(),
+            transit: Transit::default(),
             needed_bytes: 0,
         }
     }
@@ -70,7 +70,7 @@ impl OutboundNodeSession {
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
-        let (id, now, mut consumed) = (context.id, context.dispatcher.now().time, 0);
+        let (id, mut consumed) = (context.id, 0);
         context
             .dispatcher
             .nodes_mut()
@@ -93,15 +93,9 @@ impl OutboundNodeSession {
                 } => {
                     if let Frame::Part(part) = &frame
                         && let Some(nodes) = context.dispatcher.nodes_mut()
-                        && let Some(frame) = nodes.awaiting(part).map(|one| one.kind_of_reply())
+                        && let Some(kind) = nodes.awaiting(part).map(|one| one.kind_of_reply())
                     {
-                        let memory = &mut context.dispatcher.memory;
-                        match memory.admit_frame(
-                            &mut self.holding,
-                            (part.bytes.len(), frame),
-                            context.tokens,
-                            now,
-                        ) {
+                        match context.make_room(kind, part.bytes.len(), &mut self.transit) {
                             Ok(()) => {}
                             Err(Halt::Wait(event)) => {
                                 return Served {

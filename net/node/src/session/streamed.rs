@@ -2,16 +2,10 @@
 
 use fulmar_cluster::ShardIndex;
 use fulmar_engine::{Rooms, StoreError};
-use fulmar_shard::StagedChain;
+use fulmar_shard::{StagedChain, Transit};
 
 use crate::dispatch::halt::{Attempt, Event};
-use crate::process::transit::Holding;
 use crate::request::{Client, Context};
-
-/// How long a part waits for memory that is leased or staged by others.
-const MEMORY_WAIT_MS: u64 = 2_000;
-/// A value of this length displaces the oldest items of the node, not those of its shard, in steps of a quarter of it.
-const WIDE_BYTES_MIN: usize = 1 << 20;
 
 /// The streamed values of one command.
 #[derive(Default)]
@@ -46,17 +40,19 @@ impl Streamed {
     ) -> Attempt {
         if self.is_waiting() {
             // Its bytes wait for room in their shard.
-        } else if buffered_bytes + self.bytes_count <= context.dispatcher.memory.free_bytes() {
-            client.holding.end_wait();
+        } else if buffered_bytes + self.bytes_count
+            <= context.dispatcher.process().budget.unasked_bytes_max()
+        {
+            client.transit.end_wait();
         } else {
             let is_streamed = self.bytes_count > buffered_bytes;
             client.make_room(if is_streamed { 0 } else { input_bytes }, context)?;
         }
-        self.prepare(&mut client.holding, context)
+        self.prepare(&mut client.transit, context)
     }
 
     /// Takes the token of the value's shard, if there is a value, and stores what has waited.
-    fn prepare(&mut self, holding: &mut Holding, context: &mut Context<'_, '_>) -> Attempt {
+    fn prepare(&mut self, transit: &mut Transit, context: &mut Context<'_, '_>) -> Attempt {
         let Some(shard) = self.shard else {
             return Ok(());
         };
@@ -70,14 +66,7 @@ impl Streamed {
             let chain = context.tokens.shard(shard).chain_begin(self.last.0);
             *place = Some(StagedChain { shard, chain });
         }
-        budget.collect_unused(context.tokens);
-        if (WIDE_BYTES_MIN..budget.limit()).contains(&self.last.0)
-            && context.tokens.shards_count() > 1
-            && !budget.has_reserve()
-        {
-            // Without success the shard makes room itself.
-            let _ = budget.make_room(WIDE_BYTES_MIN.cast_signed() / 4, usize::MAX, context.tokens);
-        }
+        budget.prepare_value(self.last.0, context.tokens);
         if !self.is_waiting() {
             return Ok(());
         }
@@ -86,9 +75,9 @@ impl Streamed {
         self.push(&bytes, context);
         let now = context.dispatcher.now().time;
         if self.is_waiting() {
-            return context.dispatcher.memory.wait(holding, MEMORY_WAIT_MS, now);
+            return Err(budget.wait_for_shard(transit, now).into());
         }
-        holding.end_wait();
+        transit.end_wait();
         Ok(())
     }
 
@@ -103,9 +92,7 @@ impl Streamed {
         let budget = &context.dispatcher.process().budget;
         match shard.chain_push(&mut staged.chain, bytes) {
             Ok(()) => {}
-            Err(StoreError::OutOfMemory)
-                if !budget.has_reserve() && self.last.0 < budget.limit() / 8 * 7 =>
-            {
+            Err(StoreError::OutOfMemory) if budget.may_fit_later(self.last.0) => {
                 self.waiting = bytes[staged.chain.len() - len..].to_vec();
             }
             Err(_) => return shard.free_staged(staged),

@@ -20,7 +20,7 @@ use fulmar_cluster::RangeSet;
 use fulmar_engine::{SWEEP_MEMORY_DIVISOR, Time};
 use fulmar_protocol::CommandError;
 use fulmar_shard::snapshot::Occasion;
-use fulmar_shard::{Budget, Charge, Now};
+use fulmar_shard::{Account, Budget, Charge, Now};
 
 use self::attempt::Attempt;
 pub(crate) use self::found::Found;
@@ -132,7 +132,7 @@ impl Snapshots {
                 ended_count: 0,
                 failure: None,
                 ended_at: now.time,
-                set_aside: budget.charge(0),
+                set_aside: Charge::new(Account::Snapshots, budget),
                 stats: Persistence {
                     saved_unix_ms: now.unix_ms.max(0).cast_unsigned(),
                     ..Persistence::default()

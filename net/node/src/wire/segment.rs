@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use fulmar_protocol::http::Escaping;
-use fulmar_shard::{Budget, Charge, LEASED_BYTES_MIN, Leased};
+use fulmar_shard::{Account, Budget, Buffer, LEASED_BYTES_MIN, Leased};
 
 /// A long value, and its position between the bytes of replies.
 #[derive(Debug)]
@@ -39,30 +39,26 @@ pub(super) enum Coding {
 /// A message, or another node's reply. A long one counts towards the memory limit until its last receiver has read it.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) bytes: Vec<u8>,
-    charge: Option<Charge>,
+    pub(crate) bytes: Buffer,
 }
 
 impl Shared {
     /// One that is copied for each receiver.
     pub(crate) fn short(bytes: Vec<u8>) -> Arc<Self> {
         Arc::new(Self {
-            bytes,
-            charge: None,
+            bytes: Buffer::new(bytes, Account::Messages, None),
         })
     }
 
     pub(crate) fn new(bytes: Vec<u8>, budget: &Arc<Budget>) -> Arc<Self> {
-        let charge = (bytes.len() >= LEASED_BYTES_MIN).then(|| {
-            let mut charge = budget.charge(bytes.len());
-            charge.set_in_transit(bytes.len());
-            charge
-        });
-        Arc::new(Self { bytes, charge })
+        let budget = (bytes.len() >= LEASED_BYTES_MIN).then_some(budget);
+        Arc::new(Self {
+            bytes: Buffer::new(bytes, Account::Messages, budget),
+        })
     }
 
     pub(super) fn is_long(&self) -> bool {
-        self.charge.is_some()
+        self.bytes.is_counted()
     }
 }
 

@@ -10,12 +10,12 @@ use std::ops::Range;
 use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
-use super::{KeyList, failure, reserve};
+use super::{KeyList, failure};
 use crate::survey::Touch;
 use crate::value_sink::{LONG_REPLY_BYTES, SHORT_VALUE_BYTES};
 use crate::{
-    Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now,
-    Reservations, Shard, ValueSink,
+    Account, Charge, Content, Databases, Edit, Extent, KeyEvent, LEASED_BYTES_MIN, Leased, Now,
+    Purpose, Reservations, Shard, ValueSink,
 };
 
 /// A key, which may not exist.
@@ -273,10 +273,15 @@ impl<'s, 'k> Entry<'s, 'k> {
             reply.bulk_leased(Leased { shard, lease }, around);
             return Ok(());
         }
-        let _charge = match is_long.then(|| self.reserve_reply(bytes)).transpose() {
+        let _charge = match is_long
+            .then(|| self.reserve(bytes, Purpose::Reply))
+            .transpose()
+        {
             // One string gets room on its way out as it did on its way in.
-            Err(_) if bytes < usize::MAX && reply.written().is_empty() => self.reserve(bytes)?,
-            reserved => reserved?.flatten(),
+            Err(_) if bytes < usize::MAX && reply.written().is_empty() => {
+                Some(self.reserve(bytes, Purpose::Work)?)
+            }
+            reserved => reserved?,
         };
         let (value, [before, behind]) = (self.peek_any().expect("the key is live"), around);
         let bytes_count = before.len() + range.len() + behind.len();
@@ -307,23 +312,20 @@ impl<'s, 'k> Entry<'s, 'k> {
         match self.peek_string()?.map_or(0, |value| value.len()) {
             ..LEASED_BYTES_MIN => Ok(None),
             bytes_count => self
-                .reserve_reply(count * bytes_count)
-                .or_else(|_| self.reserve(count * bytes_count)),
+                .reserve(count * bytes_count, Purpose::Reply)
+                .or_else(|_| self.reserve(count * bytes_count, Purpose::Work))
+                .map(Some),
         }
     }
 
-    fn reserve_reply(&mut self, bytes: usize) -> Result<Option<Charge>, CommandError> {
-        let (lease, budget) = (self.lease(), self.shard.budget.clone());
-        let charge = budget.map(|budget| budget.reserve_reply(bytes, true, self.shard));
+    fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<Charge, CommandError> {
+        let (lease, mut charge) = (
+            self.lease(),
+            Charge::new(Account::Commands, &self.shard.budget),
+        );
+        let reserved = charge.reserve(bytes, purpose, self.shard);
         self.shard.cache.release(lease);
-        charge.transpose().map_err(|_| CommandError::OutOfMemory)
-    }
-
-    fn reserve(&mut self, bytes: usize) -> Result<Option<Charge>, CommandError> {
-        let lease = self.lease();
-        let charge = reserve(self.shard.budget.clone(), bytes, self.shard);
-        self.shard.cache.release(lease);
-        charge
+        reserved.map(|()| charge).or(Err(CommandError::OutOfMemory))
     }
 
     fn lease(&mut self) -> Lease {
@@ -362,7 +364,8 @@ impl<'s, 'k> Entry<'s, 'k> {
             }),
             Content::Chain(staged) if self.exists() => {
                 let is_string = self.peek_string().map(drop);
-                let charge = is_string.and_then(|()| self.reserve(staged.chain.len()));
+                let charge =
+                    is_string.and_then(|()| self.reserve(staged.chain.len(), Purpose::Work));
                 if let Err(error) = charge {
                     self.shard.free_staged(staged);
                     return Err(error);

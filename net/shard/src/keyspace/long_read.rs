@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use fulmar_engine::{Database, Direction, Element, LongReadId, Progress};
 
-use super::{Keyspace, Purpose};
-use crate::{Charge, Now, ShardSet, Steps, ValueSink};
+use super::Keyspace;
+use crate::{Charge, Now, Purpose, ShardSet, Steps, ValueSink};
 
 /// A step ends after about this many bytes of elements, each of which counts this much more.
 const STEP_BYTES: usize = 256 << 10;
@@ -68,7 +68,7 @@ impl Keyspace<'_> {
             key: (placed.database(), key.into()),
             long_read: shard.cache.long_read_begin(&placed, ranks, self.now.time),
             write,
-            charge: self.copies.take(),
+            charge: self.copies.take().filter(|charge| charge.bytes() > 0),
         };
         self.shards.leave(Steps::Read(read));
     }

@@ -14,38 +14,15 @@ use fulmar_engine::{Attributes, Database, Expiry, Item, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
 
+use crate::{
+    Account, Charge, Claim, Content, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
+    PrefetchBatch, Purpose, ShardSet, StagedChain, Writes,
+};
+
 pub use entry::{Entry, Value};
 pub use items::Head;
 pub use long_read::{ElementWriter, LongRead};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
-
-use crate::{
-    Budget, Charge, Claim, Content, Held, KeyEvent, LEASED_BYTES_MIN, Now, PREFETCH_KEYS_MAX,
-    PrefetchBatch, ShardSet, Shortage, StagedChain,
-};
-use std::sync::Arc;
-
-/// What a command copies a key's data for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
-    /// To store something or to compute a short reply, for which it may evict like any write.
-    Work,
-    /// For its reply, which evicts very little.
-    Reply,
-    /// For a reply that can be sent while it is read instead, and so evicts nothing.
-    ReplyInSteps,
-}
-
-impl Purpose {
-    /// That of a command whose reply may or may not grow with the copy.
-    pub fn work_if(is_reply_short: bool) -> Self {
-        if is_reply_short {
-            Self::Work
-        } else {
-            Self::Reply
-        }
-    }
-}
 
 /// The keys of the shards that are held, in their selected database and at one time.
 pub struct Keyspace<'s> {
@@ -151,16 +128,19 @@ impl<'s> Keyspace<'s> {
     /// # Errors
     /// There is none.
     pub fn reserve(&mut self, bytes: usize) -> Result<(), CommandError> {
-        let budget = self
-            .shards
-            .budget()
-            .filter(|_| bytes >= LEASED_BYTES_MIN)
-            .cloned();
-        match (reserve(budget, bytes, self.shards)?, &mut self.copies) {
-            (Some(more), Some(copies)) => copies.merge(more),
-            (more, copies) => *copies = copies.take().or(more),
+        match bytes {
+            ..LEASED_BYTES_MIN => Ok(()),
+            _ => self.reserve_long(bytes, Purpose::Work),
         }
-        Ok(())
+    }
+
+    fn reserve_long(&mut self, bytes: usize, purpose: Purpose) -> Result<(), CommandError> {
+        let copies = self
+            .copies
+            .get_or_insert_with(|| Charge::new(Account::Commands, self.shards.budget()));
+        copies
+            .reserve(bytes, purpose, self.shards)
+            .or(Err(CommandError::OutOfMemory))
     }
 
     /// The same for a copy of what `key` has, which is not evicted for it.
@@ -174,25 +154,11 @@ impl<'s> Keyspace<'s> {
         bytes: usize,
         purpose: Purpose,
     ) -> Result<(), CommandError> {
-        let Some(budget) = (bytes >= LEASED_BYTES_MIN)
-            .then(|| self.shards.budget().cloned())
-            .flatten()
-        else {
+        if bytes < LEASED_BYTES_MIN {
             return Ok(());
-        };
-        let reserved = self.keeping(key, |keys| match purpose {
-            Purpose::Work if bytes > budget.limit() => Err(Shortage::Full),
-            Purpose::Work => budget.reserve(bytes, keys.shards),
-            _ => budget.reserve_reply(bytes, purpose == Purpose::Reply, keys.shards),
-        });
-        let Ok(charge) = reserved else {
-            self.note_shortage();
-            return Err(CommandError::OutOfMemory);
-        };
-        self.copies
-            .get_or_insert_with(|| budget.charge(0))
-            .merge(charge);
-        Ok(())
+        }
+        self.keeping(key, |keys| keys.reserve_long(bytes, purpose))
+            .inspect_err(|_| self.note_shortage())
     }
 
     /// Keeps `key` from being evicted by `act`, which must not change it.
@@ -229,7 +195,7 @@ impl<'s> Keyspace<'s> {
             return Ok(Claim::default());
         };
         budget
-            .claim(budget.bytes_to_store(lengths), self.shards)
+            .claim(Writes::Storing(budget.bytes_to_store(lengths)), self.shards)
             .ok_or(CommandError::OutOfMemory)
     }
 
@@ -276,7 +242,8 @@ impl<'s> Keyspace<'s> {
                     .budget()
                     .filter(|budget| left.is_some() && budget.has_reserve())
                     .cloned();
-                let _claim = budget.map(|budget| budget.overdraw(2 * value.len(), self.shards));
+                let _claim = budget
+                    .and_then(|budget| budget.claim(Writes::Moving(2 * value.len()), self.shards));
                 (self.entry_in(database, to)).store_item(
                     Content::Bytes(&value),
                     (expiry, attributes),
@@ -307,13 +274,4 @@ impl<'s> Keyspace<'s> {
 
 pub(crate) fn expiry_of(item: &Item<'_>) -> Expiry {
     item.deadline().map_or(Expiry::Never, Expiry::At)
-}
-
-fn reserve(
-    budget: Option<Arc<Budget>>,
-    bytes: usize,
-    held: &mut dyn Held,
-) -> Result<Option<Charge>, CommandError> {
-    let charge = budget.map(|budget| budget.reserve(bytes, held));
-    charge.transpose().map_err(|_| CommandError::OutOfMemory)
 }

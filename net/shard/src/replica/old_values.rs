@@ -12,7 +12,7 @@ use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Key, Time};
 
 use super::store::ms_left;
-use crate::{Budget, Charge, attributes};
+use crate::{Account, Budget, Charge, attributes};
 
 /// The size of the table that tells which keys may have an entry to be sent.
 const PLACES_COUNT: usize = 2_048;
@@ -115,9 +115,9 @@ impl OldValues {
         }
         if self.is_empty() {
             (self.oldest_first, self.charge) = (VecDeque::new(), None);
-        } else if let Some(budget) = budget {
+        } else {
             self.charge
-                .get_or_insert_with(|| budget.charge(0))
+                .get_or_insert_with(|| Charge::new(Account::Replication, budget))
                 .set(self.heap_bytes);
         }
     }

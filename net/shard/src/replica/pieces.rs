@@ -11,7 +11,7 @@ use fulmar_cluster::replication::{Elements, Piece};
 use fulmar_engine::{Cache, Collection, Direction};
 
 use crate::transfer::{Assembler, ValueCursor};
-use crate::{Budget, Charge};
+use crate::{Account, Budget, Buffer};
 
 const LENGTH_BYTES: usize = 4;
 /// A digest has the elements of a collection with at most this many, and so many bytes of each name and value.
@@ -22,18 +22,6 @@ const SAMPLED_BYTES_MAX: usize = 256;
 pub(super) struct Source<'a> {
     pub(super) collection: Collection<'a>,
     pub(super) budget: Option<&'a Arc<Budget>>,
-}
-
-/// Bytes that count as memory of the node.
-struct Charged(
-    Vec<u8>,
-    #[expect(dead_code, reason = "it is kept until the drop")] Option<Charge>,
-);
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
 }
 
 impl Elements for Source<'_> {
@@ -50,9 +38,8 @@ impl Elements for Source<'_> {
         }
         let length = u32::try_from(bytes.len() - LENGTH_BYTES).expect("a few elements");
         bytes[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
-        let charge = self.budget.map(|budget| budget.charge(bytes.len()));
         Some(Piece {
-            bytes: Box::new(Charged(bytes, charge)),
+            bytes: Box::new(Buffer::new(bytes, Account::Replication, self.budget)),
             elements_count,
             next: cursor.position,
         })
@@ -85,21 +72,17 @@ impl Elements for Source<'_> {
 pub(crate) struct Arriving {
     pub(super) assembler: Assembler,
     /// The beginning of a piece.
-    partial: Vec<u8>,
-    /// The effects that came behind that beginning. They are later than all of the piece.
-    deferred: Vec<Vec<u8>>,
-    deferred_bytes: usize,
-    charge: Option<Charge>,
+    partial: Buffer,
+    /// The effects that came behind that beginning. They are later than all of the piece. Each follows its length.
+    deferred: Buffer,
 }
 
 impl Arriving {
     pub(super) fn new(assembler: Assembler, budget: Option<&Arc<Budget>>) -> Self {
         Self {
             assembler,
-            partial: Vec::new(),
-            deferred: Vec::new(),
-            deferred_bytes: 0,
-            charge: budget.map(|budget| budget.charge(0)),
+            partial: Buffer::new(Vec::new(), Account::Replication, budget),
+            deferred: Buffer::new(Vec::new(), Account::Replication, budget),
         }
     }
 
@@ -112,37 +95,32 @@ impl Arriving {
         let length =
             (self.partial.first_chunk()).map(|&length| u32::from_le_bytes(length) as usize);
         if length.is_none_or(|length| self.partial.len() < LENGTH_BYTES + length) {
-            return self.account();
+            return true;
         }
-        let (piece, deferred) = (
-            std::mem::take(&mut self.partial),
-            std::mem::take(&mut self.deferred),
-        );
-        self.deferred_bytes = 0;
+        let (piece, deferred) = (self.partial.take(), self.deferred.take());
+        let mut rest = &deferred[..];
+        let mut effects = std::iter::from_fn(|| {
+            let length =
+                usize::from_le_bytes(rest.split_off(..size_of::<usize>())?.try_into().ok()?);
+            rest.split_off(..length)
+        });
         self.assembler.push(&piece[LENGTH_BYTES..], cache)
-            && deferred.iter().all(|changes| self.edit(cache, changes))
-            && self.account()
+            && effects.all(|changes| self.edit(cache, changes))
     }
 
-    /// Takes an effect; fails like `push`.
+    /// Takes an effect; fails like `push`, or if too many effects wait.
     pub(super) fn edit(&mut self, cache: &mut Cache, changes: &[u8]) -> bool {
         if self.partial.is_empty() {
             return self.assembler.edit(changes, cache);
         }
-        self.deferred.push(changes.to_vec());
-        self.deferred_bytes += changes.len() + size_of::<Vec<u8>>();
-        self.account()
+        self.deferred
+            .extend_from_slice(&changes.len().to_le_bytes());
+        self.deferred.extend_from_slice(changes);
+        self.deferred.len() <= 2 * EFFECT_BYTES_MAX
     }
 
     /// Whether all pieces of a value with this many elements have come.
     pub(super) fn is_whole(&mut self, elements_count: usize, cache: &mut Cache) -> bool {
         self.partial.is_empty() && self.assembler.elements_count(cache) == Some(elements_count)
-    }
-
-    /// False if too many effects wait.
-    fn account(&mut self) -> bool {
-        let bytes = self.partial.len() + self.deferred_bytes;
-        self.charge.iter_mut().for_each(|charge| charge.set(bytes));
-        self.deferred_bytes <= 2 * EFFECT_BYTES_MAX
     }
 }

@@ -13,7 +13,7 @@ use fulmar_engine::{Cache, Eviction, Key};
 use super::load::{Name, Placed, is_name_of};
 use super::record::{Kind, Record};
 use super::summary::Summary;
-use crate::budget::limit_of;
+use crate::memory::limit_of;
 use crate::{Budget, Shard, Shortage};
 
 /// Only a value with this share of the memory limit is taken for the cause of a shortage.

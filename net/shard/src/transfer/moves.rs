@@ -6,7 +6,7 @@ use fulmar_protocol::CommandError;
 
 use super::copy::{PIECE_BYTES, Placed};
 use crate::change::effect::{ChangesEncoder, ElementChange, ElementChanges};
-use crate::{Cause, Effect, Now, ShardSet};
+use crate::{Cause, Effect, Now, ShardSet, Writes};
 
 /// What a new tree may need beyond twice the memory of the old one.
 const SLACK_BYTES: usize = 1 << 20;
@@ -30,7 +30,10 @@ pub(crate) fn move_in_pieces(
     let shard = shards.at(source);
     shard.undo_log.save_value(&shard.cache, &from.1, now.time);
     // With that no piece can fail. Little of it is used, since the source gives back as much as the target takes.
-    let (_claim, available) = (budget.overdraw(bytes_max, shards), budget.available());
+    let (_claim, available) = (
+        budget.claim(Writes::Moving(bytes_max), shards),
+        budget.available(),
+    );
     let (mut draft, mut moved_count) = (shards.at(target).cache.draft_begin(kind), 0);
     let is_whole = loop {
         let cache = &mut shards.at(source).cache;

@@ -5,7 +5,7 @@ use fulmar_protocol::CommandError;
 
 use super::{Edits, Record, Whole};
 use crate::keyspace::expiry_of;
-use crate::{Content, Entry, KeyEvent, Now, Shard};
+use crate::{Content, Entry, KeyEvent, Now, Shard, Writes};
 
 const EVENT: Option<KeyEvent> = Some(KeyEvent::Restore);
 /// Short elements take up to this many times more memory in a tree than in the log.
@@ -21,7 +21,8 @@ impl Shard {
     pub fn undo(&mut self, now: Now) -> Result<(), CommandError> {
         let (log, mut result) = (std::mem::take(&mut self.undo_log), Ok(()));
         let bytes = STORED_FACTOR * log.bytes_count + NEW_PAGES_BYTES;
-        let _claim = (self.budget.clone()).map(|budget| budget.overdraw(bytes, self));
+        let _claim =
+            (self.budget.clone()).and_then(|budget| budget.claim(Writes::Moving(bytes), self));
         self.begin_command(now);
         for record in log.records.into_iter().rev() {
             result = self.restore(record, now).and(result);
@@ -84,7 +85,8 @@ impl Shard {
         }
         value.truncate(len);
         // The new value is stored before the old one is freed.
-        let _claim = (self.budget.clone()).map(|budget| budget.overdraw(2 * len, self));
+        let _claim =
+            (self.budget.clone()).and_then(|budget| budget.claim(Writes::Moving(2 * len), self));
         Entry::new(self, key, now).store_item(Content::Bytes(&value), kept, EVENT)
     }
 }

@@ -1,7 +1,7 @@
 //! Buffers and claims, in a node whose items have taken all memory.
 
 use fulmar_engine::{Cache, Eviction, Expiry, Time};
-use fulmar_shard::{Held, OVERDRAFT_BYTES_MAX, Shortage};
+use fulmar_shard::{Account, Charge, Held, OVERDRAFT_BYTES_MAX, Purpose, Shortage, Writes};
 
 use super::{MIB, Setup, Walk};
 
@@ -24,6 +24,13 @@ fn try_set(walk: &Walk, cache: &mut Cache, number: u64) -> bool {
         .is_ok()
 }
 
+fn reserve(walk: &Walk, bytes: usize) -> Result<Charge, Shortage> {
+    let mut charge = Charge::new(Account::Commands, &walk.budget);
+    charge
+        .reserve(bytes, Purpose::Work, &mut ())
+        .map(|()| charge)
+}
+
 fn full(eviction: Eviction) -> Walk {
     let walk = Walk::new(Setup {
         limit: 64 * MIB,
@@ -44,10 +51,10 @@ fn full(eviction: Eviction) -> Walk {
 #[test]
 fn items_make_room_before_a_buffer_is_granted_and_get_it_back() {
     let walk = full(Eviction::Lru);
-    let charge = walk.budget.reserve(30 * MIB, &mut ()).unwrap();
+    let charge = reserve(&walk, 30 * MIB).unwrap();
     assert!(walk.caches.limits() + charge.bytes() <= 64 * MIB + OVERDRAFT_BYTES_MAX);
     assert_eq!(
-        walk.budget.reserve(30 * MIB, &mut ()).unwrap_err(),
+        reserve(&walk, 30 * MIB).unwrap_err(),
         Shortage::Full,
         "buffers never get all"
     );
@@ -60,15 +67,9 @@ fn items_make_room_before_a_buffer_is_granted_and_get_it_back() {
 fn without_eviction_buffers_get_only_the_overdraft() {
     let walk = full(Eviction::Never);
     let items_count = walk.caches.all().map(|cache| cache.len()).sum::<usize>();
-    assert!(
-        walk.budget
-            .reserve(OVERDRAFT_BYTES_MAX / 2, &mut ())
-            .is_ok()
-    );
+    assert!(reserve(&walk, OVERDRAFT_BYTES_MAX / 2).is_ok());
     assert_eq!(
-        walk.budget
-            .reserve(2 * OVERDRAFT_BYTES_MAX, &mut ())
-            .unwrap_err(),
+        reserve(&walk, 2 * OVERDRAFT_BYTES_MAX).unwrap_err(),
         Shortage::Full
     );
     assert_eq!(
@@ -82,7 +83,10 @@ fn whatever_is_claimed_can_be_written_until_claims_are_refused() {
     let walk = full(Eviction::Never);
     let (mut cache, mut numbers, mut claims_count) = (walk.caches.at(0), 100_000.., 0);
     assert!(!try_set(&walk, &mut cache, 99_999), "it is full");
-    while let Some(_claim) = walk.budget.claim(50_000, &mut First(&mut cache)) {
+    while let Some(_claim) = walk
+        .budget
+        .claim(Writes::Storing(50_000), &mut First(&mut cache))
+    {
         numbers
             .by_ref()
             .take(40)
@@ -93,7 +97,11 @@ fn whatever_is_claimed_can_be_written_until_claims_are_refused() {
         (10..30).contains(&claims_count),
         "{claims_count} claims got half of the reserve"
     );
-    assert!(walk.budget.claim_rest(0, &mut First(&mut cache)).is_some());
+    assert!(
+        walk.budget
+            .claim(Writes::Freeing(0), &mut First(&mut cache))
+            .is_some()
+    );
     drop(cache);
     walk.limit_holds();
 }

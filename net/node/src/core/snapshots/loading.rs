@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use fulmar_cluster::{RangeSet, ShardIndex};
 use fulmar_engine::Time;
 use fulmar_shard::snapshot::{Blocks, Damage, Pass, Placed};
-use fulmar_shard::{Charge, ShardMask};
+use fulmar_shard::{Account, Charge, ShardMask, Writes};
 
 use super::work::{Pace, take_all};
 use crate::dispatch::Dispatcher;
@@ -45,7 +45,7 @@ impl Reader {
             block: Vec::new(),
             unapplied: None,
             waits_count: 0,
-            memory: dispatcher.process().budget.charge(0),
+            memory: Charge::new(Account::Snapshots, &dispatcher.process().budget),
             logged: dispatcher.now().time,
             load,
         }
@@ -127,7 +127,9 @@ impl Reader {
             let mut tokens = Tokens::new(&process.shards);
             if tokens.try_take(index) {
                 // What was in memory before may include the reserve.
-                let _reserve = process.budget.claim_rest(0, tokens.shard(index));
+                let _reserve = process
+                    .budget
+                    .claim(Writes::Freeing(0), tokens.shard(index));
                 load.apply(&records, tokens.shard(index), now);
             }
             !tokens.holds(index)

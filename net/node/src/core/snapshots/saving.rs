@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use fulmar_cluster::ShardIndex;
 use fulmar_shard::snapshot::{Occasion, Summary, encode_header};
-use fulmar_shard::{Bug, Shard};
+use fulmar_shard::{Account, Bug, Charge, Shard};
 
 use super::work::{Pace, take_all};
 use crate::dispatch::Dispatcher;
@@ -122,7 +122,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
             .collect(),
         is_closed: AtomicBool::new(false),
         ending: Mutex::new(None),
-        memory: Mutex::new(process.budget.charge(0)),
+        memory: Mutex::new(Charge::new(Account::Snapshots, &process.budget)),
         watchdog: Mutex::new(Watchdog::new(dispatcher.now().time)),
     };
     attempt.append(encode_header(attempt.id));

@@ -3,7 +3,7 @@
 use fulmar_commands::table::{CommandSpec, Flags, find};
 use fulmar_protocol::CommandError;
 use fulmar_script::{Digest, Script};
-use fulmar_shard::{Budget, Charge, Claim, ShardIndex};
+use fulmar_shard::{Account, Budget, Charge, Claim, Purpose, ShardIndex, Writes};
 
 use super::undo::Undo;
 use crate::dispatch::held_shards::HeldShards;
@@ -63,16 +63,18 @@ impl ScriptMemory {
     ) -> bool {
         self.is_large = true;
         let budget = &shards.publisher.process.budget;
-        let charge = self.charge.get_or_insert_with(|| budget.charge(0));
+        let charge = self
+            .charge
+            .get_or_insert_with(|| Charge::new(Account::Scripts, budget));
         let lacking = bytes.saturating_sub(charge.bytes());
-        let more = match bytes <= REPLY_FACTOR * received_bytes {
-            true if self.undo.is_incomplete => Ok(budget.force_reply(lacking, shards)),
-            true => budget
-                .reserve_reply_part(lacking, shards)
-                .or_else(|_| budget.reserve(lacking, shards)),
-            false => budget.reserve(lacking, shards),
+        let purposes: &[_] = match bytes <= REPLY_FACTOR * received_bytes {
+            true if self.undo.is_incomplete => &[Purpose::OnlyCopy],
+            true => &[Purpose::ReplyPart, Purpose::Work],
+            false => &[Purpose::Work],
         };
-        let is_reserved = more.map(|more| charge.merge(more)).is_ok();
+        let is_reserved = purposes
+            .iter()
+            .any(|&purpose| charge.reserve(lacking, purpose, shards).is_ok());
         charge.set_in_transit(charge.bytes());
         is_reserved
     }
@@ -96,17 +98,17 @@ impl ScriptMemory {
         let budget = &process.budget;
         let bytes = self.input_bytes.max(args.iter().map(|arg| arg.len()).sum());
         self.claim = stores
-            .then(|| budget.claim(bytes, shards))
+            .then(|| budget.claim(Writes::Storing(bytes), shards))
             .flatten()
             .or_else(|| {
                 let may_go_on = !stores || self.has_text(shards, allows_oom);
                 may_go_on
-                    .then(|| budget.claim_rest(self.input_bytes, shards))?
+                    .then(|| budget.claim(Writes::Freeing(self.input_bytes), shards))?
                     .or_else(|| {
                         // Draining must always work, since it is the way out.
                         let only_drains =
                             self.has_text(shards, |text| !names_storing_command(text));
-                        only_drains.then(|| budget.claim_all(shards))
+                        only_drains.then(|| budget.claim(Writes::Draining, shards))?
                     })
             });
         self.claim

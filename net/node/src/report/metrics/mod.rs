@@ -13,6 +13,7 @@ use std::sync::atomic::AtomicU64;
 use fulmar_commands::acl::User;
 use fulmar_commands::table::COMMANDS;
 use fulmar_engine::{Database, Stats};
+use fulmar_shard::Account;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -220,6 +221,7 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
         }
         registry.register(name, help, family);
     }
+    register_buffers(process, &mut registry);
     register_commands(process, &mut registry);
     durations::register(process, &mut registry);
     register_hot_keys(process, user, &mut registry);
@@ -246,6 +248,20 @@ pub(crate) fn render(process: &Process, user: Option<&User>) -> String {
     let mut text = String::new();
     encode(&mut text, &registry).expect("a String takes any text");
     text
+}
+
+fn register_buffers(process: &Process, registry: &mut Registry) {
+    let buffers = Level::default();
+    for (account, name) in Account::ALL {
+        buffers
+            .get_or_create(&[("account", name)])
+            .set(process.budget.bytes_of(account) as u64);
+    }
+    registry.register(
+        "buffer_bytes",
+        "Memory of buffers that counts towards the limit",
+        buffers,
+    );
 }
 
 fn register_commands(process: &Process, registry: &mut Registry) {

@@ -2,10 +2,9 @@
 
 use fulmar_commands::SlicedCommand;
 use fulmar_protocol::CommandError;
-use fulmar_shard::{Access, OVERDRAFT_BYTES_MAX, Outcome};
+use fulmar_shard::{Access, Outcome};
 
-use crate::dispatch::WAIT_MS_MAX;
-use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::halt::{Attempt, Event};
 use crate::request::{Client, Context, Job, Stage};
 use crate::wire::form::{ReplyForm, with_sink};
 
@@ -13,27 +12,6 @@ pub(crate) struct Slices {
     pub(crate) sliced: Box<SlicedCommand>,
     /// The time that the slices so far have taken.
     pub(crate) us: u64,
-}
-
-impl Client {
-    /// Thousands of leases take memory, too. If there is none, a read waits a while for those that are being sent.
-    fn await_earlier_replies(&mut self, context: &mut Context<'_, '_>) -> Attempt {
-        let (dispatcher, mut has_leases) = (&mut *context.dispatcher, false);
-        if dispatcher.process().budget.overdraft_bytes() > OVERDRAFT_BYTES_MAX {
-            context
-                .tokens
-                .for_each(|shard| has_leases |= shard.cache().stats().leased_bytes > 0);
-        }
-        let now = dispatcher.now().time;
-        if has_leases
-            && let waits @ Err(Halt::Wait(_)) =
-                dispatcher.memory.wait(&mut self.holding, WAIT_MS_MAX, now)
-        {
-            return waits;
-        }
-        self.holding.end_wait();
-        Ok(())
-    }
 }
 
 impl Job for Slices {
@@ -48,8 +26,15 @@ impl Job for Slices {
         if !context.try_take(&mask) {
             return Err(Event::Turn.into());
         }
-        if !sliced.is_begun() && !sliced.spec().is_write() {
-            client.await_earlier_replies(context)?;
+        let (budget, now) = (
+            &context.dispatcher.process().budget,
+            context.dispatcher.now().time,
+        );
+        if !sliced.is_begun()
+            && !sliced.spec().is_write()
+            && budget.delays_leases(&mut client.transit, context.tokens, now)
+        {
+            return Err(Event::Memory.into());
         }
         let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
         // Keys that have moved since the last slice are not deleted here, since that would only remove a copy.

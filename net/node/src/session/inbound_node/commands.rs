@@ -12,14 +12,14 @@ use fulmar_protocol::node::{
     OutOfStep, PART_BYTES_MAX, Part, ReplyForm, Status,
 };
 use fulmar_protocol::resp::{RespVersion, Slices};
-use fulmar_shard::Bug;
+use fulmar_shard::{Bug, Input};
 
 use super::deferred::{DeferredCommand, State, ranges_of};
 use super::{InboundNodeSession, Phase};
 use crate::cluster::serving::Serving;
 use crate::dispatch::halt::{Attempt, Event, Halt};
 use crate::forward::forwards::DEFERRED_MS_MAX;
-use crate::forward::frames::{Assembly, FrameOf, Refusal, command_bytes_max};
+use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
 use crate::forward::hot_copies::may_be_copied;
 use crate::forward::node_request::NodeRequest;
 use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
@@ -162,13 +162,7 @@ impl InboundNodeSession {
 
     /// Makes room for one frame.
     pub(super) fn make_room(&mut self, context: &mut Context<'_, '_>) -> Attempt {
-        let (holder, now) = (&mut self.holding, context.dispatcher.now().time);
-        (context.dispatcher.memory).admit_frame(
-            holder,
-            (PART_BYTES_MAX, FrameOf::Command),
-            context.tokens,
-            now,
-        )
+        context.make_room(Input::NodeData, PART_BYTES_MAX, &mut self.transit)
     }
 
     fn place(&self, request: u32) -> Option<usize> {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use fulmar_engine::Cache;
 use fulmar_engine::limits::PAGE_BYTES;
 
-use crate::balance::{Balance, Share, Transfer};
-use crate::budget::{Budget, has_unused, limit_of};
+use super::balance::{Balance, Share, Transfer};
+use crate::memory::{Budget, has_unused, limit_of};
 
 /// The most transfers at a time, so that a shard that fills fast gets memory from several others.
 const TRANSFERS_MAX: usize = 8;

@@ -1,0 +1,130 @@
+//! The right of writes that belong together to use the reserve, so that they are refused whole or run whole.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use fulmar_engine::limits::PAGE_BYTES;
+
+use super::{Budget, Held};
+
+/// What a stored argument takes beside its bytes and their rounding: half of an item's header and index entry.
+const ARGUMENT_OVERHEAD_BYTES: usize = 32;
+/// The values of [`size_of_item`].
+const SIZES_COUNT: usize = 8 * (PAGE_BYTES.ilog2() as usize + 2);
+
+/// The right of some shards to use the reserve, until this is dropped.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct Claim(Option<Claimed>);
+
+#[derive(Debug)]
+struct Claimed {
+    budget: Arc<Budget>,
+    bytes: usize,
+    /// These bytes are beyond the limit.
+    is_overdrawn: bool,
+    places: Vec<usize>,
+}
+
+impl Budget {
+    /// The most memory that arguments of these lengths need when they are stored. Each size may need a new page in each
+    /// shard.
+    pub fn bytes_to_store(&self, lengths: impl Iterator<Item = usize>) -> usize {
+        let (mut bytes, mut pages_counts) = (0, [0; SIZES_COUNT]);
+        for length in lengths {
+            bytes += length + length / 4 + ARGUMENT_OVERHEAD_BYTES;
+            // Names, options and most keys are that short. Half of the reserve has their pages.
+            if length >= ARGUMENT_OVERHEAD_BYTES {
+                let count = &mut pages_counts[size_of_item(length.min(PAGE_BYTES))];
+                *count = self.shards_count().min(*count + 1);
+            }
+        }
+        bytes + pages_counts.iter().sum::<usize>() * PAGE_BYTES
+    }
+
+    /// A claim that always succeeds, on the reserve and on `bytes` beyond the limit.
+    pub(super) fn overdraw(self: &Arc<Self>, bytes: usize, held: &mut dyn Held) -> Claim {
+        let owed = self.free.load(Relaxed).min(0).unsigned_abs();
+        let bytes = if bytes > 0 { bytes + owed } else { 0 };
+        let claim = self.new_claim(bytes, true, self.places_of(held));
+        self.free.fetch_add(bytes.cast_signed(), Relaxed);
+        claim
+    }
+
+    /// `used_max` is how much of the reserve others may have used.
+    pub(super) fn claim_down_to(
+        self: &Arc<Self>,
+        bytes: usize,
+        used_max: usize,
+        held: &mut dyn Held,
+    ) -> Option<Claim> {
+        if !self.has_reserve() {
+            return Some(Claim(None));
+        }
+        let places = self.places_of(held);
+        // It is a part of a transaction or a script.
+        let is_claimed = |&place: &usize| self.claims[place].load(Relaxed) > 0;
+        if !places.is_empty() && places.iter().all(is_claimed) {
+            return Some(Claim(None));
+        }
+        let claim = self.new_claim(bytes, false, places);
+        let least = -(used_max + self.passing_bytes()).cast_signed();
+        self.make_room(least, usize::MAX, held).ok().map(|()| claim)
+    }
+
+    fn places_of(&self, held: &mut dyn Held) -> Vec<usize> {
+        (0..self.shards_count())
+            .filter(|&place| held.engine(place).is_some())
+            .collect()
+    }
+
+    fn new_claim(self: &Arc<Self>, bytes: usize, is_overdrawn: bool, places: Vec<usize>) -> Claim {
+        self.claimed.fetch_add(bytes, Relaxed);
+        for &place in &places {
+            self.claims[place].fetch_add(1, Relaxed);
+        }
+        let budget = Arc::clone(self);
+        Claim(Some(Claimed {
+            budget,
+            bytes,
+            is_overdrawn,
+            places,
+        }))
+    }
+}
+
+impl Claim {
+    /// Lets it cover a shard that was not held when it was made.
+    pub fn include(&mut self, place: usize) {
+        if let Some(Claimed { budget, places, .. }) = &mut self.0 {
+            budget.claims[place].fetch_add(1, Relaxed);
+            places.push(place);
+        }
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if let Some(Claimed {
+            budget,
+            bytes,
+            is_overdrawn,
+            places,
+        }) = &self.0
+        {
+            if *is_overdrawn {
+                budget.free.fetch_sub(bytes.cast_signed(), Relaxed);
+            }
+            budget.claimed.fetch_sub(*bytes, Relaxed);
+            for &place in places {
+                budget.claims[place].fetch_sub(1, Relaxed);
+            }
+        }
+    }
+}
+
+/// Divides lengths of at least 8 about as finely as the slab classes do: eight steps from one power of two to the next.
+fn size_of_item(length: usize) -> usize {
+    let power = length.ilog2() as usize;
+    8 * power + (length >> (power - 3)) - 8
+}

@@ -1,0 +1,154 @@
+//! A node's memory: one budget for the items of all shards and for all buffers.
+//!
+//! ```text
+//! Budget --+-- each shard's limit
+//!          +-- each Account ---- Charges, one for each owner
+//!          +-- free memory, the last of which is a reserve for Claims
+//! ```
+//! A shard takes free memory before it evicts, and a long buffer is [reserved](Charge::reserve) before it is allocated.
+//! If nothing is free, whoever needs memory makes room: the shard with the oldest items gives up pages. There is a reserve
+//! only where some items can't be evicted. `policy.rs` has the rules.
+
+mod balance;
+mod balancer;
+mod charge;
+mod claim;
+mod policy;
+mod room;
+#[cfg(test)]
+mod tests;
+mod transit;
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+use fulmar_engine::Eviction;
+
+pub use self::balancer::Balancer;
+pub use self::charge::{Account, Buffer, Charge};
+pub use self::claim::Claim;
+pub use self::policy::{Denial, Input, OVERDRAFT_BYTES_MAX, Purpose, UNASKED_BYTES_MAX, Writes};
+pub use self::room::{Engines, Held, Shortage};
+pub(crate) use self::room::{has_unused, limit_of};
+pub use self::transit::Transit;
+use self::transit::Turn;
+
+/// The memory of a node.
+#[derive(Debug)]
+pub struct Budget {
+    limit: AtomicUsize,
+    /// Negative while buffers are overdrawn, or after the limit was lowered.
+    free: AtomicIsize,
+    accounts: [AtomicUsize; Account::ALL.len()],
+    /// What long commands, replies and messages take on their way, in buffers or in shards.
+    in_transit: AtomicUsize,
+    turn: Mutex<Turn>,
+    /// When a connection was last seen that has waited too long.
+    starving_at: AtomicU64,
+    /// What long replies have borrowed, and whether one has done so since the last tick.
+    loan: AtomicUsize,
+    is_loan_new: AtomicBool,
+    /// The policy keeps some items.
+    has_reserve: AtomicBool,
+    /// A shard may have much more than it uses.
+    has_unused: AtomicBool,
+    /// What each shard could give back at the last tick.
+    unused: Box<[AtomicUsize]>,
+    /// What each shard could evict then.
+    evictable: Box<[AtomicUsize]>,
+    claimed: AtomicUsize,
+    /// For each shard, the claims that include it.
+    claims: Box<[AtomicUsize]>,
+    engines: OnceLock<Weak<dyn Engines>>,
+}
+
+impl Budget {
+    /// A budget of which the shards have nothing yet.
+    pub fn new(limit: usize, shards_count: usize, eviction: Eviction) -> Arc<Self> {
+        let budget = Self {
+            limit: AtomicUsize::new(limit),
+            free: AtomicIsize::new(limit.cast_signed()),
+            accounts: Default::default(),
+            turn: Mutex::default(),
+            starving_at: AtomicU64::new(0),
+            in_transit: AtomicUsize::new(0),
+            loan: AtomicUsize::new(0),
+            is_loan_new: AtomicBool::new(false),
+            has_reserve: AtomicBool::new(false),
+            has_unused: AtomicBool::new(false),
+            claimed: AtomicUsize::new(0),
+            unused: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
+            evictable: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
+            claims: (0..shards_count).map(|_| AtomicUsize::new(0)).collect(),
+            engines: OnceLock::new(),
+        };
+        budget.set_eviction(eviction);
+        Arc::new(budget)
+    }
+
+    /// The number of shards.
+    pub fn shards_count(&self) -> usize {
+        self.claims.len()
+    }
+
+    /// The limit of the node.
+    pub fn limit(&self) -> usize {
+        self.limit.load(Relaxed)
+    }
+
+    /// More memory can be used at once. With less, room has to be made.
+    pub fn set_limit(&self, bytes: usize) {
+        let before = self.limit.swap(bytes, Relaxed);
+        self.free
+            .fetch_add(bytes.cast_signed() - before.cast_signed(), Relaxed);
+    }
+
+    /// Keeps a reserve if the policy needs one.
+    pub fn set_eviction(&self, eviction: Eviction) {
+        self.has_reserve.store(!eviction.may_lose(false), Relaxed);
+    }
+
+    /// Whether writes can fail for lack of memory, so that those that belong together need a claim.
+    #[inline]
+    pub fn has_reserve(&self) -> bool {
+        self.has_reserve.load(Relaxed)
+    }
+
+    /// The memory of one account's buffers.
+    pub fn bytes_of(&self, account: Account) -> usize {
+        self.accounts[account as usize].load(Relaxed)
+    }
+
+    /// The memory of all buffers.
+    pub fn buffers_bytes(&self) -> usize {
+        self.accounts.iter().map(|bytes| bytes.load(Relaxed)).sum()
+    }
+
+    /// What long commands, replies and messages take on their way. It ends by itself, so it is worth waiting for.
+    pub fn in_transit_bytes(&self) -> usize {
+        self.in_transit.load(Relaxed)
+    }
+
+    /// What any shard or buffer can take without an eviction; negative if room has to be made.
+    pub fn available(&self) -> isize {
+        self.free.load(Relaxed) - (self.reserve_bytes() + self.claimed.load(Relaxed)).cast_signed()
+    }
+
+    /// The memory of buffers for which the items have yet to make room.
+    pub fn overdraft_bytes(&self) -> usize {
+        self.uncovered_bytes().saturating_sub(self.loan_bytes())
+    }
+
+    /// What long replies have borrowed.
+    pub fn loan_bytes(&self) -> usize {
+        self.loan.load(Relaxed)
+    }
+
+    fn uncovered_bytes(&self) -> usize {
+        self.available()
+            .min(0)
+            .unsigned_abs()
+            .min(self.buffers_bytes())
+    }
+}

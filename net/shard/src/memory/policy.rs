@@ -1,0 +1,406 @@
+//! Who gets memory, who waits for it, and who is refused. All shares of the limit and all waiting times stand here.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use fulmar_engine::Time;
+
+use super::room::PAGES_PER_STEP;
+use super::{Budget, Charge, Claim, Held, Shortage, Transit};
+use crate::Bug;
+
+/// Buffers may take this much for which the items have not made room yet. It is a part of the process's fixed base.
+pub const OVERDRAFT_BYTES_MAX: usize = 8 << 20;
+/// Long replies may take this much of the base, with one, two, or more shards. The items never make room for that.
+const LOANS_BYTES_MAX: [usize; 3] = [8 << 20, 12 << 20, 16 << 20];
+/// What is left of the overdraft beside a whole loan.
+const OVERDRAFT_BYTES_MIN: usize = 2 << 20;
+/// A reply up to this length may use the overdraft as well.
+const SHORT_REPLY_BYTES: usize = 1 << 20;
+/// The replies that are on their way evict at most this fraction of the limit.
+const REPLY_DIVISOR: usize = 32;
+/// The reserve is this fraction of the limit, within these bounds.
+const RESERVE_DIVISOR: usize = 32;
+const RESERVE_BYTES: (usize, usize) = (2 << 20, 64 << 20);
+/// With less free memory, a connection's next commands may use it up.
+const FULL_BYTES: isize = 2 << 20;
+/// A connection may have this much in transit without asking.
+pub const UNASKED_BYTES_MAX: usize = 64 << 10;
+/// A value of this length displaces the oldest items of the node, not those of its shard, in steps of a quarter of it.
+const WIDE_VALUE_BYTES: usize = 1 << 20;
+/// A client loses its turn when it has not used it for this long. A link waits no longer, since it delays many clients.
+pub(super) const TURN_MS: u64 = 200;
+/// How long a client's command waits for memory, and how long a part of a value waits for room in its shard.
+const WAIT_MS_MAX: u64 = 5_000;
+const VALUE_WAIT_MS_MAX: u64 = 2_000;
+/// After a wait this long, clients that hold much and make no progress are disconnected.
+const STARVING_MS: u64 = 1_000;
+
+/// What a buffer is for. A reply evicts very little, since a mistaken count must not empty the cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// To store something or to compute a short reply. This evicts like any write.
+    Work,
+    /// A reply: it gets what is free, then the loan, and then a little of the items' memory.
+    Reply,
+    /// A reply that can be sent while it is read instead, and so evicts nothing.
+    ReplyInSteps,
+    /// The next part of a reply whose length is not known.
+    ReplyPart,
+    /// A reply that has the only copy of what its command has removed. It is never refused.
+    OnlyCopy,
+}
+
+impl Purpose {
+    /// The purpose of a copy for a command whose reply may or may not grow with it.
+    pub fn work_if(is_reply_short: bool) -> Self {
+        if is_reply_short {
+            Self::Work
+        } else {
+            Self::Reply
+        }
+    }
+}
+
+/// What is arriving on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Input {
+    /// A client's long command.
+    Command,
+    /// From another node: a command, a message, or one stored string.
+    NodeData,
+    /// Another node's reply to a read.
+    ReadReply,
+    /// Another node's reply to a write.
+    WriteReply,
+}
+
+/// Writes that belong together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writes {
+    /// They store this many bytes, and get half of the reserve beside these.
+    Storing(usize),
+    /// They free memory before they store this many bytes, and get a quarter of the reserve.
+    Freeing(usize),
+    /// They only free memory, and get what is left of the reserve. They are never refused.
+    Draining,
+    /// They move a value, whose old place is freed at once. They get this many bytes beyond the limit, and are never refused.
+    Moving(usize),
+}
+
+/// Why a connection does not get memory now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// The connection is to ask again soon.
+    Wait,
+    /// Its command fails.
+    Refuse,
+}
+
+impl Charge {
+    /// Adds the memory of a buffer that is about to be allocated, and makes room for it.
+    ///
+    /// # Errors
+    /// There is no room now, and the charge is unchanged.
+    pub fn reserve(
+        &mut self,
+        bytes: usize,
+        purpose: Purpose,
+        held: &mut dyn Held,
+    ) -> Result<(), Shortage> {
+        let (Some(budget), before) = (self.budget.clone(), self.bytes()) else {
+            return Ok(());
+        };
+        if !budget.allows(bytes, purpose, held) {
+            return Err(Shortage::Full);
+        }
+        if purpose != Purpose::Work {
+            budget.lend(bytes);
+        }
+        // Counted first, so that two callers can't get the same free memory.
+        self.set(before + bytes);
+        match budget.limit_overdraft(held) {
+            Err(_) if purpose == Purpose::OnlyCopy => Ok(()),
+            made => made.inspect_err(|_| self.set(before)),
+        }
+    }
+}
+
+impl Budget {
+    // --- buffers ---
+
+    fn allows(&self, bytes: usize, purpose: Purpose, held: &mut dyn Held) -> bool {
+        match purpose {
+            Purpose::Work => {
+                self.buffers_bytes().saturating_add(bytes)
+                    <= (self.limit() / 4 * 3).max(OVERDRAFT_BYTES_MAX)
+            }
+            Purpose::Reply | Purpose::ReplyInSteps => {
+                self.allows_reply(bytes, purpose == Purpose::Reply, held)
+            }
+            Purpose::ReplyPart => {
+                let is_modest =
+                    self.buffers_bytes() < self.loan_bytes_max() + self.limit() / REPLY_DIVISOR;
+                // The buffers of the link that brings the part are outside of the loan.
+                let owed_max = self.loan_bytes_max() + OVERDRAFT_BYTES_MIN / 2;
+                (is_modest || self.spare_bytes(0, held) > -owed_max.cast_signed())
+                    && self.allows_reply(bytes, true, held)
+            }
+            Purpose::OnlyCopy => true,
+        }
+    }
+
+    fn allows_reply(&self, bytes: usize, may_evict: bool, held: &mut dyn Held) -> bool {
+        let spare = self.spare_bytes(bytes.saturating_sub(self.loan_bytes_max()), held);
+        let evicted = self.buffers_bytes().saturating_sub(self.loan_bytes_max());
+        let evicted_max =
+            usize::from(may_evict) * (self.limit() / REPLY_DIVISOR).saturating_sub(evicted);
+        // A short reply is served even while a long one has the loan.
+        let lent_max = match bytes {
+            ..=SHORT_REPLY_BYTES => self.uncovered_bytes_max(),
+            _ => self.loan_bytes_max(),
+        };
+        let fits = bytes <= (lent_max + evicted_max).saturating_add_signed(spare);
+        if !fits && Bug::EvictsForLongReply.is_on() {
+            let _ = self.make_room(self.limit().cast_signed(), usize::MAX, held);
+        }
+        fits
+    }
+
+    /// About the longest reply that could be reserved now. This asks no shard.
+    pub fn reply_room(&self) -> usize {
+        let sum = |all: &[AtomicUsize]| all.iter().map(|bytes| bytes.load(Relaxed)).sum::<usize>();
+        let evictable = if self.has_reserve() {
+            sum(&self.evictable)
+        } else {
+            usize::MAX
+        };
+        (self.loan_bytes_max() + evictable.min(self.limit() / REPLY_DIVISOR) + sum(&self.unused))
+            .saturating_add_signed(self.available())
+            .max(SHORT_REPLY_BYTES)
+    }
+
+    fn lend(&self, bytes: usize) {
+        if self.available() < (bytes + self.loan_bytes_max()).cast_signed() && bytes > 0 {
+            // A reply's buffer is somewhat larger than estimated.
+            let loan = (self.uncovered_bytes() + 2 * bytes).min(self.loan_bytes_max());
+            self.is_loan_new.store(true, Relaxed);
+            self.loan.fetch_max(loan, Relaxed);
+        }
+    }
+
+    /// Ends the loans of the replies that were sent. To be called once a tick.
+    pub(crate) fn settle_loan(&self) {
+        if !self.is_loan_new.swap(false, Relaxed) {
+            self.loan.fetch_min(self.uncovered_bytes(), Relaxed);
+        }
+    }
+
+    fn loan_bytes_max(&self) -> usize {
+        LOANS_BYTES_MAX[self.shards_count().clamp(1, LOANS_BYTES_MAX.len()) - 1]
+    }
+
+    /// The bound on the loan and the overdraft together. The reserve adds to it, since it is mostly unused.
+    fn uncovered_bytes_max(&self) -> usize {
+        self.loan_bytes_max() + OVERDRAFT_BYTES_MIN + self.reserve_bytes().min(RESERVE_BYTES.0)
+    }
+
+    /// Makes room for the buffers beyond [`OVERDRAFT_BYTES_MAX`].
+    ///
+    /// # Errors
+    /// There is none now.
+    pub fn limit_overdraft(&self, held: &mut dyn Held) -> Result<(), Shortage> {
+        let allowed = OVERDRAFT_BYTES_MAX.min(self.uncovered_bytes_max() - self.loan_bytes());
+        match self.overdraft_bytes().saturating_sub(allowed) {
+            0 => Ok(()),
+            // After the limit was lowered, the items owe more than that.
+            lacking => self.make_room(self.available() + lacking.cast_signed(), usize::MAX, held),
+        }
+    }
+
+    // --- connections ---
+
+    /// What an incomplete command may hold without asking. This is less while buffers take much beyond the limit.
+    pub fn unasked_bytes_max(&self) -> usize {
+        UNASKED_BYTES_MAX / if self.is_overdrawn() { 4 } else { 1 }
+    }
+
+    /// Reserves in `charge` the `bytes` that a connection is about to take.
+    ///
+    /// # Errors
+    /// There is no room now.
+    pub fn admit(
+        &self,
+        kind: Input,
+        bytes: usize,
+        charge: &mut Charge,
+        transit: &mut Transit,
+        held: &mut dyn Held,
+        now: Time,
+    ) -> Result<(), Denial> {
+        let reserved = match kind {
+            Input::Command => return self.admit_command(bytes, charge, transit, held, now),
+            Input::NodeData | Input::ReadReply if self.in_transit_bytes() > self.limit() / 4 => {
+                Err(Shortage::Full)
+            }
+            Input::NodeData => charge.reserve(bytes, Purpose::Work, held),
+            Input::ReadReply | Input::WriteReply => charge.reserve(bytes, Purpose::ReplyPart, held),
+        };
+        if reserved.is_ok() {
+            transit.end_wait();
+            return Ok(());
+        }
+        // Earlier replies get a moment to leave. The wait is not ended, so the next parts don't wait again.
+        let has_waited = transit
+            .waits_since
+            .is_some_and(|at| now.0 >= at.0 + TURN_MS);
+        if kind == Input::WriteReply && (has_waited || self.in_transit_bytes() == 0) {
+            return charge
+                .reserve(bytes, Purpose::OnlyCopy, held)
+                .or(Err(Denial::Refuse));
+        }
+        self.starving_at.store(now.0, Relaxed);
+        Err(self.wait(transit, TURN_MS, now))
+    }
+
+    /// While much is in transit, clients take turns: if all went on, none might get to its end.
+    fn admit_command(
+        &self,
+        bytes: usize,
+        charge: &mut Charge,
+        transit: &mut Transit,
+        held: &mut dyn Held,
+        now: Time,
+    ) -> Result<(), Denial> {
+        let (all_bytes, limit) = (self.in_transit_bytes(), self.limit());
+        let others_bytes = all_bytes.saturating_sub(transit.bytes());
+        // Those who wait keep their buffers, and these already take more than can be made up for.
+        if self.limit_overdraft(held) == Err(Shortage::Full) {
+            return Err(self.wait(transit, 0, now));
+        }
+        let may_go_on =
+            all_bytes <= limit / 8 || others_bytes <= limit / 3 && transit.take_turn(self, now);
+        match may_go_on.then(|| charge.reserve(bytes, Purpose::Work, held)) {
+            Some(Ok(())) => {
+                transit.end_wait();
+                Ok(())
+            }
+            // Nobody has anything that the client could wait for.
+            Some(Err(Shortage::Full)) if others_bytes == 0 => Err(self.wait(transit, 0, now)),
+            _ => Err(self.wait(transit, WAIT_MS_MAX, now)),
+        }
+    }
+
+    /// Thousands of leases take memory, too. If there is none, a read of many keys waits a while for those that are being sent.
+    pub fn delays_leases(&self, transit: &mut Transit, held: &mut dyn Held, now: Time) -> bool {
+        let has_leases = |place| {
+            held.engine(place)
+                .is_some_and(|cache| cache.stats().leased_bytes > 0)
+        };
+        if self.is_overdrawn() && (0..self.shards_count()).any(has_leases) {
+            return self.wait(transit, WAIT_MS_MAX, now) == Denial::Wait;
+        }
+        transit.end_wait();
+        false
+    }
+
+    /// Prepares for the next part of a value of `len` bytes that is received into a shard.
+    pub fn prepare_value(&self, len: usize, held: &mut dyn Held) {
+        self.collect_unused(held);
+        if (WIDE_VALUE_BYTES..self.limit()).contains(&len)
+            && self.shards_count() > 1
+            && !self.has_reserve()
+        {
+            // Without success the shard makes room itself.
+            let _ = self.make_room(WIDE_VALUE_BYTES.cast_signed() / 4, usize::MAX, held);
+        }
+    }
+
+    /// Whether such a value fits once other clients' leases and values have gone.
+    pub fn may_fit_later(&self, len: usize) -> bool {
+        !self.has_reserve() && len < self.limit() / 8 * 7
+    }
+
+    /// Whether a part of such a value goes on waiting.
+    pub fn wait_for_shard(&self, transit: &mut Transit, now: Time) -> Denial {
+        self.wait(transit, VALUE_WAIT_MS_MAX, now)
+    }
+
+    fn wait(&self, transit: &mut Transit, ms_max: u64, now: Time) -> Denial {
+        let waited_ms = now
+            .0
+            .saturating_sub(transit.waits_since.get_or_insert(now).0);
+        if waited_ms >= STARVING_MS {
+            self.starving_at.store(now.0, Relaxed);
+        }
+        if waited_ms < ms_max {
+            return Denial::Wait;
+        }
+        transit.end_wait();
+        Denial::Refuse
+    }
+
+    // --- signs of too many buffers ---
+
+    /// Whether replies should lease all values that they can.
+    pub(crate) fn has_many_buffers(&self) -> bool {
+        self.buffers_bytes() > self.limit() / 8
+    }
+
+    fn is_overdrawn(&self) -> bool {
+        self.overdraft_bytes() > OVERDRAFT_BYTES_MAX
+    }
+
+    /// Whether the buffers take more than they may for long. `is_shrinking`: the items are still making room.
+    pub fn are_buffers_large(&self, is_shrinking: bool) -> bool {
+        self.buffers_bytes() > self.limit() / 2
+            || self.overdraft_bytes() > 2 * OVERDRAFT_BYTES_MAX && !is_shrinking
+    }
+
+    /// Whether clients that make no progress keep memory from others: in buffers, or as leases.
+    pub fn is_blocked(&self, leased_bytes: u64, now: Time) -> bool {
+        let starving_at = self.starving_at.load(Relaxed);
+        starving_at > 0 && now.0 < starving_at + TURN_MS
+            || leased_bytes > self.limit() as u64 / 4 * 3
+    }
+
+    // --- the reserve ---
+
+    /// Lets the held shards use the reserve; `None` if memory might still run out between the writes.
+    pub fn claim(self: &Arc<Self>, writes: Writes, held: &mut dyn Held) -> Option<Claim> {
+        match writes {
+            Writes::Storing(bytes) => self.claim_down_to(bytes, self.reserve_bytes() / 2, held),
+            Writes::Freeing(bytes) => self.claim_down_to(bytes, self.reserve_bytes() / 4 * 3, held),
+            Writes::Draining => Some(self.overdraw(0, held)),
+            Writes::Moving(bytes) => Some(self.overdraw(bytes, held)),
+        }
+    }
+
+    /// Whether the next writes may find no memory, since little is free and some items can't be evicted.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.has_reserve() && self.available() < FULL_BYTES
+    }
+
+    /// Whether so much of the reserve is in use that nothing new may be stored, not even in gaps of the pages that came
+    /// from it. Otherwise producers would keep these pages, until consumers can't work.
+    pub fn is_reserve_low(&self, held: &mut dyn Held) -> bool {
+        let least = -(self.reserve_bytes() / 2 + self.passing_bytes() + self.claimed.load(Relaxed))
+            .cast_signed();
+        self.make_room(least, PAGES_PER_STEP, held) == Err(Shortage::Full)
+    }
+
+    pub(super) fn reserve_bytes(&self) -> usize {
+        if !self.has_reserve.load(Relaxed) {
+            return 0;
+        }
+        let (limit, (least, most)) = (self.limit(), RESERVE_BYTES);
+        (limit / RESERVE_DIVISOR).clamp(least, most).min(limit / 8)
+    }
+
+    /// The buffers that must not decide whether a write fails, since they come and go.
+    pub(super) fn passing_bytes(&self) -> usize {
+        self.buffers_bytes()
+            .min(OVERDRAFT_BYTES_MAX + self.loan_bytes())
+    }
+}

@@ -1,0 +1,242 @@
+//! Moves memory between the budget and the shards' engines.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+
+use fulmar_engine::limits::PAGE_BYTES;
+use fulmar_engine::{Cache, Need, Supply};
+
+use super::Budget;
+
+/// More than a shard writes between two calls of [`Budget::collect_unused`].
+const COLLECTED_BYTES: usize = 2 << 20;
+/// The most pages that a shard empties before the oldest items are looked for again.
+pub(super) const PAGES_PER_STEP: usize = 8;
+
+/// The engines of all shards.
+pub trait Engines: Send + Sync {
+    /// Calls `work` with the engine at this index, unless it is in use.
+    fn visit(&self, place: usize, work: &mut dyn FnMut(&mut Cache));
+}
+
+/// The engines that the caller has in use.
+pub trait Held {
+    /// The engine at this index, if it is one of them.
+    fn engine(&mut self, place: usize) -> Option<&mut Cache>;
+}
+
+impl Held for () {
+    fn engine(&mut self, _: usize) -> Option<&mut Cache> {
+        None
+    }
+}
+
+/// Why there is no room for something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// Some room was made, and another call makes more.
+    Shrinking,
+    /// Shards that may have memory are in use.
+    Busy,
+    /// Nothing can be evicted.
+    Full,
+}
+
+impl Budget {
+    /// Supplies these engines, none of which is in use. They keep only what they need.
+    pub fn supply(self: &Arc<Self>, engines: Weak<dyn Engines>) {
+        self.engines.get_or_init(|| engines);
+        for place in 0..self.shards_count() {
+            self.with(place, &mut (), |cache| {
+                cache.give_up(usize::MAX);
+                self.free.fetch_sub(limit_of(cache).cast_signed(), Relaxed);
+                let budget = Arc::clone(self);
+                cache.set_supply(Box::new(ShardSupply { budget, place }));
+            });
+        }
+    }
+
+    /// Keeps what [`reply_room`](Self::reply_room) needs to know of a shard.
+    pub(crate) fn observe(&self, place: usize, cache: &Cache) {
+        self.unused[place].store(cache.unused_bytes(), Relaxed);
+        self.evictable[place].store(cache.evictable_bytes(), Relaxed);
+    }
+
+    /// What is available or unused in the shards. It looks no further once it has found `wanted`.
+    pub(super) fn spare_bytes(&self, wanted: usize, held: &mut dyn Held) -> isize {
+        let (mut spare, mut places) = (self.available(), 0..self.shards_count());
+        while spare.saturating_sub_unsigned(wanted) < 0
+            && let Some(place) = places.next()
+        {
+            let lacking = spare.saturating_sub_unsigned(wanted).unsigned_abs();
+            spare += self
+                .with(place, held, |cache| cache.reclaim_dead(lacking))
+                .unwrap_or(0)
+                .cast_signed();
+        }
+        // After the limit was lowered, the items owe more than the buffers.
+        spare.max(-self.buffers_bytes().cast_signed())
+    }
+
+    /// Notes that a shard may have much more memory than it uses.
+    pub(crate) fn note_unused(&self) {
+        self.has_unused.store(true, Relaxed);
+    }
+
+    /// Takes some of that back if little is free, so that no other shard evicts meanwhile. To be called between writes.
+    /// It goes step by step, since the shard may need its pages again, and returning them to the system takes time.
+    #[inline]
+    pub fn collect_unused(&self, held: &mut dyn Held) {
+        if self.has_unused.load(Relaxed) && self.available() < COLLECTED_BYTES.cast_signed() {
+            self.collect(held);
+        }
+    }
+
+    #[cold]
+    fn collect(&self, held: &mut dyn Held) {
+        let collect = |cache: &mut Cache| {
+            let bytes = if has_unused(cache) {
+                cache.give_up(COLLECTED_BYTES)
+            } else {
+                0
+            };
+            self.free.fetch_add(bytes.cast_signed(), Relaxed);
+            bytes > 0
+        };
+        let mut may_have_more = false;
+        for place in 0..self.shards_count() {
+            may_have_more |= self.with(place, held, collect) != Some(false);
+            if self.available() >= COLLECTED_BYTES.cast_signed() {
+                return;
+            }
+        }
+        self.has_unused.store(may_have_more, Relaxed);
+    }
+
+    /// Takes memory from the shards until `wanted` is [available](Self::available): first what is free, and then at
+    /// most `pages_max` pages with the oldest items.
+    ///
+    /// # Errors
+    /// There is less.
+    pub fn make_room(
+        &self,
+        wanted: isize,
+        pages_max: usize,
+        held: &mut dyn Held,
+    ) -> Result<(), Shortage> {
+        let lacking = || (wanted - self.available()).max(0).unsigned_abs();
+        let take_free = |cache: &mut Cache| {
+            let bytes = cache.give_up(lacking());
+            self.free.fetch_add(bytes.cast_signed(), Relaxed);
+            bytes > 0
+        };
+        let (mut pages_left, mut by_age, mut exhausted) = (pages_max, Vec::new(), Vec::new());
+        while lacking() > 0 {
+            if pages_left == 0 {
+                return Err(Shortage::Shrinking);
+            }
+            let mut has_taken = false;
+            by_age.clear();
+            for place in (0..self.shards_count()).filter(|place| !exhausted.contains(place)) {
+                self.with(place, held, |cache| {
+                    has_taken |= take_free(cache);
+                    by_age.push((cache.oldest_idle_bytes(), place));
+                });
+            }
+            if has_taken {
+                pages_left -= 1;
+                continue;
+            }
+            let Some(&(_, oldest)) = by_age.iter().max() else {
+                return Err(if exhausted.len() == self.shards_count() {
+                    Shortage::Full
+                } else {
+                    Shortage::Busy
+                });
+            };
+            let pages_count = pages_left
+                .min(PAGES_PER_STEP)
+                .min(lacking().div_ceil(PAGE_BYTES));
+            let empty = |cache: &mut Cache| {
+                (0..pages_count).all(|_| {
+                    cache.empty_page() && (take_free(cache) || cache.evictable_bytes() > 0)
+                })
+            };
+            match self.with(oldest, held, empty) {
+                Some(true) => pages_left -= pages_count,
+                _ => exhausted.push(oldest),
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls `work` with the engine at this index, unless somebody else has it in use.
+    pub(crate) fn with<R>(
+        &self,
+        place: usize,
+        held: &mut dyn Held,
+        work: impl FnOnce(&mut Cache) -> R,
+    ) -> Option<R> {
+        if let Some(cache) = held.engine(place) {
+            return Some(work(cache));
+        }
+        let (mut work, mut result) = (Some(work), None);
+        let engines = self.engines.get()?.upgrade()?;
+        engines.visit(place, &mut |cache| {
+            result = work.take().map(|work| work(cache));
+        });
+        result
+    }
+
+    /// Takes at most `bytes_max`, so that `floor` stays free.
+    fn take(&self, bytes_max: usize, floor: isize) -> usize {
+        let mut taken = 0;
+        let take = |free: isize| {
+            // When little is left, no shard takes what the others will need.
+            let above = (free - floor).max(0).unsigned_abs();
+            taken = (above / (2 * self.shards_count()))
+                .max(PAGE_BYTES)
+                .min(bytes_max);
+            (taken <= above).then(|| free - taken.cast_signed())
+        };
+        self.free
+            .fetch_update(Relaxed, Relaxed, take)
+            .map_or(0, |_| taken)
+    }
+}
+
+/// The budget as one shard's engine sees it.
+struct ShardSupply {
+    budget: Arc<Budget>,
+    place: usize,
+}
+
+impl Supply for ShardSupply {
+    fn take(&mut self, bytes_max: usize, need: Need) -> usize {
+        let budget = &*self.budget;
+        let floor = (budget.reserve_bytes() + budget.claimed.load(Relaxed)).cast_signed();
+        if need == Need::Growth {
+            return budget.take(bytes_max, floor);
+        }
+        let buffers = budget.passing_bytes().cast_signed();
+        let has_claim = budget.claims[self.place].load(Relaxed) > 0;
+        let _ = budget.make_room(PAGE_BYTES.cast_signed() - buffers, usize::MAX, &mut ());
+        budget.take(
+            PAGE_BYTES.min(bytes_max),
+            if has_claim { 0 } else { floor } - buffers,
+        )
+    }
+
+    fn free_bytes(&self) -> usize {
+        self.budget.available().max(0).unsigned_abs()
+    }
+}
+
+pub(crate) fn limit_of(cache: &Cache) -> usize {
+    usize::try_from(cache.stats().memory_bytes_max).expect("64 bits")
+}
+
+/// Whether a shard has more free memory than it would keep for its next writes.
+pub(crate) fn has_unused(cache: &Cache) -> bool {
+    cache.free_bytes() > (limit_of(cache) / 8).max(2 * PAGE_BYTES)
+}

@@ -1,0 +1,110 @@
+use fulmar_engine::{Cache, Config, Expiry, KeyHasher, Time};
+
+use super::*;
+
+impl Held for Cache {
+    fn engine(&mut self, _: usize) -> Option<&mut Cache> {
+        Some(self)
+    }
+}
+
+#[test]
+fn the_room_for_a_reply_includes_what_a_volatile_policy_may_evict() {
+    let room_with = |expiry| {
+        let mut config = Config::new(8 << 20, KeyHasher::new([1, 2, 3, 4]));
+        config.eviction = Eviction::VolatileLru;
+        let budget = Budget::new(64 << 20, 1, config.eviction);
+        let mut cache = Cache::new(config).expect("sane limits");
+        for name in (0..10_000_u32).map(u32::to_le_bytes) {
+            let _ = cache.set(&cache.key(&name), &[7; 1_000], expiry, Time(0));
+        }
+        budget.observe(0, &cache);
+        budget.reply_room() - cache.unused_bytes()
+    };
+    assert_eq!(
+        room_with(Expiry::At(Time(9_000))) - room_with(Expiry::Never),
+        2 << 20
+    );
+}
+
+/// A core does not sleep while room is being made.
+#[test]
+fn a_shard_with_nothing_to_evict_is_not_shrinking() {
+    let mut config = Config::new(4 << 20, KeyHasher::new([1, 2, 3, 4]));
+    config.eviction = Eviction::Never;
+    let mut cache = Cache::new(config).expect("sane limits");
+    for name in (0..10_000_u32).map(u32::to_le_bytes) {
+        let _ = cache.set(&cache.key(&name), &[7; 1_000], Expiry::Never, Time(0));
+    }
+    let budget = Budget::new(0, 1, Eviction::Never);
+    assert_eq!(
+        budget.make_room(1 << 20, 2, &mut cache),
+        Err(Shortage::Full)
+    );
+}
+
+#[test]
+fn a_buffer_is_in_its_account_until_it_is_dropped() {
+    let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+    let mut buffer = Buffer::new(vec![0; 100], Account::Replication, Some(&budget));
+    buffer.extend_from_slice(&[0; 20]);
+    let (taken, message) = (
+        buffer.take(),
+        Buffer::new(vec![0; 7], Account::Messages, Some(&budget)),
+    );
+    assert_eq!(budget.bytes_of(Account::Replication), 120);
+    assert_eq!(
+        (budget.buffers_bytes(), budget.in_transit_bytes()),
+        (127, 7)
+    );
+    drop((taken, message));
+    assert_eq!(
+        (budget.available(), budget.in_transit_bytes()),
+        (64 << 20, 0)
+    );
+}
+
+#[test]
+fn a_refused_reservation_leaves_the_charge_as_it_was() {
+    let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+    let mut charge = Charge::new(Account::Commands, &budget);
+    charge.set(5);
+    for purpose in [
+        Purpose::Work,
+        Purpose::Reply,
+        Purpose::ReplyInSteps,
+        Purpose::ReplyPart,
+    ] {
+        assert_eq!(
+            charge.reserve(usize::MAX, purpose, &mut ()),
+            Err(Shortage::Full)
+        );
+    }
+    assert_eq!(budget.buffers_bytes(), 5);
+    assert_eq!(
+        charge.reserve(100 << 20, Purpose::OnlyCopy, &mut ()),
+        Ok(())
+    );
+    assert_eq!(budget.buffers_bytes(), 5 + (100 << 20));
+}
+
+#[test]
+fn clients_take_turns_while_much_is_in_transit_and_wait_for_five_seconds() {
+    let budget = Budget::new(64 << 20, 1, Eviction::Lru);
+    let mut charge = Charge::new(Account::Connections, &budget);
+    let mut admit = |transit: &mut Transit, ms| {
+        budget.admit(Input::Command, 1, &mut charge, transit, &mut (), Time(ms))
+    };
+    let (first, second) = &mut (Transit::default(), Transit::default());
+    first.set(9 << 20, &budget);
+    second.set(9 << 20, &budget);
+    for (ms, denial) in [
+        (1, Denial::Wait),
+        (5_000, Denial::Wait),
+        (5_001, Denial::Refuse),
+    ] {
+        assert_eq!((admit(first, ms), admit(second, ms)), (Ok(()), Err(denial)));
+    }
+    first.set(0, &budget);
+    assert_eq!(admit(second, 5_002), Ok(()));
+}
