@@ -12,7 +12,6 @@
 //! 2. Leases of long values in a reply are given back by the caller.
 #![forbid(unsafe_code)]
 
-mod attributes;
 mod change;
 mod databases;
 mod delayed_flush;

@@ -21,7 +21,7 @@ use fulmar_engine::{
     Cache, Chain, CollectionType, Editor, Element, Expiry, FieldDeadline, Key, Text, Time,
 };
 
-use crate::attributes::Encoded;
+use crate::transfer::attributes::Encoded;
 
 const WRITE: u8 = 1;
 const DEADLINE: u8 = 2;

@@ -7,10 +7,11 @@ use fulmar_engine::{Attributes, Cache, Database, Draft, Expiry, IncrError, Key, 
 use fulmar_protocol::CommandError;
 
 use super::effect::ChangesEncoder;
-use crate::attributes::{self, ENCODED_BYTES_MAX};
 use crate::hot_keys::Use;
 use crate::keyspace::failure;
 use crate::survey::Touch;
+use crate::transfer::ItemRecord;
+use crate::transfer::attributes::ENCODED_BYTES_MAX;
 use crate::{Cause, Change, Content, Effect, KeyEvent, Now, Shard};
 
 impl Shard {
@@ -255,7 +256,8 @@ impl Shard {
         }
         let (mut edits, mut effect) = (Vec::new(), Effect::Whole);
         if let Some(item) = before.and_then(|_| self.cache.peek_any(key, now.time)) {
-            ChangesEncoder(&mut edits).attributes(&attributes::encode(&item, now.time));
+            ChangesEncoder(&mut edits)
+                .attributes(&ItemRecord::of(&item).encode_attributes(now.time));
             effect = Effect::Edited(before, &edits);
         }
         let cause = event.map_or(Cause::Annotation, |_| Cause::Command(event));

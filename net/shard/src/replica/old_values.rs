@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use fulmar_cluster::replication::{ItemHead, ItemView, LogOffset, Replication};
+use fulmar_cluster::replication::{ItemView, LogOffset, Replication};
 use fulmar_engine::limits::INLINE_ITEM_BYTES_MAX;
 use fulmar_engine::{Cache, Key, Time};
 
-use super::store::ms_left;
-use crate::{Account, Budget, Charge, attributes};
+use crate::transfer::ItemRecord;
+use crate::{Account, Budget, Charge};
 
 /// The size of the table that tells which keys may have an entry to be sent.
 const PLACES_COUNT: usize = 2_048;
@@ -34,11 +34,11 @@ pub(super) struct OldValues {
 }
 
 pub(super) struct OldValue {
-    /// The key, its attributes and its value.
+    /// The key and its value.
     bytes: Vec<u8>,
-    attributes: std::ops::Range<usize>,
-    /// That of a missing key has passed.
-    deadline: Option<Time>,
+    key_end: usize,
+    /// The record of a missing key has expired.
+    record: ItemRecord,
 }
 
 impl OldValues {
@@ -130,38 +130,34 @@ impl OldValue {
         let Some(item) = cache.peek_any(key, now) else {
             return Some(Self {
                 bytes: key.bytes().to_vec(),
-                attributes: key_end..key_end,
-                deadline: Some(Time(0)),
+                key_end,
+                record: ItemRecord {
+                    deadline: Some(Time(0)),
+                    ..ItemRecord::default()
+                },
             });
         };
         let value = item
             .string()
             .filter(|value| value.len() <= INLINE_ITEM_BYTES_MAX)?;
-        let attributes = attributes::encode(&item, now);
-        let mut bytes = Vec::with_capacity(key_end + attributes.len() + value.len());
+        let mut bytes = Vec::with_capacity(key_end + value.len());
         bytes.extend_from_slice(key.bytes());
-        bytes.extend_from_slice(&attributes);
         value.parts().for_each(|part| bytes.extend_from_slice(part));
         Some(Self {
             bytes,
-            attributes: key_end..key_end + attributes.len(),
-            deadline: item.deadline(),
+            key_end,
+            record: ItemRecord::of(&item),
         })
     }
 
     /// Calls `visit` unless the key was missing or has expired.
     pub(super) fn visit(&self, now: Time, visit: &mut dyn FnMut(ItemView<'_>)) {
-        if self.deadline.is_none_or(|deadline| deadline > now) {
-            let value = &self.bytes[self.attributes.end..];
+        if !self.record.is_expired(now) {
+            let value = &self.bytes[self.key_end..];
             visit(ItemView {
                 key: self.key(),
-                head: ItemHead {
-                    value_bytes: value.len(),
-                    elements_count: 0,
-                    ttl_ms: ms_left(self.deadline, now),
-                    stamp: None,
-                },
-                attributes: &self.bytes[self.attributes.clone()],
+                head: self.record.head(value.len(), None, now),
+                attributes: &self.record.encode_attributes(now),
                 parts: &mut std::iter::once(value),
                 elements: None,
             });
@@ -169,7 +165,7 @@ impl OldValue {
     }
 
     fn key(&self) -> &[u8] {
-        &self.bytes[..self.attributes.start]
+        &self.bytes[..self.key_end]
     }
 
     /// An estimate, with its share of the map and the queue.

@@ -6,6 +6,8 @@ use fulmar_cluster::replication::{Pinned, Stamp};
 use fulmar_engine::limits::PAGE_BYTES;
 use fulmar_engine::{Cache, Key, Lease, Time};
 
+use crate::transfer::ItemRecord;
+
 /// The values that replication has pinned: at most one for each follower and lane.
 #[derive(Default)]
 pub(super) struct Pins(Vec<Pin>);
@@ -14,16 +16,14 @@ pub(super) struct Pins(Vec<Pin>);
 pub(super) struct Pin {
     token: Pinned,
     pub(super) lease: Lease,
-    pub(super) deadline: Option<Time>,
+    pub(super) record: ItemRecord,
     pub(super) stamp: Option<Stamp>,
-    pub(super) attributes: Vec<u8>,
 }
 
 impl Pins {
     pub(super) fn add(&mut self, cache: &mut Cache, key: &Key<'_>, now: Time) -> Option<Pinned> {
         let item = cache.peek_any(key, now)?;
-        let attributes = crate::attributes::encode(&item, now);
-        let (deadline, stamp) = (item.deadline(), item.stamp().map(Stamp::from_bits));
+        let (record, stamp) = (ItemRecord::of(&item), item.stamp().map(Stamp::from_bits));
         let lease = cache.lease(key, now)?;
         if !has_room_to_replace(cache, &lease) {
             cache.release(lease);
@@ -33,9 +33,8 @@ impl Pins {
         self.0.push(Pin {
             token: token.clone(),
             lease,
-            deadline,
+            record,
             stamp,
-            attributes,
         });
         Some(token)
     }

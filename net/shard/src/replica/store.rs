@@ -12,10 +12,10 @@ use super::old_values::OldValues;
 use super::pieces::{Arriving, Source};
 use super::pins::Pins;
 use super::set_stamp;
-use crate::attributes::{self, Encoded};
 use crate::change::Consumers;
 use crate::change::effect::apply_effect;
-use crate::transfer::{Assembler, ValueCursor};
+use crate::transfer::attributes::Encoded;
+use crate::transfer::{Assembler, ItemRecord, ValueCursor};
 use crate::{Budget, Cause, Change, Effect};
 
 /// A shard's items at one moment.
@@ -38,45 +38,14 @@ impl ShardStore<'_> {
         Key::new(key, range.index(), self.hasher.hash(key))
     }
 
-    fn expiry(&self, ttl_ms: Option<u64>) -> Expiry {
-        ttl_ms.map_or(Expiry::Never, |ttl_ms| {
-            let left_ms = ttl_ms.saturating_sub(self.late_ms).max(1);
-            Expiry::At(Time(self.time.0.saturating_add(left_ms)))
-        })
+    fn deadline(&self, ttl_ms: Option<u64>) -> Option<Time> {
+        let left_ms = ttl_ms?.saturating_sub(self.late_ms).max(1);
+        Some(Time(self.time.0.saturating_add(left_ms)))
     }
 
-    fn set_parts(
-        &mut self,
-        key: &Key<'_>,
-        value: &[&[u8]],
-        expiry: Expiry,
-        attributes: &[u8],
-    ) -> bool {
-        if let ([bytes], []) = (value, attributes) {
-            return self.cache.set(key, bytes, expiry, self.time).is_ok();
-        }
-        let Some(attributes) = Encoded::of(attributes).decode(self.time) else {
-            return false;
-        };
-        if let [] | [_] = value {
-            let bytes = value.first().copied().unwrap_or_default();
-            return self
-                .cache
-                .set_with(key, bytes, expiry, attributes, self.time)
-                .is_ok();
-        }
-        let mut chain = self
-            .cache
-            .chain_begin(value.iter().map(|part| part.len()).sum());
-        for part in value {
-            if self.cache.chain_push(&mut chain, part).is_err() {
-                self.cache.chain_free(chain);
-                return false;
-            }
-        }
-        self.cache
-            .set_chain_with(key, chain, expiry, attributes, self.time)
-            .is_ok()
+    #[inline]
+    fn record(&self, ttl_ms: Option<u64>, attributes: &[u8]) -> Option<ItemRecord> {
+        ItemRecord::decode(self.deadline(ttl_ms), Encoded::of(attributes), self.time)
     }
 
     /// Stamps a key's new value, or deletes the key if that could not be stored.
@@ -115,19 +84,16 @@ impl ShardStore<'_> {
         head: ItemHead,
         attributes: &[u8],
     ) -> bool {
-        let (key, expiry) = (self.key(range, key), self.expiry(head.ttl_ms));
-        let is_stored =
-            value.is_some_and(
-                |mut value| match Encoded::of(attributes).decode(self.time) {
-                    Some(attributes) if value.is_whole(head.elements_count, self.cache) => value
-                        .assembler
-                        .store(&key, expiry, attributes, self.cache, self.time),
-                    _ => {
-                        value.assembler.free(self.cache);
-                        false
-                    }
-                },
-            );
+        let key = self.key(range, key);
+        let is_stored = value.is_some_and(|mut value| match self.record(head.ttl_ms, attributes) {
+            Some(record) if value.is_whole(head.elements_count, self.cache) => {
+                record.store(&key, value.assembler, self.cache, self.time)
+            }
+            _ => {
+                value.assembler.free(self.cache);
+                false
+            }
+        });
         self.end_write(&key, is_stored, head.stamp, Effect::Whole);
         is_stored
     }
@@ -135,14 +101,17 @@ impl ShardStore<'_> {
     fn view(&self, item: &Item<'_>, visit: &mut dyn FnMut(ItemView<'_>)) {
         let (value, budget) = (item.value(), self.budget);
         let source = (item.collection()).map(|collection| Source { collection, budget });
+        let (record, stamp) = (ItemRecord::of(item), item.stamp().map(Stamp::from_bits));
         visit(ItemView {
             key: item.key(),
-            attributes: &attributes::encode(item, self.time),
+            attributes: &record.encode_attributes(self.time),
             head: ItemHead {
-                value_bytes: item.string().map_or(0, |value| value.len()),
                 elements_count: source.as_ref().map_or(0, |source| source.collection.len()),
-                ttl_ms: ms_left(item.deadline(), self.time),
-                stamp: item.stamp().map(Stamp::from_bits),
+                ..record.head(
+                    item.string().map_or(0, |value| value.len()),
+                    stamp,
+                    self.time,
+                )
             },
             parts: &mut value.parts(),
             elements: source.as_ref().map(|source| source as &dyn Elements),
@@ -182,20 +151,15 @@ impl Store for ShardStore<'_> {
 
     fn read_pinned(&self, pinned: &Pinned, visit: &mut dyn FnMut(ItemView<'_>)) -> bool {
         let pin = self.pins.get(pinned);
-        if pin.deadline.is_some_and(|deadline| deadline <= self.time) {
+        if pin.record.is_expired(self.time) {
             return false;
         }
         let value = self.cache.leased_value(&pin.lease);
-        let head = ItemHead {
-            value_bytes: value.len(),
-            elements_count: 0,
-            ttl_ms: ms_left(pin.deadline, self.time),
-            stamp: pin.stamp,
-        };
+        let head = pin.record.head(value.len(), pin.stamp, self.time);
         let parts = &mut value.parts();
         visit(ItemView {
             key: &[],
-            attributes: &pin.attributes,
+            attributes: &pin.record.encode_attributes(self.time),
             head,
             parts,
             elements: None,
@@ -213,7 +177,9 @@ impl Store for ShardStore<'_> {
         attributes: &[u8],
     ) -> bool {
         let key = self.key(range, key);
-        let is_stored = self.set_parts(&key, value, self.expiry(ttl_ms), attributes);
+        let is_stored = self
+            .record(ttl_ms, attributes)
+            .is_some_and(|record| record.store_string(&key, value, self.cache, self.time));
         self.end_write(&key, is_stored, stamp, Effect::Whole);
         is_stored
     }
@@ -243,7 +209,8 @@ impl Store for ShardStore<'_> {
         ttl_ms: Option<u64>,
         stamp: Stamp,
     ) -> bool {
-        let (key, expiry, now) = (self.key(range, key), self.expiry(ttl_ms), self.time);
+        let (key, now) = (self.key(range, key), self.time);
+        let expiry = self.deadline(ttl_ms).map_or(Expiry::Never, Expiry::At);
         let is_stored = apply_effect(self.cache, &key, (changes, expiry), now);
         self.end_write(&key, is_stored, Some(stamp), Effect::Edited(None, changes));
         is_stored
@@ -326,8 +293,4 @@ impl Store for ShardStore<'_> {
             value.assembler.free(self.cache);
         }
     }
-}
-
-pub(super) fn ms_left(deadline: Option<Time>, now: Time) -> Option<u64> {
-    deadline.map(|deadline| deadline.0.saturating_sub(now.0).max(1))
 }

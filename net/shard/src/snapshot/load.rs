@@ -1,12 +1,12 @@
 //! Applies the records of streams to shards, which need not be those that wrote them.
 
 use fulmar_cluster::{Range, RangeSet, ShardIndex};
-use fulmar_engine::{Attributes, Cache, Database, Expiry, Freshness, Key, Time};
+use fulmar_engine::{Cache, Database, Expiry, Freshness, Key, Time};
 
 use super::record::{Kind, Record};
 use super::summary::{Stream, Summary};
 use crate::change::effect::apply_effect;
-use crate::transfer::Assembler;
+use crate::transfer::{Assembler, ItemRecord};
 use crate::{DelayedFlush, Now, PREFETCH_KEYS_MAX, Placement, Shard};
 
 /// A record with its shard, and its key there.
@@ -113,16 +113,18 @@ fn time_of(unix_ms: u64, now: Now) -> Time {
     Time(now.time.0.saturating_add(left_ms))
 }
 
-/// A record's attributes, with what is left of its grace time.
-fn attributes_of(record: &Record<'_>, now: Now) -> Attributes {
-    let mut attributes = (record.attributes.decode(now.time)).expect("it was read with its record");
-    if let (Freshness::Fresh { grace_ms }, Some(unix_ms)) =
-        (&mut attributes.freshness, record.deadline)
+/// A record's item on this node's clock, with what is left of its grace time.
+fn item_of(record: &Record<'_>, now: Now) -> ItemRecord {
+    let deadline = record.deadline.map(|at| time_of(at, now));
+    let mut item = ItemRecord::decode(deadline, record.attributes, now.time)
+        .expect("it was read with its record");
+    if let (Some(attributes), Some(unix_ms)) = (&mut item.attributes, record.deadline)
+        && let Freshness::Fresh { grace_ms } = &mut attributes.freshness
     {
         let late_ms = now.unix_ms.max(0).unsigned_abs().saturating_sub(unix_ms);
         *grace_ms = grace_ms.saturating_sub(late_ms.try_into().unwrap_or(u32::MAX));
     }
-    attributes
+    item
 }
 
 impl Shard {
@@ -182,15 +184,9 @@ impl Shard {
         let bytes_count =
             place.map_or(0, |place| self.staged[place].bytes_count) + record.body.len();
         let staged = place.map(|place| self.staged.swap_remove(place).value);
-        let expiry = (record.deadline).map_or(Expiry::Never, |at| Expiry::At(time_of(at, now)));
         let value = match (record.kind, staged) {
-            (Kind::String, None) if record.attributes.present == 0 => {
-                return cache.set(key, record.body, expiry, time).is_ok();
-            }
             (Kind::String, None) => {
-                return cache
-                    .set_with(key, record.body, expiry, attributes_of(record, now), time)
-                    .is_ok();
+                return item_of(record, now).store_string(key, &[record.body], cache, time);
             }
             (Kind::Edit, None) if cache.peek(key, time).is_some() => {
                 return apply_effect(cache, key, (record.body, Expiry::Keep), time);
@@ -226,9 +222,9 @@ impl Shard {
                 });
                 true
             }
-            (_, value) => value.is_some_and(|value| {
-                value.store(key, expiry, attributes_of(record, now), cache, time)
-            }),
+            (_, value) => {
+                value.is_some_and(|value| item_of(record, now).store(key, value, cache, time))
+            }
         }
     }
 

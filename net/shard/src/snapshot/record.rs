@@ -6,7 +6,7 @@
 
 use fulmar_engine::KEY_BYTES_MAX;
 
-use crate::attributes::{Encoded, PRESENT};
+use crate::transfer::attributes::{Encoded, PRESENT};
 
 const HAS_DEADLINE: u8 = 0x10;
 

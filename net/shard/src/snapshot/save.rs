@@ -11,10 +11,10 @@ use fulmar_engine::{Cache, Database, Item, Key, Time};
 use super::file::{BLOCK_HEADER_BYTES, BlockId};
 use super::record::{Kind, Label, Record};
 use super::summary::{FLUSH_KEYS, FLUSH_LABEL, Stream};
-use crate::attributes::{self, Encoded};
 use crate::change::Consumer;
 use crate::change::effect::{changes_attributes, changes_deadline};
-use crate::transfer::ValueCursor;
+use crate::transfer::attributes::Encoded;
+use crate::transfer::{ItemRecord, ValueCursor};
 use crate::{Bug, Change, DelayedFlush, Effect, Now, Shard};
 
 /// A block is handed out when it has this much.
@@ -88,9 +88,10 @@ impl Saver {
             (None, false) => Kind::Collection,
             (None, true) => Kind::CollectionPart,
         };
-        let encoded = attributes::encode(item, now.time);
+        let item_record = ItemRecord::of(item);
+        let encoded = item_record.encode_attributes(now.time);
         let record = Record {
-            deadline: item.deadline().map(|at| unix_ms_of(at, now)),
+            deadline: item_record.deadline.map(|at| unix_ms_of(at, now)),
             attributes: Encoded::of(&encoded),
             ..Record::new(kind, label, item.key(), body)
         };

@@ -1,6 +1,6 @@
 //! Puts a value together from pieces and edits, where no client sees it.
 
-use fulmar_engine::{Attributes, Cache, Chain, CollectionType, Draft, Editor, Expiry, Key, Time};
+use fulmar_engine::{Cache, Chain, CollectionType, Draft, Editor};
 
 use crate::change::effect::{ElementChanges, overwrite_chain};
 
@@ -19,6 +19,16 @@ impl Assembler {
             true => Self::String(cache.chain_begin(0)),
             false => Self::Collection(None),
         }
+    }
+
+    /// A whole string; `None` if there is no room.
+    pub(super) fn of_parts(parts: &[&[u8]], cache: &mut Cache) -> Option<Self> {
+        let mut value = Self::String(cache.chain_begin(parts.iter().map(|part| part.len()).sum()));
+        if parts.iter().all(|part| value.push(part, cache)) {
+            return Some(value);
+        }
+        value.free(cache);
+        None
     }
 
     /// Adds the next piece.
@@ -48,25 +58,6 @@ impl Assembler {
         match self {
             Self::String(_) => Some(0),
             Self::Collection(draft) => Some(cache.draft_editor(draft.as_mut()?)?.view().len()),
-        }
-    }
-
-    /// Gives a key the value. The caller emits the change.
-    pub(crate) fn store(
-        self,
-        key: &Key<'_>,
-        expiry: Expiry,
-        attributes: Attributes,
-        cache: &mut Cache,
-        now: Time,
-    ) -> bool {
-        match self {
-            Self::String(chain) => cache
-                .set_chain_with(key, chain, expiry, attributes, now)
-                .is_ok(),
-            Self::Collection(draft) => {
-                draft.is_some_and(|draft| cache.set_draft(key, draft, expiry, now).is_ok())
-            }
         }
     }
 

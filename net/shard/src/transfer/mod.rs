@@ -8,11 +8,14 @@
 //! Both ends get the edits that are made between two pieces. So the assembler always has an exact part of the value.
 
 mod assembler;
+pub(crate) mod attributes;
 mod copy;
 mod cursor;
 mod moves;
+mod record;
 
 pub(crate) use self::assembler::Assembler;
 pub(crate) use self::copy::{Copied, CopySources, CopyTarget, EFFECTS_BYTES_MAX, copy};
 pub(crate) use self::cursor::ValueCursor;
 pub(crate) use self::moves::move_in_pieces;
+pub(crate) use self::record::ItemRecord;

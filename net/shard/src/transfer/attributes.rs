@@ -4,8 +4,11 @@
 //! present u8 | [client flags] | [version] | [freshness | its ms | ms left of the lock]
 //! ```
 //! The numbers are LEB128. A snapshot's record has `present` in its first byte.
+//!
+//! `present` is also the version of an item's record. Format level 1 has none of its bits; level 2 and snapshot format 1 have
+//! three. A reader refuses a bit that it does not know, since that may change what the value's bytes mean.
 
-use fulmar_engine::{Attributes, Freshness, Item, Time, Version};
+use fulmar_engine::{Attributes, Freshness, Time, Version};
 use fulmar_protocol::CommandError;
 
 use crate::Shard;
@@ -25,16 +28,8 @@ pub(crate) struct Encoded<'a> {
     pub(crate) numbers: &'a [u8],
 }
 
-/// Those of an item; no bytes if it has none. The time of its last read stays here.
-#[inline]
-pub(crate) fn encode(item: &Item<'_>, now: Time) -> Vec<u8> {
-    match item.has_attributes() {
-        true => encode_all(&item.attributes(), now),
-        false => Vec::new(),
-    }
-}
-
-fn encode_all(attributes: &Attributes, now: Time) -> Vec<u8> {
+/// The time of the last read is left out.
+pub(crate) fn encode(attributes: &Attributes, now: Time) -> Vec<u8> {
     let mut out = Vec::with_capacity(ENCODED_BYTES_MAX);
     out.push(0);
     let mut put = |bit, numbers: &[u64]| {
@@ -86,6 +81,9 @@ impl<'a> Encoded<'a> {
 }
 
 fn decode(present: u8, input: &mut &[u8], now: Time) -> Option<Attributes> {
+    if present & !PRESENT != 0 {
+        return None;
+    }
     let mut all = Attributes::NONE;
     if present & HAS_CLIENT_FLAGS != 0 {
         all.client_flags = number(input)?.try_into().ok()?;
@@ -112,7 +110,13 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
-    use super::{Attributes, Encoded, Freshness, Time, Version, encode_all};
+    use super::{Attributes, Encoded, Freshness, Time, Version, encode};
+
+    #[test]
+    fn attributes_of_a_later_version_are_refused() {
+        assert!(Encoded::of(&[0x20, 7]).decode(Time(0)).is_some());
+        assert!(Encoded::of(&[0x21, 7]).decode(Time(0)).is_none());
+    }
 
     #[test]
     fn attributes_arrive_on_another_clock_and_torn_ones_are_refused() {
@@ -130,7 +134,7 @@ mod tests {
             (Time(99), None),
             (Time::NEVER, Some(Time::NEVER)),
         ] {
-            let bytes = encode_all(&at(Some(sent)), Time(100));
+            let bytes = encode(&at(Some(sent)), Time(100));
             assert!(bytes.len() <= super::ENCODED_BYTES_MAX);
             assert_eq!(Encoded::of(&bytes).decode(Time(1_000)), Some(at(arrived)));
             assert!(
