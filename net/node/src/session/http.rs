@@ -2,22 +2,25 @@
 
 use fulmar_cluster::FormatLevel;
 use fulmar_engine::Time;
-use fulmar_protocol::command::Argv;
+use fulmar_protocol::command::{Argv, StagedArgument};
 use fulmar_protocol::http::{
     CONTINUE, Decoded, Decoder, Encoder, ReplyForm, Request, RequestError, Status,
 };
 use fulmar_shard::UNASKED_BYTES_MAX;
 
+use super::incoming_body::IncomingBody;
 use super::pages;
-use super::stop::{
-    COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for, with_copy,
-};
+use super::stop::{COMMANDS_PER_TURN, Served, Stop, UNPROVEN_OUTPUT_BYTES_MAX, stop_for};
 use crate::dispatch::Dispatcher;
-use crate::dispatch::halt::Halt;
+use crate::dispatch::halt::{Attempt, Halt};
 use crate::request::{Client, Context, Origin};
+
+/// The position of the value in SET and SETITEM.
+const VALUE: usize = 2;
 
 pub(crate) struct HttpSession {
     decoder: Decoder,
+    body: IncomingBody,
     /// The version of the users that the decoder has.
     users_generation: Option<u64>,
     /// The user whom its certificate names.
@@ -36,6 +39,7 @@ impl HttpSession {
         let is_open = dispatcher.process().access.users().default_user().is_open();
         Self {
             decoder: Decoder::new(dispatcher.process().tuning.http_config()),
+            body: IncomingBody::default(),
             users_generation: None,
             certified: None,
             client: Client::unlisted(Origin::Http, dispatcher),
@@ -61,7 +65,44 @@ impl HttpSession {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        with_copy(self.decoder.buffered_bytes()) + self.client.heap_bytes()
+        self.decoder.buffered_bytes() + self.body.heap_bytes() + self.client.heap_bytes()
+    }
+
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        self.decoder.buffered_bytes() + self.body.bytes_count + self.client.arriving_bytes()
+    }
+
+    /// Whether the session may be able to go on without new input.
+    pub(crate) fn has_pending(&self) -> bool {
+        self.client.has_pending() || self.body.has_begun()
+    }
+
+    /// Releases what the session has in shards.
+    pub(crate) fn close(&mut self, dispatcher: &mut Dispatcher<'_>) {
+        dispatcher.cleanups.free(&mut self.body.take());
+        self.client.end_waiting(dispatcher);
+    }
+
+    /// Moves a long value from the decoder to its shard, as far as it has arrived.
+    fn store_part(&mut self, input_bytes: usize, context: &mut Context<'_, '_>) -> Attempt {
+        let Some((key, len)) = self.decoder.arriving_value() else {
+            context.dispatcher.cleanups.free(&mut self.body.take());
+            return Ok(());
+        };
+        if !self.body.has_begun() {
+            if self.decoder.buffered_bytes().min(len) <= UNASKED_BYTES_MAX {
+                return Ok(());
+            }
+            self.body
+                .begin(context.dispatcher.placement().shard_of(key), len);
+        }
+        self.body
+            .prepare_part((0, input_bytes), &mut self.client, context)?;
+        self.body.push(&self.decoder.take_value(), context);
+        match self.body.is_waiting() {
+            true => self.body.prepare_part((0, 0), &mut self.client, context),
+            false => Ok(()),
+        }
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
@@ -108,17 +149,20 @@ impl HttpSession {
             {
                 return Stop::Close;
             }
-            if self.decoder.is_mid_request() && self.decoder.buffered_bytes() > UNASKED_BYTES_MAX {
-                match self.client.make_room(input.len() - *consumed, context) {
+            if self.decoder.is_mid_request() {
+                match self.store_part(input.len() - *consumed, context) {
                     Ok(()) => {}
                     Err(Halt::Wait(event)) => return stop_for(event, context),
-                    Err(_) => self.decoder.refuse_body(RequestError::NoMemory),
+                    Err(_) => {
+                        context.dispatcher.cleanups.free(&mut self.body.take());
+                        self.decoder.refuse_body(RequestError::NoMemory);
+                    }
                 }
             }
             let stop = match self.decoder.decode(&input[*consumed..]) {
                 Decoded::Need { consumed: used } => {
                     *consumed += used;
-                    if used == 0 || *consumed == input.len() {
+                    if used == 0 || *consumed == input.len() && !self.body.has_begun() {
                         return Stop::NeedInput;
                     }
                     None
@@ -133,6 +177,7 @@ impl HttpSession {
                     consumed: used,
                 } => {
                     *consumed += used;
+                    context.dispatcher.cleanups.free(&mut self.body.take());
                     refusal.form = refusal.form.at(unix_seconds);
                     refusal.encode(context.output.writer());
                     after(refusal.form)
@@ -173,13 +218,21 @@ impl HttpSession {
                     self.is_closing = !form.keep_alive();
                     let has_versions = (context.dispatcher.nodes())
                         .is_none_or(|nodes| nodes.format_level() >= FormatLevel::EFFECTS);
+                    let (position, bytes_count) = (VALUE, self.body.bytes_count);
+                    let staged = self.body.has_begun().then_some(StagedArgument {
+                        position,
+                        bytes_count,
+                    });
                     let submitted = options.with_args(&command, has_versions, |args| {
                         let (argv, form) = (
-                            Argv { args, staged: &[] },
+                            Argv {
+                                args,
+                                staged: staged.as_slice(),
+                            },
                             crate::wire::form::ReplyForm::Http(form),
                         );
                         self.client
-                            .submit_args((argv, &mut Vec::new()), form, context)
+                            .submit_args((argv, &mut self.body.take()), form, context)
                     });
                     submitted.map_or_else(|event| Some(stop_for(event, context)), |()| after(form))
                 }

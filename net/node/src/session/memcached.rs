@@ -8,11 +8,11 @@ use fulmar_protocol::memcached::{self, Access, Decoded, Decoder, ItemCommand, Li
 use fulmar_shard::{PREFETCH_KEYS_MAX, PrefetchBatch};
 
 use super::affinity::Affinity;
+use super::incoming_body::IncomingBody;
 use super::pipeline::prefetch;
 use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, begin_serving, end_serving, stop_after, stop_for,
 };
-use super::streamed::Streamed;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Halt;
 use crate::request::{Client, Context, Request};
@@ -32,7 +32,7 @@ struct Arriving {
     form: memcached::ReplyForm,
     bytes_count: usize,
     /// `None` once there was no memory for it.
-    value: Option<Streamed>,
+    value: Option<IncomingBody>,
 }
 
 /// A command that was read ahead, with the decoder and the position behind it.
@@ -53,12 +53,12 @@ impl MemcachedSession {
         self.arriving.is_none() && self.client.is_empty()
     }
 
-    fn value(&self) -> Option<&Streamed> {
+    fn value(&self) -> Option<&IncomingBody> {
         self.arriving.as_ref()?.value.as_ref()
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.value().map_or(0, Streamed::heap_bytes) + self.client.heap_bytes()
+        self.value().map_or(0, IncomingBody::heap_bytes) + self.client.heap_bytes()
     }
 
     pub(crate) fn arriving_bytes(&self) -> usize {
@@ -211,7 +211,7 @@ impl MemcachedSession {
                 return Some(Stop::Close);
             }
             Decoded::ValueBegin(command, bytes_count) => {
-                let (args, mut value) = (command.with_args(Pending::of), Streamed::default());
+                let (args, mut value) = (command.with_args(Pending::of), IncomingBody::default());
                 value.begin(
                     context.dispatcher.placement().shard_of(args.args()[1]),
                     bytes_count,

@@ -4,6 +4,7 @@ pub(crate) mod affinity;
 mod http;
 mod inbound_node;
 mod inbound_waits;
+mod incoming_body;
 mod memcached;
 mod outbound_node;
 mod pages;
@@ -11,7 +12,6 @@ mod pipeline;
 mod relay;
 mod resp;
 mod stop;
-mod streamed;
 
 use fulmar_engine::{Rooms, Time};
 use fulmar_protocol::node::Goodbye;
@@ -260,7 +260,7 @@ impl Session {
     pub(crate) fn has_pending(&self) -> bool {
         match self {
             Self::Resp(session) => session.has_pending(),
-            Self::Http(session) => session.client.has_pending(),
+            Self::Http(session) => session.has_pending(),
             Self::Memcached(session) => session.client.has_pending(),
             Self::InboundNode(session) => session.has_pending(),
             Self::OutboundNode(_) | Self::Relay(_) => false,
@@ -283,7 +283,7 @@ impl Session {
         match self {
             Self::Resp(session) => session.arriving_bytes(),
             Self::Memcached(session) => session.arriving_bytes(),
-            Self::Http(session) => session.buffered_bytes(),
+            Self::Http(session) => session.arriving_bytes(),
             _ => 0,
         }
     }
@@ -318,7 +318,7 @@ impl Session {
                     nodes.relays.ended(id);
                 }
             }
-            Self::Http(session) => session.client.end_waiting(dispatcher),
+            Self::Http(session) => session.close(dispatcher),
         }
     }
 

@@ -7,11 +7,11 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::{Decoded, Decoder, Slices, WireError};
 
 use super::affinity::Affinity;
+use super::incoming_body::IncomingBody;
 use super::pipeline::Pipeline;
 use super::stop::{
     COMMANDS_PER_TURN, Served, Stop, begin_serving, end_serving, stop_after, stop_for, with_copy,
 };
-use super::streamed::Streamed;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Halt};
 use crate::request::{Client, Context, Request};
@@ -20,7 +20,7 @@ use crate::wire::form::ReplyForm;
 /// The state of a RESP connection.
 pub(crate) struct RespSession {
     decoder: Decoder,
-    streamed: Streamed,
+    body: IncomingBody,
     affinity: Affinity,
     pub(super) client: Client,
 }
@@ -29,7 +29,7 @@ impl RespSession {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             decoder: Decoder::guarded(),
-            streamed: Streamed::default(),
+            body: IncomingBody::default(),
             affinity: Affinity::NONE,
             client,
         }
@@ -47,14 +47,12 @@ impl RespSession {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        with_copy(self.decoder.buffered_bytes())
-            + self.streamed.heap_bytes()
-            + self.client.heap_bytes()
+        with_copy(self.decoder.buffered_bytes()) + self.body.heap_bytes() + self.client.heap_bytes()
     }
 
     #[inline]
     pub(crate) fn arriving_bytes(&self) -> usize {
-        self.decoder.buffered_bytes() + self.streamed.bytes_count + self.client.arriving_bytes()
+        self.decoder.buffered_bytes() + self.body.bytes_count + self.client.arriving_bytes()
     }
 
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
@@ -83,7 +81,7 @@ impl RespSession {
             return;
         }
         let bytes_left = self.decoder.value_bytes_left();
-        let count = self.streamed.fill(bytes_left, context, fill);
+        let count = self.body.fill(bytes_left, context, fill);
         self.decoder.skip_value(count);
     }
 
@@ -158,7 +156,7 @@ impl RespSession {
                 Ok(()) => {}
                 Err(Halt::Wait(event)) => return Some(stop_for(event, context)),
                 Err(_) => {
-                    context.dispatcher.cleanups.free(&mut self.streamed.take());
+                    context.dispatcher.cleanups.free(&mut self.body.take());
                     self.decoder
                         .refuse(fulmar_protocol::CommandError::OutOfMemory);
                 }
@@ -196,7 +194,7 @@ impl RespSession {
                 consumed: used,
             } => {
                 *consumed += used;
-                let (chains, form) = (&mut self.streamed.take(), self.next_form());
+                let (chains, form) = (&mut self.body.take(), self.next_form());
                 let submitted = self
                     .client
                     .submit_args((frame.argv(), chains), form, context);
@@ -209,14 +207,14 @@ impl RespSession {
             } => {
                 *consumed += used;
                 let shard = context.dispatcher.placement().shard_of(key);
-                self.streamed.begin(shard, staged.bytes_count);
+                self.body.begin(shard, staged.bytes_count);
             }
             Decoded::StagedPart {
                 bytes,
                 consumed: used,
             } => {
                 *consumed += used;
-                self.streamed.push(bytes, context);
+                self.body.push(bytes, context);
             }
             Decoded::Refused {
                 error,
@@ -225,10 +223,10 @@ impl RespSession {
                 *consumed += used;
                 let form = self.next_form();
                 self.client
-                    .refuse(None, &error, (&mut self.streamed.take(), form), context);
+                    .refuse(None, &error, (&mut self.body.take(), form), context);
             }
             Decoded::Error(error) => {
-                context.dispatcher.cleanups.free(&mut self.streamed.take());
+                context.dispatcher.cleanups.free(&mut self.body.take());
                 if error == WireError::Tls {
                     let client = &self.client.state.address;
                     tracing::info!(%client, "disconnected: the client uses TLS on a plaintext port");
@@ -242,7 +240,7 @@ impl RespSession {
 
     fn prepare_part(&mut self, input_bytes: usize, context: &mut Context<'_, '_>) -> Attempt {
         let bytes = (self.decoder.buffered_bytes(), input_bytes);
-        self.streamed.prepare_part(bytes, &mut self.client, context)
+        self.body.prepare_part(bytes, &mut self.client, context)
     }
 
     /// The form of the next command's reply.
@@ -259,7 +257,7 @@ impl RespSession {
 
     /// Releases what it has in shards.
     pub(crate) fn close(&mut self, dispatcher: &mut Dispatcher<'_>) {
-        dispatcher.cleanups.free(&mut self.streamed.take());
+        dispatcher.cleanups.free(&mut self.body.take());
         self.client.close(dispatcher);
     }
 }

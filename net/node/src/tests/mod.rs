@@ -2,6 +2,7 @@
 
 mod cluster;
 mod host;
+mod http;
 mod model;
 mod redis;
 mod rig;

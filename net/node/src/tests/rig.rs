@@ -25,7 +25,7 @@ use crate::node::Node;
 pub(super) const DATABASES_COUNT: u8 = 3;
 pub(super) const UNIX_MS: i64 = 1_700_000_000_000;
 const BOOT_MS: u32 = 1_000_000;
-const PORTS: [Port; 2] = [Port::Resp, Port::Replica];
+const PORTS: [Port; 3] = [Port::Resp, Port::Replica, Port::Http];
 const TURNS_MAX: usize = 100_000;
 
 pub(super) struct Server {

@@ -16,7 +16,7 @@ use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{Leased, ValueSink};
 
 use super::output::OUTPUT_BYTES_MAX;
-use super::segment::{Coding, Segment, Shared, Source};
+use super::segment::{Body, Coding, Segment, Shared};
 
 /// Bytes with long values between them.
 #[derive(Debug, Default)]
@@ -100,13 +100,13 @@ impl Replies {
                 node::Encoder::new(&mut self.bytes).part(request, offset, part, at == bytes.len());
                 offset += part.len() as u64;
             }
-            if let Some(Segment { source, .. }) = segment {
+            if let Some(Segment { body, .. }) = segment {
                 let coding = Coding::Framed { request, offset };
-                offset += source.len() as u64;
-                self.values_bytes += source.len();
+                offset += body.len() as u64;
+                self.values_bytes += body.len();
                 self.segments.push(Segment {
                     at: self.bytes.len(),
-                    source,
+                    body,
                     coding,
                 });
             }
@@ -123,11 +123,11 @@ impl Replies {
             0
         };
         if copied > 0 {
-            let source = Source::Shared(Arc::clone(shared), 0..copied);
+            let body = Body::Shared(Arc::clone(shared), 0..copied);
             self.values_bytes += copied;
             self.segments.push(Segment {
                 at: self.bytes.len(),
-                source,
+                body,
                 coding: Coding::None,
             });
         }
@@ -163,7 +163,7 @@ impl Replies {
         self.segments = kept;
         for segment in &mut taken {
             segment.at -= range.start;
-            self.values_bytes -= segment.source.len();
+            self.values_bytes -= segment.body.len();
         }
         taken
     }
@@ -176,7 +176,7 @@ impl Replies {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(reply);
         for segment in values {
-            self.values_bytes += segment.source.len();
+            self.values_bytes += segment.body.len();
             self.segments.push(Segment {
                 at: start + segment.at,
                 ..segment
@@ -236,7 +236,7 @@ impl Replies {
             let bytes = &self.bytes[start..segment.at];
             start = segment.at;
             let mut goes_on = add(bytes.as_ptr(), bytes.len());
-            for part in segment.source.parts_from(0) {
+            for part in segment.body.parts_from(0) {
                 goes_on = goes_on && add(part.as_ptr(), part.len());
             }
             if !goes_on {
@@ -363,15 +363,15 @@ impl ValueSink for RespSink<'_> {
     }
 
     fn bulk_leased(&mut self, leased: Leased, [before, behind]: [&[u8]; 2]) {
-        let source = Source::Leased(leased);
+        let body = Body::Leased(leased);
         self.encoder
-            .bulk_begin(before.len() + source.len() + behind.len());
+            .bulk_begin(before.len() + body.len() + behind.len());
         self.encoder.bulk_part(before);
-        *self.values_bytes += source.len();
+        *self.values_bytes += body.len();
         let segments = self.segments.as_mut().expect("it takes leases");
         segments.push(Segment {
             at: self.encoder.position(),
-            source,
+            body,
             coding: Coding::None,
         });
         self.encoder.bulk_part(behind);
@@ -431,7 +431,7 @@ pub(crate) mod tests {
     pub(crate) fn all_bytes(replies: &Replies, offset: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
         for segment in &replies.segments {
-            assert!(segment.source.len() > 0);
+            assert!(segment.body.len() > 0);
         }
         loop {
             let pieces = replies.pieces(offset + bytes.len(), 3);

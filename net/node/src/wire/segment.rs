@@ -11,12 +11,13 @@ use fulmar_shard::{Account, Budget, Buffer, LEASED_BYTES_MIN, Leased};
 pub(crate) struct Segment {
     /// The number of bytes before it.
     pub(super) at: usize,
-    pub(super) source: Source,
+    pub(super) body: Body,
     pub(super) coding: Coding,
 }
 
+/// Where a long value lies while it is sent, in any protocol.
 #[derive(Debug)]
-pub(super) enum Source {
+pub(super) enum Body {
     Leased(Leased),
     Shared(Arc<Shared>, Range<usize>),
 }
@@ -65,14 +66,14 @@ impl Shared {
 impl Segment {
     /// Its lease, which must be given back.
     pub(crate) fn into_lease(self) -> Option<Leased> {
-        match self.source {
-            Source::Leased(leased) => Some(leased),
-            Source::Shared(..) => None,
+        match self.body {
+            Body::Leased(leased) => Some(leased),
+            Body::Shared(..) => None,
         }
     }
 }
 
-impl Source {
+impl Body {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Leased(leased) => leased.lease.value_bytes(),

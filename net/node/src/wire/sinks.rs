@@ -7,7 +7,7 @@ use fulmar_protocol::{CommandError, ReplySink, http, memcached};
 use fulmar_shard::{Leased, ValueSink};
 
 use super::replies::Replies;
-use super::segment::{Coding, Segment, Shared, Source};
+use super::segment::{Body, Coding, Segment, Shared};
 
 /// A sink that sends a long string of another node's reply from there.
 pub(super) trait SharedSink: ValueSink {
@@ -52,29 +52,29 @@ impl Replies {
 
 impl<E> Sink<'_, E> {
     fn add(&mut self, segment: Segment) {
-        *self.values_bytes += segment.source.len();
+        *self.values_bytes += segment.body.len();
         self.segments.push(segment);
     }
 }
 
 impl SharedSink for Sink<'_, http::Encoder<'_>> {
     fn bulk_shared(&mut self, shared: Arc<Shared>, range: Range<usize>) {
-        self.bulk_from(Source::Shared(shared, range));
+        self.bulk_from(Body::Shared(shared, range));
     }
 }
 
 impl Sink<'_, http::Encoder<'_>> {
-    fn bulk_from(&mut self, mut source: Source) {
+    fn bulk_from(&mut self, mut body: Body) {
         let start = self.encoder.position();
-        let (at, coding) = match self.encoder.around_value(source.parts_from(0)) {
+        let (at, coding) = match self.encoder.around_value(body.parts_from(0)) {
             Some((at, http::Escaping::None)) => (at, Coding::None),
             Some((at, escaping)) => (at, Coding::Escaped(escaping)),
             None => (start, Coding::Omitted),
         };
         if at == self.encoder.position() {
-            self.encoder.end_value(&[source.split_off_last()]);
+            self.encoder.end_value(&[body.split_off_last()]);
         }
-        self.add(Segment { at, source, coding });
+        self.add(Segment { at, body, coding });
     }
 }
 
@@ -84,19 +84,19 @@ impl ValueSink for Sink<'_, http::Encoder<'_>> {
     }
 
     fn bulk_leased(&mut self, leased: Leased, _: [&[u8]; 2]) {
-        self.bulk_from(Source::Leased(leased));
+        self.bulk_from(Body::Leased(leased));
     }
 }
 
 impl Sink<'_, memcached::Encoder<'_>> {
-    fn bulk_around(&mut self, mut source: Source, [before, behind]: [&[u8]; 2]) {
+    fn bulk_around(&mut self, mut body: Body, [before, behind]: [&[u8]; 2]) {
         self.encoder.bulk(before);
         let (at, coding) = (self.encoder.written().len(), Coding::None);
         match behind {
-            [] => self.encoder.bulk(&[source.split_off_last()]),
+            [] => self.encoder.bulk(&[body.split_off_last()]),
             _ => self.encoder.bulk(behind),
         }
-        self.add(Segment { at, source, coding });
+        self.add(Segment { at, body, coding });
     }
 }
 
@@ -107,7 +107,7 @@ impl SharedSink for Sink<'_, memcached::Encoder<'_>> {
         self.encoder
             .bulk(&shared.bytes[range.start..][..COPIED_BYTES]);
         range.start += COPIED_BYTES;
-        self.bulk_around(Source::Shared(shared, range), [&[], &[]]);
+        self.bulk_around(Body::Shared(shared, range), [&[], &[]]);
     }
 }
 
@@ -126,7 +126,7 @@ impl ValueSink for Sink<'_, memcached::Encoder<'_>> {
     }
 
     fn bulk_leased(&mut self, leased: Leased, around: [&[u8]; 2]) {
-        self.bulk_around(Source::Leased(leased), around);
+        self.bulk_around(Body::Leased(leased), around);
     }
 }
 

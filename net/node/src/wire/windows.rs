@@ -17,7 +17,7 @@ pub(super) struct Windows {
     /// The position in their bytes, and the next segment.
     at: usize,
     segment: usize,
-    /// In that segment: the piece of its source, the position in that, and the position in the whole.
+    /// In that segment: the piece of its body, the position in that, and the position in the whole.
     part: usize,
     in_part: usize,
     in_segment: usize,
@@ -51,7 +51,7 @@ impl Windows {
                 continue;
             };
             piece.clear();
-            for part in segment.source.parts_from(self.part) {
+            for part in segment.body.parts_from(self.part) {
                 let rest = &part[self.in_part..];
                 let count = rest.len().min(PIECE_BYTES - piece.len());
                 piece.extend_from_slice(&rest[..count]);
@@ -68,11 +68,11 @@ impl Windows {
                 Coding::Framed { request, offset } => {
                     Encoder::new(out).part(request, offset + self.in_segment as u64, &piece, false);
                 }
-                Coding::Omitted => count = segment.source.len(),
+                Coding::Omitted => count = segment.body.len(),
             }
             self.in_segment += count;
             self.bytes_left -= count;
-            if self.in_segment == segment.source.len() {
+            if self.in_segment == segment.body.len() {
                 (self.segment, self.part, self.in_part, self.in_segment) =
                     (self.segment + 1, 0, 0, 0);
             }

@@ -147,6 +147,38 @@ impl Decoder {
         matches!(self.state, State::Body(_))
     }
 
+    /// The key of a value that is arriving, and the least length that the value will have.
+    pub fn arriving_value(&self) -> Option<(&[u8], usize)> {
+        let State::Body(Pending {
+            reader,
+            verdict: Ok(None),
+            ..
+        }) = &self.state
+        else {
+            return None;
+        };
+        let untaken_bytes = match *reader {
+            _ if !self.options.is_raw => self.body.value.len(),
+            BodyReader::Exact { remaining } => {
+                self.body.rest.len() + usize::try_from(remaining).ok()?
+            }
+            BodyReader::Chunked(_) => self.body.rest.len(),
+        };
+        Some((&self.key, self.body.taken_bytes + untaken_bytes))
+    }
+
+    /// Takes the bytes of that value so far, so that they are not in its request.
+    ///
+    /// Once some were taken, `decode` returns after each further part, and must be called again even without input.
+    pub fn take_value(&mut self) -> Vec<u8> {
+        let part = match self.options.is_raw {
+            true => mem::take(&mut self.body.rest),
+            false => mem::take(&mut self.body.value).into_bytes(),
+        };
+        self.body.taken_bytes += part.len();
+        part
+    }
+
     /// Refuses the request whose body is arriving, if there is one. The rest of the body is dropped.
     pub fn refuse_body(&mut self, error: RequestError) {
         if let State::Body(pending) = &mut self.state
@@ -280,6 +312,9 @@ impl Decoder {
                         &mut self.body,
                         (&self.options, &self.config),
                     );
+                    if self.body.taken_bytes > 0 && !data.is_empty() {
+                        return Decoded::Need { consumed };
+                    }
                 }
                 Ok(Step::End {
                     consumed: bytes_count,

@@ -18,6 +18,8 @@ pub(super) struct PartedBody {
     /// The body without the text of the first string that follows a colon. In a valid body that is the value.
     pub(super) rest: Vec<u8>,
     pub(super) value: String,
+    /// The bytes of the value that the decoder's caller has taken.
+    pub(super) taken_bytes: usize,
     has_value: bool,
     place: Place,
     /// A quote, followed by an incomplete character or escape of the value.
@@ -56,8 +58,9 @@ impl PartedBody {
     /// Adds the next piece of a body that is the value itself, and is all kept in `rest`.
     pub(super) fn push_raw(&mut self, data: &[u8], config: &Config) -> Result<(), RequestError> {
         let needed = self.rest.len() + data.len();
-        self.rest
-            .reserve_exact(capacity_for(needed, self.rest.capacity(), config)? - self.rest.len());
+        self.rest.reserve_exact(
+            self.capacity_for(needed, self.rest.capacity(), config)? - self.rest.len(),
+        );
         self.rest.extend_from_slice(data);
         Ok(())
     }
@@ -120,19 +123,25 @@ impl PartedBody {
             RequestError::Body(Error::custom(what))
         })?;
         let needed = self.value.len() + text.len();
-        self.value
-            .reserve_exact(capacity_for(needed, self.value.capacity(), config)? - self.value.len());
+        self.value.reserve_exact(
+            self.capacity_for(needed, self.value.capacity(), config)? - self.value.len(),
+        );
         self.value.push_str(&text);
         Ok(following)
     }
-}
 
-/// The capacity for a value that has grown to `needed` bytes.
-fn capacity_for(needed: usize, capacity: usize, config: &Config) -> Result<usize, RequestError> {
-    match needed {
-        _ if needed > config.value_bytes_max => Err(config.value_too_long()),
-        _ if needed <= capacity => Ok(capacity),
-        _ => Ok(crate::grown_capacity(capacity).clamp(needed, config.value_bytes_max)),
+    /// The capacity for a value that has grown to `needed` bytes.
+    fn capacity_for(
+        &self,
+        needed: usize,
+        capacity: usize,
+        config: &Config,
+    ) -> Result<usize, RequestError> {
+        match needed {
+            _ if self.taken_bytes + needed > config.value_bytes_max => Err(config.value_too_long()),
+            _ if needed <= capacity => Ok(capacity),
+            _ => Ok(crate::grown_capacity(capacity).clamp(needed, config.value_bytes_max)),
+        }
     }
 }
 

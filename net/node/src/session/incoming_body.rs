@@ -9,25 +9,31 @@ use crate::request::{Client, Context};
 
 /// The streamed values of one command.
 #[derive(Default)]
-pub(super) struct Streamed {
+pub(super) struct IncomingBody {
     /// A value for which memory ran out has no chain any more.
     chains: Vec<Option<StagedChain>>,
     /// The bytes that have arrived of all of them.
     pub(super) bytes_count: usize,
     /// The shard of the command's key.
     shard: Option<ShardIndex>,
-    /// The length of the last value, and whether it has no chain yet.
-    last: (usize, bool),
+    /// The length of the last value, as far as it is known.
+    len: usize,
+    /// The last value has yet to get its chain.
+    is_new: bool,
     /// Bytes for which there was no memory yet.
     waiting: Vec<u8>,
 }
 
-impl Streamed {
-    /// A value of `len` bytes begins.
+impl IncomingBody {
+    pub(super) fn has_begun(&self) -> bool {
+        self.shard.is_some()
+    }
+
+    /// A value of at least `len` bytes begins.
     pub(super) fn begin(&mut self, shard: ShardIndex, len: usize) {
         self.shard = Some(shard);
         self.chains.push(None);
-        self.last = (len, true);
+        (self.len, self.is_new) = (len, true);
     }
 
     /// Makes room for the next bytes of a command of which a decoder has `buffered_bytes`.
@@ -61,12 +67,12 @@ impl Streamed {
         }
         let budget = &context.dispatcher.process().budget;
         // One that can never fit would evict everything in vain.
-        let is_new = std::mem::take(&mut self.last.1) && self.last.0 < budget.limit();
+        let is_new = std::mem::take(&mut self.is_new) && self.len < budget.limit();
         if let (true, Some(place)) = (is_new, self.chains.last_mut()) {
-            let chain = context.tokens.shard(shard).chain_begin(self.last.0);
+            let chain = context.tokens.shard(shard).chain_begin(self.len);
             *place = Some(StagedChain { shard, chain });
         }
-        budget.prepare_value(self.last.0, context.tokens);
+        budget.prepare_value(self.len, context.tokens);
         if !self.is_waiting() {
             return Ok(());
         }
@@ -89,10 +95,11 @@ impl Streamed {
         };
         let shard = context.tokens.shard(staged.shard);
         let len = staged.chain.len();
+        self.len = self.len.max(len + bytes.len());
         let budget = &context.dispatcher.process().budget;
         match shard.chain_push(&mut staged.chain, bytes) {
             Ok(()) => {}
-            Err(StoreError::OutOfMemory) if budget.may_fit_later(self.last.0) => {
+            Err(StoreError::OutOfMemory) if budget.may_fit_later(self.len) => {
                 self.waiting = bytes[staged.chain.len() - len..].to_vec();
             }
             Err(_) => return shard.free_staged(staged),
@@ -130,7 +137,7 @@ impl Streamed {
         std::mem::take(&mut self.chains)
     }
 
-    fn is_waiting(&self) -> bool {
+    pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
