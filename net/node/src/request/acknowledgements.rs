@@ -5,9 +5,9 @@
 
 use fulmar_cluster::replication::Write;
 use fulmar_cluster::{Epoch, Range, RangeSet};
-use fulmar_shard::{Placement, ShardMask};
 
-use crate::shards::token::Tokens;
+use super::Context;
+use crate::dispatch::halt::{Attempt, Event};
 
 /// The progress of a WAIT on this node.
 #[derive(Debug)]
@@ -33,21 +33,22 @@ impl Acknowledgements {
         }
     }
 
-    /// The shards that the next check needs.
-    pub(crate) fn shards(&self, placement: &Placement<'_>) -> ShardMask {
-        let mut shards = ShardMask::EMPTY;
-        for (range, _) in &self.open {
-            shards.insert(placement.homes.home(*range));
+    /// Looks at the ranges that lack acknowledgements, unless one of their shards is in use.
+    pub(crate) fn check(&mut self, context: &mut Context<'_, '_>) -> Attempt {
+        let homes = context.dispatcher.placement().homes;
+        if !context.try_take(
+            &self
+                .open
+                .iter()
+                .map(|(range, _)| homes.home(*range))
+                .collect(),
+        ) {
+            return Err(Event::Turn.into());
         }
-        shards
-    }
-
-    /// Checks the shards, whose tokens must be held.
-    pub(crate) fn check(&mut self, placement: &Placement<'_>, tokens: &mut Tokens<'_>) {
         let (needed, epoch) = (self.needed, self.epoch);
         let (mut least_done, mut least) = (self.least_done, usize::MAX);
         self.open.retain_mut(|(range, write)| {
-            let shard = tokens.shard(placement.homes.home(*range));
+            let shard = context.tokens.shard(homes.home(*range));
             let count = shard.replication().map_or(0, |replication| {
                 *write = write.or_else(|| replication.last_write(*range));
                 let write = write.filter(|write| write.term <= epoch);
@@ -60,6 +61,7 @@ impl Acknowledgements {
         });
         self.least_done = least_done;
         self.least = least_done.min(least);
+        Ok(())
     }
 
     /// Whether every range has enough acknowledgements.

@@ -10,7 +10,7 @@ use fulmar_commands::table::CommandId;
 use fulmar_shard::{Input, Now, Transit, Waiter};
 
 use super::jobs::news::News;
-use super::submit::Waiting;
+use super::submit::RunningJob;
 use super::writes::Writes;
 use super::{Context, Stage};
 use crate::admin::authenticate_by_certificate;
@@ -75,7 +75,7 @@ pub(crate) struct Client {
     pub(super) origin: Origin,
     pub(crate) transaction: Transaction,
     /// The request that is not done yet.
-    pub(super) waiting: Option<Waiting>,
+    pub(super) waiting: Option<RunningJob>,
     pub(crate) transit: Transit,
     /// Its writes, in a cluster.
     pub(super) writes: Option<Box<Writes>>,

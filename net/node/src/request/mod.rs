@@ -11,7 +11,7 @@
 //! A session decodes a command and gives it to its [`Client`]. There it is done, or it halts: it is refused, or
 //! waits for one [`Event`](crate::dispatch::halt::Event). Until it is done, that client's later commands are not looked at.
 
-pub(crate) mod acknowledgements;
+mod acknowledgements;
 mod admit;
 mod answer;
 mod client;
@@ -41,6 +41,7 @@ pub(crate) use self::forward::{Returned, execute_returned, try_again};
 pub(crate) use self::job::{Job, Stage};
 use self::place::Place;
 pub(crate) use self::script::{Ended, resume_script};
+pub(crate) use self::submit::RunningJob;
 use crate::admin::is_queued;
 use crate::dispatch::halt::Attempt;
 use crate::wire::form::ReplyForm;

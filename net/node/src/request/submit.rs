@@ -13,15 +13,40 @@ use crate::forward::forwards::Reply;
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
 
-/// The one job for which a client waits.
-pub(super) struct Waiting {
-    pub(super) job: Box<dyn Job>,
+/// A job that has begun. A client has at most one, and another node's link has many.
+pub(crate) struct RunningJob {
+    pub(crate) job: Box<dyn Job>,
     form: ReplyForm,
     /// The client is counted among the blocked ones.
     is_blocked: bool,
 }
 
-impl Waiting {
+impl RunningJob {
+    /// Takes the next step. A job that waits for nothing then has replied, and is ended.
+    pub(crate) fn step(
+        &mut self,
+        client: &mut Client,
+        context: &mut Context<'_, '_>,
+    ) -> Result<(), Event> {
+        match self.job.step(client, self.form, context) {
+            Ok(()) => {}
+            Err(Halt::Wait(event)) => {
+                debug_assert!(
+                    client.waiting.is_none(),
+                    "a job that waits has begun no other"
+                );
+                return Err(event);
+            }
+            Err(Halt::Refuse(error)) => {
+                let spec = client.state.last_command.map(CommandId::spec);
+                client.refuse(spec, &error, (&mut Vec::new(), self.form), context);
+            }
+            Err(Halt::Return(_)) => unreachable!("a request that has begun is not returned"),
+        }
+        self.end(context.dispatcher);
+        Ok(())
+    }
+
     /// To be called when the job stops to wait.
     fn pause(&mut self, dispatcher: &Dispatcher<'_>) {
         let is_blocked = matches!(
@@ -35,7 +60,7 @@ impl Waiting {
         self.set_blocked(is_blocked, dispatcher);
     }
 
-    fn end(&mut self, dispatcher: &mut Dispatcher<'_>) {
+    pub(crate) fn end(&mut self, dispatcher: &mut Dispatcher<'_>) {
         self.set_blocked(false, dispatcher);
         self.job.end(dispatcher);
     }
@@ -175,7 +200,7 @@ impl Client {
     /// Makes `job` the rest of the present request. Its first step is taken by [`resume`](Self::resume).
     pub(crate) fn begin(&mut self, job: Box<dyn Job>, form: ReplyForm) {
         debug_assert!(self.waiting.is_none(), "a client has one job at most");
-        self.waiting = Some(Waiting {
+        self.waiting = Some(RunningJob {
             job,
             form,
             is_blocked: false,
@@ -187,31 +212,18 @@ impl Client {
         let Some(mut waiting) = self.waiting.take() else {
             return Ok(());
         };
-        match waiting.job.step(self, waiting.form, context) {
-            Ok(()) => {}
-            Err(Halt::Wait(event)) => {
-                debug_assert!(
-                    self.waiting.is_none(),
-                    "a job that waits has begun no other"
-                );
-                self.waiting.insert(waiting).pause(context.dispatcher);
-                return Err(event);
-            }
-            Err(Halt::Refuse(error)) => {
-                let spec = self.state.last_command.map(CommandId::spec);
-                self.refuse(spec, &error, (&mut Vec::new(), waiting.form), context);
-            }
-            Err(Halt::Return(_)) => unreachable!("another node's requests wait in its session"),
+        if let Err(event) = waiting.step(self, context) {
+            self.waiting.insert(waiting).pause(context.dispatcher);
+            return Err(event);
         }
-        waiting.end(context.dispatcher);
         self.finish(context);
         Ok(())
     }
 
     /// Takes the job of another node's request, which waits in that node's session.
     #[inline]
-    pub(crate) fn take_job(&mut self) -> Option<Box<dyn Job>> {
-        Some(self.waiting.take()?.job)
+    pub(crate) fn take_job(&mut self) -> Option<RunningJob> {
+        self.waiting.take()
     }
 
     /// Gives up the job, since the client has gone.

@@ -18,20 +18,19 @@ use fulmar_protocol::resp::FRAME_BYTES_MAX;
 use fulmar_shard::{Transit, Writes};
 
 use self::commands::ForwardedCommand;
-use self::deferred::Deferred;
+use self::deferred::{Deferred, State};
 use self::tickets::Tickets;
-use super::inbound_waits::InboundWaits;
 use super::stop::{Served, Stop, stop_for, with_copy};
 use crate::cluster::shared::ControlMessage;
 use crate::dispatch::Dispatcher;
-use crate::dispatch::halt::Halt;
+use crate::dispatch::halt::{Event, Halt};
 use crate::forward::frames::Assembly;
 use crate::forward::lateness::Lateness;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::ConnectionId;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::link::greeting::{AuthenticatedNode, Refusal, Welcome};
-use crate::request::Context;
+use crate::request::{Context, RunningJob};
 use crate::wire::form::ReplyRoom;
 use crate::wire::output::Output;
 
@@ -74,8 +73,8 @@ pub(crate) struct InboundNodeSession {
     ahead_since: Option<Time>,
     /// Stands in for each of its clients in turn.
     client: crate::request::Client,
-    /// WAITs of its clients.
-    waits: InboundWaits,
+    /// Jobs that only wait, so that no other command has to stay behind them.
+    blocked: Vec<RunningJob>,
     tickets: Tickets,
     /// Commands that come in several frames.
     assemblies: Vec<Assembly>,
@@ -110,7 +109,7 @@ impl InboundNodeSession {
             sent_ms: None,
             lateness: Lateness::default(),
             ahead_since: None,
-            waits: InboundWaits::default(),
+            blocked: Vec::new(),
             tickets: Tickets::default(),
             assemblies: Vec::new(),
             reply_room: ReplyRoom::UNLIMITED,
@@ -158,15 +157,21 @@ impl InboundNodeSession {
         self.complete.is_some()
             || !self.deferred.is_empty()
             || self.tickets.have_work()
-            || !self.waits.is_empty()
+            || !self.blocked.is_empty()
     }
 
     pub(crate) fn note_woken(&mut self, ticket: u64) {
         self.tickets.note_woken(ticket);
     }
 
-    pub(crate) fn close(&self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
+    pub(crate) fn close(&mut self, id: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
         self.tickets.close(id, dispatcher);
+        self.blocked.iter_mut().for_each(|job| job.end(dispatcher));
+        for command in self.deferred.take() {
+            if let State::Running(mut job) = command.state {
+                job.end(dispatcher);
+            }
+        }
     }
 
     /// Its memory outside of the shards.
@@ -189,19 +194,31 @@ impl InboundNodeSession {
         self.heard_at = context.dispatcher.now().cluster_time();
         self.needed_bytes = 0;
         self.tickets.run(context);
-        let are_waits_checked = self.waits.run(context);
+
         let mut served = match self.run_deferred(context) {
             Some(stop) => Served { consumed: 0, stop },
             None => self.decode(input, context),
         };
+        let needs_turn = !self.blocked.is_empty() && self.step_blocked(context);
         if matches!(served.stop, Stop::NeedInput | Stop::Wait) {
-            if !are_waits_checked || self.deferred.is_busy() && !context.output.is_full() {
+            if needs_turn || self.deferred.is_busy() && !context.output.is_full() {
                 served.stop = Stop::Again;
             } else if !self.deferred.is_empty() {
                 served.stop = commands::try_later(context);
             }
         }
         served
+    }
+
+    /// Whether one of these jobs needs the next turn.
+    fn step_blocked(&mut self, context: &mut Context<'_, '_>) -> bool {
+        let mut needs_turn = false;
+        self.blocked.retain_mut(|job| {
+            let stepped = job.step(&mut self.client, context);
+            needs_turn |= stepped == Err(Event::Turn);
+            stepped.is_err()
+        });
+        needs_turn
     }
 
     fn decode(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {

@@ -3,7 +3,6 @@
 pub(crate) mod affinity;
 mod http;
 mod inbound_node;
-mod inbound_waits;
 mod incoming_body;
 mod memcached;
 mod outbound_node;

@@ -1,5 +1,6 @@
 //! All kinds of [`Job`], one in each file.
 
+pub(crate) mod acks;
 pub(crate) mod blocking;
 pub(crate) mod delmatch;
 mod gather;

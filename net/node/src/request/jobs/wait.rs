@@ -153,18 +153,12 @@ impl Acknowledged {
         }
         if let Some(own) = &mut self.own
             && !own.is_enough()
+            && let Err(halt) = own.check(context)
         {
-            let placement = *context.dispatcher.placement();
-            if !context.try_take(&own.shards(&placement)) {
-                let now = context.dispatcher.now().cluster_time();
-                let is_late = self.deadline.is_some_and(|at| now >= at.plus_ms(GRACE_MS));
-                return if is_late {
-                    Ok(self.count())
-                } else {
-                    Err(Event::Turn.into())
-                };
-            }
-            own.check(&placement, context.tokens);
+            let is_late = self
+                .deadline
+                .is_some_and(|at| context.now() >= at.plus_ms(GRACE_MS));
+            return is_late.then(|| self.count()).ok_or(halt);
         }
         self.ask(writes.epoch(), context);
         let now = context.dispatcher.now().cluster_time();

@@ -26,13 +26,15 @@ use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::report::overview::Overview;
-use crate::request::jobs::news;
-use crate::request::{Client, Context, Origin, Request};
+use crate::request::jobs::{acks, news};
+use crate::request::{Client, Context, Origin, Request, Stage};
 use crate::session::stop::{Stop, stop_for};
 use crate::wire::form::{Keep, ReplyRoom, with_sink};
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
+/// The most open WAITs of one link; further ones wait until one is answered.
+const BLOCKED_MAX: usize = 4_096;
 /// How often waiting commands are tried.
 const RETRY_MS: u64 = 4;
 /// How often their sender is told to go on waiting, while one of them takes steps.
@@ -302,8 +304,8 @@ impl InboundNodeSession {
         command: &mut DeferredCommand<ForwardedCommand>,
         context: &mut Context<'_, '_>,
     ) -> Result<bool, Stop> {
-        if let State::Replying(job) = &mut command.state {
-            let stepped = job.step(&mut self.client, command.head.form(), context);
+        if let State::Running(job) = &mut command.state {
+            let stepped = job.step(&mut self.client, context);
             // A reply that was given up leaves a job that repeats its command. That must pass the checks below.
             if self.client.take_job().is_none() {
                 return Ok(stepped.is_ok());
@@ -336,7 +338,12 @@ impl InboundNodeSession {
         let (epoch, serving) = (context.dispatcher.epoch(), serving(context));
         let sent_in = Epoch(forwarded.head.fence.epoch);
         match self.dispatch(forwarded, args, context) {
-            Ok(()) => return Ok(self.client.take_job().map(State::Replying)),
+            Ok(()) => match self.client.take_job() {
+                Some(running) if running.job.stage() == Stage::Blocked => {
+                    self.blocked.push(running)
+                }
+                running => return Ok(running.map(State::Running)),
+            },
             Err(Halt::Wait(Event::Step)) => return Ok(Some(State::Working)),
             Err(Halt::Refuse(error)) => (context.dispatcher).refuse(
                 None,
@@ -401,7 +408,9 @@ impl InboundNodeSession {
             NodeRequest::Acks(request) => match serving(context) {
                 Serving::Unconfirmed => Err(Event::Cluster.into()),
                 Serving::Outside => Err(Halt::Return(ForwardStatus::Down)),
-                _ => self.waits.begin(request, forwarded.form(), context),
+                _ if self.blocked.len() >= BLOCKED_MAX => Err(Event::Reply.into()),
+                _ => acks::begin(request, context)
+                    .map(|job| self.client.begin(job, forwarded.form())),
             },
             NodeRequest::Await { ticket, ms } => {
                 self.tickets.ask((ticket, ms), forwarded.form(), context);

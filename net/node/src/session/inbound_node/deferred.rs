@@ -14,7 +14,7 @@ use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
 use crate::dispatch::Dispatcher;
 use crate::forward::transaction_codec::decode_transaction;
-use crate::request::Job;
+use crate::request::RunningJob;
 use crate::script::Contender;
 use crate::wire::pending::Pending;
 
@@ -38,7 +38,7 @@ pub(super) enum State {
     Waiting,
     /// It is attempted in each turn.
     Working,
-    Replying(Box<dyn Job>),
+    Running(RunningJob),
 }
 
 impl State {
@@ -52,7 +52,7 @@ pub(super) struct Deferred<H> {
     commands: VecDeque<DeferredCommand<H>>,
     ranges: RangeSet,
     bytes: usize,
-    replies_bytes: usize,
+    jobs_bytes: usize,
     is_busy: bool,
 }
 
@@ -62,7 +62,7 @@ impl<H> Deferred<H> {
             commands: VecDeque::new(),
             ranges: RangeSet::EMPTY,
             bytes: 0,
-            replies_bytes: 0,
+            jobs_bytes: 0,
             is_busy: false,
         }
     }
@@ -77,7 +77,7 @@ impl<H> Deferred<H> {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.bytes + self.replies_bytes + self.commands.capacity() * size_of::<DeferredCommand<H>>()
+        self.bytes + self.jobs_bytes + self.commands.capacity() * size_of::<DeferredCommand<H>>()
     }
 
     /// Whether a command on these ranges has to wait behind the others.
@@ -117,8 +117,8 @@ impl<H> Deferred<H> {
         self.ranges.insert_all(&command.ranges);
         self.bytes += command.args.heap_bytes();
         self.is_busy |= command.state.is_busy();
-        if let State::Replying(reply) = &command.state {
-            self.replies_bytes += reply.heap_bytes();
+        if let State::Running(running) = &command.state {
+            self.jobs_bytes += running.job.heap_bytes();
         }
         self.commands.push_back(command);
     }
