@@ -55,6 +55,17 @@ impl UsersExchange {
             return to;
         }
         self.told = heard.into_iter().cloned().collect();
+        // A member whose link is down gets its records in a later turn.
+        to.retain(|&node| {
+            let is_reached = dispatcher
+                .nodes_mut()
+                .is_some_and(|nodes| nodes.control_writer(Remote::Node(node)).is_some());
+            self.told.retain(|member| is_reached || member.id != node);
+            is_reached
+        });
+        if to.is_empty() {
+            return to;
+        }
         let texts = access.texts(CONTROL_BYTES_MAX);
         for &node in &to {
             for text in texts.iter().filter(|text| !text.is_empty()) {
