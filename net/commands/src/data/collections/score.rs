@@ -6,8 +6,8 @@ use fulmar_shard::ValueSink;
 
 use crate::arguments::Parsed;
 
-/// The significant digits that Redis 7.0 writes.
-const DIGITS_COUNT: i32 = 17;
+/// Redis writes whole numbers up to this one with all their digits.
+const WHOLE_MAX: f64 = (1_u64 << 62) as f64;
 
 /// Reads a score; infinities are valid.
 #[inline]
@@ -30,40 +30,28 @@ pub(super) fn reply_score(score: f64, reply: &mut dyn ValueSink) {
     with_text(score, |text| reply.double(text));
 }
 
-/// Passes the text that C's `%.17g` gives to `take`.
+/// Passes a score to `take` with the fewest digits that give it back, laid out as by Redis 7.2 and later.
 #[inline]
 #[expect(clippy::cast_possible_truncation, reason = "it is checked")]
 pub(super) fn with_text(score: f64, take: impl FnOnce(&str)) {
     let whole = score as i64;
-    match (whole as f64).to_bits() == score.to_bits() && score.abs() < 1e17 {
+    match (whole as f64).to_bits() == score.to_bits() && score.abs() <= WHOLE_MAX {
         true => take(itoa::Buffer::new().format(whole)),
         false => take(&text_of(score)),
     }
 }
 
 fn text_of(score: f64) -> String {
-    let scientific = format!("{score:.16e}");
+    let scientific = format!("{score:e}");
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         // It is infinite.
         return scientific;
     };
-    let trimmed = |digits: &str| {
-        digits
-            .trim_end_matches('0')
-            .trim_end_matches('.')
-            .to_owned()
-    };
-    let (sign, digits) = mantissa.split_at(usize::from(score.is_sign_negative()));
-    let (first, rest) = (&digits[..1], &digits[2..]);
-    let exponent: i32 = exponent.parse().expect("it was formatted");
-    match exponent.unsigned_abs() as usize {
-        zeros if (-4..0).contains(&exponent) => {
-            trimmed(&[sign, "0.", &"000"[..zeros - 1], first, rest].concat())
-        }
-        point if (0..DIGITS_COUNT).contains(&exponent) => {
-            trimmed(&[sign, first, &rest[..point], ".", &rest[point..]].concat())
-        }
-        _ => format!("{}e{exponent:+03}", trimmed(mantissa)),
+    let exponent: isize = exponent.parse().expect("it was formatted");
+    let digits_count = mantissa.bytes().filter(u8::is_ascii_digit).count();
+    match digits_count.cast_signed() - 1 - exponent {
+        decimals if (-7..7).contains(&decimals) || exponent.abs() < 4 => score.to_string(),
+        _ => format!("{mantissa}e{exponent:+}"),
     }
 }
 
@@ -80,18 +68,21 @@ mod tests {
     }
 
     #[test]
-    fn scores_are_written_as_c_writes_them() {
+    fn scores_are_written_as_redis_writes_them() {
         for (score, expected) in [
             (0.0, "0"),
             (-0.0, "-0"),
             (-12.0, "-12"),
             (100.5, "100.5"),
-            (1.1, "1.1000000000000001"),
-            (-0.000_25, "-0.00025000000000000001"),
-            (0.000_01, "1.0000000000000001e-05"),
-            (1e16, "10000000000000000"),
-            (1e17, "1e+17"),
-            (-1.5e300, "-1.5000000000000001e+300"),
+            (19.99, "19.99"),
+            (-0.000_25, "-0.00025"),
+            (0.000_001, "0.000001"),
+            (1e-7, "1e-7"),
+            (0.001_234_567, "0.001234567"),
+            (12_345.123_456_7, "1.23451234567e+4"),
+            (1e18, "1000000000000000000"),
+            (4.7e18, "4.7e+18"),
+            (-1.5e300, "-1.5e+300"),
             (f64::NEG_INFINITY, "-inf"),
         ] {
             with_text(score, |text| assert_eq!(text, expected));
