@@ -330,6 +330,7 @@ impl Consumer for Waiters {
                 Cause::Bookkeeping | Cause::Command(Some(KeyEvent::XGroupCreateConsumer)),
                 _,
             ) => {}
+            Change::Key(key, Cause::Annotation, _) if kind_of(key, cache, now).is_some() => {}
             Change::Key(key, ..) => self.tell(key, cache, now),
             Change::Flush(_) | Change::Swap(_) => self.tell_all(cache, now),
             _ => {}

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import os
+import re
 
 from checks import check
 from cluster import Cluster
@@ -20,27 +21,46 @@ PIPELINE_COMMANDS = 40
 IN_SCRIPT = "redis.setresp(ARGV[1] + 0) return redis.pcall(unpack(ARGV, 2))"
 
 
+NUMBER = re.compile(rb"(?<![^\n])(?:(\$)\d+\r\n|,)(-?\d[\d.]*(?:e[+-]\d+)?)\r")
+
+
 def without_times(value):
     """A description of a stream without what depends on the clock or the server."""
     if isinstance(value, dict):
         value = [one for pair in value.items() for one in pair]
     if not isinstance(value, list):
         return None if isinstance(value, int) and value > 10**12 else value
+    if b"pending" in value[2::2]:
+        # Redis 7.0 lacks these fields, or counts them wrongly. `newer_commands` compares them.
+        pairs = zip(value[::2], value[1::2], strict=True)
+        value = [one for pair in pairs if pair[0] not in (b"inactive", b"active-time", b"entries-read", b"lag") for one in pair]
     is_pending = len(value) == 4 and [type(one) for one in value[2:]] == [int, int]
     return [None if at and value[at - 1] in (b"radix-tree-keys", b"radix-tree-nodes", b"idle") or is_pending and at == 2
             else without_times(one) for at, one in enumerate(value)]
 
 
+def rewritten(match):
+    with contextlib.suppress(ValueError):
+        text = repr(float(match[2])).encode()
+        return b"$%d\r\n%b\r" % (len(text), text) if match[1] else b",%b\r" % text
+    return match[0]
+
+
 def comparable(name, frame):
     """What must be equal of two replies."""
+    if name == "XREADGROUP":
+        # The idle times of claimed entries.
+        return re.sub(rb"\n:\d+\r\n:", b"\n:", frame)
     if name in ("XINFO", "XPENDING") and frame[:1] != b"-":
         return without_times(decode(frame))
     if name.startswith(("GEOSEARCH", "GEORADIUS")) and frame[:1] == b"*":
         # Places at the same distance, and unsorted ones, have any order.
         return sorted(decode(frame), key=repr)
-    if name.startswith("Z"):
+    if name.startswith(("Z", "BZ")):
         # Redis keeps the sign of a zero only in large sorted sets.
         frame = frame.replace(b",-0\r", b",0\r").replace(b"$2\r\n-0\r", b"$1\r\n0\r")
+        # Redis 7.0 writes 17 digits.
+        frame = NUMBER.sub(rewritten, frame)
     if frame[:1] not in b"*~%" and name in AT_RANDOM:
         return frame if frame[:1] in b"-_" or frame.startswith(b"$-1") else "one"
     if name in AT_RANDOM:

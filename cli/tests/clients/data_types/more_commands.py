@@ -43,8 +43,9 @@ class MoreCommands(Commands):
     def next(self):
         if not self.ahead:
             args = super().next()
-            # Before Redis 7.2, a read that found nothing did not create its consumer.
+            # Before Redis 7.2, a read or a claim that found nothing did not create its consumer.
             keys = [arg for arg in args[4:] if arg.startswith("{") and args[0] == "XREADGROUP"]
+            keys += args[1:2] if args[0] in ("XCLAIM", "XAUTOCLAIM") else []
             self.ahead = [args, *(["XGROUP", "CREATECONSUMER", key, *args[2:4]] for key in keys)]
         return self.ahead.pop()
 

@@ -37,7 +37,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key (0|1) [start [stop [BYTE|BIT]]]")
         .docs("2.8.7", "O(N)", "Find first bit set or clear in a string"),
     write(("bitop", -4), Group::Bitmap, STORES, Repeat::Never, Keys::Together(BITOP_KEYS), bit_op)
-        .syntax("(AND|OR|XOR|NOT) destination key...")
+        .syntax("(AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE) destination key...")
         .docs("2.6.0", "O(N)", "Perform bitwise operations between strings"),
     write(("bitfield", -2), Group::Bitmap, STORES, Repeat::Never, Keys::One(BITFIELD_KEY), |call| bit_field(call, true))
         .syntax("key [GET encoding offset|(SET|INCRBY) encoding offset integer|OVERFLOW (WRAP|SAT|FAIL)]...")
@@ -62,6 +62,14 @@ enum BitOperation {
     Or,
     Xor,
     Not,
+    /// The bits of the first value that no other has.
+    Diff,
+    /// The bits of the other values that the first lacks.
+    Diff1,
+    /// The bits of the first value that some other has.
+    AndOr,
+    /// The bits that exactly one value has.
+    One,
 }
 
 /// The part of a value in which bits are counted or searched.
@@ -142,29 +150,57 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
         _ if is(name, b"XOR") => BitOperation::Xor,
         _ if is(name, b"NOT") && keys.len() > 1 => return Err(CommandError::BitNotKeys),
         _ if is(name, b"NOT") => BitOperation::Not,
+        _ if is(name, b"DIFF") => BitOperation::Diff,
+        _ if is(name, b"DIFF1") => BitOperation::Diff1,
+        _ if is(name, b"ANDOR") => BitOperation::AndOr,
+        _ if is(name, b"ONE") => BitOperation::One,
         _ => return Err(CommandError::Syntax),
     };
-    let mut result = Vec::new();
-    for (number, key) in keys.iter().enumerate() {
-        // The first value is copied.
+    let unites_others = matches!(
+        operation,
+        BitOperation::Diff | BitOperation::Diff1 | BitOperation::AndOr
+    );
+    if unites_others && keys.len() < 2 {
+        let text = [
+            b"ERR BITOP ",
+            &name.to_ascii_uppercase()[..],
+            b" must be called with at least two source keys.",
+        ];
+        return Err(CommandError::script(text.concat()));
+    }
+    let (mut result, mut repeated) = (Vec::new(), Vec::new());
+    // The last value is copied, and the first is merged with the result of all others.
+    for (number, key) in keys.iter().enumerate().rev() {
         let operation = match operation {
-            BitOperation::And | BitOperation::Xor if number == 0 => BitOperation::Or,
+            BitOperation::And if number + 1 == keys.len() => BitOperation::Or,
+            _ if unites_others && number > 0 => BitOperation::Or,
             operation => operation,
         };
         let bytes_count = call.keys.entry(key).read_string(|value| {
             result.resize(result.len().max(value.len()), 0);
-            let mut rest = &mut result[..];
+            let mut at = 0;
             for part in value.parts() {
-                let (into, behind) = rest.split_at_mut(part.len());
-                merge(operation, into, part);
-                rest = behind;
+                if operation == BitOperation::One {
+                    repeated.resize(result.len(), 0);
+                    let both = result[at..].iter().zip(part).map(|(old, new)| old & new);
+                    repeated[at..]
+                        .iter_mut()
+                        .zip(both)
+                        .for_each(|(into, both)| *into |= both);
+                }
+                merge(operation, &mut result[at..], part);
+                at += part.len();
             }
             value.len()
         })?;
-        if operation == BitOperation::And {
+        if matches!(
+            operation,
+            BitOperation::And | BitOperation::AndOr | BitOperation::Diff
+        ) {
             result[bytes_count.unwrap_or(0)..].fill(0);
         }
     }
+    merge(BitOperation::Diff1, &mut result, &repeated);
     let mut target = call.keys.entry(call.args[2]);
     if result.is_empty() {
         target.delete();
@@ -300,8 +336,10 @@ fn find_bit(value: &StringValue<'_>, bits: &Range<usize>, is_set: bool) -> Optio
 fn merge(operation: BitOperation, into: &mut [u8], from: &[u8]) {
     let pairs = into.iter_mut().zip(from);
     match operation {
-        BitOperation::And => pairs.for_each(|(into, from)| *into &= from),
-        BitOperation::Or => pairs.for_each(|(into, from)| *into |= from),
+        BitOperation::Diff => pairs.for_each(|(into, from)| *into = from & !*into),
+        BitOperation::Diff1 => pairs.for_each(|(into, from)| *into &= !from),
+        BitOperation::And | BitOperation::AndOr => pairs.for_each(|(into, from)| *into &= from),
+        BitOperation::Or | BitOperation::One => pairs.for_each(|(into, from)| *into |= from),
         BitOperation::Xor => pairs.for_each(|(into, from)| *into ^= from),
         BitOperation::Not => pairs.for_each(|(into, from)| *into = !from),
     }

@@ -18,7 +18,7 @@ const DECIMALS_COUNT: usize = 17;
 const DECIMALS_UNIT: u128 = 10u128.pow(17);
 
 /// A finite number.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub(crate) struct F80(X87DoubleExtended);
 
 /// Why a text or a sum is not a finite number.
@@ -56,6 +56,15 @@ impl F80 {
             return Err(NotFinite::Invalid);
         }
         Ok(Self(number.value))
+    }
+
+    /// The largest finite number.
+    pub(crate) fn max() -> Self {
+        Self(X87DoubleExtended::largest())
+    }
+
+    pub(crate) fn negated(self) -> Self {
+        Self(-self.0)
     }
 
     /// The sum, rounded to nearest.

@@ -138,7 +138,7 @@ fn guard(call: &mut Call<'_>) -> Replied {
                 .into_iter()
                 .chain(head.deadline)
                 .min();
-            if !call.keys.wait_for_write(key, end.unwrap_or(Time::NEVER)) {
+            if !call.keys.wait_for_write(&[key], end.unwrap_or(Time::NEVER)) {
                 call.reply.null_array();
             }
             return Ok(());

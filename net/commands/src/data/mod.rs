@@ -2,6 +2,7 @@
 #![allow(clippy::wildcard_imports, reason = "`declare` is made for it")]
 
 pub(crate) mod bitmaps;
+pub(crate) mod bounded;
 pub(crate) mod collections;
 pub(crate) mod databases;
 pub(crate) mod dump;

@@ -9,7 +9,7 @@ use crate::arguments::integer;
 use crate::table::declare::*;
 
 /// Redis takes no longer value for a number either; see [`F80::parse`].
-const NUMBER_BYTES_MAX: usize = 5 * 1024;
+pub(super) const NUMBER_BYTES_MAX: usize = 5 * 1024;
 
 const KEY: Keys = Keys::first(&["RW", "access", "update"]);
 

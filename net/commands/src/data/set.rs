@@ -8,6 +8,7 @@ use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_shard::{Expiry, KeyEvent};
 
 use super::has_word;
+use super::strings::Comparison;
 use crate::arguments::{Clock, Time, Unit, is, positive_deadline, time_option};
 use crate::table::declare::*;
 
@@ -18,7 +19,7 @@ const SET_KEY: KeySpec =
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("set", -3), Group::String, STORES, Repeat::If(is_unconditional), Keys::One(SET_KEY), set)
         // IFEQ's argument is a value, too, and may stand anywhere behind it.
-        .syntax("key value [NX|XX|IFEQ expected] [GET] [EX seconds|PX milliseconds|EXAT unix-seconds|\
+        .syntax("key value [NX|XX|(IFEQ|IFNE) expected|(IFDEQ|IFDNE) digest] [GET] [EX seconds|PX milliseconds|EXAT unix-seconds|\
             PXAT unix-milliseconds|KEEPTTL]")
         .values(Span::from(2, 1))
         .replies_with_data_if(|args| has_word(&args[3..], "GET"))
@@ -77,20 +78,21 @@ enum Condition {
     Always,
     IfAbsent,
     IfPresent,
-    /// If the key has the value of the argument at this position.
-    IfEqual(usize),
+    /// If the key's value compares so with the argument at this position.
+    If(Comparison, usize),
 }
 
 fn set_access(args: &[&[u8]]) -> &'static [&'static str] {
-    match (args.iter().skip(3)).any(|one| is(one, b"GET") || is(one, b"IFEQ")) {
+    match (args.iter().skip(3)).any(|one| is(one, b"GET") || Comparison::named(one).is_some()) {
         true => &["RW", "access", "update"],
         false => &["OW", "update"],
     }
 }
 
 fn is_unconditional(args: &[&[u8]]) -> bool {
-    let reads =
-        |one: &&[u8]| is(one, b"NX") || is(one, b"XX") || is(one, b"GET") || is(one, b"IFEQ");
+    let reads = |one: &&[u8]| {
+        is(one, b"NX") || is(one, b"XX") || is(one, b"GET") || Comparison::named(one).is_some()
+    };
     !args.iter().skip(3).any(reads)
 }
 
@@ -114,8 +116,9 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
             condition = Condition::IfAbsent;
         } else if is(option, b"XX") && only(Condition::IfPresent) {
             condition = Condition::IfPresent;
-        } else if is(option, b"IFEQ") && condition == Condition::Always {
-            condition = Condition::IfEqual(call.args.len() - options.len());
+        } else if let (Some(comparison), Condition::Always) = (Comparison::named(option), condition)
+        {
+            condition = Condition::If(comparison, call.args.len() - options.len());
             options.next().ok_or(CommandError::Syntax)?;
         } else if is(option, b"GET") {
             wants_old = true;
@@ -132,10 +135,7 @@ fn set_with_options(call: &mut Call<'_>) -> Replied {
         Condition::Always => true,
         Condition::IfAbsent => !call.keys.entry(call.args[1]).exists(),
         Condition::IfPresent => call.keys.entry(call.args[1]).exists(),
-        Condition::IfEqual(position) => {
-            let value = call.value(position)?;
-            call.keys.entry(call.args[1]).has_string(&value)?
-        }
+        Condition::If(comparison, position) => comparison.holds(call, position)?,
     };
     match (wants_old, is_due) {
         (true, _) => return swap(call, is_due.then_some(expiry)),

@@ -152,26 +152,52 @@ fn del_if(call: &mut Call<'_>) -> Replied {
 
 /// Whether a condition of DELEX holds for a key that exists.
 fn holds(call: &mut Call<'_>, condition: &[u8]) -> Parsed<bool> {
-    let (given, not_string) = (
-        call.value(3)?,
-        CommandError::Other("Key should be of string type if conditions are specified"),
-    );
-    let entry = call.keys.entry(call.args[1]);
-    let Some(value) = entry.peek_string().map_err(|_| not_string)? else {
-        return Ok(false);
-    };
-    if is(condition, b"IFEQ") || is(condition, b"IFNE") {
-        Ok(entry.has_string(&given)? == is(condition, b"IFEQ"))
-    } else if !is(condition, b"IFDEQ") && !is(condition, b"IFDNE") {
-        Err(CommandError::Other(
-            "Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE",
-        ))
-    } else if given.len() == 16 {
-        Ok(given.eq_ignore_ascii_case(digest_of(&value).as_bytes()) == is(condition, b"IFDEQ"))
-    } else {
-        Err(CommandError::Other(
-            "must be exactly 16 hexadecimal characters",
-        ))
+    let not_string = "Key should be of string type if conditions are specified";
+    call.keys
+        .entry(call.args[1])
+        .peek_string()
+        .map_err(|_| CommandError::Other(not_string))?;
+    let unknown = "Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE";
+    Comparison::named(condition)
+        .ok_or(CommandError::Other(unknown))?
+        .holds(call, 3)
+}
+
+/// A condition of SET or DELEX on the value of its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Comparison {
+    wants_equal: bool,
+    is_of_digest: bool,
+}
+
+impl Comparison {
+    #[inline]
+    pub(super) fn named(word: &[u8]) -> Option<Self> {
+        let wants_equal = is(word, b"IFEQ") || is(word, b"IFDEQ");
+        let is_of_digest = is(word, b"IFDEQ") || is(word, b"IFDNE");
+        (wants_equal || is_of_digest || is(word, b"IFNE")).then_some(Self {
+            wants_equal,
+            is_of_digest,
+        })
+    }
+
+    /// Compares with the argument at `position`. A missing key equals nothing.
+    pub(super) fn holds(self, call: &mut Call<'_>, position: usize) -> Parsed<bool> {
+        let given = call.value(position)?;
+        let entry = call.keys.entry(call.args[1]);
+        let is_equal = match entry.peek_string()? {
+            None => false,
+            Some(_) if !self.is_of_digest => entry.has_string(&given)?,
+            Some(value) if given.len() == 16 => {
+                given.eq_ignore_ascii_case(digest_of(&value).as_bytes())
+            }
+            Some(_) => {
+                return Err(CommandError::Other(
+                    "must be exactly 16 hexadecimal characters",
+                ));
+            }
+        };
+        Ok(is_equal == self.wants_equal)
     }
 }
 

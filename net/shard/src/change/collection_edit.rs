@@ -23,6 +23,7 @@ pub struct CollectionEdit<'a, 'c> {
     changes_bytes_max: usize,
     undo_log: Option<&'a mut UndoLog>,
     has_changed: bool,
+    is_annotation: bool,
 }
 
 impl<'a, 'c> CollectionEdit<'a, 'c> {
@@ -34,6 +35,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
             changes_bytes_max: 0,
             undo_log: None,
             has_changed: false,
+            is_annotation: false,
         }
     }
 
@@ -140,6 +142,11 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         self.has_changed = true;
     }
 
+    /// Keeps the change from clients that watch or track the key.
+    pub fn count_as_annotation(&mut self) {
+        self.is_annotation = true;
+    }
+
     /// Makes changes from the undo log.
     pub(crate) fn apply(&mut self, encoded: &[u8]) -> Result<(), CommandError> {
         let kind = self.view().kind();
@@ -220,16 +227,26 @@ impl Shard {
                 edit.save(UndoLog::end_edit);
             }
             let is_emptied = edit.has_changed && edit.view().is_empty();
-            (result, edit.has_changed, edit.changes.is_some(), is_emptied)
+            let cause = if edit.is_annotation {
+                Cause::Annotation
+            } else {
+                Cause::of_edit(event)
+            };
+            (
+                result,
+                edit.has_changed.then_some(cause),
+                edit.changes.is_some(),
+                is_emptied,
+            )
         });
-        let result = edited.map(|(result, has_changed, is_effect, is_emptied)| {
+        let result = edited.map(|(result, cause, is_effect, is_emptied)| {
             let effect = match is_effect {
                 _ if is_emptied => Effect::Deleted,
                 true => Effect::Edited(before, &changes),
                 false => Effect::Whole,
             };
-            if has_changed {
-                self.emit_write(key, Cause::of_edit(event), effect, is_new, now);
+            if let Some(cause) = cause {
+                self.emit_write(key, cause, effect, is_new, now);
             }
             if is_emptied {
                 self.report(KeyEvent::Del, key);

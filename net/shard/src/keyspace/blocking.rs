@@ -34,8 +34,8 @@ impl Keyspace<'_> {
     }
 
     /// The same until a key is written, at the latest until `end`.
-    pub fn wait_for_write(&mut self, key: &[u8], end: Time) -> bool {
-        self.wait(&[key], Interest::Write(end), String::new())
+    pub fn wait_for_write(&mut self, keys: &[&[u8]], end: Time) -> bool {
+        self.wait(keys, Interest::Write(end), String::new())
     }
 
     fn wait(&mut self, keys: &[&[u8]], interest: Interest, resolved: String) -> bool {

@@ -9,6 +9,7 @@ use crate::clients::{Command, Reply, describe};
 pub(crate) fn is_timed(spec: &CommandSpec) -> bool {
     spec.tips.contains(&"nondeterministic_output")
         || spec.name.contains("time")
+        || spec.name == "xreadgroup"
         || spec.name.starts_with("memory")
 }
 

@@ -73,7 +73,7 @@ impl Generator<'_> {
         let is_rare = rng.u8(..25) == 0;
         let choices: &[&str] = match name {
             "key" | "destination" => return pick(rng, self.keys),
-            "numkeys" | "numfields" => return self.repetitions.to_string(),
+            "numkeys" | "numfields" | "numids" => return self.repetitions.to_string(),
             "count" | "length" | "offset" | "index" | "start" | "stop" | "integer" | "number"
             | "score" | "cursor" | "seconds" | "milliseconds" | "unix-seconds"
             | "unix-milliseconds" | "slot" | "database" | "weight" | "distance"
@@ -107,6 +107,7 @@ impl Generator<'_> {
             "longitude" | "latitude" => &["0", "13.4", "13.5", "-52"],
             "distance" => &["1", "200", "9000000"],
             "id" => &["0", "1-1", "2", "7-3"],
+            "digest" => &["0123456789abcdef"],
             "cursor" | "delay" | "idle-ms" => &["0"],
             "timeout" => &["0.01"],
             "timeout-ms" => &["1", "20"],

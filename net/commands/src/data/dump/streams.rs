@@ -275,8 +275,8 @@ fn decode_group(
     let mut unowned = (0..count)
         .map(read_pending)
         .collect::<Parsed<BTreeMap<_, _>>>()?;
-    let mut give = |(name, seen_ms): (&[u8], u64), count: u64, input: &mut &[u8]| {
-        let (consumer, _) = books::put_consumer(edit, (group, name), seen_ms)?;
+    let mut give = |name: &[u8], seen_ms, active_ms, count: u64, input: &mut &[u8]| {
+        let (consumer, _) = books::put_consumer(edit, (group, name), seen_ms, active_ms)?;
         (0..count).try_for_each(|_| {
             let (id, (delivered_ms, deliveries_count)) =
                 unowned.remove_entry(&read_raw_id(input)?).ok_or(WRONG)?;
@@ -291,16 +291,18 @@ fn decode_group(
     };
     for _ in 0..read_number(input)? {
         let (name, seen_ms) = (read_string(input, allow)?, read_ms(input)?);
-        if form > STREAMS[1] {
-            read_ms(input)?;
-        }
-        give((&name, seen_ms), read_number(input)?, input)?;
+        let active_ms = if form > STREAMS[1] {
+            read_ms(input)?
+        } else {
+            seen_ms
+        };
+        give(&name, seen_ms, Some(active_ms), read_number(input)?, input)?;
     }
     // Here each pending entry has a consumer, so those that XNACK has released get one without a name.
     if form > STREAMS[3]
         && let count @ 1.. = read_number(input)?
     {
-        give((b"", 0), count, input)?;
+        give(b"", 0, None, count, input)?;
     }
     unowned.is_empty().then_some(()).ok_or(WRONG)
 }

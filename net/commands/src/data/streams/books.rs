@@ -4,7 +4,7 @@
 //! ```text
 //! group      2 | name                          number | last delivered id 16 | entries read 8, or all ones
 //! in use     3 | group | 0
-//! consumer   3 | group | 1 | name              number | seen 8
+//! consumer   3 | group | 1 | name              number | seen 8 | [active 8, or all ones]
 //! its name   3 | group | 2 | consumer          name
 //! pending    3 | group | 3 | id 16             delivered 8 | deliveries 8 | consumer
 //! owned      3 | group | 4 | consumer | id 16
@@ -39,7 +39,9 @@ pub(crate) struct Group {
 pub(crate) struct Consumer {
     pub(crate) name: Vec<u8>,
     pub(crate) number: u32,
+    /// When the consumer last asked for entries, and when it last got some.
     pub(crate) seen_ms: u64,
+    pub(crate) active_ms: Option<u64>,
 }
 
 /// An entry that was delivered and not acknowledged.
@@ -222,7 +224,12 @@ impl Group {
     /// Counts the next entry as delivered.
     pub(super) fn deliver(&mut self, id: Id, stream: &Stream<'_>) {
         self.read_count = match self.read_count {
-            Some(count) if !has_deletions_from(stream, id) => Some(count.saturating_add(1)),
+            Some(count)
+                if self.last_id >= stream.first_id()
+                    && !has_deletions_from(stream, self.last_id) =>
+            {
+                Some(count.saturating_add(1))
+            }
             _ => count_up_to(stream, id),
         };
         self.last_id = id;
@@ -230,17 +237,21 @@ impl Group {
 
     /// The number of entries that it has yet to get, if that is known.
     pub(super) fn lag(&self, stream: &Stream<'_>) -> Option<u64> {
+        if stream.len() == 0 || self.last_id.max(stream.header().max_deleted_id) < stream.first_id()
+        {
+            return Some(stream.len() as u64);
+        }
         let added_count = stream.added_count();
         let known = self
             .read_count
-            .filter(|_| added_count > 0 && !has_deletions_from(stream, self.last_id));
+            .filter(|_| !has_deletions_from(stream, self.last_id));
         Some(added_count.wrapping_sub(known.or_else(|| count_up_to(stream, self.last_id))?))
     }
 }
 
 fn has_deletions_from(stream: &Stream<'_>, id: Id) -> bool {
     let deleted = stream.header().max_deleted_id;
-    deleted != Id::ZERO && stream.len() > 0 && deleted >= id.max(stream.first_id())
+    deleted != Id::ZERO && stream.len() > 0 && deleted >= id
 }
 
 /// How many entries were added up to an id, where that follows from the stream's ends.
@@ -250,7 +261,10 @@ pub(crate) fn count_up_to(stream: &Stream<'_>, id: Id) -> Option<u64> {
     if added_count == 0 || id == header.last_id || stream.len() == 0 && id < header.last_id {
         return Some(added_count);
     }
-    let is_known = id < header.last_id && id <= first_id && header.max_deleted_id < first_id;
+    let is_known = (id == Id::ZERO || id >= header.max_deleted_id)
+        && id < header.last_id
+        && id <= first_id
+        && header.max_deleted_id < first_id;
     is_known.then(|| header.removed_count.saturating_add((id == first_id).into()))
 }
 
@@ -259,15 +273,37 @@ pub(crate) fn count_up_to(stream: &Stream<'_>, id: Id) -> Option<u64> {
 /// Sorted by name.
 pub(crate) fn consumers(stream: &Stream<'_>, group: u32) -> Vec<Consumer> {
     let mut all = Vec::new();
-    Key::new(group, CONSUMER).visit_named(stream, |name, mut value| {
-        all.push(Consumer {
-            name,
-            number: take_u32(&mut value),
-            seen_ms: take_number(&mut value),
-        });
+    Key::new(group, CONSUMER).visit_named(stream, |name, value| {
+        all.push(Consumer::decode(name, value))
     });
     all.sort_unstable();
     all
+}
+
+impl Consumer {
+    fn decode(name: Vec<u8>, mut input: &[u8]) -> Self {
+        let (number, seen_ms) = (take_u32(&mut input), take_number(&mut input));
+        // The records of release 0.2 have one time.
+        let active_ms = if input.is_empty() {
+            seen_ms
+        } else {
+            take_number(&mut input)
+        };
+        Self {
+            name,
+            number,
+            seen_ms,
+            active_ms: (active_ms != u64::MAX).then_some(active_ms),
+        }
+    }
+}
+
+/// A consumer without its name.
+pub(super) fn consumer(stream: &Stream<'_>, group: u32, name: &[u8]) -> Option<Consumer> {
+    Some(Consumer::decode(
+        Vec::new(),
+        &Key::new(group, CONSUMER).text(name).get(stream)?,
+    ))
 }
 
 pub(super) fn consumers_count(stream: &Stream<'_>, group: u32) -> usize {
@@ -275,9 +311,7 @@ pub(super) fn consumers_count(stream: &Stream<'_>, group: u32) -> usize {
 }
 
 pub(super) fn consumer_number(stream: &Stream<'_>, group: u32, name: &[u8]) -> Option<u32> {
-    Some(take_u32(
-        &mut &Key::new(group, CONSUMER).text(name).get(stream)?[..],
-    ))
+    Some(consumer(stream, group, name)?.number)
 }
 
 pub(super) fn consumer_name(stream: &Stream<'_>, group: u32, number: u32) -> Vec<u8> {
@@ -287,14 +321,19 @@ pub(super) fn consumer_name(stream: &Stream<'_>, group: u32, number: u32) -> Vec
         .unwrap_or_default()
 }
 
-/// Returns its number, and whether it is new.
+/// Returns the consumer's number, and whether it is new. Without `active_ms`, that time stays.
 pub(crate) fn put_consumer(
     edit: Edit<'_, '_, '_>,
     (group, name): (u32, &[u8]),
     seen_ms: u64,
+    active_ms: Option<u64>,
 ) -> Parsed<(u32, bool)> {
-    let number = match consumer_number(&Stream::new(edit.view()), group, name) {
-        Some(number) => number,
+    let old = consumer(&Stream::new(edit.view()), group, name);
+    let active_ms = active_ms
+        .or_else(|| old.as_ref()?.active_ms)
+        .unwrap_or(u64::MAX);
+    let number = match old {
+        Some(old) => old.number,
         None => {
             let number = Key::new(group, NAME).next_number(&Stream::new(edit.view()))?;
             Key::new(group, NAME)
@@ -303,9 +342,14 @@ pub(crate) fn put_consumer(
                 .map(|_| number)?
         }
     };
-    let is_new = Key::new(group, CONSUMER)
-        .text(name)
-        .put(&[&number.to_be_bytes(), &seen_ms.to_be_bytes()], edit)?;
+    let is_new = Key::new(group, CONSUMER).text(name).put(
+        &[
+            &number.to_be_bytes(),
+            &seen_ms.to_be_bytes(),
+            &active_ms.to_be_bytes(),
+        ],
+        edit,
+    )?;
     Ok((number, is_new))
 }
 
@@ -345,6 +389,15 @@ pub(super) fn pending_ranks(
             .records(&Key::of_pending(owner).id(*ids.end()).0)
             .end
             .max(start)
+}
+
+/// Visits all pending entries of a group.
+pub(super) fn visit_pending(stream: &Stream<'_>, group: u32, mut visit: impl FnMut(Pending)) {
+    let key = Key::new(group, PENDING).0;
+    stream.visit(stream.records(&key), Direction::Forward, |record| {
+        let input = &mut record.get(key.len()..).unwrap_or_default();
+        visit(Pending::decode(take_id(input), input));
+    });
 }
 
 /// The id of the record with one of these ranks.

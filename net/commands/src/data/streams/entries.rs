@@ -5,6 +5,7 @@ use std::ops::Range;
 use fulmar_shard::{Bug, Direction, Element};
 
 use super::entry::Entry;
+use super::references::{References, Removal};
 use super::*;
 use crate::data::collections::reply::AT_ONCE_BYTES_MAX;
 
@@ -20,11 +21,11 @@ const REMOVED: Keys = Keys::first(&["RW", "delete"]);
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     write(("xadd", -5), Group::Stream, STORES.and(FAST), Repeat::Never, UPDATED, add)
-        .syntax("key [NOMKSTREAM] [(MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count]] (*|id) (field value)...")
+        .syntax("key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [(MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count]] (*|id) (field value)...")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log N)", "Add an entry to a stream"),
     write(("xtrim", -4), Group::Stream, SLOW, Repeat::Never, REMOVED, trim)
-        .syntax("key (MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count]")
+        .syntax("key (MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count] [KEEPREF|DELREF|ACKED]")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log N)", "Remove a stream's oldest entries"),
     write(("xdel", -3), Group::Stream, FAST, Repeat::Never, REMOVED, delete)
@@ -59,6 +60,7 @@ struct Options {
     is_approximate: bool,
     limit: Option<usize>,
     must_exist: bool,
+    references: Option<References>,
 }
 
 fn not_negative(text: &[u8], error: &'static str) -> Parsed<usize> {
@@ -99,6 +101,12 @@ impl Options {
                     options.must_exist = true;
                     rest
                 }
+                [name, ref rest @ ..]
+                    if options.references.is_none() && References::named(name).is_some() =>
+                {
+                    options.references = References::named(name);
+                    rest
+                }
                 _ => return Ok(options),
             };
         }
@@ -115,6 +123,42 @@ impl Options {
             }
             _ => return Ok(()),
         }))
+    }
+
+    /// Trims a stream, and returns the number of entries that have gone.
+    fn trim(&self, edit: Edit<'_, '_, '_>) -> Parsed<usize> {
+        let Some(kept) = self.kept else { return Ok(0) };
+        let (stream, references) = (
+            Stream::new(edit.view()),
+            self.references.unwrap_or(References::Keep),
+        );
+        let (ranks, groups) = (self.trimmed(&stream), references.groups(&stream));
+        let (wanted_count, mut count, mut needed_count) = (ranks.len(), 0, 0);
+        if groups.is_empty() && wanted_count > 0 {
+            return stream::remove(edit, ranks, false).map(|()| wanted_count);
+        }
+        // Later entries go in place of those that a group needs.
+        let may_go = |&id: &Id| {
+            !matches!(kept, Kept::From(first) if id >= first)
+                && (references == References::Delete
+                    || groups.iter().all(|group| id <= group.last_id))
+        };
+        while count < wanted_count {
+            let stream = Stream::new(edit.view());
+            let Some(id) = stream
+                .entries()
+                .nth(needed_count)
+                .map(|rank| stream.id_at(rank))
+                .filter(may_go)
+            else {
+                break;
+            };
+            match references.remove(edit, &groups, id, false)? {
+                Removal::Removed => count += 1,
+                _ => needed_count += 1,
+            }
+        }
+        Ok(count)
     }
 
     /// The ranks of the entries that have to go.
@@ -201,13 +245,7 @@ fn add(call: &mut Call<'_>) -> Replied {
         let id = new_id.behind(last, now_ms)?;
         let added = stream::begin(edit).and_then(|()| stream::append(edit, id, args));
         added.inspect_err(|_| edit.remove_range(0..if is_new { edit.view().len() } else { 0 }))?;
-        let trimmed = options
-            .kept
-            .map_or(0..0, |_| options.trimmed(&Stream::new(edit.view())));
-        if !trimmed.is_empty() {
-            stream::remove(edit, trimmed.clone(), false)?;
-        }
-        Ok((id, !trimmed.is_empty()))
+        Ok((id, options.trim(edit)? > 0))
     })?;
     if is_trimmed {
         call.keys.entry(key).report(KeyEvent::XTrim);
@@ -223,13 +261,11 @@ fn trim(call: &mut Call<'_>) -> Replied {
         return Err(CommandError::Syntax);
     }
     options.check(false)?;
-    let trimmed = peek(call, key, |stream| options.trimmed(stream))?.unwrap_or_default();
-    if !trimmed.is_empty() {
-        edit(call, key, KeyEvent::XTrim, |edit| {
-            stream::remove(edit, trimmed.clone(), false)
-        })?;
-    }
-    call.reply_count(trimmed.len())
+    let count = match peek(call, key, |_| ())? {
+        Some(()) => edit(call, key, KeyEvent::XTrim, |edit| options.trim(edit))?,
+        None => 0,
+    };
+    call.reply_count(count)
 }
 
 fn delete(call: &mut Call<'_>) -> Replied {

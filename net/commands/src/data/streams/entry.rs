@@ -123,6 +123,11 @@ impl<'a> Entry<'a> {
 
     pub(super) fn reply(&self, templates: &'a Templates, reply: &mut dyn ValueSink) {
         reply.array(2);
+        self.reply_content(templates, reply);
+    }
+
+    /// Writes two values: the id and the fields.
+    pub(super) fn reply_content(&self, templates: &'a Templates, reply: &mut dyn ValueSink) {
         self.id.reply(reply);
         reply.array(self.fields(templates).count());
         self.fields(templates).for_each(|text| reply.bulk(text));

@@ -91,7 +91,12 @@ fn put(call: &mut Call<'_>, creates: bool) -> Replied {
         },
         |edit| {
             stream::begin(edit)?;
-            books::put_group(edit, name, (last_id, read_count))
+            let added_count = Stream::new(edit.view()).added_count();
+            books::put_group(
+                edit,
+                name,
+                (last_id, read_count.map(|count| added_count.min(count))),
+            )
         },
     )?;
     call.reply_ok()
@@ -120,7 +125,7 @@ fn create_consumer(call: &mut Call<'_>) -> Replied {
     let ((group, exists), name, now_ms) = (find_consumer(call)?, call.args[4], now_ms(call));
     if !exists {
         edit(call, call.args[2], KeyEvent::XGroupCreateConsumer, |edit| {
-            books::put_consumer(edit, (group, name), now_ms)
+            books::put_consumer(edit, (group, name), now_ms, None)
         })?;
     }
     call.reply_integer(!exists)

@@ -127,9 +127,10 @@ fn reply_content(stream: &Stream<'_>, count: usize, reply: &mut dyn ValueSink) {
         let consumers = books::consumers(stream, group.number);
         field(reply, "consumers").array(consumers.len());
         for consumer in &consumers {
-            reply.map(4);
+            reply.map(5);
             field(reply, "name").bulk(&consumer.name);
             reply_number(consumer.seen_ms, field(reply, "seen-time"));
+            field(reply, "active-time").integer(consumer.active_ms.map_or(-1, u64::cast_signed));
             reply_pending(stream, (group.number, Some(consumer.number)), count, reply);
         }
     }
@@ -206,12 +207,16 @@ fn describe_consumers(call: &mut Call<'_>) -> Replied {
             let consumers = books::consumers(stream, group);
             reply.array(consumers.len());
             for one in &consumers {
-                reply.map(3);
+                reply.map(4);
                 field(reply, "name").bulk(&one.name);
                 field(reply, "pending").integer(length(
                     books::all_pending(stream, (group, Some(one.number))).len(),
                 ));
                 reply_number(now_ms.saturating_sub(one.seen_ms), field(reply, "idle"));
+                field(reply, "inactive").integer(
+                    one.active_ms
+                        .map_or(-1, |ms| now_ms.saturating_sub(ms).cast_signed()),
+                );
             }
         },
     )

@@ -16,6 +16,7 @@ pub(super) mod id;
 pub(crate) mod info;
 pub(crate) mod pending;
 pub(crate) mod read;
+pub(crate) mod references;
 pub(super) mod stream;
 
 use fulmar_protocol::CommandError;

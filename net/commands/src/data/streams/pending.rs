@@ -131,7 +131,7 @@ fn summarize(call: &mut Call<'_>) -> Replied {
 }
 
 impl Pending {
-    fn is_idle(&self, idle_ms: i64, now_ms: u64) -> bool {
+    pub(super) fn is_idle(&self, idle_ms: i64, now_ms: u64) -> bool {
         idle_ms <= 0 || now_ms.saturating_sub(self.delivered_ms) >= idle_ms.cast_unsigned()
     }
 }
@@ -196,7 +196,8 @@ impl<'a> Claim<'a> {
             for &id in ids {
                 match self.find(&Stream::new(edit.view()), id) {
                     Found::Due if claimed.is_empty() => {
-                        (consumer, is_new) = books::put_consumer(edit, self.reader, self.now_ms)?;
+                        (consumer, is_new) =
+                            books::put_consumer(edit, self.reader, self.now_ms, Some(self.now_ms))?;
                     }
                     Found::Due => {}
                     found => {
@@ -222,6 +223,8 @@ impl<'a> Claim<'a> {
         })?;
         if is_new {
             call.keys.entry(key).report(KeyEvent::XGroupCreateConsumer);
+        } else if claimed.is_empty() {
+            read::mark_seen(call, key, call.args[2], self.reader.1)?;
         }
         Ok(claimed)
     }

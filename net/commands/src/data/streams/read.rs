@@ -2,14 +2,18 @@
 
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::Direction;
+use fulmar_shard::Time;
 
 use super::books::Pending;
+use super::entry::Entry;
 use super::*;
 use crate::table::{Blocking, Division};
 
 /// Where the search for the word STREAMS begins, without a group and with one.
 const SEARCHED_FROM: [u8; 2] = [1, 4];
 
+/// A consumer that gets nothing is marked as seen at most this often, since that is a write.
+const SEEN_MS: u64 = 50;
 const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";
 
 const fn behind_streams(from: u8) -> Keys {
@@ -24,7 +28,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("5.0.0", "O(log² N + count) for each stream", "Read the entries behind an id, or wait for some"),
     write(("xreadgroup", -7), Group::Stream, Flags::BLOCKING, Repeat::Never, behind_streams(SEARCHED_FROM[1]),
         |call| execute(call, true))
-        .syntax("GROUP group consumer [COUNT count] [BLOCK timeout-ms] [NOACK] STREAMS key... (id|>)...")
+        .syntax("GROUP group consumer [COUNT count] [BLOCK timeout-ms] [CLAIM idle-ms] [NOACK] STREAMS key... (id|>)...")
         .blocks(|args| Ok(Read::parse(args, true)?.blocking))
         .replies_with_data()
         .docs("5.0.0", "O(log² N) for each entry", "Give a consumer new entries of its group, or its pending ones again"),
@@ -38,13 +42,15 @@ struct Read<'a> {
     /// The names of a group and a consumer.
     reader: Option<(&'a [u8], &'a [u8])>,
     needs_acknowledgements: bool,
+    /// Pending entries that have been idle for this long come before new ones.
+    claim_ms: Option<u64>,
     blocking: Option<Blocking>,
 }
 
 /// What is read of one stream.
 enum Part {
-    /// Up to this many entries behind an id.
-    New(Id, usize),
+    /// Up to this many entries behind an id, after those that were claimed.
+    New(Id, usize, Vec<Pending>),
     /// A consumer's pending entries.
     Again(Vec<Id>),
 }
@@ -59,7 +65,7 @@ impl<'a> Read<'a> {
                 "ERR The {word} option is only supported by XREADGROUP. You called XREAD instead."
             ))),
         };
-        let mut rest = &args[1..];
+        let (mut rest, mut claim_ms) = (&args[1..], None);
         let streams = loop {
             rest = match *rest {
                 [name, ref streams @ ..] if is(name, b"STREAMS") && !streams.is_empty() => {
@@ -81,6 +87,16 @@ impl<'a> Read<'a> {
                 }
                 [name, group, consumer, ref rest @ ..] if is(name, b"GROUP") => {
                     reader = only_in_group("GROUP").map(|()| Some((group, consumer)))?;
+                    rest
+                }
+                [name, value, ref rest @ ..] if is(name, b"CLAIM") => {
+                    only_in_group("CLAIM")?;
+                    let ms = parse_i64(value).ok_or(CommandError::Other(
+                        "min-idle-time is not an integer or out of range",
+                    ))?;
+                    claim_ms = Some(u64::try_from(ms).map_err(|_| {
+                        CommandError::Other("min-idle-time must be a positive integer")
+                    })?);
                     rest
                 }
                 [name, ref rest @ ..] if is(name, b"NOACK") => {
@@ -110,6 +126,7 @@ impl<'a> Read<'a> {
             count: if count == 0 { usize::MAX } else { count },
             reader,
             needs_acknowledgements,
+            claim_ms,
             blocking: timeout_ms.map(|ms| Blocking {
                 keys: first..first + keys.len(),
                 division: Division::None,
@@ -150,7 +167,7 @@ impl<'a> Read<'a> {
     }
 
     /// What a stream has for it, and about the size of that in a reply.
-    fn choose(&self, stream: &Stream<'_>, start: Option<Id>) -> Option<(Part, usize)> {
+    fn choose(&self, stream: &Stream<'_>, start: Option<Id>, now_ms: u64) -> Option<(Part, usize)> {
         let behind = match (self.reader, start) {
             (Some((group, consumer)), Some(start)) => {
                 let group = books::group(stream, group)?.number;
@@ -170,9 +187,59 @@ impl<'a> Read<'a> {
             (Some((group, _)), None) => books::group(stream, group)?.last_id,
             (None, start) => start?,
         };
-        let ranks =
-            Some(stream.ranks_behind(behind, self.count)).filter(|ranks| !ranks.is_empty())?;
-        Some((Part::New(behind, ranks.len()), stream.reply_bytes(ranks)))
+        let claimed = self
+            .claim_ms
+            .map_or_else(Vec::new, |ms| self.oldest_pending(stream, ms, now_ms));
+        let ranks = stream.ranks_behind(behind, self.count - claimed.len());
+        if ranks.is_empty() && claimed.is_empty() {
+            return None;
+        }
+        let claimed_bytes = self.claim_ms.map_or(0, |_| {
+            stream.reply_bytes_of_named(&Vec::from_iter(claimed.iter().map(|one| one.id)))
+        });
+        Some((
+            Part::New(behind, ranks.len(), claimed),
+            claimed_bytes + stream.reply_bytes(ranks),
+        ))
+    }
+
+    /// The group's entries that have been idle for the longest, and for at least `idle_ms`. Deleted ones are left out.
+    fn oldest_pending(&self, stream: &Stream<'_>, idle_ms: u64, now_ms: u64) -> Vec<Pending> {
+        let mut all = Vec::new();
+        if let Some(group) = self.reader.and_then(|(name, _)| books::group(stream, name)) {
+            books::visit_pending(stream, group.number, |one| {
+                all.extend(one.is_idle(idle_ms.cast_signed(), now_ms).then_some(one))
+            });
+        }
+        all.sort_by_key(|one| one.delivered_ms);
+        all.into_iter()
+            .filter(|one| stream.rank_of(one.id).is_some())
+            .take(self.count)
+            .collect()
+    }
+
+    /// Waits for entries; false if that is not possible.
+    fn wait(self, call: &mut Call<'_>, resolved: String) -> bool {
+        let (Some(claim_ms), Some(_), now_ms) = (self.claim_ms, &self.blocking, now_ms(call))
+        else {
+            return call.keys.wait_for_entries(
+                self.keys,
+                self.reader.map(|(group, _)| group),
+                resolved,
+            );
+        };
+        let first = Self { count: 1, ..self };
+        let oldest = first.keys.iter().filter_map(|key| {
+            peek(call, key, |stream| first.oldest_pending(stream, 0, now_ms))
+                .ok()??
+                .pop()
+        });
+        let idle_ms = oldest
+            .map(|one| now_ms.saturating_sub(one.delivered_ms))
+            .max()
+            .unwrap_or(0);
+        let due = Time(call.keys.now().time.0 + claim_ms.saturating_sub(idle_ms));
+        call.keys.wait_for_write(first.keys, due)
     }
 
     /// Notes in a group's records that its consumer gets a part, which is cut short if memory runs out.
@@ -183,16 +250,33 @@ impl<'a> Read<'a> {
         // Reserving memory may have evicted it.
         let mut group = require_group(call, key, name, IN_XREADGROUP)?;
         let is_new = edit(call, key, None, |edit| {
-            let (consumer, is_new) = books::put_consumer(edit, (group.number, consumer), now_ms)?;
-            let count = match part {
+            let is_active = matches!(part, Part::New(.., claimed) if self.needs_acknowledgements || !claimed.is_empty());
+            let (consumer, is_new) = books::put_consumer(
+                edit,
+                (group.number, consumer),
+                now_ms,
+                is_active.then_some(now_ms),
+            )?;
+            let (count, claimed) = match part {
                 Part::Again(ids) => {
                     return deliver_again(edit, group.number, ids, now_ms).map(|()| is_new);
                 }
-                Part::New(behind, count) => {
+                Part::New(behind, count, claimed) => {
                     *behind = group.last_id;
-                    count
+                    (count, claimed)
                 }
             };
+            claimed.retain(|one| {
+                let deliveries_count = one.deliveries_count.saturating_add(1);
+                Pending {
+                    id: one.id,
+                    delivered_ms: now_ms,
+                    deliveries_count,
+                    consumer,
+                }
+                .store(edit, group.number)
+                .is_ok()
+            });
             let stream = Stream::new(edit.view());
             let ids: Vec<_> = stream
                 .ranks_behind(group.last_id, *count)
@@ -210,7 +294,7 @@ impl<'a> Read<'a> {
                     .needs_acknowledgements
                     .then(|| pending.store(edit, group.number))
                 {
-                    Some(Err(error)) if *count == 0 => return Err(error),
+                    Some(Err(error)) if *count == 0 && claimed.is_empty() => return Err(error),
                     Some(Err(_)) => break,
                     _ => *count += 1,
                 }
@@ -226,23 +310,28 @@ impl<'a> Read<'a> {
 
     /// Replies if a stream has something. Otherwise returns the ids that its next attempt must use.
     fn attempt(&self, call: &mut Call<'_>) -> Parsed<Option<String>> {
+        let now_ms = now_ms(call);
         let starts =
             (self.keys.iter().zip(self.ids)).map(|(key, text)| self.start(call, key, text));
         let (starts, mut parts, mut failure) =
             (starts.collect::<Parsed<Vec<_>>>()?, Vec::new(), None);
         for (&key, &start) in self.keys.iter().zip(&starts) {
-            let Some((mut part, bytes)) = peek(call, key, |stream| self.choose(stream, start))
-                .ok()
-                .flatten()
-                .flatten()
+            let Some((mut part, bytes)) =
+                peek(call, key, |stream| self.choose(stream, start, now_ms))
+                    .ok()
+                    .flatten()
+                    .flatten()
             else {
-                failure = self.introduce(call, key).err().or(failure);
+                failure = self
+                    .reader
+                    .and_then(|(group, name)| mark_seen(call, key, group, name).err())
+                    .or(failure);
                 continue;
             };
             // What other streams have delivered must reach the client, so one that fails is only left out.
             match (call.reserve_reply(key, bytes)).and_then(|()| self.deliver(call, key, &mut part))
             {
-                Ok(()) if matches!(part, Part::New(_, 0)) => {}
+                Ok(()) if matches!(&part, Part::New(_, 0, claimed) if claimed.is_empty()) => {}
                 Ok(()) => parts.push((key, part)),
                 Err(error) => failure = Some(error),
             }
@@ -261,29 +350,36 @@ impl<'a> Read<'a> {
                 call.reply.array(2);
             }
             call.reply.bulk(key);
-            if !reply_from(call, key, |stream, reply| part.reply(stream, reply))? {
+            if !reply_from(call, key, |stream, reply| {
+                part.reply(stream, self.claim_ms.map(|_| now_ms), reply)
+            })? {
                 call.reply.array(0);
             }
         }
         Ok(None)
     }
+}
 
-    /// A consumer exists from its first read on, even if that finds nothing.
-    fn introduce(&self, call: &mut Call<'_>, key: &[u8]) -> Replied {
-        let (Some((group, name)), now_ms) = (self.reader, now_ms(call)) else {
-            return Ok(());
-        };
-        let group = require_group(call, key, group, IN_XREADGROUP)?.number;
-        if peek(call, key, |stream| {
-            books::consumer_number(stream, group, name)
-        })? == Some(None)
-        {
-            edit(call, key, KeyEvent::XGroupCreateConsumer, |edit| {
-                books::put_consumer(edit, (group, name), now_ms)
-            })?;
+/// Records that a consumer has asked for entries in vain. It exists from then on.
+pub(super) fn mark_seen(call: &mut Call<'_>, key: &[u8], group: &[u8], name: &[u8]) -> Replied {
+    let (group, now_ms) = (
+        require_group(call, key, group, IN_XREADGROUP)?.number,
+        now_ms(call),
+    );
+    let put =
+        |edit: Edit<'_, '_, '_>| books::put_consumer(edit, (group, name), now_ms, None).map(drop);
+    match peek(call, key, |stream| books::consumer(stream, group, name))?.flatten() {
+        None => edit(call, key, KeyEvent::XGroupCreateConsumer, put)?,
+        Some(consumer) if consumer.seen_ms.abs_diff(now_ms) < SEEN_MS => {}
+        // A full server lets its consumers wait all the same.
+        Some(_) => {
+            _ = edit(call, key, None, |edit| {
+                edit.count_as_annotation();
+                put(edit)
+            })
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn deliver_again(edit: Edit<'_, '_, '_>, group: u32, ids: &[Id], now_ms: u64) -> Replied {
@@ -302,14 +398,39 @@ fn deliver_again(edit: Edit<'_, '_, '_>, group: u32, ids: &[Id], now_ms: u64) ->
 }
 
 impl Part {
-    fn reply(&self, stream: &Stream<'_>, reply: &mut dyn ValueSink) {
-        match *self {
-            Self::New(behind, count) => stream.reply_entries(
+    /// With the time of a claim, each entry comes with its idle time and its earlier deliveries.
+    fn reply(&self, stream: &Stream<'_>, claimed_ms: Option<u64>, reply: &mut dyn ValueSink) {
+        match (self, claimed_ms) {
+            (Self::New(behind, count, claimed), Some(now_ms)) => {
+                let old = claimed.iter().filter_map(|one| {
+                    Some((
+                        stream.rank_of(one.id)?,
+                        now_ms.saturating_sub(one.delivered_ms),
+                        one.deliveries_count,
+                    ))
+                });
+                let all: Vec<_> = old
+                    .chain(
+                        stream
+                            .ranks_behind(*behind, *count)
+                            .map(|rank| (rank, 0, 0)),
+                    )
+                    .collect();
+                let templates = stream.templates();
+                reply.array(all.len());
+                for (rank, idle_ms, deliveries_count) in all {
+                    reply.array(4);
+                    Entry::decode(&stream.record_at(rank)).reply_content(&templates, reply);
+                    reply_number(idle_ms, reply);
+                    reply_number(deliveries_count, reply);
+                }
+            }
+            (&Self::New(behind, count, _), None) => stream.reply_entries(
                 stream.ranks_behind(behind, count),
                 Direction::Forward,
                 reply,
             ),
-            Self::Again(ref ids) => stream.reply_named(ids, reply),
+            (Self::Again(ids), _) => stream.reply_named(ids, reply),
         }
     }
 }
@@ -318,11 +439,7 @@ fn execute(call: &mut Call<'_>, is_group: bool) -> Replied {
     let read = Read::parse(call.args, is_group)?;
     match read.attempt(call) {
         Ok(Some(resolved)) => {
-            if !(call.keys).wait_for_entries(
-                read.keys,
-                read.reader.map(|(group, _)| group),
-                resolved,
-            ) {
+            if !read.wait(call, resolved) {
                 call.reply.null_array();
             }
             Ok(())

@@ -1,0 +1,77 @@
+"""What has changed or been added since Redis 7.0, beside redis-server 8."""
+
+import contextlib
+import time
+
+from checks import check
+from cluster import Cluster
+from data_types.agreement import agree
+from data_types.more_commands import MoreCommands
+from harness import require
+from redis_py import equal
+from resp import Connection, encode
+
+
+class NewerCommands(MoreCommands):
+    """No deadline passes during a run."""
+
+    types = "xxxnfb"
+    templates = {  # noqa: RUF012
+        "x": """XADD key later fields; XADD key later fields; XADD key later fields; XADD key references trimming later fields;
+            XTRIM key trimming references; XGROUP CREATE key team id|$ MKSTREAM; XRANGE key - +; XPENDING key team;
+            XREADGROUP GROUP team worker COUNT 1|3 [CLAIM 99999999] [NOACK] STREAMS key >; XACK key team ids;
+            XDELEX key [references] counted; XACKDEL key team [references] counted""",
+        "n": """INCREX key [BYINT amount] [LBOUND amount] [UBOUND amount] [SATURATE] [EXAT 9000000000|9000000001 [ENX]];
+            INCREX key PERSIST; EXPIRETIME key; SET key amount IFEQ|IFNE amount [GET]; GET key""",
+        "f": "INCREX key BYFLOAT 0.1|-2.5|3 [LBOUND -1.5|-INF] [UBOUND 0.3|7] [SATURATE]; GET key",
+        "b": "SET key text; SETBIT key large 1; GET key; BITOP DIFF|DIFF1|ANDOR|ONE|AND|XOR near near [near [near]]",
+    }
+    of_any_type = "DEL near"
+    odd = ()
+
+    def references(self):
+        return [self.random.choice(("KEEPREF", "DELREF", "ACKED"))]
+
+    def counted(self):
+        ids = self.ids()
+        return ["IDS", str(len(ids)), *ids]
+
+    def amount(self):
+        return [str(self.random.choice((*range(-9, 10), 2**40)))]
+
+
+def fields(reply):
+    return [one if isinstance(one, dict) else dict(zip(one[::2], one[1::2], strict=True)) for one in reply]
+
+
+@check(timeout=100, shards=(2,), dispatch=("borrow",), only="fulmar")
+def same_as_redis(context):
+    """Through three nodes, whose copies are equal afterwards."""
+    with (context.serve_newer_referee(max_memory="256MiB") as server, Connection(server.port, 30) as referee,
+          Cluster(context, 3) as cluster, contextlib.ExitStack() as stack):
+        links = [stack.enter_context(node.connect(30)) for node in cluster.nodes]
+        for key in agree(context, referee, links, 200_000 if context.long else 5_000, NewerCommands):
+            if referee.call("TYPE", key) == b"stream":
+                equal(*(fields(link.ok("XINFO", "GROUPS", key)) for link in (links[0], referee)), f"the groups of {key}")
+        cluster.verify()
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def consumers_that_ask_and_claim(context):
+    """Asking in vain ends a consumer's idle time and no transaction. A blocked CLAIM gets what another has left undone."""
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
+        link.ok("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+        link.ok("XADD", "s", 1, "f", "v")
+        read = ("XREADGROUP", "GROUP", "g", "first", "STREAMS", "s", ">")
+        link.ok(*read)
+        other.ok("WATCH", "s")
+        time.sleep(0.2)
+        link.ok(*read)
+        other.ok("MULTI")
+        equal(other.ok("EXEC"), [], "the transaction")
+        [first] = fields(link.ok("XINFO", "CONSUMERS", "s", "g"))
+        require(first[b"inactive"] - first[b"idle"] >= 199, f"{first}")
+        other.send(encode("XREADGROUP", "GROUP", "g", "second", "CLAIM", 600, "BLOCK", 0, "STREAMS", "s", ">"))
+        [[_, [[entry, _, idle, deliveries]]]] = other.reply()
+        require((entry, deliveries) == (b"1-0", 1) and idle >= 600, f"{entry}, {idle}, {deliveries}")
+        equal(link.ok("XPENDING", "s", "g")[3], [[b"second", b"1"]], "the owner")
