@@ -36,6 +36,8 @@ impl Shard {
             Ok(edit.remove_expired(now.for_fields(), count_max))
         });
         self.cache.leave_untouched(false);
-        removed.unwrap_or(0)
+        removed
+            .inspect(|&count| self.expired_fields += count as u64)
+            .unwrap_or(0)
     }
 }

@@ -47,6 +47,8 @@ pub struct Shard {
     /// The last `flush_all` of memcached.
     pub delayed_flush: DelayedFlush,
     pub(crate) memcached_counts: MemcachedCounts,
+    pub(crate) expired_fields: u64,
+    pub(crate) changes_count: u64,
     /// When the pause began.
     writes_paused_since: Time,
     index: ShardIndex,
@@ -108,6 +110,8 @@ impl Shard {
             reservations: Reservations::default(),
             delayed_flush: DelayedFlush::default(),
             memcached_counts: MemcachedCounts::default(),
+            expired_fields: 0,
+            changes_count: 0,
             writes_paused_since: Time(0),
             index,
             value_bytes_max,
@@ -219,16 +223,25 @@ impl Shard {
                 .map(|number| self.count_keys(Database(number), now))
                 .collect(),
             watched_keys: self.consumers.watches.keys_count() as u64,
+            blocking_keys: self.consumers.waiters.keys_count() as u64,
+            expired_fields: self.expired_fields,
+            changes_count: self.changes_count,
             replication: self.replication_stats(now),
             hot_keys: self.hot_keys.hot().collect(),
             memcached: self.memcached_counts,
         }
     }
 
+    /// The writes to its keys since the start.
+    pub fn changes_count(&self) -> u64 {
+        self.changes_count
+    }
+
     /// Resets the counts of events, but not those of items.
     pub fn reset_stats(&mut self) {
         self.cache.reset_stats();
         self.survey.reset(false);
+        self.expired_fields = 0;
         self.memcached_counts = MemcachedCounts::default();
     }
 

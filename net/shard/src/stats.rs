@@ -24,6 +24,12 @@ pub struct ShardStats {
     pub databases: Vec<KeyCounts>,
     /// Keys watched right now.
     pub watched_keys: u64,
+    /// Keys on which clients are blocked.
+    pub blocking_keys: u64,
+    /// Fields of hashes that have expired.
+    pub expired_fields: u64,
+    /// Writes to keys since the start. This is never reset.
+    pub changes_count: u64,
     /// Its replication's statistics.
     pub replication: ReplicationStats,
     /// Its hot keys, in no order.
@@ -49,6 +55,9 @@ impl ShardStats {
             sum.with_deadline += more.with_deadline;
         }
         self.watched_keys += other.watched_keys;
+        self.blocking_keys += other.blocking_keys;
+        self.expired_fields += other.expired_fields;
+        self.changes_count += other.changes_count;
         self.memcached.add_all(&other.memcached);
         self.replication.add(&other.replication);
         self.hot_keys.extend_from_slice(&other.hot_keys);

@@ -183,6 +183,17 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
+    pub(crate) fn keys_count(&self) -> usize {
+        let is_awaited = |queue: &&Queue| {
+            queue
+                .places
+                .values()
+                .rev()
+                .any(|one| one.waiter.strong_count() > 0)
+        };
+        self.queues.iter().filter(is_awaited).count()
+    }
+
     /// Whether a waiter may take elements of this type from a key now. If it has waited, a value of another type is not
     /// its business; otherwise that is an error, which it must get.
     pub(crate) fn is_turn(

@@ -1,13 +1,14 @@
 """What has changed or been added since Redis 7.0, beside redis-server 8."""
 
 import contextlib
+import tempfile
 import time
 
 from checks import check
 from cluster import Cluster
 from data_types.agreement import agree
 from data_types.more_commands import MoreCommands
-from harness import require
+from harness import require, wait_until
 from redis_py import equal
 from resp import Connection, encode
 
@@ -75,3 +76,24 @@ def consumers_that_ask_and_claim(context):
         [[_, [[entry, _, idle, deliveries]]]] = other.reply()
         require((entry, deliveries) == (b"1-0", 1) and idle >= 600, f"{entry}, {idle}, {deliveries}")
         equal(link.ok("XPENDING", "s", "g")[3], [[b"second", b"1"]], "the owner")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def settings_and_figures(context):
+    """What deployment scripts send, and what dashboards read."""
+    with (tempfile.TemporaryDirectory() as folder, context.serve(snapshot_dir=folder) as server, Connection(server.port) as link,
+          Connection(server.port) as other):
+        def shows(*lines):
+            wait_until(lambda: set(lines) <= set(link.ok("INFO").decode().split()), 5, f"INFO has {lines}")
+
+        link.ok("CONFIG", "SET", "hash-max-ziplist-value", "1kb", "lazyfree-lazy-expire", "YES")
+        require("'yes' or 'no'" in str(link.call("CONFIG", "SET", "hash-max-listpack-value", 5, "activerehashing", 1)), "a wrong value")
+        equal(link.ok("CONFIG", "GET", "hash-max-listpack-v*", "lazy*expire")[1::2], [b"1024", b"yes"], "the values")
+        equal(link.ok("EVAL", "return redis.call('WAIT', 1, 0)", 0), 0, "WAIT in a script")
+        link.ok("HSETEX", "h", "PX", 20, "FIELDS", 2, "a", 1, "b", 2)
+        other.send(encode("BLPOP", "x", "y", "z", 0))
+        shows("expired_subkeys:2", "total_blocking_keys:3", "number_of_cached_scripts:1")
+        link.ok("SAVE")
+        link.ok("MSET", "a", 1, "b", 2)
+        link.ok("DEL", "none")
+        shows("rdb_changes_since_last_save:2")

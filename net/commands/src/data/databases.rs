@@ -5,6 +5,7 @@ use fulmar_protocol::command::{glob, number};
 use fulmar_shard::Value;
 
 use crate::arguments::{database, integer, is};
+use crate::table::CommandId;
 use crate::table::declare::*;
 
 /// SCAN's COUNT by default.
@@ -94,6 +95,20 @@ fn keys(call: &mut Call<'_>) -> Replied {
 /// The cursor of a SCAN with these arguments; `None` if it is invalid.
 pub fn scan_cursor(args: &[&[u8]]) -> Option<u64> {
     number::parse_cursor(args.get(1)?)
+}
+
+/// The pattern of KEYS or SCAN; `None` for another command, or an invalid one.
+pub fn listed_pattern<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    match spec.id {
+        CommandId::KEYS => Some(args[1]),
+        CommandId::SCAN => Some(
+            ScanOptions::parse(&args[2..], false)
+                .ok()?
+                .pattern
+                .unwrap_or(b"*"),
+        ),
+        _ => None,
+    }
 }
 
 /// The options of SCAN and its kin.

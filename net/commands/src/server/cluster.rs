@@ -174,7 +174,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     server(("asking", 1), Group::Cluster, Flags::FAST, |_| Ok(Command::Asking))
         .only_categories(&[Category::Connection])
         .docs("3.0.0", "O(1)", "Sent by cluster clients after an -ASK redirect"),
-    server(("wait", 3), Group::Generic, Flags::NO_SCRIPT, wait)
+    server(("wait", 3), Group::Generic, SLOW, wait)
         .syntax("count timeout-ms")
         .only_categories(&[Category::Connection])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])

@@ -27,6 +27,7 @@ impl CommandId {
     pub const CONFIG_SET: Self = Self::named("config|set");
     pub const DEBUG: Self = Self::named("debug");
     pub const DEL: Self = Self::named("del");
+    pub const SCAN: Self = Self::named("scan");
     pub const SAVE: Self = Self::named("save");
     pub const DISCARD: Self = Self::named("discard");
     pub const ECHO: Self = Self::named("echo");

@@ -6,12 +6,13 @@ use fulmar_protocol::command::{glob, number};
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::KeyEventClasses;
 
-use super::NodeHandle;
+use super::{NodeHandle, unneeded};
 use crate::config::buffer_limit;
 use crate::config::buffer_limit::{BufferLimit, memory_bytes};
 use crate::config::change::{ConfigChange, TlsFile};
 use crate::config::log_level::LogLevel;
 use crate::config::snapshots::SNAPSHOT_FILE;
+use crate::locks::lock;
 use crate::report::facts::NodeConfig;
 use crate::report::info::maxmemory_policy;
 
@@ -74,6 +75,8 @@ enum Parameter {
     TrackingTableMaxKeys,
     Unixsocket,
     Unixsocketperm,
+    /// By its index in [`unneeded::PARAMETERS`].
+    Unneeded(usize),
 }
 
 /// All parameters, sorted by name.
@@ -143,8 +146,8 @@ const POLICIES: [(&str, Eviction); 9] = [
 ];
 const NOT_A_POLICY: &str = "argument(s) must be one of the following: volatile-lru, volatile-lfu, \
      volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-s3-fifo";
-const NOT_MEMORY: &str = "argument must be a memory value";
-const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
+pub(super) const NOT_MEMORY: &str = "argument must be a memory value";
+pub(super) const NOT_AN_INTEGER: &str = "argument couldn't be parsed into an integer";
 /// Each entry can take some kilobytes.
 const SLOWLOG_LEN_MAX: u32 = 10_000;
 
@@ -164,17 +167,30 @@ const fn range_error(parameter: Parameter) -> &'static str {
 }
 
 impl Parameter {
+    fn all() -> impl Iterator<Item = (&'static str, Self)> {
+        let unneeded = unneeded::PARAMETERS.iter().enumerate();
+        PARAMETERS
+            .into_iter()
+            .chain(unneeded.map(|(index, &(name, _))| (name, Self::Unneeded(index))))
+    }
+
     fn find(name: &[u8]) -> Option<Self> {
-        let found = PARAMETERS
-            .iter()
-            .find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()));
-        found.map(|&(_, parameter)| parameter)
+        Some(
+            Self::all()
+                .find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()))?
+                .1,
+        )
     }
 
     fn value(self, config: &NodeConfig) -> String {
         match self {
             Self::ClusterEnabled if config.is_clustered => "yes".into(),
             Self::Appendonly | Self::ClusterEnabled => "no".into(),
+            Self::Unneeded(index) => config
+                .unneeded
+                .get(&unneeded::kept_name(index))
+                .map_or(unneeded::PARAMETERS[index].1, String::as_str)
+                .into(),
             Self::Aclfile => config.acl_file.clone(),
             Self::Bind => config.bind.clone(),
             // Ordinary clients have a hard limit only.
@@ -245,9 +261,7 @@ pub(super) fn get(patterns: &[&[u8]], node: &NodeHandle<'_, '_>, reply: &mut dyn
             continue;
         }
         let pattern = pattern.to_ascii_lowercase();
-        let named = PARAMETERS
-            .iter()
-            .map(|&(name, parameter)| (name.as_bytes(), parameter));
+        let named = Parameter::all().map(|(name, parameter)| (name.as_bytes(), parameter));
         wanted.extend(named.filter(|(name, _)| glob::is_match(&pattern, name)));
     }
     wanted.sort_unstable_by_key(|&(name, _)| name);
@@ -264,7 +278,7 @@ pub(super) fn get(patterns: &[&[u8]], node: &NodeHandle<'_, '_>, reply: &mut dyn
 pub(super) fn set(pairs: &[&[u8]], node: &mut NodeHandle<'_, '_>) -> Result<(), CommandError> {
     let config = node.config();
     let mut seen = Vec::new();
-    let mut changes = Vec::new();
+    let (mut changes, mut kept) = (Vec::new(), Vec::new());
     for pair in pairs.chunks_exact(2) {
         let (name, value) = (pair[0], pair[1]);
         let parameter = Parameter::find(name).ok_or_else(|| CommandError::config_unknown(name))?;
@@ -272,14 +286,28 @@ pub(super) fn set(pairs: &[&[u8]], node: &mut NodeHandle<'_, '_>) -> Result<(), 
             return Err(CommandError::config_set(name, "duplicate parameter"));
         }
         seen.push(parameter);
+        if let Parameter::Unneeded(index) = parameter {
+            let value = unneeded::parse(index, value)
+                .map_err(|reason| CommandError::config_set(name, reason))?;
+            kept.push((unneeded::kept_name(index), value));
+            continue;
+        }
         let change = change(parameter, value, &config);
         if let Some(change) = change.map_err(|reason| CommandError::config_set(name, reason))? {
             changes.push((name, change));
         }
     }
-    if changes.is_empty() {
-        return Ok(());
+    if !changes.is_empty() {
+        apply(&changes, node)?;
     }
+    lock(&node.dispatcher.process().tuning.unneeded).extend(kept);
+    Ok(())
+}
+
+fn apply(
+    changes: &[(&[u8], ConfigChange)],
+    node: &mut NodeHandle<'_, '_>,
+) -> Result<(), CommandError> {
     let wanted: Vec<ConfigChange> = changes.iter().map(|(_, change)| change.clone()).collect();
     node.change_config(&wanted).map_err(|refused| {
         let (position, reason) = match refused {

@@ -17,6 +17,7 @@ mod sentinel;
 mod slow_log;
 mod tracking;
 pub(crate) mod tuning;
+mod unneeded;
 
 use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{CommandId, reply_command, reply_help};

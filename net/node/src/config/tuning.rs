@@ -2,6 +2,7 @@
 //!
 //! Cores apply those of their shards at their next tick, within a tenth of a second.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -17,6 +18,8 @@ use crate::locks::lock;
 pub(crate) struct Tuning {
     hot_key_rps: AtomicU32,
     hot_copy_ms: AtomicU16,
+    /// What CONFIG SET was given for parameters that change nothing.
+    pub(crate) unneeded: Mutex<BTreeMap<String, String>>,
     pub(crate) memory_limit: MemoryLimit,
     /// Whether clients of other machines are refused while the default user has no password.
     pub(crate) is_protected: AtomicBool,
@@ -31,6 +34,7 @@ impl Tuning {
         Self {
             hot_key_rps: AtomicU32::new(config.hot_key_rps),
             hot_copy_ms: AtomicU16::new(config.hot_copy_ms.min(HOT_COPY_MS_MAX)),
+            unneeded: Mutex::default(),
             memory_limit: MemoryLimit::new(config, machine),
             is_protected: AtomicBool::new(config.is_protected),
             eviction: AtomicUsize::new(place_of(config.eviction)),

@@ -40,6 +40,8 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) scan_part: ScanPart,
     /// Commands on all keys mean those of this endpoint.
     pub(crate) endpoint: Endpoint,
+    /// The client takes a cluster for one server.
+    pub(crate) is_plain: bool,
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
     pub(crate) suspended: Option<Box<Suspended>>,

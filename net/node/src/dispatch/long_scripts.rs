@@ -35,6 +35,7 @@ pub(crate) struct LongScript<'n> {
     pub(crate) client: Option<ClientState>,
     /// Its commands on all keys mean those of this endpoint.
     pub(crate) endpoint: Endpoint,
+    pub(crate) is_plain: bool,
     pub(crate) origin: ScriptOrigin,
     /// The part of the reply in RESP that is there so far.
     pub(crate) reply: Replies,

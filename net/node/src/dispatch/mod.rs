@@ -568,6 +568,7 @@ impl<'n> Dispatcher<'n> {
             allows_stale: false,
             scan_part: ScanPart::ALL,
             endpoint: Endpoint::Primary,
+            is_plain: false,
             may_suspend: false,
             long_since_us: None,
             suspended: None,

@@ -10,6 +10,7 @@ use fulmar_shard::{Now, ShardStats};
 use super::facts::{ClusterCounts, NodeConfig, NodeFacts, NodeStats, TlsView};
 use super::info::{Report, used_bytes};
 use crate::cluster::map::view::ClusterView;
+use crate::locks::lock;
 use crate::process::Process;
 use crate::stats::commands::{Counters as CommandCounts, Durations};
 use crate::stats::history::Totals;
@@ -52,6 +53,7 @@ pub(crate) fn node_config(process: &Process) -> NodeConfig {
     let unix = process.config.unix_socket.as_ref();
     let snapshots = process.config.snapshots.as_ref();
     NodeConfig {
+        unneeded: lock(&process.tuning.unneeded).clone(),
         sentinel_port: process.config.sentinel_port,
         sentinel_names: process.config.sentinel_names.clone(),
         snapshot_directory: path_text(snapshots.map(|one| &*one.directory)),
@@ -128,6 +130,7 @@ pub(crate) fn node_stats(process: &Process) -> NodeStats {
         durations: durations
             .filter(|(_, durations)| durations.count() > 0)
             .collect(),
+        scripts_count: process.scripts.count(),
         errors: process.errors.all(),
         blocked_clients: process.clients.blocked_count(),
         commands,

@@ -1,5 +1,7 @@
 //! The facts, settings and statistics that reports are made of.
 
+use std::collections::BTreeMap;
+
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Eviction;
 use fulmar_shard::{Databases, KeyEventClasses, ShardStats};
@@ -43,6 +45,8 @@ pub(crate) struct NodeFacts {
 /// The configuration that CONFIG shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeConfig {
+    /// See `admin/unneeded.rs`.
+    pub(crate) unneeded: BTreeMap<String, String>,
     /// The addresses of the listening sockets, separated by spaces.
     pub bind: String,
     /// The port for RESP.
@@ -110,6 +114,8 @@ pub(crate) struct NodeConfig {
 /// Statistics of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStats {
+    /// The scripts that it knows by their digests.
+    pub scripts_count: usize,
     /// Commands executed.
     pub commands: crate::stats::commands::Counters,
     /// The times of those that were measured.

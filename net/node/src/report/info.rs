@@ -35,7 +35,9 @@ const SECTIONS: [Section; 14] = [
     ("Clients", true, write_clients),
     ("Memory", true, write_memory),
     ("Persistence", true, |all, out| {
-        all.stats.persistence.write(out)
+        all.stats
+            .persistence
+            .write(all.stats.shards.changes_count, out)
     }),
     ("Stats", true, write_stats),
     ("Replication", true, write_replication),
@@ -118,6 +120,11 @@ fn write_clients(report: &Report, out: &mut String) -> fmt::Result {
     field(out, "maxclients", report.config.clients_max)?;
     field(out, "tracking_clients", report.stats.tracking.clients)?;
     field(out, "blocked_clients", report.stats.blocked_clients)?;
+    field(
+        out,
+        "total_blocking_keys",
+        report.stats.shards.blocking_keys,
+    )?;
     field(out, "watched_keys", report.stats.shards.watched_keys)
 }
 
@@ -137,6 +144,7 @@ fn write_memory(report: &Report, out: &mut String) -> fmt::Result {
     )?;
     field(out, "used_memory_index", engine.index_bytes)?;
     field(out, "used_memory_connections", engine.reserved_bytes)?;
+    field(out, "number_of_cached_scripts", report.stats.scripts_count)?;
     field(out, "maxmemory", limit)?;
     field(out, "maxmemory_human", Human(limit))?;
     field(
@@ -164,6 +172,7 @@ fn write_stats(report: &Report, out: &mut String) -> fmt::Result {
     field(out, "total_net_input_bytes", stats.received_bytes)?;
     field(out, "total_net_output_bytes", stats.sent_bytes)?;
     field(out, "rejected_connections", stats.connections_refused)?;
+    field(out, "expired_subkeys", stats.shards.expired_fields)?;
     field(out, "expired_keys", engine.expired)?;
     field(out, "evicted_keys", engine.evicted)?;
     field(out, "keyspace_hits", engine.hits)?;
@@ -318,7 +327,7 @@ pub(crate) const fn maxmemory_policy(eviction: Eviction) -> &'static str {
 
 impl Persistence {
     /// The section of INFO.
-    pub(super) fn write(&self, out: &mut String) -> fmt::Result {
+    pub(super) fn write(&self, changes_count: u64, out: &mut String) -> fmt::Result {
         field(out, "loading", u8::from(self.loading.is_some()))?;
         if let Some((bytes, all)) = self.loading {
             field(out, "loading_total_bytes", all)?;
@@ -326,6 +335,11 @@ impl Persistence {
             let percent = 100.0 * bytes as f64 / all as f64;
             field(out, "loading_loaded_perc", format_args!("{percent:.2}"))?;
         }
+        field(
+            out,
+            "rdb_changes_since_last_save",
+            changes_count.saturating_sub(self.saved_changes_count),
+        )?;
         field(out, "rdb_bgsave_in_progress", u8::from(self.is_saving))?;
         field(out, "rdb_last_save_time", self.saved_unix_seconds())?;
         let status = if self.failure.is_some() { "err" } else { "ok" };

@@ -328,6 +328,7 @@ impl Client {
         (shards.endpoint, shards.may_take_steps) = (self.endpoint(), may_take_steps);
         shards.waiter.clone_from(&self.waiter);
         shards.permit = permit;
+        shards.is_plain = !mode.is_cluster_aware;
         if call.spec.merge() == Some(Merge::Cursor)
             && !mode.is_cluster_aware
             && let Some(view) = dispatcher.view()

@@ -59,6 +59,7 @@ impl Client {
         shards.allows_stale = self.queue_mode().reads_replicas;
         shards.may_suspend = self.transaction.can_be_suspended();
         shards.endpoint = self.endpoint();
+        shards.is_plain = !self.mode().is_cluster_aware;
         let rights = match (self.origin.is_resp(), context.aside) {
             (true, None) => Rights::Unchecked,
             (true, Some(_)) => Rights::CheckedOnData,

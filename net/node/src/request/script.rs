@@ -34,6 +34,7 @@ impl<'n> Context<'_, 'n> {
             tokens: self.tokens.split_off(shards.iter()),
             client: client.limited().cloned(),
             endpoint: client.endpoint(),
+            is_plain: !client.mode().is_cluster_aware,
             origin: ScriptOrigin {
                 id,
                 args: Pending::of(args),
@@ -79,7 +80,7 @@ fn run_slice<'n>(
     let may_rest = long.tokens.held().next().is_none();
     let due = may_rest.then(|| host.cpu_time() + Duration::from_micros(slice_us));
     let mut shards = dispatcher.shards(&mut long.tokens, long.client.as_ref());
-    shards.endpoint = long.endpoint;
+    (shards.endpoint, shards.is_plain) = (long.endpoint, long.is_plain);
     let form = long.origin.destination.form;
     let resumed = with_sink(form.unframed(), &mut long.reply, |sink| {
         long.script.resume(slice_us, &mut shards, sink)

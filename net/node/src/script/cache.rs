@@ -70,6 +70,10 @@ impl Scripts {
         }
     }
 
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.known).texts.len()
+    }
+
     /// The text of a cached script.
     pub(crate) fn text(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
         let digest = Digest::parse(digest)?;

@@ -36,6 +36,8 @@ pub(crate) struct Attempt {
     pub(crate) is_closed: AtomicBool,
     pub(crate) ending: Mutex<Option<Ending>>,
     pub(crate) memory: Mutex<Charge>,
+    /// The shards' count of changes at its end.
+    pub(crate) changes_count: AtomicU64,
     pub(crate) watchdog: Mutex<Watchdog>,
 }
 

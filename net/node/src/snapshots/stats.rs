@@ -13,6 +13,8 @@ pub struct Persistence {
     pub is_saving: bool,
     /// The time of the newest one; without any, that of the start.
     pub saved_unix_ms: u64,
+    /// The shards' count of changes when the newest one was made.
+    pub saved_changes_count: u64,
     /// The size of the newest one.
     pub saved_bytes: u64,
     /// How long it took to write the last one.

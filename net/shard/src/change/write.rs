@@ -39,6 +39,8 @@ impl Shard {
         if is_new {
             self.emit(move || Change::Event(key, KeyEvent::New), now);
         }
+        self.changes_count +=
+            u64::from(!matches!(effect, Effect::Missing) && cause != Cause::Annotation);
         self.hot_keys.note(Use::Write, key);
         self.survey.note(Touch::Write, key, &self.cache, now.time);
         self.emit(move || Change::Key(key, cause, effect), now);
@@ -283,6 +285,8 @@ impl Shard {
         // A cluster has only one database.
         let database = database.filter(|_| self.replica.is_none());
         self.undo_log.give_up();
+        self.changes_count +=
+            database.map_or_else(|| self.cache.len(), |one| self.cache.database_len(one)) as u64;
         match database {
             Some(database) => self.cache.flush_database(database),
             None => self.cache.flush(),

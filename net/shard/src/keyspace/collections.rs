@@ -75,6 +75,7 @@ impl Entry<'_, '_> {
             true => names.filter(is_expired).collect(),
             false => return Ok(()),
         };
+        self.shard.expired_fields += expired.len() as u64;
         self.edit_collection(CollectionType::Hash, KeyEvent::HExpired, |edit| {
             expired.iter().for_each(|name| _ = edit.remove(name));
             Ok(())

@@ -122,6 +122,7 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
             .collect(),
         is_closed: AtomicBool::new(false),
         ending: Mutex::new(None),
+        changes_count: 0.into(),
         memory: Mutex::new(Charge::new(Account::Snapshots, &process.budget)),
         watchdog: Mutex::new(Watchdog::new(dispatcher.now().time)),
     };
@@ -131,6 +132,9 @@ fn begin(state: &mut State, dispatcher: &Dispatcher<'_>) -> Result<(), String> {
 }
 
 fn end(state: &mut State, result: Result<Occasion, String>, dispatcher: &Dispatcher<'_>) {
+    if let (Ok(_), Some(attempt)) = (&result, &state.attempt) {
+        state.stats.saved_changes_count = attempt.changes_count.load(Relaxed);
+    }
     let id = state.attempt.take().map(|attempt| attempt.id);
     state.ended_at = dispatcher.now().time;
     state.ended_count += 1;
@@ -230,6 +234,8 @@ impl Attempt {
             return;
         }
         let finish = |index| {
+            self.changes_count
+                .fetch_add(tokens.shard(index).changes_count(), Relaxed);
             let (block, stream) = tokens.shard(index).finish_saving(now);
             self.append(block);
             stream

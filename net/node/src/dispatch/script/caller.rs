@@ -1,12 +1,12 @@
 //! Executes the commands that a script calls.
 
-use fulmar_cluster::ShardIndex;
+use fulmar_cluster::{Range, ShardIndex};
 use fulmar_commands::acl::Denied;
-use fulmar_commands::execute;
 use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{
     CommandId, CommandSpec, Flags, Handler, Scope, lookup, reply_command, reply_help,
 };
+use fulmar_commands::{execute, listed_pattern};
 use fulmar_engine::Key;
 use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
@@ -16,6 +16,7 @@ use fulmar_shard::{Bug, Now, ShardMask, ShardSet, Single, ValueSink};
 
 use super::memory::ScriptMemory;
 use crate::client::state::refusal;
+use crate::cluster::view::Owner;
 use crate::dispatch::held_shards::{HeldShards, serves};
 use crate::host::Clocks;
 use crate::report::collect::report;
@@ -30,11 +31,13 @@ pub(crate) const SLICE_US_MIN: u64 = 10;
 /// The first time slice of a script, and the longest.
 pub(crate) const SLICE_US_MAX: u64 = 1_000;
 
+const FOREIGN_KEYS: &str = "A script sees only its own node, and other nodes may have keys that match. Begin the pattern with \
+                            the hash tag of the script's keys, or use SCAN or DELMATCH outside of a script";
+
 /// The script, and the shards that are held for it.
 pub(super) struct Caller<'a, 't, 'n> {
     pub(super) shards: &'a mut HeldShards<'t, 'n>,
-    /// The keys that the script declares.
-    pub(super) keys: &'a [&'a [u8]],
+
     pub(super) now: Now,
     pub(super) memory: &'a mut ScriptMemory,
     pub(super) switch: &'a KillSwitch,
@@ -204,12 +207,9 @@ impl Caller<'_, '_, '_> {
             if !self.execute(spec, args, only, reply) {
                 return refuse("ERR Script attempted to access a non local key in a cluster node");
             }
-            // As in Redis, this depends not on the keys that were read, but on those that the script
-            // declares.
-            if spec.flags.contains(Flags::READONLY) {
-                let tracking = &self.shards.publisher.process.tracking;
-                tracking.track_keys(self.shards.publisher.core, self.keys.iter().copied());
-            }
+            process
+                .tracking
+                .track_read(self.shards.publisher.core, spec, args);
             return Ok(());
         };
         match parse(args)? {
@@ -306,10 +306,37 @@ impl Caller<'_, '_, '_> {
         Err(Stop::Wait)
     }
 
+    /// Whether KEYS or SCAN would miss keys of other nodes.
+    fn may_list_foreign_keys(&self, spec: &CommandSpec, args: &[&[u8]]) -> bool {
+        let cluster = self.shards.publisher.process.cluster.as_ref();
+        let (Some(pattern), Some(view)) = (
+            listed_pattern(spec, args),
+            cluster.and_then(|one| one.views.current()),
+        ) else {
+            return false;
+        };
+        let prefix = pattern
+            .split(|byte| b"*?[\\".contains(byte))
+            .next()
+            .unwrap_or_default();
+        let behind_brace = prefix
+            .splitn(2, |&byte| byte == b'{')
+            .nth(1)
+            .unwrap_or_default();
+        let has_tag = behind_brace.iter().position(|&byte| byte == b'}') > Some(0);
+        match has_tag || prefix == pattern {
+            true => view.owner(Range::of(prefix)) != Owner::Own,
+            false => *view.key_holders != [view.own()],
+        }
+    }
+
     /// The same for all shards that a command needs.
     fn require_all(&mut self, spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Stop> {
         if spec.scope != Scope::AllShards && !spec.has_other_keys(args) {
             return (spec.keys_in(args)).try_for_each(|key| self.require(self.shards.place(key).0));
+        }
+        if self.shards.is_plain && self.may_list_foreign_keys(spec, args) {
+            return Err(CommandError::Other(FOREIGN_KEYS).into());
         }
         for shard in ShardMask::first(self.shards.count()).iter() {
             self.require(shard)?;
@@ -334,6 +361,8 @@ fn answer(
         }
         | ConnectionCommand::Echo { message } => reply.bulk(message),
         ConnectionCommand::Command(ref command) => reply_command(command, reply),
+        // A script can't wait, and no replica has its writes yet.
+        ConnectionCommand::Wait { .. } => reply.integer(0),
         ConnectionCommand::Help(name) => reply_help(name, reply),
         ConnectionCommand::Time => {
             // Unlike the time for deadlines, this continues while a script runs.

@@ -58,7 +58,6 @@ impl CoreScripts<'_> {
         let mut caller = Caller {
             memory: &mut memory,
             shards,
-            keys: eval.keys,
             now,
             switch: &switch,
             slice: TimeSlice::new(slice_us),
@@ -74,14 +73,14 @@ impl CoreScripts<'_> {
         let since_us = caller.slice.since_us.unwrap_or_default();
         let publisher = &shards.publisher;
         let tracking = publisher.process.tracking.executors.client(publisher.core);
-        let keys = eval.keys.iter().filter(|_| tracking.is_some());
+
         Started::Suspended(Box::new(Suspended {
             interpreter,
             memory,
             digest,
             run_us: slice_us,
             tracking,
-            tracked_keys: keys.map(|&key| key.into()).collect(),
+
             since_us,
             switch: self.shared.watchdog.register(
                 switch,

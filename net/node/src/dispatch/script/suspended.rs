@@ -36,9 +36,8 @@ pub(crate) struct Suspended {
     pub(super) database: Database,
     pub(super) allows_stale: bool,
     pub(super) permit: Option<Permit>,
-    /// Its client and its declared keys, if that client uses tracking.
+    /// Its client, if that uses tracking.
     pub(crate) tracking: Option<TrackingClient>,
-    pub(super) tracked_keys: Vec<Box<[u8]>>,
 }
 
 impl Suspended {
@@ -78,11 +77,11 @@ impl Suspended {
         }
         (shards.database, shards.allows_stale) = (self.database, self.allows_stale);
         shards.permit = self.permit.take();
-        let keys: Vec<&[u8]> = self.tracked_keys.iter().map(|key| &**key).collect();
+
         let mut caller = Caller {
             memory: &mut self.memory,
             shards,
-            keys: &keys,
+
             now: self.now,
             switch: &self.switch,
             slice: TimeSlice::new(slice_us),
