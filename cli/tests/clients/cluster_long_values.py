@@ -180,7 +180,7 @@ def a_write_costs_what_it_changed(context):
             writes.require_confirmed()
         writes.require_intact()
         levels = [node.status().get("format_level") for node in cluster.nodes]
-        require(levels == [2, 2, 2], f"a new cluster has the format levels {levels}")
+        require(levels == [3, 3, 3], f"a new cluster has the format levels {levels}")
 
 
 @check(timeout=90, shards=(2,), dispatch=("borrow",), only="fulmar", measures=True)
@@ -350,7 +350,7 @@ def format_level(context):
             del holder.flags["format_level"]
             holder.start()
             cluster.wait_ready()
-            wait_until(lambda: levels() == [2, 2, 2], 15, "the format level rises", 0.1)
+            wait_until(lambda: levels() == [3, 3, 3], 15, "the format level rises", 0.1)
             writes.wait_for(150)
             writes.require_confirmed()
         cluster.wait_still(holder)

@@ -77,6 +77,27 @@ impl Cache {
         )
     }
 
+    /// The same for one range of the first database.
+    pub fn scan_range(
+        &self,
+        range: u16,
+        cursor: u64,
+        count: usize,
+        now: Time,
+        visit: &mut dyn FnMut(Item<'_>),
+    ) -> u64 {
+        let (range, items) = (usize::from(range), Self::indexed(&self.config));
+        let part = (Database::FIRST, range..range + 1);
+        self.index.scan(
+            &self.slab,
+            part,
+            cursor,
+            count,
+            &items,
+            &mut self.visit_live(now, visit),
+        )
+    }
+
     /// The same for a key's range, with hidden items and those that have expired.
     pub fn scan_range_any(
         &self,

@@ -55,7 +55,8 @@ pub use fulmar_engine::{
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses};
 pub use keyspace::{
-    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, SCAN_COUNT_MAX, ScanPart, Value,
+    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, RangeCursor, SCAN_COUNT_MAX, ScanPart,
+    Value,
 };
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use memory::{

@@ -314,9 +314,12 @@ impl<'a> Tree<'a> {
     ) -> Option<u64> {
         let (mut last_key, mut next_key) = (None, None);
         let root = self.index.some().unwrap_or(self.root);
-        self.walk(self.place_for(root, cursor), |entry| {
-            if last_key.is_some_and(|last| last != entry.key(self.hasher)) {
-                next_key = Some(entry.key(self.hasher));
+        // A cursor has 32 bits of a hash, as the keys of an index do.
+        let shift = if self.index.is_none() { 20 } else { 0 };
+        let key_of = |entry: Entry<'_>| entry.key(self.hasher) >> shift;
+        self.walk(self.place_for(root, cursor << shift), |entry| {
+            if last_key.is_some_and(|last| last != key_of(entry)) {
+                next_key = Some(key_of(entry));
                 return false;
             }
             let wants_more = match entry.format {
@@ -324,7 +327,7 @@ impl<'a> Tree<'a> {
                 _ => visit(entry.element(self.slab)),
             };
             if !wants_more {
-                last_key = Some(entry.key(self.hasher));
+                last_key = Some(key_of(entry));
             }
             true
         });

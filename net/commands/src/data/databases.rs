@@ -2,7 +2,7 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::{glob, number};
-use fulmar_shard::Value;
+use fulmar_shard::{KeyList, Value, ValueSink};
 
 use crate::arguments::{database, integer, is};
 use crate::table::CommandId;
@@ -112,15 +112,20 @@ pub fn listed_pattern<'a>(spec: &CommandSpec, args: &[&'a [u8]]) -> Option<&'a [
 }
 
 /// The options of SCAN and its kin.
-pub(super) struct ScanOptions<'a> {
+pub struct ScanOptions<'a> {
     pattern: Option<&'a [u8]>,
-    pub(super) count: usize,
+    /// About how many keys or elements a call looks at.
+    pub count: usize,
     pub(super) type_name: Option<&'a [u8]>,
     pub(super) omits_values: bool,
 }
 
 impl<'a> ScanOptions<'a> {
-    pub(super) fn parse(mut options: &[&'a [u8]], is_hash: bool) -> Parsed<Self> {
+    /// Reads the words behind the cursor.
+    ///
+    /// # Errors
+    /// They are not valid.
+    pub fn parse(mut options: &[&'a [u8]], is_hash: bool) -> Parsed<Self> {
         let (mut pattern, mut count, mut type_name, mut omits_values) =
             (None, SCAN_COUNT, None, false);
         while let Some(name) = options.split_off_first() {
@@ -154,6 +159,20 @@ impl<'a> ScanOptions<'a> {
         })
     }
 
+    /// Whether SCAN lists a key.
+    pub fn wants(&self, key: &[u8], value: Value<'_>) -> bool {
+        let has_type = |name: &[u8]| name.eq_ignore_ascii_case(value.type_name().as_bytes());
+        self.type_name.is_none_or(has_type) && self.matches(key)
+    }
+
+    /// Writes the reply of SCAN.
+    pub fn reply(next: u64, keys: &KeyList, reply: &mut dyn ValueSink) {
+        reply.array(2);
+        reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+        reply.array(keys.count());
+        keys.iter().for_each(|key| reply.bulk(key));
+    }
+
     pub(super) fn matches(&self, name: &[u8]) -> bool {
         (self.pattern).is_none_or(|pattern| glob::is_match(pattern, name))
     }
@@ -162,15 +181,10 @@ impl<'a> ScanOptions<'a> {
 fn scan(call: &mut Call<'_>) -> Replied {
     let cursor = scan_cursor(call.args).ok_or(CommandError::InvalidCursor)?;
     let options = ScanOptions::parse(&call.args[2..], false)?;
-    let is_wanted = |key: &[u8], value: Value<'_>| {
-        let has_type = |name: &[u8]| name.eq_ignore_ascii_case(value.type_name().as_bytes());
-        options.type_name.is_none_or(has_type) && options.matches(key)
-    };
-    let (next, found) = call.keys.scan(cursor, options.count, &is_wanted);
-    call.reply.array(2);
-    call.reply.bulk(itoa::Buffer::new().format(next).as_bytes());
-    call.reply.array(found.count());
-    found.iter().for_each(|key| call.reply.bulk(key));
+    let (next, found) = call.keys.scan(cursor, options.count, &|key, value| {
+        options.wants(key, value)
+    });
+    ScanOptions::reply(next, &found, call.reply);
     Ok(())
 }
 

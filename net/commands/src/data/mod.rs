@@ -23,7 +23,7 @@ pub(crate) mod streams;
 pub(crate) mod strings;
 
 pub use collections::algebra::{combine, is_wrong_type, operand_command};
-pub use databases::{listed_pattern, scan_cursor};
+pub use databases::{ScanOptions, listed_pattern, scan_cursor};
 pub use dump::{decode_library_record, dump_libraries, rdb, restore_libraries};
 
 /// Whether an option is among these arguments.

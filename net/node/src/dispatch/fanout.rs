@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use fulmar_cluster::NodeId;
+use fulmar_cluster::{NodeId, Time};
 use fulmar_commands::table::CommandId;
 use fulmar_protocol::resp::RespVersion;
 
@@ -89,6 +89,17 @@ impl Dispatcher<'_> {
         node: NodeId,
         request: NodeRequest<'_>,
     ) -> Option<usize> {
+        self.ask_by(Time(u64::MAX / 2), connection, node, request)
+    }
+
+    /// The same for a request that fails at `deadline`, if that is earlier than usual.
+    pub(crate) fn ask_by(
+        &mut self,
+        deadline: Time,
+        connection: ConnectionId,
+        node: NodeId,
+        request: NodeRequest<'_>,
+    ) -> Option<usize> {
         let part = self
             .nodes()?
             .has_room_for_request()
@@ -101,6 +112,7 @@ impl Dispatcher<'_> {
             version: RespVersion::Resp2,
         };
         self.send_part(connection, part, command, |forward| {
+            forward.due_by(deadline);
             if let NodeRequest::Await { ms, .. } = request {
                 forward.allow_wait(ms);
             }

@@ -7,6 +7,7 @@ use crate::wire::pending::Pending;
 
 const NEWS: &[u8] = b"NEWS";
 const OVERVIEW: &[u8] = b"SURVEY";
+const SCAN: &[u8] = b"SCAN-RANGES";
 const ACKS: &[u8] = b"WAIT";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,19 @@ pub(crate) enum NodeRequest<'a> {
     News { kind: &'a [u8], text: &'a [u8] },
     /// Answer with the node's part of OVERVIEW.
     Overview,
+    /// Answer with the next keys of some ranges.
+    Scan(ScanRequest<'a>),
+}
+
+/// Another node's part of a SCAN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ScanRequest<'a> {
+    /// An encoded [`RangeSet`](fulmar_cluster::RangeSet).
+    pub(crate) ranges: &'a [u8],
+    pub(crate) cursor: u64,
+    pub(crate) count: usize,
+    /// The client's words behind its cursor.
+    pub(crate) options: &'a [&'a [u8]],
 }
 
 /// Another node's part of a WAIT.
@@ -61,6 +75,18 @@ impl<'a> NodeRequest<'a> {
                 one.ranges,
             ]),
             Self::News { kind, text } => Pending::of(&[NEWS, kind, text]),
+            Self::Scan(one) => Pending::of(
+                &[
+                    &[
+                        SCAN,
+                        one.ranges,
+                        digits(one.cursor),
+                        digits(one.count as u64),
+                    ],
+                    one.options,
+                ]
+                .concat(),
+            ),
             Self::Overview => Pending::of(&[OVERVIEW]),
         }
     }
@@ -84,6 +110,12 @@ impl<'a> NodeRequest<'a> {
                 ranges,
             }),
             [NEWS, kind, text] => Self::News { kind, text },
+            [SCAN, ranges, cursor, count, ref options @ ..] => Self::Scan(ScanRequest {
+                ranges,
+                cursor: number(cursor)?,
+                count: number(count)?,
+                options,
+            }),
             [OVERVIEW] => Self::Overview,
             _ => Self::Command(args),
         })

@@ -16,8 +16,8 @@
 
 use fulmar_cluster::{ClusterId, ClusterSecret, FormatLevel, Incarnation, NodeId, Role};
 use fulmar_protocol::node::{
-    Challenge, Encoder, FORMAT_LEVEL_2, Goodbye, Hello, HelloReply, Identity, KEEPS_EARLIER, Proof,
-    Purpose, Versions,
+    Challenge, Encoder, FORMAT_LEVEL_2, FORMAT_LEVEL_3, Goodbye, Hello, HelloReply, Identity,
+    KEEPS_EARLIER, Proof, Purpose, Versions,
 };
 
 /// The identity of this node in a greeting.
@@ -118,10 +118,13 @@ impl LocalNode<'_> {
     }
 }
 
+const FORMAT_LEVELS: u64 = FORMAT_LEVEL_2 | FORMAT_LEVEL_3;
+
 fn format_level_of(versions: Versions) -> FormatLevel {
-    match versions.features & FORMAT_LEVEL_2 {
-        0 => FormatLevel::FIRST,
-        _ => FormatLevel::EFFECTS,
+    match versions.features & FORMAT_LEVELS {
+        FORMAT_LEVELS => FormatLevel::RECEIPTS,
+        FORMAT_LEVEL_2 => FormatLevel::EFFECTS,
+        _ => FormatLevel::FIRST,
     }
 }
 
@@ -142,7 +145,7 @@ impl Greeter {
         out: &mut Vec<u8>,
     ) -> Self {
         Encoder::new(out).hello(&Hello {
-            versions: Versions::own(features | FORMAT_LEVEL_2),
+            versions: Versions::own(features | FORMAT_LEVELS),
             identity: own.identity(),
             purpose,
             challenge,
@@ -209,7 +212,7 @@ impl Welcome {
     ) -> Result<Self, Refusal> {
         own.check_identity(hello.versions, hello.identity)?;
         Encoder::new(out).hello_reply(&HelloReply {
-            versions: Versions::own(FORMAT_LEVEL_2),
+            versions: Versions::own(FORMAT_LEVELS),
             identity: own.identity(),
             challenge,
             proof: own.secret.answer(&hello.challenge, Role::Server),

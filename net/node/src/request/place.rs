@@ -7,6 +7,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::node::ForwardStatus;
 use fulmar_shard::{Bug, ScanPart};
 
+use super::jobs::scan::goes_by_ranges;
 use super::{Client, Origin, Request};
 use crate::cluster::route::{ClientMode, ClusterRoute, route_in_cluster};
 use crate::cluster::serving::Serving;
@@ -80,6 +81,9 @@ impl Client {
         let forwards_all = Bug::ForwardsClusterWrites.is_on();
         let place = match route(view) {
             ClusterRoute::Local => Place::Here,
+            ClusterRoute::Sequential if self.origin.can_wait() && goes_by_ranges(args, view) => {
+                Place::Several
+            }
             ClusterRoute::Sequential => place_cursor(args, view),
             ClusterRoute::Broadcast => match self.origin {
                 Origin::Node { is_local: true, .. } => Place::Here,
@@ -301,7 +305,7 @@ impl Client {
     }
 }
 
-/// A SCAN of the whole cluster visits the members by seniority, and its cursor has the current one. A new member is
+/// Below format level 3, a SCAN of the whole cluster visits the members by seniority, and its cursor has the current one. A new member is
 /// the last, so it disturbs nothing. When one leaves, those behind it move up.
 fn place_cursor(args: &[&[u8]], view: &View) -> Place {
     match scan_cursor(args).and_then(|cursor| view.key_holders.get(ScanPart::member_of(cursor))) {

@@ -85,6 +85,9 @@ pub const KEEPS_EARLIER: u64 = 1;
 /// A feature: the node understands format level 2.
 pub const FORMAT_LEVEL_2: u64 = 2;
 
+/// The same for level 3.
+pub const FORMAT_LEVEL_3: u64 = 4;
+
 /// The identity of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {

@@ -46,8 +46,8 @@ pub use forward::{
 };
 pub use header::HEADER_BYTES;
 pub use hello::{
-    Agreed, CHALLENGE_BYTES, Challenge, FORMAT_LEVEL_2, Goodbye, Hello, HelloReply, Identity,
-    KEEPS_EARLIER, PROOF_BYTES, Proof, Purpose, VERSION_MAX, VERSION_MIN, Versions,
+    Agreed, CHALLENGE_BYTES, Challenge, FORMAT_LEVEL_2, FORMAT_LEVEL_3, Goodbye, Hello, HelloReply,
+    Identity, KEEPS_EARLIER, PROOF_BYTES, Proof, Purpose, VERSION_MAX, VERSION_MIN, Versions,
 };
 pub use items::Items;
 pub use progress::{OutOfStep, Progress};

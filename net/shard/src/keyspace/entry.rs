@@ -135,6 +135,12 @@ impl<'s, 'k> Entry<'s, 'k> {
         Ok(format!("{:x}-{deadline:x}", version.0))
     }
 
+    /// A number that differs between nodes whose large collections have different orders. It is the same for all keys, since the
+    /// hashes of keys must stay secret.
+    pub fn order_id(&self) -> u64 {
+        self.shard.cache.key(&[]).hash()
+    }
+
     /// Its range, and the reservations of its shard.
     pub fn reservations(&mut self) -> (u16, &mut Reservations) {
         (self.key.range(), &mut self.shard.reservations)

@@ -8,6 +8,7 @@ mod entry;
 pub(crate) mod failure;
 mod items;
 mod long_read;
+mod range_scan;
 mod walk;
 
 use fulmar_engine::{Attributes, Database, Expiry, Item, Key};
@@ -22,6 +23,7 @@ use crate::{
 pub use entry::{Entry, Value};
 pub use items::Head;
 pub use long_read::{ElementWriter, LongRead};
+pub use range_scan::RangeCursor;
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
 /// The keys of the shards that are held, in their selected database and at one time.

@@ -6,7 +6,7 @@ use fulmar_protocol::CommandError;
 
 use super::{Keyspace, Value};
 use crate::change::end_flush;
-use crate::{Database, MemcachedCounter, Time};
+use crate::{Database, MemcachedCounter, RangeCursor, Time};
 
 /// The number of items that a walk reads from the engine at a time.
 const WALK_ITEMS: usize = 1_024;
@@ -168,6 +168,8 @@ impl Keyspace<'_> {
         is_wanted: &dyn Fn(&[u8], Value<'_>) -> bool,
     ) -> (u64, KeyList) {
         let (part, limit) = (self.shards.scan_part(), count.clamp(1, SCAN_COUNT_MAX));
+        // A script may get the cursor of a whole cluster.
+        let cursor = RangeCursor::new(cursor).map_or(cursor, |_| 0);
         // It names a member that has left.
         if cursor % (1 << part.bits) != part.member {
             return (0, KeyList::default());

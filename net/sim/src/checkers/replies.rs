@@ -95,8 +95,8 @@ pub(crate) fn check_errors(
                     traits.is_watching && timeline.busy_us(case) > 1_000 * MS,
                 )
                 || excuse(
-                    Excuse::MissedByScan,
-                    traits.is_scan && timeline.was_moving(case),
+                    Excuse::OldFormatLevel,
+                    timeline.setup.is_upgraded && traits.is_scan && timeline.was_moving(case),
                 )
                 || is_slow_move()
         }

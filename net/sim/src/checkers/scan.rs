@@ -1,4 +1,4 @@
-//! SCAN finds all keys that were there throughout, unless ranges move meanwhile, and never others.
+//! SCAN finds all keys that were there throughout, and never others.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,7 +16,11 @@ pub(crate) fn check(
     let may_be_missed = |key: &Vec<u8>| {
         let case = &Case::of_key(&String::from_utf8_lossy(key), span.clone());
         timeline.excuses_loss(&case.extended(span.start - written_at))
-            || timeline.excuse(Excuse::MissedByScan, case, timeline.was_moving(case))
+            || timeline.excuse(
+                Excuse::OldFormatLevel,
+                case,
+                timeline.setup.is_upgraded && timeline.was_moving(case),
+            )
     };
     require(
         found.is_subset(written) && written.difference(found).all(may_be_missed),

@@ -110,6 +110,10 @@ impl Client {
                     return Ok(());
                 }
             },
+            CommandId::SCAN => {
+                return super::scan::begin(request.argv.args, context)
+                    .map(|job| self.begin(job, request.form));
+            }
             CommandId::WATCH => {
                 let keys = &request.argv.args[1..];
                 let places = self.transaction.watch_foreign(keys)?;

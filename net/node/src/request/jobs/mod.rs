@@ -9,6 +9,7 @@ pub(crate) mod news;
 pub(crate) mod overview;
 pub(crate) mod retry;
 pub(super) mod save;
+pub(crate) mod scan;
 pub(crate) mod sleep;
 pub(crate) mod slices;
 pub(crate) mod wait;

@@ -26,10 +26,11 @@ use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::report::overview::Overview;
-use crate::request::jobs::{acks, news};
+use crate::request::jobs::{acks, news, scan};
 use crate::request::{Client, Context, Origin, Request, Stage};
 use crate::session::stop::{Stop, stop_for};
 use crate::wire::form::{Keep, ReplyRoom, with_sink};
+use crate::wire::translate::append_reply;
 
 /// The most commands that can arrive in several frames at the same time.
 const ASSEMBLIES_MAX: usize = 64;
@@ -405,13 +406,16 @@ impl InboundNodeSession {
                 });
                 Ok(())
             }
-            NodeRequest::Acks(request) => match serving(context) {
-                Serving::Unconfirmed => Err(Event::Cluster.into()),
-                Serving::Outside => Err(Halt::Return(ForwardStatus::Down)),
-                _ if self.blocked.len() >= BLOCKED_MAX => Err(Event::Reply.into()),
-                _ => acks::begin(request, context)
-                    .map(|job| self.client.begin(job, forwarded.form())),
-            },
+            NodeRequest::Acks(_) if self.blocked.len() >= BLOCKED_MAX => Err(Event::Reply.into()),
+            NodeRequest::Acks(request) => {
+                require_serving(context)?;
+                acks::begin(request, context).map(|job| self.client.begin(job, forwarded.form()))
+            }
+            NodeRequest::Scan(request) => {
+                require_serving(context)?;
+                scan::execute(request, context)
+                    .map(|reply| append_reply(&reply, forwarded.form(), context.output.replies()))
+            }
             NodeRequest::Await { ticket, ms } => {
                 self.tickets.ask((ticket, ms), forwarded.form(), context);
                 Ok(())
@@ -542,6 +546,14 @@ fn put_status(request: u32, status: ForwardStatus, epoch: Epoch, context: &mut C
         status,
         epoch,
     });
+}
+
+fn require_serving(context: &Context<'_, '_>) -> Attempt {
+    match serving(context) {
+        Serving::Unconfirmed => Err(Event::Cluster.into()),
+        Serving::Outside => Err(Halt::Return(ForwardStatus::Down)),
+        _ => Ok(()),
+    }
 }
 
 fn serving(context: &Context<'_, '_>) -> Serving {

@@ -1,0 +1,259 @@
+//! A plain client's SCAN in a cluster.
+//!
+//! A call first asks the primary of the cursor's range. If that range ends, it asks all nodes at once for their next ranges,
+//! since these may be nearly empty. The next cursor is the lowest at which a node has stopped.
+
+use std::collections::BTreeMap;
+
+use fulmar_cluster::{FormatLevel, Range, RangeSet, Time};
+use fulmar_commands::table::CommandId;
+use fulmar_commands::{ScanOptions, scan_cursor};
+use fulmar_protocol::CommandError;
+use fulmar_protocol::command::number::parse_cursor;
+use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token};
+use fulmar_shard::{KeyList, Keyspace, RangeCursor, SCAN_COUNT_MAX, ShardMask};
+
+use crate::cluster::route::ClusterRoute;
+use crate::cluster::view::View;
+use crate::dispatch::halt::{Attempt, Event};
+use crate::forward::forwards::{FORWARD_MS_MAX, Reply};
+use crate::forward::node_request::{NodeRequest, ScanRequest};
+use crate::request::{Client, Context, Job};
+use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
+
+struct Scan {
+    options: Pending,
+    count: usize,
+    /// The client's cursor, and how far the finished rounds have come; `None` at the end.
+    start: RangeCursor,
+    reached: Option<RangeCursor>,
+    /// The parts in flight, each with the cursor at which it begins.
+    parts: BTreeMap<usize, RangeCursor>,
+    /// This node's share of the present round.
+    own: Option<(RangeSet, usize)>,
+    round: Round,
+    found: KeyList,
+    error: Option<CommandError>,
+    deadline: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    None,
+    OneRange,
+    AllNodes,
+}
+
+/// Whether a SCAN goes by ranges. Below format level 3 it goes by members.
+pub(crate) fn goes_by_ranges(args: &[&[u8]], view: &View) -> bool {
+    view.topology().format_level() >= FormatLevel::RECEIPTS
+        || scan_cursor(args).and_then(RangeCursor::new).is_some()
+}
+
+pub(crate) fn begin(args: &[&[u8]], context: &Context<'_, '_>) -> Attempt<Box<dyn Job>> {
+    let cursor = scan_cursor(args).ok_or(CommandError::InvalidCursor)?;
+    let start = RangeCursor::new(cursor)
+        .unwrap_or_else(|| RangeCursor::of(Range::all().next().expect("there are ranges")));
+    Ok(Box::new(Scan {
+        options: Pending::of(&args[2..]),
+        count: ScanOptions::parse(&args[2..], false)?
+            .count
+            .min(SCAN_COUNT_MAX),
+        start,
+        reached: None,
+        parts: BTreeMap::new(),
+        own: None,
+        round: Round::None,
+        found: KeyList::default(),
+        error: None,
+        deadline: context.waits_since().plus_ms(FORWARD_MS_MAX),
+    }))
+}
+
+/// Executes one node's share, and returns a reply like SCAN's.
+pub(crate) fn execute(request: ScanRequest<'_>, context: &mut Context<'_, '_>) -> Attempt<Vec<u8>> {
+    let options = ScanOptions::parse(request.options, false)?;
+    let (ranges, cursor) = RangeSet::decode(request.ranges)
+        .zip(RangeCursor::new(request.cursor))
+        .ok_or(CommandError::InvalidCursor)?;
+    let homes = context.dispatcher.placement().homes;
+    context.take(
+        &ranges
+            .iter()
+            .map(|range| homes.home(range))
+            .collect::<ShardMask>(),
+    )?;
+    let (shards, now) = (
+        &mut context.dispatcher.shards(context.tokens, None),
+        context.dispatcher.now(),
+    );
+    let (next, found) =
+        Keyspace::new(shards, now).scan_ranges(&ranges, cursor, request.count, &|key, value| {
+            options.wants(key, value)
+        });
+    let mut reply = Vec::new();
+    ScanOptions::reply(
+        next.map_or(0, RangeCursor::number),
+        &found,
+        &mut Encoder::new(&mut reply, RespVersion::Resp2),
+    );
+    Ok(reply)
+}
+
+impl Job for Scan {
+    fn step(
+        &mut self,
+        client: &mut Client,
+        form: ReplyForm,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        match self.advance(client, context) {
+            Err(halt) if halt == Event::Cluster.into() && context.now() >= self.deadline => {
+                return Err(CommandError::TryAgain.into());
+            }
+            advanced => advanced?,
+        }
+        // What other nodes have found behind the cursor comes again.
+        let mut keys = KeyList::default();
+        let is_passed = |key: &&[u8]| {
+            self.reached
+                .is_none_or(|reached| Range::of(key) <= reached.range())
+        };
+        self.found
+            .iter()
+            .filter(is_passed)
+            .for_each(|key| keys.push(key));
+        let next = self.reached.map_or(0, RangeCursor::number);
+        context.reply(CommandId::SCAN, form, |sink| {
+            ScanOptions::reply(next, &keys, sink)
+        });
+        Ok(())
+    }
+
+    fn handle_reply(&mut self, part: usize, reply: Reply) {
+        match (self.parts.remove(&part), reply) {
+            (None, _) => {}
+            (Some(_), Reply::Bytes(bytes)) => self.take_keys(&bytes),
+            (Some(start), _) => self.stop_at(start),
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        size_of::<Self>() + self.options.heap_bytes() + self.found.heap_bytes()
+    }
+}
+
+impl Scan {
+    fn advance(&mut self, client: &Client, context: &mut Context<'_, '_>) -> Attempt {
+        loop {
+            let nodes = context
+                .dispatcher
+                .nodes()
+                .ok_or(CommandError::ClusterDown)?;
+            client.require_serving(false, |_| ClusterRoute::Broadcast, nodes)?;
+            if let Some((ranges, count)) = &self.own {
+                let request = ScanRequest {
+                    ranges: &ranges.encode(),
+                    cursor: self.start.number(),
+                    count: *count,
+                    options: &self.options.args(),
+                };
+                let reply = execute(request, context)?;
+                self.own = None;
+                self.take_keys(&reply);
+            }
+            self.error.take().map_or(Ok(()), Err)?;
+            match (self.round, self.reached) {
+                _ if !self.parts.is_empty() => return Err(Event::Reply.into()),
+                (Round::None, _) => self.begin_round(Round::OneRange, context)?,
+                (Round::OneRange, None) => self.begin_round(Round::AllNodes, context)?,
+                // The range is changing hands.
+                (_, Some(reached)) if reached == self.start => {
+                    (self.round, self.reached) = (Round::None, None);
+                    return Err(Event::Cluster.into());
+                }
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    fn begin_round(&mut self, round: Round, context: &mut Context<'_, '_>) -> Attempt {
+        let (view, first) = (
+            context.dispatcher.view().cloned().ok_or(Event::Cluster)?,
+            self.start.range(),
+        );
+        let (skipped_count, ranges_count) = if round == Round::OneRange {
+            (0, 1)
+        } else {
+            (1, usize::MAX)
+        };
+        let mut shares = BTreeMap::new();
+        for range in Range::all()
+            .skip(usize::from(first.index()) + skipped_count)
+            .take(ranges_count)
+        {
+            let start = if range == first {
+                self.start
+            } else {
+                RangeCursor::of(range)
+            };
+            shares
+                .entry(view.topology().copies(range).primary)
+                .or_insert((start, RangeSet::EMPTY))
+                .1
+                .insert(range);
+        }
+        self.round = round;
+        let count = self.count.div_ceil(shares.len().max(1));
+        for (node, (start, ranges)) in shares {
+            if node == view.own() {
+                self.own = Some((ranges, count));
+                continue;
+            }
+            let request = ScanRequest {
+                ranges: &ranges.encode(),
+                cursor: start.number(),
+                count,
+                options: &self.options.args(),
+            };
+            match context.dispatcher.ask_by(
+                self.deadline,
+                context.id,
+                node,
+                NodeRequest::Scan(request),
+            ) {
+                Some(part) => _ = self.parts.insert(part, start),
+                None => self.stop_at(start),
+            }
+        }
+        Ok(())
+    }
+
+    fn take_keys(&mut self, mut reply: &[u8]) {
+        match [(); 3].map(|()| next_token(&mut reply)) {
+            [
+                Some(Token::Array(2)),
+                Some(Token::Bulk(cursor)),
+                Some(Token::Array(_)),
+            ] => {
+                if let Some(cursor) = parse_cursor(cursor).and_then(RangeCursor::new) {
+                    self.stop_at(cursor);
+                }
+                while let Some(Token::Bulk(key)) = next_token(&mut reply) {
+                    self.found.push(key);
+                }
+            }
+            [Some(Token::Error(text)), ..] => self.error = Some(CommandError::script(text)),
+            _ => self.error = Some(CommandError::TryAgain),
+        }
+    }
+
+    fn stop_at(&mut self, cursor: RangeCursor) {
+        self.reached = self
+            .reached
+            .into_iter()
+            .chain([cursor])
+            .min_by_key(|one| one.range());
+    }
+}
