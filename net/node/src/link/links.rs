@@ -365,11 +365,14 @@ impl Links {
             } else {
                 SILENT_MS_MAX
             };
-            if silent_ms >= silent_ms_max + self.overload_ms {
+            let is_idle =
+                ended.was_open && now.ms_since(link.used_at) >= idle_ms_max && link.is_empty();
+            // The third node may still deliver its commands. Only a break invalidates them.
+            let is_stuck_detour = is_idle && is_unused && link.asked_at.is_some();
+            if silent_ms >= silent_ms_max + self.overload_ms || is_stuck_detour {
                 self.fail(place, now, 0);
                 actions.push((id, LinkAction::Break, ended));
-            } else if ended.was_open && now.ms_since(link.used_at) >= idle_ms_max && link.is_empty()
-            {
+            } else if is_idle {
                 link.reset();
                 actions.push((id, LinkAction::Leave, ended));
             } else if ended.was_open && is_quiet && (link.asked_at.is_none() || link.is_probed(now))

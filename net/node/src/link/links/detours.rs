@@ -264,6 +264,20 @@ mod tests {
     }
 
     #[test]
+    fn a_detour_that_has_not_answered_is_broken_instead_of_closed() {
+        let mut links = replaced();
+        tick(&mut links, 1_400..=2_400);
+        assert_eq!(say(&mut links, 2_400), [SECOND]);
+        links.connected(DIRECT, THIRD, Time(2_401));
+        links.opened(THIRD, Time(2_402));
+        let mut actions = (2_500..=4_000)
+            .step_by(100)
+            .flat_map(|at| links.check_timeouts(Time(at)));
+        let end = actions.find(|(id, action, _)| *id == SECOND && *action != LinkAction::Ping);
+        assert_eq!(end.map(|(_, action, _)| action), Some(LinkAction::Break));
+    }
+
+    #[test]
     fn a_node_that_falls_silent_again_is_greeted_anew() {
         let mut links = replaced();
         tick(&mut links, 1_400..=2_400);
