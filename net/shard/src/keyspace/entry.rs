@@ -121,7 +121,12 @@ impl<'s, 'k> Entry<'s, 'k> {
         };
         let deadline = item.deadline().map_or(0, |at| at.0);
         if item.stamp().is_some() || item.string().is_none() {
-            return Ok(format!("{:x}", item.stamp().map_or(0, u128::from)));
+            // An expired field changes the stamp only once it is removed.
+            let has_expired_field = item
+                .collection()
+                .is_some_and(|all| all.earliest() <= self.now.for_fields());
+            let mark = if has_expired_field { "-" } else { "" };
+            return Ok(format!("{:x}{mark}", item.stamp().map_or(0, u128::from)));
         }
         // The replicas need not learn of it, so this works at any format level.
         let (old, cache) = (item.attributes(), &mut self.shard.cache);
