@@ -7,6 +7,12 @@ use crate::world::Process;
 
 /// Says what is still missing.
 pub(crate) fn check(processes: &[&Process], setup: &Setup) -> Result<(), String> {
+    if processes
+        .iter()
+        .any(|process| process.node.stats().persistence.loading.is_some())
+    {
+        return Err("a snapshot is being loaded".to_owned());
+    }
     if !setup.is_cluster {
         return Ok(());
     }

@@ -107,7 +107,7 @@ impl Generator<'_> {
             "longitude" | "latitude" => &["0", "13.4", "13.5", "-52"],
             "distance" => &["1", "200", "9000000"],
             "id" => &["0", "1-1", "2", "7-3"],
-            "digest" => &["0123456789abcdef"],
+
             "cursor" | "delay" | "idle-ms" => &["0"],
             "timeout" => &["0.01"],
             "timeout-ms" => &["1", "20"],

@@ -201,7 +201,14 @@ impl Timeline {
         read: &Access,
     ) -> bool {
         self.failovers(Range::of(key.as_bytes())).any(|period| {
+            // The one replica that has confirmed it may be unable to vote, so that another is promoted.
+            let may_be_outvoted = self.setup.replicas > 1
+                && period
+                    .faults
+                    .iter()
+                    .any(|fault| matches!(fault, FaultKind::CoreStall { .. }));
             let is_safe = is_confirmed
+                && !may_be_outvoted
                 && period.keeps_replicas()
                 && !(period.has_two_sides() && period.overlaps(&read.span));
             let is_unreplicated = || {
