@@ -274,7 +274,7 @@ pub(crate) fn count_up_to(stream: &Stream<'_>, id: Id) -> Option<u64> {
 pub(crate) fn consumers(stream: &Stream<'_>, group: u32) -> Vec<Consumer> {
     let mut all = Vec::new();
     Key::new(group, CONSUMER).visit_named(stream, |name, value| {
-        all.push(Consumer::decode(name, value))
+        all.push(Consumer::decode(name, value));
     });
     all.sort_unstable();
     all

@@ -208,7 +208,7 @@ impl<'a> Read<'a> {
         let mut all = Vec::new();
         if let Some(group) = self.reader.and_then(|(name, _)| books::group(stream, name)) {
             books::visit_pending(stream, group.number, |one| {
-                all.extend(one.is_idle(idle_ms.cast_signed(), now_ms).then_some(one))
+                all.extend(one.is_idle(idle_ms.cast_signed(), now_ms).then_some(one));
             });
         }
         all.sort_by_key(|one| one.delivered_ms);
@@ -351,7 +351,7 @@ impl<'a> Read<'a> {
             }
             call.reply.bulk(key);
             if !reply_from(call, key, |stream, reply| {
-                part.reply(stream, self.claim_ms.map(|_| now_ms), reply)
+                part.reply(stream, self.claim_ms.map(|_| now_ms), reply);
             })? {
                 call.reply.array(0);
             }
@@ -376,7 +376,7 @@ pub(super) fn mark_seen(call: &mut Call<'_>, key: &[u8], group: &[u8], name: &[u
             _ = edit(call, key, None, |edit| {
                 edit.count_as_annotation();
                 put(edit)
-            })
+            });
         }
     }
     Ok(())

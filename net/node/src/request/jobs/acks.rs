@@ -34,7 +34,8 @@ impl Job for Acks {
         let checked = self.acknowledgements.check(context);
         if !self.acknowledgements.is_enough() && context.now() < self.deadline {
             context.dispatcher.wait_for_acks(context.id, self.deadline);
-            return checked.and(Err(Event::Reply.into()));
+            checked?;
+            return Err(Event::Reply.into());
         }
         let count = i64::try_from(self.acknowledgements.count()).unwrap_or(i64::MAX);
         with_sink(form, context.output.replies(), |sink| sink.integer(count));

@@ -126,7 +126,7 @@ impl Job for Scan {
             .for_each(|key| keys.push(key));
         let next = self.reached.map_or(0, RangeCursor::number);
         context.reply(CommandId::SCAN, form, |sink| {
-            ScanOptions::reply(next, &keys, sink)
+            ScanOptions::reply(next, &keys, sink);
         });
         Ok(())
     }
