@@ -6,7 +6,7 @@ use fulmar_cluster::replication::Role;
 use fulmar_cluster::{NodeId, Range, RangeSet, ShardIndex};
 use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
 
-use crate::change::Consumers;
+use crate::change::{Consumer, Consumers};
 use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
 use crate::replica::Replica;
@@ -16,7 +16,7 @@ use crate::transfer::CopyTarget;
 use crate::undo::UndoLog;
 use crate::watch::{WatchToken, WatchesFull};
 use crate::{
-    Budget, Change, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats,
+    Budget, Change, Databases, Held, MemcachedCounts, Now, Random, Reservations, ShardStats, Waiter,
 };
 
 /// The most bytes of scratch space that are kept between commands.
@@ -276,6 +276,24 @@ impl Shard {
         self.consumers.refresh();
     }
 
+    /// Whether clients may be blocked on its keys.
+    #[inline]
+    pub fn has_waiters(&self) -> bool {
+        self.has_consumers() && self.consumers.waiters.is_active()
+    }
+
+    /// Whether a command on `key` must wait until a blocked client has come for its element. If so, `core` is rung then.
+    pub fn is_delivering(&mut self, key: &Key<'_>, core: &Arc<Waiter>, now: Now) -> bool {
+        self.consumers
+            .waiters
+            .is_delivering(key, core, &self.cache, now.time)
+    }
+
+    /// Wakes the next waiters in place of those that are late or gone.
+    pub fn pass_turns(&mut self, now: Now) {
+        self.consumers.waiters.tick(&self.cache, now.time);
+    }
+
     /// The databases that clients can select.
     pub fn databases(&self) -> Databases {
         Databases {
@@ -314,7 +332,7 @@ impl Shard {
         }
         self.drop_idle_transfers(now.time);
         self.reservations.tick(now.time);
-        self.consumers.waiters.tick(&self.cache, now.time);
+        self.pass_turns(now);
         self.consumers.refresh();
         self.hot_keys.advance(now.time);
     }

@@ -3,13 +3,15 @@
 //! A write to a key wakes its first waiter, whose own core then executes its command again. Until it has, the key is
 //! not taken by the waiters behind it, nor by a blocking command that has just come. A waiter that leaves wakes the next.
 //!
+//! Other commands on the key wait meanwhile, so the waiter has its element before the writer's next command, as in Redis.
+//!
 //! A stream keeps its entries, so its readers are woken by *news*: all plain ones, and the first of each group. So
 //! are all who wait for a string that another client computes.
 //!
 //! A waiter is gone once its owner drops it, which needs no shard. So is the turn of one that does not come in time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use fulmar_engine::{Cache, CollectionType, Database, Key, Time};
@@ -20,6 +22,8 @@ use crate::{Cause, Change, KeyEvent};
 
 /// How long a waiter that was woken keeps its turn.
 const TURN_MS: u64 = 100;
+/// After waiters have kept other commands waiting for a whole turn, none waits for them for this long.
+const LAPSE_MS: u64 = 1_000;
 /// Waiters that are gone are removed after this time, or when they may be half of all.
 const SWEEP_MS: u64 = 10_000;
 const SWEEP_COUNT_MIN: usize = 1_024;
@@ -29,6 +33,7 @@ pub struct Waiter {
     /// Lower numbers have come earlier.
     number: u64,
     is_woken: AtomicBool,
+    pub(crate) keys_max: AtomicUsize,
     ring: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -38,6 +43,7 @@ impl Waiter {
         Arc::new(Self {
             number,
             is_woken: AtomicBool::new(false),
+            keys_max: AtomicUsize::new(usize::MAX),
             ring: Box::new(ring),
         })
     }
@@ -45,6 +51,11 @@ impl Waiter {
     /// Whether it was woken since its command last found nothing.
     pub fn is_woken(&self) -> bool {
         self.is_woken.load(Ordering::Acquire)
+    }
+
+    /// Lets the command take elements only from its first `count` keys, since another node's key comes before the others.
+    pub fn limit_keys(&self, count: usize) {
+        self.keys_max.store(count, Ordering::Relaxed);
     }
 
     fn wake(&self) {
@@ -94,7 +105,20 @@ impl Place {
     }
 }
 
+/// Whether other commands on a key wait for its waiters.
+#[derive(Clone, Copy)]
+enum Delivery {
+    /// No waiter has been woken since the last look.
+    Done,
+    Open,
+    /// A command has been waiting since then.
+    Awaited(Time),
+    /// Nothing waits until then.
+    Lapsed(Time),
+}
+
 struct Queue {
+    delivery: Delivery,
     key: Box<[u8]>,
     placed: (Database, u16, u64),
     places: BTreeMap<u64, Place>,
@@ -137,6 +161,28 @@ impl Queue {
             .is_some()
     }
 
+    fn is_delivering(&mut self, cache: &Cache, now: Time) -> bool {
+        let since = match self.delivery {
+            Delivery::Done => return false,
+            Delivery::Lapsed(until) if now < until => return false,
+            Delivery::Open | Delivery::Lapsed(_) => now,
+            Delivery::Awaited(since) => since,
+        };
+        let is_coming = |one: &Place| {
+            matches!(one.interest, Interest::Entries(_))
+                && one.woken_at.is_some()
+                && one.holds_up(one.interest, now)
+        };
+        self.delivery = match self.wake_first(cache, now)
+            || self.has_readers && self.places.values().any(is_coming)
+        {
+            false => Delivery::Done,
+            true if now.0 >= since.0 + TURN_MS => Delivery::Lapsed(Time(now.0 + LAPSE_MS)),
+            true => Delivery::Awaited(since),
+        };
+        matches!(self.delivery, Delivery::Awaited(_))
+    }
+
     fn note_news(&mut self) {
         for place in self.places.values_mut().take_while(|_| self.has_readers) {
             place.has_news = place.interest.is_in_news();
@@ -177,6 +223,8 @@ pub(crate) struct Waiters {
     queues: HashTable<Queue>,
     /// The hashes of the keys for which a waiter has its turn.
     listed: Vec<u64>,
+    /// One for each core with commands that wait for a waiter.
+    held_cores: Vec<Arc<Waiter>>,
     joined_count: usize,
     /// The places that the last sweep has left, and its time.
     swept: (usize, u64),
@@ -212,14 +260,36 @@ impl Waiters {
         }
     }
 
+    /// Whether a command on `key` must wait for a waiter. If so, `core` is rung when one has come.
+    pub(crate) fn is_delivering(
+        &mut self,
+        key: &Key<'_>,
+        core: &Arc<Waiter>,
+        cache: &Cache,
+        now: Time,
+    ) -> bool {
+        let queue = self.queues.find_mut(key.hash(), |queue| queue.is_of(key));
+        let is_delivering = queue.is_some_and(|queue| queue.is_delivering(cache, now));
+        if is_delivering && !self.held_cores.iter().any(|one| Arc::ptr_eq(one, core)) {
+            self.held_cores.push(Arc::clone(core));
+        }
+        is_delivering
+    }
+
+    fn ring_held_cores(&mut self) {
+        self.held_cores.drain(..).for_each(|core| (core.ring)());
+    }
+
     /// A waiter has found nothing. It keeps its place if it has one.
     pub(crate) fn join(&mut self, waiter: &Arc<Waiter>, key: &Key<'_>, interest: Interest) {
+        self.ring_held_cores();
         let entry =
             (self.queues).entry(key.hash(), |queue| queue.is_of(key), |queue| queue.placed.2);
         let queue = entry.or_insert_with(|| Queue {
             key: key.bytes().into(),
             placed: (key.database(), key.range(), key.hash()),
             places: BTreeMap::new(),
+            delivery: Delivery::Done,
             is_listed: false,
             has_readers: false,
         });
@@ -248,6 +318,8 @@ impl Waiters {
     }
 
     pub(crate) fn leave(&mut self, waiter: &Waiter, key: &Key<'_>, now: Time) {
+        self.ring_held_cores();
+        waiter.is_woken.store(false, Ordering::Relaxed);
         if let Ok(mut entry) = self.queues.find_entry(key.hash(), |queue| queue.is_of(key)) {
             let left = entry.get_mut().places.remove(&waiter.number);
             if let Some(group @ Interest::Entries(Some(_))) = left.map(|place| place.interest) {
@@ -272,6 +344,9 @@ impl Waiters {
     /// The same after a change that concerns the readers of a stream too.
     fn tell(&mut self, key: &Key<'_>, cache: &Cache, now: Time) {
         if let Some(queue) = self.queues.find_mut(key.hash(), |queue| queue.is_of(key)) {
+            if matches!(queue.delivery, Delivery::Done) {
+                queue.delivery = Delivery::Open;
+            }
             queue.note_news();
             if queue.wake_readers(now) && !std::mem::replace(&mut queue.is_listed, true) {
                 self.listed.push(key.hash());
@@ -289,6 +364,7 @@ impl Waiters {
 
     /// Passes on the turns of waiters that are late or gone.
     pub(crate) fn tick(&mut self, cache: &Cache, now: Time) {
+        self.ring_held_cores();
         let mut listed = std::mem::take(&mut self.listed);
         listed.sort_unstable();
         listed.dedup();

@@ -3,6 +3,7 @@
 use super::Core;
 use crate::client::pushes::Notice;
 use crate::connection::Progress;
+use crate::dispatch::waits::Wake;
 use crate::host::{Backend, ConnectionId};
 
 impl<B: Backend> Core<'_, B> {
@@ -37,6 +38,7 @@ impl<B: Backend> Core<'_, B> {
                         self.follow(id, Progress::Idle);
                     }
                 }
+                Notice::Woken(ConnectionId::NOBODY, _) => self.wake(Wake::Keys),
                 Notice::Woken(id, ticket) => wake(self, id, ticket),
             }
         }

@@ -48,10 +48,17 @@ impl<B: Backend> Core<'_, B> {
 
     pub(super) fn wake(&mut self, wake: Wake) {
         for id in self.dispatcher.waits.take(wake) {
+            if let (Wake::Keys, Some(connection)) = (wake, self.connections.get_mut(id)) {
+                connection.note_woken(0);
+            }
             self.follow(id, Progress::Again);
         }
         match (wake, self.dispatcher.nodes_mut()) {
             (Wake::Links, Some(nodes)) => nodes.timer_fired(),
+            (Wake::Keys, _) => self
+                .backlog
+                .iter_mut()
+                .for_each(|batch| batch.waits_for_key = false),
             (Wake::Memory, _) => self.balance(Balancer::resume),
             _ => {}
         }

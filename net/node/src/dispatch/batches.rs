@@ -14,6 +14,7 @@ use fulmar_protocol::node::{Encoder as NodeEncoder, ForwardStatus, Status};
 use fulmar_shard::PREFETCH_KEYS_MAX;
 
 use super::halt::{Event, Halt};
+use super::waits::Wake;
 use super::{BLOCKED_BYTES_MAX, Call, Dispatcher, PENDING_REPLIES_MAX, Sender};
 use crate::cluster::serving::Serving;
 use crate::config::Dispatch;
@@ -63,7 +64,8 @@ impl<'n> Dispatcher<'n> {
             if outbox.credits == 0 {
                 continue;
             }
-            if let Some(batch) = outbox.batch.take() {
+            if let Some(mut batch) = outbox.batch.take() {
+                batch.waits_for_key = false;
                 outbox.credits -= 1;
                 self.outboxes.batched -= batch.remaining().len();
                 let counters = &self.process.cores[self.own.index()].counters;
@@ -262,9 +264,9 @@ impl<'n> Dispatcher<'n> {
     #[inline]
     pub(crate) fn can_execute(&self, backlog: &VecDeque<Batch>) -> bool {
         let waits = |sender| {
-            backlog
-                .iter()
-                .any(|batch| batch.sender == sender && self.postpones(batch))
+            backlog.iter().any(|batch| {
+                batch.sender == sender && (batch.waits_for_key || self.postpones(batch))
+            })
         };
         backlog.iter().any(|batch| !waits(batch.sender))
     }
@@ -292,6 +294,10 @@ impl<'n> Dispatcher<'n> {
         else {
             return Attempt::Done;
         };
+        if halt == Event::Key.into() {
+            self.wait(Wake::Keys, ConnectionId::NOBODY);
+            return Attempt::WaitsForKey;
+        }
         let shard = tokens.shard(home);
         if (spec.keys_in(args)).any(|key| shard.is_paused(Range::of(key), access)) {
             let error = match (self.nodes().map(|nodes| nodes.shared().serving()), halt) {

@@ -1,9 +1,10 @@
 //! Releases what closed connections leave in shards and in the tables of subscribers.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use fulmar_cluster::ShardIndex;
-use fulmar_shard::{Leased, StagedChain, WatchToken};
+use fulmar_shard::{Leased, Now, StagedChain, Waiter, WatchToken};
 
 use crate::client::registry::Registration;
 use crate::process::Process;
@@ -17,6 +18,7 @@ enum Cleanup {
     FreeChain(StagedChain),
     Unwatch(WatchToken),
     Release(Leased),
+    PassTurns(ShardIndex),
 }
 
 impl Cleanup {
@@ -25,6 +27,7 @@ impl Cleanup {
             Self::FreeChain(staged) => staged.shard,
             Self::Unwatch(token) => token.shard(),
             Self::Release(leased) => leased.shard,
+            Self::PassTurns(shard) => *shard,
         }
     }
 }
@@ -60,6 +63,15 @@ impl<'n> Cleanups<'n> {
             .extend(chains.drain(..).flatten().map(Cleanup::FreeChain));
     }
 
+    /// Drops a waiter. If it was woken for an element that it leaves, the next one gets its turn.
+    pub(crate) fn end_waiter(&mut self, waiter: Arc<Waiter>) {
+        if waiter.is_woken() {
+            self.waiting.extend(
+                (0..self.process.config.shards).map(|shard| Cleanup::PassTurns(ShardIndex(shard))),
+            );
+        }
+    }
+
     /// Gives back what a transaction has in shards.
     pub(crate) fn end_transaction(&mut self, left: fulmar_commands::Leftovers) {
         self.waiting
@@ -89,7 +101,7 @@ impl<'n> Cleanups<'n> {
     }
 
     /// Releases all that is possible now.
-    pub(super) fn resume(&mut self) {
+    pub(super) fn resume(&mut self, now: Now) {
         if let Some(client) = self.subscribers.pop() {
             self.end_subscriptions(&client);
         }
@@ -100,12 +112,16 @@ impl<'n> Cleanups<'n> {
             };
             let index = cleanup.shard();
             if !tokens.try_take(index) {
-                self.waiting.push_back(cleanup);
+                // A tick passes turns, too, so these don't pile up behind a long script.
+                if !matches!(cleanup, Cleanup::PassTurns(_)) || tokens.scripted_count() == 0 {
+                    self.waiting.push_back(cleanup);
+                }
                 continue;
             }
             let shard = tokens.shard(index);
             match cleanup {
                 Cleanup::FreeChain(staged) => shard.free_staged(staged),
+                Cleanup::PassTurns(_) => shard.pass_turns(now),
                 Cleanup::Unwatch(token) => shard.unwatch(token),
                 Cleanup::Release(leased) => shard.release(leased.lease),
             }

@@ -15,6 +15,8 @@ pub(crate) enum Event {
     Reply,
     /// An element for its waiter, until its timeout.
     Element,
+    /// A blocked client that has yet to come for an element of its key.
+    Key,
     /// The next tick, until a pause or a sleep is over.
     Tick,
     /// Memory that other clients hold, for some seconds.

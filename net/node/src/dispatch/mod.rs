@@ -41,7 +41,7 @@ use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::{
     Access, Bug, Now, Outcome, Placement, ScanPart, Shard, ShardMask, ShardSet, Single,
-    StagedChain, Writes,
+    StagedChain, Waiter, Writes,
 };
 
 use self::batches::Outboxes;
@@ -136,6 +136,8 @@ pub(crate) struct Dispatcher<'n> {
     pub(crate) memory: Memory<'n>,
     pub(crate) wakeups: Wakeups,
     pub(crate) waits: waits::Waits,
+    /// Wakes [`waits::Wake::Keys`].
+    own_waiter: Arc<Waiter>,
     /// The number of the last part that a job of this core has sent.
     parts_count: usize,
     pub(crate) long_scripts: LongScripts<'n>,
@@ -175,6 +177,7 @@ impl<'n> Dispatcher<'n> {
             memory: Memory::new(process, own),
             wakeups: Wakeups::default(),
             waits: waits::Waits::default(),
+            own_waiter: waits::waiter_of(process, index, ConnectionId::NOBODY, 0),
             parts_count: 0,
             long_scripts: LongScripts::default(),
             nodes: process.cluster.as_ref().map(|shared| {
@@ -273,7 +276,7 @@ impl<'n> Dispatcher<'n> {
             nodes.start_turn(self.clock.now().cluster_time());
         }
         if !self.cleanups.is_empty() {
-            self.cleanups.resume();
+            self.cleanups.resume(self.now());
         }
     }
 
@@ -339,7 +342,24 @@ impl<'n> Dispatcher<'n> {
         if in_place {
             self.counters().borrows_failed.add(1);
         }
+        if output.avoids_batches && output.pending_count() == 0 {
+            return self.execute_unbatched(call, (shard, key), tokens, output.replies());
+        }
         Ok(self.add_to_batch(call, (shard, key), connection, output)?)
+    }
+
+    #[inline(never)]
+    fn execute_unbatched(
+        &mut self,
+        call: Call<'_>,
+        (shard, key): (ShardIndex, &Key<'_>),
+        tokens: &mut Tokens<'n>,
+        out: &mut Replies,
+    ) -> Attempt {
+        match tokens.try_take(shard) {
+            true => self.execute_on_one(call, (shard, key), tokens, out),
+            false => Err(Event::Turn.into()),
+        }
     }
 
     /// Executes such a command, whose shard is held, if this node may.
@@ -360,9 +380,18 @@ impl<'n> Dispatcher<'n> {
                 tokens,
             )?;
         }
-        let shard = tokens.shard(shard);
-        if shard.has_consumers() && self.nodes.is_none() && call.spec.is_write() {
-            shard.begin_command(self.now());
+        let (index, mut shard) = (shard, tokens.shard(shard));
+        if shard.has_consumers() {
+            if shard.has_waiters()
+                && (!call.spec.has_one_key
+                    || shard.is_delivering(key, &self.own_waiter, self.now()))
+            {
+                self.await_waiters(call.spec, call.argv.args, key.database(), tokens)?;
+                shard = tokens.shard(index);
+            }
+            if self.nodes.is_none() && call.spec.is_write() {
+                shard.begin_command(self.now());
+            }
         }
         let decided;
         let form = match *call.form {

@@ -7,12 +7,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use fulmar_cluster::{Epoch, Time};
+use fulmar_commands::table::CommandSpec;
+use fulmar_engine::Database;
 use fulmar_shard::Waiter;
 
 use super::Dispatcher;
+use super::halt::{Attempt, Event};
 use crate::client::pushes::Notice;
 use crate::cluster::serving::Serving;
 use crate::host::ConnectionId;
+use crate::process::Process;
+use crate::shards::token::Tokens;
 
 /// The timer is not set further ahead, since it can't be cancelled. A tick looks at the table before then.
 const TIMER_MS_MAX: u64 = 200;
@@ -26,6 +31,8 @@ pub(crate) enum Wake {
     Cluster,
     /// A replica has acknowledged writes.
     Acks,
+    /// A blocked client has come for its element.
+    Keys,
     Tick,
     /// The core itself has forwarded commands to send again, or a full sync to continue.
     Links,
@@ -34,7 +41,8 @@ pub(crate) enum Wake {
 }
 
 impl Wake {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Keys,
         Self::Memory,
         Self::Cluster,
         Self::Acks,
@@ -48,7 +56,7 @@ impl Wake {
         match self {
             Self::Snapshot => 1,
             Self::Memory => 2,
-            Self::Cluster | Self::Links => 5,
+            Self::Cluster | Self::Links | Self::Keys => 5,
             // Each tick wakes these.
             Self::Acks | Self::Tick => 2 * TIMER_MS_MAX,
         }
@@ -190,11 +198,44 @@ impl Dispatcher<'_> {
 
     /// A waiter for a connection of this core, which is told `ticket` when it is woken.
     pub(crate) fn new_waiter(&self, id: ConnectionId, ticket: u64) -> Arc<Waiter> {
-        let (pushes, core) = (Arc::clone(&self.process.pushes), self.core());
-        Waiter::new(self.next_ticket(), move || {
-            pushes.lists.push(core, Notice::Woken(id, ticket));
-        })
+        waiter_of(self.process, self.core(), id, ticket)
     }
+
+    /// Waits while a blocked client has yet to take an element of one of a command's keys. Their shards must be held.
+    #[inline(never)]
+    pub(crate) fn await_waiters(
+        &self,
+        spec: &CommandSpec,
+        args: &[&[u8]],
+        database: Database,
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let is_delivering = |key| {
+            let (shard, key) = self.placement.place(key);
+            tokens.holds(shard)
+                && tokens.shard(shard).is_delivering(
+                    &key.in_database(database),
+                    &self.own_waiter,
+                    self.now(),
+                )
+        };
+        match spec.keys_in(args).any(is_delivering) {
+            true => Err(Event::Key.into()),
+            false => Ok(()),
+        }
+    }
+}
+
+pub(super) fn waiter_of(
+    process: &Process,
+    core: usize,
+    id: ConnectionId,
+    ticket: u64,
+) -> Arc<Waiter> {
+    let pushes = Arc::clone(&process.pushes);
+    Waiter::new(process.clients.next_ticket(), move || {
+        pushes.lists.push(core, Notice::Woken(id, ticket));
+    })
 }
 
 #[cfg(test)]

@@ -15,7 +15,12 @@ pub(crate) enum NodeRequest<'a> {
     /// Execute a client's command or transaction.
     Command(&'a [&'a [u8]]),
     /// Execute a blocking command. If it finds nothing, keep its place in the queues under this ticket.
-    Blocking { ticket: u64, args: &'a [&'a [u8]] },
+    /// It takes nothing from the keys behind the first `keys_max`, and only says which of these has something.
+    Blocking {
+        ticket: u64,
+        keys_max: Option<usize>,
+        args: &'a [&'a [u8]],
+    },
     /// Answer when the ticket's waiter is woken, or after `ms`. A time of 0 ends the ticket.
     Await { ticket: u64, ms: u64 },
     /// Answer with the number of replicas that have the writes so far.
@@ -63,8 +68,14 @@ impl<'a> NodeRequest<'a> {
         };
         match self {
             Self::Command(args) => Pending::of(args),
-            Self::Blocking { ticket, args } => {
-                Pending::of(&[&[AS_WAITER, digits(ticket)], args].concat())
+            Self::Blocking {
+                ticket,
+                keys_max,
+                args,
+            } => {
+                let word = keys_max
+                    .map_or_else(|| ticket.to_string(), |count| format!("{ticket}:{count}"));
+                Pending::of(&[&[AS_WAITER, word.as_bytes()], args].concat())
             }
             Self::Await { ticket, ms } => Pending::of(&[AWAIT, digits(ticket), digits(ms)]),
             Self::Acks(one) => Pending::of(&[
@@ -95,10 +106,14 @@ impl<'a> NodeRequest<'a> {
     #[inline]
     pub(crate) fn decode(args: &'a [&'a [u8]]) -> Option<Self> {
         Some(match *args {
-            [AS_WAITER, ticket, _, ..] => Self::Blocking {
-                ticket: number(ticket)?,
-                args: &args[2..],
-            },
+            [AS_WAITER, word, _, ..] => {
+                let mut numbers = word.split(|&byte| byte == b':');
+                Self::Blocking {
+                    ticket: number(numbers.next()?)?,
+                    keys_max: numbers.next().and_then(number),
+                    args: &args[2..],
+                }
+            }
             [AWAIT, ticket, ms] => Self::Await {
                 ticket: number(ticket)?,
                 ms: number(ms)?,
@@ -143,6 +158,7 @@ mod tests {
             (
                 NodeRequest::Blocking {
                     ticket: 7,
+                    keys_max: None,
                     args: &[b"BLPOP", b"k", b"0"],
                 },
                 "AS-WAITER 7 BLPOP k 0",

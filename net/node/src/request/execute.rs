@@ -164,6 +164,13 @@ impl Client {
             "it overtakes no earlier command"
         );
         self.check_held(request, &mask, context)?;
+        if self.waiter.is_none()
+            && mask
+                .iter()
+                .any(|shard| context.tokens.shard(shard).has_waiters())
+        {
+            self.await_waiters(request, context)?;
+        }
         let tracking = &context.dispatcher.process().tracking;
         let executing = tracking.begin(
             &self.state,
@@ -245,6 +252,22 @@ impl Client {
         match eval.is_some_and(|eval| dispatcher.scripts.was_large(&eval)) {
             true => self.make_room(0, context),
             false => Ok(()),
+        }
+    }
+
+    /// Lets blocked clients have their elements first. The parts of a watched transaction must follow their reservations at once.
+    fn await_waiters(&self, request: &Request<'_, '_>, context: &mut Context<'_, '_>) -> Attempt {
+        let mut check = |spec: &CommandSpec, args: &[&[u8]]| {
+            context
+                .dispatcher
+                .await_waiters(spec, args, self.state.database, context.tokens)
+        };
+        match request.spec.id {
+            CommandId::EXEC if self.transaction.guard_owner().is_none() => self
+                .transaction
+                .commands()
+                .try_for_each(|(spec, args)| check(spec, &args)),
+            _ => check(request.spec, request.argv.args),
         }
     }
 

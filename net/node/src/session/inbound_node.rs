@@ -160,7 +160,11 @@ impl InboundNodeSession {
             || !self.blocked.is_empty()
     }
 
+    /// Ticket 0 also stands for the deferred commands.
     pub(crate) fn note_woken(&mut self, ticket: u64) {
+        if ticket == 0 {
+            self.tried.0 = Time(0);
+        }
         self.tickets.note_woken(ticket);
     }
 

@@ -44,6 +44,7 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
         Event::Cluster if dispatcher.nodes().is_some() => dispatcher.park(id),
         Event::Turn | Event::Step | Event::Cluster => return Stop::Again,
         Event::Memory => dispatcher.wait(Wake::Memory, id),
+        Event::Key => dispatcher.wait(Wake::Keys, id),
         Event::Tick => dispatcher.wait(Wake::Tick, id),
         Event::Replicas => dispatcher.wait_for_replicas(id),
         Event::Reply | Event::Element => {}

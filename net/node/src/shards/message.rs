@@ -56,6 +56,8 @@ pub(crate) struct Batch {
     pub(crate) home: usize,
     /// Its commands have used up a time slice.
     pub(crate) is_slow: bool,
+    /// Its next command waits for a blocked client.
+    pub(crate) waits_for_key: bool,
     /// The replies that must be held until the replicas have their writes.
     pub(crate) large_writes: Vec<((ConnectionId, ReplyId), LargeWrites)>,
     requests: Vec<Request>,
@@ -77,6 +79,8 @@ pub(crate) enum Attempt {
     NotOwned,
     /// It was not executed: the writes of its keys are paused for a moment, or the turn is over.
     Paused,
+    /// It was not executed: a blocked client comes first.
+    WaitsForKey,
 }
 
 /// The result of a command in a batch.
@@ -93,6 +97,7 @@ impl Batch {
             sender,
             home: sender,
             is_slow: false,
+            waits_for_key: false,
             large_writes: Vec::new(),
             requests: Vec::new(),
             bytes: Vec::new(),
@@ -134,6 +139,7 @@ impl Batch {
         count: usize,
         mut execute: impl FnMut(&Request, &[&[u8]], &mut Replies) -> Attempt,
     ) -> bool {
+        self.waits_for_key = false;
         let mut rest = &self.bytes[self.bytes_read..];
         let mut args = Vec::new();
         for request in self.requests[self.reply_ends.len()..].iter().take(count) {
@@ -142,6 +148,10 @@ impl Batch {
                 Attempt::Done => Some(self.replies.bytes.len()),
                 Attempt::NotOwned => None,
                 Attempt::Paused => return false,
+                Attempt::WaitsForKey => {
+                    self.waits_for_key = true;
+                    return false;
+                }
             };
             self.reply_ends.push(end);
             self.bytes_read = self.bytes.len() - rest.len();

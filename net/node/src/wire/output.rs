@@ -61,6 +61,8 @@ pub(crate) struct Output {
     /// The most bytes among the unsent ones that are messages and not replies.
     pushed_bytes: usize,
     is_unordered: bool,
+    /// The connection is a link with blocked clients. A batch may wait for one of them, so the link must not wait for a batch.
+    pub(crate) avoids_batches: bool,
     /// Nothing is sent for now.
     pub(crate) is_held: bool,
 }

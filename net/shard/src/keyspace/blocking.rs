@@ -1,5 +1,7 @@
 //! Commands that wait until one of their keys has elements.
 
+use std::sync::atomic::Ordering;
+
 use fulmar_engine::{CollectionType, Time};
 
 use super::Keyspace;
@@ -13,6 +15,20 @@ impl Keyspace<'_> {
             let (shard, key) = self.shards.locate(key);
             (shard.consumers.waiters).is_turn(&waiter, (&key, kind), (&shard.cache, self.now.time))
         })
+    }
+
+    /// If the command may not take from its key with this index yet, and that has something, tells its caller the index and
+    /// returns true. The command must not reply then.
+    pub fn defers_to_other_node(&mut self, index: usize, key: &[u8]) -> bool {
+        let is_beyond = self
+            .shards
+            .waiter()
+            .is_some_and(|waiter| index >= waiter.keys_max.load(Ordering::Relaxed));
+        let defers = is_beyond && self.entry(key).exists();
+        if defers {
+            self.shards.leave(Steps::Blocked(index.to_string()));
+        }
+        defers
     }
 
     /// Has the command executed again when one of these keys has a collection of this type, and must not reply now.

@@ -115,8 +115,12 @@ fn take_or_wait(
     take: impl Fn(&mut Call<'_>, &[u8]) -> Parsed<bool>,
 ) -> Replied {
     let keys = &call.args[blocking.keys];
-    for key in keys {
-        let taken = call.keys.is_turn(key, kind).then(|| take(call, key));
+    for (index, key) in keys.iter().enumerate() {
+        let is_turn = call.keys.is_turn(key, kind);
+        if is_turn && call.keys.defers_to_other_node(index, key) {
+            return Ok(());
+        }
+        let taken = is_turn.then(|| take(call, key));
         if let Some(ended @ (Ok(true) | Err(_))) = taken {
             call.keys.stop_waiting(keys);
             return ended.map(drop);

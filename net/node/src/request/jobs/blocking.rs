@@ -9,15 +9,18 @@
 //!   AWAIT 7 10000              -->     :1 after a push     may be repeated, since it changes nothing
 //!   AS-WAITER 7 BLPOP a b 0    -->     the element
 //! ```
+//! A run may pop only from the keys before those that other runs have yet to look at. If a later key has something, the run says
+//! which, and is attempted again in that key's turn. Below format level 3, a run has only keys that follow each other.
+//!
 //! Only one run is attempted at a time, so a command gets one element. While it only waits, a failover costs it nothing.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use fulmar_cluster::{self as cluster, NodeId, Time};
+use fulmar_cluster::{self as cluster, FormatLevel, NodeId, Time};
 use fulmar_commands::table::{Blocking, CommandId, CommandSpec, Division};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
+use fulmar_protocol::command::number::parse_i64;
 use fulmar_protocol::node::BLOCKED;
 use fulmar_protocol::resp::{Token, next_token};
 use fulmar_shard::{Outcome, Waiter};
@@ -64,7 +67,8 @@ pub(crate) struct Blocked {
 }
 
 struct Run {
-    keys: Range<usize>,
+    /// The positions of its keys among the arguments.
+    keys: SmallVec<[usize; 4]>,
     held: Held,
     state: State,
 }
@@ -82,6 +86,8 @@ enum State {
     Due,
     /// Another node attempts it, as the part with this number.
     Sent(usize),
+    /// The key at this position is its first that has something.
+    Found(usize),
     /// It has found nothing.
     Empty,
     /// The same, and the part with this number is an AWAIT.
@@ -189,17 +195,16 @@ impl Job for Blocked {
     }
 
     fn handle_reply(&mut self, part: usize, reply: Reply) {
-        let is_meant =
-            |run: &&mut Run| [State::Sent(part), State::Awaited(part)].contains(&run.state);
-        let Some(run) = self.runs.iter_mut().find(is_meant) else {
+        let is_meant = |run: &Run| [State::Sent(part), State::Awaited(part)].contains(&run.state);
+        let Some(index) = self.runs.iter().position(is_meant) else {
             return;
         };
+        let run = &mut self.runs[index];
         let was_attempt = std::mem::replace(&mut run.state, State::Due) == State::Sent(part);
         match reply {
             Reply::Bytes(bytes) if !was_attempt && bytes == b":0\r\n" => run.state = State::Empty,
             Reply::Bytes(bytes) if resolved_in(&bytes).is_some() => {
-                run.state = State::Empty;
-                self.resolve(resolved_in(&bytes).unwrap_or_default());
+                self.resolve(index, resolved_in(&bytes).unwrap_or_default());
             }
             _ if !was_attempt => {}
             Reply::Bytes(bytes) => (run.held, self.result) = (Held::Nowhere, Some(Ok(bytes))),
@@ -269,16 +274,15 @@ impl Blocked {
             nodes.note_fresh_input(context.id);
         }
         self.divide(client.mode().is_cluster_aware, context.dispatcher);
-        while let Some(index) = self.runs.iter().position(Run::is_due) {
+        while let Some((_, index)) = self.due_runs().min() {
             match self.attempt_run(client, index, form, context) {
                 Err(Halt::Wait(Event::Element)) => {
-                    self.runs[index].state = State::Empty;
-                    self.resolve(std::mem::take(&mut client.resolved).as_bytes());
+                    self.resolve(index, std::mem::take(&mut client.resolved).as_bytes());
                 }
                 Err(Halt::Wait(Event::Replicas)) => {
-                    let keys = &self.args.args()[self.runs[index].keys.clone()];
-                    self.is_held_back = index + 1 < self.runs.len()
-                        || keys.iter().any(|key| may_exist(key, context));
+                    let (args, keys) = (self.args.args(), &self.runs[index].keys);
+                    self.is_held_back = self.due_runs().count() > 1
+                        || keys.iter().any(|&at| may_exist(args[at], context));
                     self.begin_waiting(client, context);
                     return Err(Event::Replicas.into());
                 }
@@ -288,6 +292,14 @@ impl Blocked {
         self.is_held_back = false;
         self.begin_waiting(client, context);
         self.await_others(context)
+    }
+
+    /// The runs that must be attempted: the position of each one's first key that may have something, and its index.
+    fn due_runs(&self) -> impl Iterator<Item = (usize, usize)> {
+        self.runs
+            .iter()
+            .zip(0..)
+            .filter_map(|(run, index)| Some((run.next_key()?, index)))
     }
 
     /// From now on its timeout counts, and it takes nothing for a client that has gone.
@@ -305,11 +317,17 @@ impl Blocked {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
+        let next_other = self.due_runs().filter(|&(_, other)| other != index).min();
         let (spec, run, mut count) = (self.spec, &mut self.runs[index], itoa::Buffer::new());
         let mut args = self.args.args();
         let Blocking { keys, division, .. } = &self.blocking;
-        args.drain(run.keys.end..keys.end);
-        args.drain(keys.start..run.keys.start);
+        for (to, &from) in keys.clone().zip(&run.keys) {
+            args[to] = args[from];
+        }
+        args.drain(keys.start + run.keys.len()..keys.end);
+        let keys_max = next_other
+            .and_then(|(other, _)| run.keys.iter().position(|&own| own > other))
+            .filter(|&count| count > 0);
         if *division == Division::Counted {
             args[keys.start - 1] = count.format(run.keys.len()).as_bytes();
         }
@@ -334,7 +352,10 @@ impl Blocked {
             if place == Place::Several {
                 return Err(Event::Cluster.into());
             }
-            client.waiter = Some(run.waiter(context));
+            client
+                .waiter
+                .insert(run.waiter(context))
+                .limit_keys(keys_max.unwrap_or(usize::MAX));
             let attempt = client.execute_paced(request, context);
             client.waiter = None;
             return attempt;
@@ -346,6 +367,7 @@ impl Blocked {
             id: Some(spec.id),
             args: NodeRequest::Blocking {
                 ticket,
+                keys_max,
                 args: &args,
             }
             .encode(),
@@ -390,7 +412,7 @@ impl Blocked {
             return;
         }
         let (keys, mut earlier) = (self.blocking.keys.clone(), std::mem::take(&mut self.runs));
-        let mut add = |keys: Range<usize>| {
+        let mut add = |keys: SmallVec<[usize; 4]>| {
             let same = earlier.iter_mut().find(|run| run.keys == keys);
             let held = same.map_or(Held::Nowhere, |run| {
                 std::mem::replace(&mut run.held, Held::Nowhere)
@@ -402,12 +424,22 @@ impl Blocked {
             });
         };
         match dispatcher.view().filter(|_| !stays_whole) {
-            None => add(keys),
+            None => add(keys.collect()),
             Some(view) => {
-                let (owner, mut start) = (|key| view.owner(cluster::Range::of(key)), keys.start);
-                for run in self.args.args()[keys].chunk_by(|one, next| owner(one) == owner(next)) {
-                    add(start..start + run.len());
-                    start += run.len();
+                let args = self.args.args();
+                let mut owned: Vec<_> = keys
+                    .map(|at| {
+                        (
+                            view.topology().copies(cluster::Range::of(args[at])).primary,
+                            at,
+                        )
+                    })
+                    .collect();
+                if view.topology().format_level() >= FormatLevel::RECEIPTS {
+                    owned.sort_unstable();
+                }
+                for run in owned.chunk_by(|one, next| one.0 == next.0) {
+                    add(run.iter().map(|&(_, at)| at).collect());
                 }
             }
         }
@@ -416,8 +448,16 @@ impl Blocked {
         }
     }
 
-    /// Replaces its last arguments by these words.
-    fn resolve(&mut self, words: &[u8]) {
+    /// A run has taken nothing. Its words are the index of a key that has something, or else replace the last arguments.
+    fn resolve(&mut self, index: usize, words: &[u8]) {
+        let run = &mut self.runs[index];
+        run.state = State::Empty;
+        if self.blocking.division != Division::None {
+            let found = parse_i64(words.trim_ascii())
+                .and_then(|index| run.keys.get(usize::try_from(index).ok()?));
+            run.state = found.map_or(State::Empty, |&at| State::Found(at));
+            return;
+        }
         let words = words
             .split(|&byte| byte == b' ')
             .filter(|word| !word.is_empty());
@@ -437,8 +477,13 @@ impl Blocked {
 }
 
 impl Run {
-    fn is_due(&self) -> bool {
-        self.state == State::Due || matches!(&self.held, Held::Here(waiter) if waiter.is_woken())
+    fn next_key(&self) -> Option<usize> {
+        match (self.state, &self.held) {
+            (State::Found(at), _) => Some(at),
+            (State::Due, _) => Some(self.keys[0]),
+            (_, Held::Here(waiter)) => waiter.is_woken().then_some(self.keys[0]),
+            _ => None,
+        }
     }
 
     fn waiter(&mut self, context: &mut Context<'_, '_>) -> Arc<Waiter> {
@@ -464,9 +509,13 @@ impl Run {
     }
 
     fn leave(&mut self, connection: ConnectionId, dispatcher: &mut Dispatcher<'_>) {
-        if let Held::At(node, ticket) = std::mem::replace(&mut self.held, Held::Nowhere) {
+        match std::mem::replace(&mut self.held, Held::Nowhere) {
             // Without room to send this, the ticket expires.
-            dispatcher.ask(connection, node, NodeRequest::Await { ticket, ms: 0 });
+            Held::At(node, ticket) => {
+                _ = dispatcher.ask(connection, node, NodeRequest::Await { ticket, ms: 0 });
+            }
+            Held::Here(waiter) => dispatcher.cleanups.end_waiter(waiter),
+            Held::Nowhere => {}
         }
     }
 }

@@ -18,6 +18,7 @@ use super::deferred::{DeferredCommand, State, ranges_of};
 use super::{InboundNodeSession, Phase};
 use crate::cluster::serving::Serving;
 use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::waits::Wake;
 use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::frames::{Assembly, Refusal, command_bytes_max};
 use crate::forward::hot_copies::may_be_copied;
@@ -341,7 +342,7 @@ impl InboundNodeSession {
         match self.dispatch(forwarded, args, context) {
             Ok(()) => match self.client.take_job() {
                 Some(running) if running.job.stage() == Stage::Blocked => {
-                    self.blocked.push(running)
+                    self.blocked.push(running);
                 }
                 running => return Ok(running.map(State::Running)),
             },
@@ -357,6 +358,10 @@ impl InboundNodeSession {
             }
             Err(Halt::Wait(Event::Reply)) if context.tokens.scripted_count() == 0 => {
                 return Err(Stop::Wait);
+            }
+            Err(Halt::Wait(Event::Key)) => {
+                context.dispatcher.wait(Wake::Keys, context.id);
+                return Ok(Some(State::Waiting));
             }
             Err(Halt::Wait(_)) => return Ok(Some(State::Waiting)),
             // The sender has a newer topology.
@@ -420,7 +425,15 @@ impl InboundNodeSession {
                 self.tickets.ask((ticket, ms), forwarded.form(), context);
                 Ok(())
             }
-            NodeRequest::Blocking { ticket, args } => {
+            NodeRequest::Blocking {
+                ticket,
+                keys_max,
+                args,
+            } => {
+                self.client
+                    .waiter
+                    .insert(self.tickets.waiter(ticket, context))
+                    .limit_keys(keys_max.unwrap_or(usize::MAX));
                 self.run_blocking(ticket, forwarded, args, context)
             }
             NodeRequest::Command(args) => self.run_command(forwarded, args, context),
@@ -434,7 +447,6 @@ impl InboundNodeSession {
         args: &[&[u8]],
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        self.client.waiter = Some(self.tickets.waiter(ticket, context));
         match (
             self.run_command(forwarded, args, context),
             self.client.waiter.take(),

@@ -131,7 +131,9 @@ impl<H> Deferred<H> {
 /// The ranges in which a command or a transaction must keep its place.
 pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet {
     let args = match args {
-        [AS_USER | AS_WAITER, _, args @ ..] if !args.is_empty() => args,
+        // Its client has nothing else on its way, and the commands before it may be waiting for it.
+        [AS_WAITER, ..] => return RangeSet::EMPTY,
+        [AS_USER, _, args @ ..] if !args.is_empty() => args,
         _ => args,
     };
     let mut ranges = RangeSet::EMPTY;

@@ -57,7 +57,7 @@ impl Tickets {
 
     /// That command has found nothing.
     pub(super) fn keep(&mut self, number: u64, waiter: Arc<Waiter>, context: &mut Context<'_, '_>) {
-        self.end(number, context);
+        self.take(number, context);
         if self.all.len() < TICKETS_MAX {
             let cluster = context.dispatcher.cluster_state();
             let ticket = Ticket {
@@ -71,7 +71,9 @@ impl Tickets {
     }
 
     pub(super) fn end(&mut self, number: u64, context: &mut Context<'_, '_>) {
-        self.take(number, context);
+        if let Some(ticket) = self.take(number, context) {
+            context.dispatcher.cleanups.end_waiter(ticket.waiter);
+        }
     }
 
     /// Handles an AWAIT.
@@ -81,7 +83,10 @@ impl Tickets {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) {
-        match self.take(number, context).filter(|_| ms > 0) {
+        if ms == 0 {
+            self.end(number, context);
+        }
+        match self.take(number, context) {
             Some(ticket) => {
                 self.put(
                     number,
@@ -126,6 +131,7 @@ impl Tickets {
     /// Removes a ticket, and answers its AWAIT.
     fn take(&mut self, number: u64, context: &mut Context<'_, '_>) -> Option<Ticket> {
         let mut ticket = self.all.remove(&number)?;
+        context.output.avoids_batches = !self.all.is_empty();
         (context.dispatcher.waits).clear_alarm(&(ticket.until, context.id, number));
         if let Some(form) = ticket.asked.take() {
             answer(form, ticket.is_woken(context), context);
@@ -139,6 +145,7 @@ impl Tickets {
             .dispatcher
             .waits
             .set_alarm((until, context.id, number));
+        context.output.avoids_batches = true;
         self.all.insert(number, Ticket { until, ..ticket });
     }
 }
