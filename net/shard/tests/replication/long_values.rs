@@ -1,5 +1,6 @@
 //! Long values: a write costs what it changed, a value that changes on its way arrives, and no key holds up another.
 
+use fulmar_cluster::replication::{Control, ControlEncoder, ControlSink};
 use fulmar_cluster::replication::{Limits, Unsaved};
 use fulmar_cluster::{FormatLevel, NodeId};
 use fulmar_engine::Eviction;
@@ -371,6 +372,35 @@ fn a_write_that_a_full_follower_may_not_evict_is_acknowledged_only_when_it_is_st
         assert!(is_acknowledged(&world), "{count} of {value_bytes} B");
         world.assert_copies_equal(0);
     }
+}
+
+#[test]
+fn a_new_session_repeats_a_write_that_had_no_room_and_was_never_asked_for() {
+    let (mut world, from, to) = (pair(ROOMY), core(1), core(2));
+    let own = fill_follower(&mut world);
+    world.run(0, &[b"SET", b"{a}first", &[b'v'; 3_000]]);
+    assert!(world.send_batch(from, to));
+    let batch = world.pipe(from, to).batches.pop_front().unwrap();
+    world.deliver_batch(&batch);
+    assert!(world.send_reply(from, to));
+    let (mut reply, mut kept) = (
+        world.pipe(from, to).replies.pop_front().unwrap(),
+        Vec::new(),
+    );
+    reply.for_each(|control| {
+        if !matches!(control, Control::Missing { .. }) {
+            ControlEncoder(&mut kept).control(control);
+        }
+    });
+    reply.bytes = kept;
+    world.deliver_reply(&reply);
+    world.cut(from, to, 0);
+    for key in &own {
+        world.run(1, &[b"DEL", key]);
+    }
+    world.run(0, &[b"SET", b"{a}second", b"v"]);
+    world.settle();
+    assert!(world.value(1, b"{a}first").is_some());
 }
 
 #[test]

@@ -40,7 +40,7 @@ impl FollowerSender {
                     self.transfers.hold(key, self.cursor, reached);
                 }
                 if self.cursor >= copy.start_offset() {
-                    self.followed[position].sent = entry.seq;
+                    self.followed[position].note_sent(entry.seq, self.cursor);
                     self.has_reached = true;
                 }
                 if self.transfers.is_full() && self.transfers.held_at(entry.range).is_some() {

@@ -19,6 +19,9 @@ pub(in crate::replication) struct Followed {
     pub(super) sent: Seq,
     pub(super) reached: Seq,
     pub(in crate::replication) acked: Seq,
+    /// The log has no entry before this that is beyond `acked`. A follower without room acknowledges batches whose
+    /// entries it lacks, so a new session must not begin any later.
+    pub(super) unacked_at: LogOffset,
     pub(in crate::replication) is_complete: bool,
     /// The epoch in which it acknowledged them. If that is over, the follower may have been rewound in a
     /// branch since.
@@ -66,6 +69,7 @@ impl Followed {
             sent: Seq(0),
             reached: Seq(0),
             acked: Seq(0),
+            unacked_at: LogOffset(0),
             is_complete: false,
             said: Epoch(0),
             is_catching_up: false,
@@ -95,8 +99,20 @@ impl Followed {
     /// The follower has everything up to `seq`; the log has the rest from `cursor` on.
     pub(super) fn begin_at(&mut self, seq: Seq, cursor: LogOffset) {
         (self.from, self.sent, self.reached) = (seq, seq, seq);
-        self.cursor = cursor;
+        (self.cursor, self.unacked_at) = (cursor, cursor);
         (self.has_missed, self.repeats_reached) = (false, false);
+    }
+
+    /// The entry at `at` was sent, which this primary has written.
+    pub(super) fn note_sent(&mut self, seq: Seq, at: LogOffset) {
+        debug_assert!(
+            self.is_catching_up || seq <= self.sent.next(),
+            "no write is left out"
+        );
+        if self.sent <= self.acked && !self.is_catching_up {
+            self.unacked_at = at;
+        }
+        self.sent = seq;
     }
 
     /// Makes the follower empty its copy and start from nothing.

@@ -144,7 +144,8 @@ impl FollowerSender {
         let oldest = log.oldest().max(copy.log_start);
         let cursor = match (is_new, followed.is_resumable && seq >= followed.acked) {
             (true, _) => log.head(),
-            (false, true) => resume_cursor.max(oldest),
+            (false, true) if seq >= followed.sent => resume_cursor.max(oldest),
+            (false, true) => resume_cursor.min(followed.unacked_at).max(oldest),
             (false, false) => oldest,
         };
         followed.stage = stage;
