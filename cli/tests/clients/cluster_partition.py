@@ -195,8 +195,8 @@ def order_when_a_quorum_returns(context):
         key, = keys_of(cluster, [owner], 1, b"key")
         with asked.connect() as link, owner.connect() as direct:
             require(link.call("SET", key, "old") == b"OK", "not stored")
-            # `asked` still reaches the owner, which prevents a failover.
-            network.partition([owner.index], [node.index for node in others])
+            # Only `asked` has a quorum, and it reaches the owner, so there is no failover.
+            network.partition(*([node.index] for node in [*others, owner]))
             wait_until(lambda: "CLUSTERDOWN" in str(direct.call("SET", key, "old")), 10, "the owner has no quorum")
             link.send(encode("SET", key, "new") + encode("GET", key))
             time.sleep(0.2)
