@@ -1,0 +1,67 @@
+"""Scans and blocked clients miss nothing, on whichever nodes their keys are."""
+
+from checks import check
+from cluster import Cluster
+from harness import require, wait_until
+from redis_py import equal
+from resp import encode
+
+NAMES = [b"name:%d" % number for number in range(3_000)]
+
+
+def scan(link, command, cursor, seen, count_max):
+    """Goes on until the end, or until that many names are seen."""
+    while True:
+        cursor, names = link.ok(*command, cursor, "COUNT", 100)
+        require(int(cursor) < 2**53, f"the cursor {cursor}")
+        seen.update(name for name in names if name.startswith(b"name:"))
+        if cursor == b"0" or len(seen) >= count_max:
+            return cursor
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def scans_through_a_restart(context):
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link:
+        victim = cluster.nodes[1]
+        tag = f"{{{cluster.key_of(victim)}}}"
+        link.ok("MSET", *(word for name in NAMES for word in (name, 1)))
+        link.ok("HSET", f"{tag}h", *(word for name in NAMES for word in (name, 1)))
+        link.ok("ZADD", f"{tag}z", *(word for name in NAMES for word in (1, name)))
+        link.ok("SADD", f"{tag}s", *NAMES)
+        equal(link.ok("WAIT", 1, 5_000), 1, "the replicas")
+        scans = [(command, set(), share) for share in (500, 1_500, 2_500)
+                 for command in (["SCAN"], ["HSCAN", f"{tag}h"], ["ZSCAN", f"{tag}z"], ["SSCAN", f"{tag}s"])]
+        cursors = [scan(link, command, 0, seen, share) for command, seen, share in scans]
+        victim.kill()
+        victim.start()
+        cluster.wait_ready()
+        for (command, seen, share), cursor in zip(scans, cursors, strict=True):
+            if cursor != b"0":
+                scan(link, command, cursor, seen, len(NAMES) + 1)
+            equal(len(seen), len(NAMES), f"{command} that was at {share}")
+
+        listing = "return redis.call('KEYS', ARGV[1])"
+        require("only its own node" in str(link.call("EVAL", listing, 1, tag, "name:*")), "KEYS in a script")
+        equal(len(link.ok("EVAL", listing, 1, tag, f"{tag}*")), 3, "the keys of one hash tag")
+
+
+@check(timeout=60, shards=(2,), only="fulmar")
+def blocked_clients_come_first(context):
+    """Before the writer's next command, and in the order of their keys."""
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as waiter, cluster.nodes[1].connect() as writer:
+        def is_blocked():
+            return b"blocked_clients:1" in cluster.nodes[0].call("INFO", "clients")
+
+        for key in map(cluster.key_of, cluster.nodes):
+            for wait, write in ((("BLPOP", key, 3), ("RPUSH", key, "job")), (("BZPOPMIN", key, 3), ("ZADD", key, 1, "job")),
+                                (("XREAD", "BLOCK", 3_000, "STREAMS", key, "$"), ("XADD", key, "*", "job", 1))):
+                waiter.send(encode(*wait))
+                wait_until(is_blocked, 5, "it waits")
+                writer.send(encode(*write) + encode("DEL", key))
+                writer.reply(), writer.reply()
+                require("job" in str(waiter.reply()), f"{wait} has missed its element")
+
+        queues = NAMES[:40]
+        for queue in queues[5::3]:
+            writer.ok("RPUSH", queue, "job")
+        equal([waiter.ok("BLPOP", *queues, 1)[0] for _ in queues[5::3]], queues[5::3], "the order")
