@@ -724,11 +724,11 @@ fn remove_third(coordinator: &mut Coordinator) -> Arc<Topology> {
 
 #[test]
 fn the_format_level_rises_when_all_agree_and_waits_for_an_older_member_to_return() {
-    for third in [0, 1, 2] {
+    for third in [0, 1, 3] {
         let mut coordinator = follower(Minority::Serve);
-        hear_offer(&mut coordinator, 1, (START, START), 2);
+        hear_offer(&mut coordinator, 1, (START, START), 3);
         hear_offer(&mut coordinator, 3, (START, START), third);
-        let agreed = (third == 2).then_some(FormatLevel::EFFECTS);
+        let agreed = (third == 3).then_some(FormatLevel::NEWEST);
         let all = Arc::clone(coordinator.decided().expect("it is a member"));
         assert_eq!(coordinator.higher_format_level(&all), agreed);
         let rest = remove_third(&mut coordinator);
@@ -736,7 +736,7 @@ fn the_format_level_rises_when_all_agree_and_waits_for_an_older_member_to_return
         coordinator.handle_timeout(START.plus_ms(OLDER_MEMBER_MS));
         assert_eq!(
             coordinator.higher_format_level(&rest),
-            Some(FormatLevel::EFFECTS)
+            Some(FormatLevel::NEWEST)
         );
     }
 }

@@ -106,7 +106,8 @@ fn a_scan_goes_through_all_nodes_and_gives_each_key() {
             "{} are twice",
             keys.len() - KEYS
         );
-        assert_eq!(client.run("SCAN 65535"), "[0 []]");
+        // A cursor from before an upgrade begins again.
+        assert_eq!(client.run("SCAN 65535"), client.run("SCAN 0"));
     }
     // A cluster client scans each node separately.
     let own = knowing(&cluster, 1).run("SCAN 0 COUNT 10000");
