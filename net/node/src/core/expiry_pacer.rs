@@ -8,6 +8,10 @@
 const BUDGET_PER_TURN: usize = 128;
 /// The most items reclaimed per millisecond. This uses about a quarter of a core, as in Redis.
 const ITEMS_PER_MS: usize = 1_024;
+/// A turn that has taken some milliseconds is followed by this many items for each, for at most [`LATE_MS_MAX`]. Reads of a hash
+/// are slow while it has many expired fields, and would otherwise keep it so.
+const ITEMS_PER_LATE_MS: usize = 512;
+const LATE_MS_MAX: usize = 8;
 /// No timer is set for a later time than this, since a tick comes before.
 const TIMER_MS_MAX: u64 = 100;
 
@@ -36,8 +40,15 @@ impl ExpiryPacer {
     /// The number of items that can be reclaimed in this turn.
     #[inline]
     pub(crate) fn budget(&mut self, now_ms: u64) -> usize {
-        if self.due_ms.is_none_or(|due_ms| due_ms > now_ms) {
+        let Some(late_ms) = self.due_ms.and_then(|due_ms| now_ms.checked_sub(due_ms)) else {
             return 0;
+        };
+        if late_ms > 1 && self.due_ms <= Some(self.current_ms + 1) {
+            self.current_ms = now_ms;
+            self.items_left = usize::try_from(late_ms)
+                .map_or(LATE_MS_MAX, |ms| ms.min(LATE_MS_MAX))
+                * ITEMS_PER_LATE_MS;
+            return self.items_left;
         }
         if self.current_ms != now_ms {
             self.current_ms = now_ms;
@@ -82,6 +93,21 @@ mod tests {
             assert_eq!(expiry_pacer.timer_wanted(now_ms), Some(now_ms + 1));
             assert_eq!(expiry_pacer.timer_wanted(now_ms), None, "it is set");
             expiry_pacer.timer_fired();
+        }
+    }
+
+    #[test]
+    fn long_turns_are_followed_by_more_items() {
+        let mut expiry_pacer = ExpiryPacer::default();
+        expiry_pacer.check(7);
+        for (now_ms, budget) in [
+            (7, BUDGET_PER_TURN),
+            (10, 1_536),
+            (90, 4_096),
+            (91, BUDGET_PER_TURN),
+        ] {
+            assert_eq!(expiry_pacer.budget(now_ms), budget);
+            expiry_pacer.reclaimed(budget, Some(5));
         }
     }
 
