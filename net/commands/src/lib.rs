@@ -27,8 +27,8 @@ pub use arguments::{integer, is};
 pub use call::{Call, execute};
 pub use data::matching::STEP_KEYS;
 pub use data::{
-    ScanOptions, combine, decode_library_record, dump_libraries, is_wrong_type, listed_pattern,
-    operand_command, rdb, restore_libraries, scan_cursor,
+    Combination, ScanOptions, decode_library_record, dump_libraries, listed_pattern, rdb,
+    restore_libraries, scan_cursor,
 };
 pub use guards::{WatchedKey, is_guard};
 pub use route::{Route, route};

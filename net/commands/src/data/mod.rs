@@ -22,7 +22,7 @@ pub(crate) mod sort;
 pub(crate) mod streams;
 pub(crate) mod strings;
 
-pub use collections::algebra::{combine, is_wrong_type, operand_command};
+pub use collections::algebra::foreign::Combination;
 pub use databases::{ScanOptions, listed_pattern, scan_cursor};
 pub use dump::{decode_library_record, dump_libraries, rdb, restore_libraries};
 

@@ -35,7 +35,7 @@ pub enum Merge {
     Join,
     /// Any reply that is not null will do.
     Any,
-    /// They are the operands of [`combine`](crate::combine).
+    /// They are the operands of a [`Combination`](crate::Combination).
     Combine,
     /// They don't: a cursor leads from one node to the next.
     Cursor,

@@ -9,7 +9,7 @@ mod merge;
 use std::collections::BTreeMap;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
-use fulmar_commands::operand_command;
+use fulmar_commands::Combination;
 use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope, lookup};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -66,7 +66,6 @@ pub(crate) enum Next {
     Nothing,
 }
 
-#[derive(Debug)]
 pub(crate) struct Gather {
     is_queue: bool,
     commands: Vec<Whole>,
@@ -273,8 +272,20 @@ impl Gather {
                 }
                 (Keys::Apart(keys, _), _) => self.unsent.extend(piece.shares(keys.step(), view)),
                 (Keys::Combined(_), _) => {
-                    self.unsent.extend(piece.operands(whole.spec, view));
-                    whole.combined = Some(piece.args);
+                    let combination = whole.combined.insert(Box::new(Combination::new(
+                        whole.spec,
+                        &args,
+                        !self.is_queue,
+                    )));
+                    let owner_of = |key: &[u8]| view.owner(Range::of(key));
+                    combination.for_each_command(|index, key, args| {
+                        self.unsent.push(Piece::new(
+                            piece.label.command,
+                            owner_of(key),
+                            vec![index],
+                            args,
+                        ))
+                    });
                 }
                 _ => whole.add(Vec::new(), encode(&CommandError::TryAgain)),
             }
@@ -404,6 +415,18 @@ impl Gather {
         {
             self.commands[label.command].add(label.places, reply);
         }
+        if self.is_complete()
+            && !self.is_queue
+            && let Some(combination) = &mut self.commands[0].combined
+        {
+            combination.plan_round();
+            // They get their owners when they are placed.
+            combination.for_each_command(|index, _, args| {
+                self.unsent
+                    .push(Piece::new(0, Owner::Own, vec![index], args))
+            });
+            self.sent = None;
+        }
     }
 
     fn take_back(&mut self, part: usize, may_be_executed: bool, args: Pending) {
@@ -504,9 +527,9 @@ fn split_replies(mut all: Vec<u8>, count: usize) -> Option<Vec<Vec<u8>>> {
 }
 
 impl Piece {
-    fn like(&self, owner: Owner, places: Vec<usize>, args: &[&[u8]]) -> Self {
+    fn new(command: usize, owner: Owner, places: Vec<usize>, args: &[&[u8]]) -> Self {
         let label = Label {
-            command: self.label.command,
+            command,
             is_bound: places.is_empty(),
             places,
             owner,
@@ -522,18 +545,8 @@ impl Piece {
             .map(Owner::Node)
             .chain([Owner::Own]);
         owners
-            .map(|owner| self.like(owner, Vec::new(), &self.args.args()))
+            .map(|owner| Self::new(self.label.command, owner, Vec::new(), &self.args.args()))
             .collect()
-    }
-
-    /// One piece for each of its keys, which reads that.
-    fn operands(&self, spec: &CommandSpec, view: &View) -> Vec<Self> {
-        let args = self.args.args();
-        let read = |(index, key)| {
-            let owner = view.owner(Range::of(key));
-            self.like(owner, vec![index], &operand_command(spec, key))
-        };
-        spec.keys_in(&args).enumerate().map(read).collect()
     }
 
     /// One piece for each node that has some of its keys. Each key begins `step` arguments.
@@ -556,7 +569,7 @@ impl Piece {
         }
         (shares
             .into_iter()
-            .map(|(owner, places, args)| self.like(owner, places, &args)))
+            .map(|(owner, places, args)| Self::new(self.label.command, owner, places, &args)))
         .collect()
     }
 }

@@ -2,7 +2,10 @@
 //!
 //! The operands are keys of this node, or what the nodes of a cluster have sent of theirs.
 
-use fulmar_protocol::resp::{Token, next_token};
+pub(crate) mod foreign;
+
+use std::ops::Range;
+
 use fulmar_shard::CollectionType::{Set, SortedSet};
 use fulmar_shard::{Keyspace, Purpose, Value, ValueSink};
 
@@ -20,6 +23,8 @@ const LISTED_SOURCES: KeySpec = KeySpec::range(2, -1, 1, SOURCES);
 const FROM_LISTED: Keys = Keys::Together(&[TARGET, LISTED_SOURCES]);
 const FROM_NUMBERED: Keys = Keys::Together(&[TARGET, KeySpec::counted(2, SOURCES)]);
 
+/// A count with a limit looks at this many members at a time.
+const COUNTED_AT_ONCE: usize = 256;
 const OF_ALL: &str = "O(N log N) for the members of all keys";
 const OF_SMALLEST: &str = "O(log N) for each key and member of the smallest";
 const OF_FIRST: &str = "O(log N) for each key and member of the first";
@@ -81,6 +86,16 @@ enum Operation {
     Difference,
 }
 
+impl Operation {
+    fn of(command: &str) -> Self {
+        match command.as_bytes()[1] {
+            b'u' => Self::Union,
+            b'i' => Self::Intersection,
+            _ => Self::Difference,
+        }
+    }
+}
+
 /// What becomes of the result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Output {
@@ -95,7 +110,7 @@ trait Operands {
     /// The number of members of one.
     fn len(&mut self, index: usize) -> Parsed<usize>;
 
-    fn copy(&mut self, index: usize, len: usize) -> Parsed<Members>;
+    fn copy(&mut self, index: usize, ranks: Range<usize>) -> Parsed<Members>;
 
     /// Lets `update` change or remove each of `members`, given its score there and in this operand.
     fn compare(
@@ -133,19 +148,11 @@ impl<'a> Algebra<'a> {
         } else {
             Set
         };
-        let (operation, events) = match name.as_bytes()[1] {
-            b'u' => (
-                Operation::Union,
-                [KeyEvent::SUnionStore, KeyEvent::ZUnionStore],
-            ),
-            b'i' => (
-                Operation::Intersection,
-                [KeyEvent::SInterStore, KeyEvent::ZInterStore],
-            ),
-            _ => (
-                Operation::Difference,
-                [KeyEvent::SDiffStore, KeyEvent::ZDiffStore],
-            ),
+        let operation = Operation::of(name);
+        let events = match operation {
+            Operation::Union => [KeyEvent::SUnionStore, KeyEvent::ZUnionStore],
+            Operation::Intersection => [KeyEvent::SInterStore, KeyEvent::ZInterStore],
+            Operation::Difference => [KeyEvent::SDiffStore, KeyEvent::ZDiffStore],
         };
         let (output, rest) = match kind {
             _ if name.ends_with("store") => (
@@ -224,13 +231,37 @@ impl<'a> Algebra<'a> {
         if self.operation != Operation::Difference {
             sizes.sort_by_key(|&(_, len)| len);
         }
+        let len = sizes[0].1;
+        let Output::Count(limit @ 1..) = self.output else {
+            return self.compute_part(operands, &sizes, 0..len);
+        };
+        let mut result = Members::default();
+        for start in (0..len).step_by(COUNTED_AT_ONCE) {
+            let part =
+                self.compute_part(operands, &sizes, start..len.min(start + COUNTED_AT_ONCE))?;
+            part.iter()
+                .for_each(|(name, score)| result.push(name, score));
+            if result.len() >= limit {
+                break;
+            }
+        }
+        Ok(result)
+    }
+
+    /// The result if the first operand had only the members of these ranks. `sizes` has each operand's index and size.
+    fn compute_part(
+        &self,
+        operands: &mut dyn Operands,
+        sizes: &[(usize, usize)],
+        ranks: Range<usize>,
+    ) -> Parsed<Members> {
         let (weights, aggregate) = (&self.weights, self.aggregate);
-        let mut result = operands.copy(sizes[0].0, sizes[0].1)?;
+        let mut result = operands.copy(sizes[0].0, ranks)?;
         result.update(|_, score| Some(zero_if_nan(score * weights[sizes[0].0])));
         for &(index, len) in &sizes[1..] {
             match self.operation {
                 Operation::Union => {
-                    (operands.copy(index, len)?.iter()).for_each(|(name, score)| {
+                    (operands.copy(index, 0..len)?.iter()).for_each(|(name, score)| {
                         result.push(name, zero_if_nan(score * weights[index]));
                     });
                 }
@@ -247,7 +278,7 @@ impl<'a> Algebra<'a> {
         if self.operation == Operation::Union {
             result.sort_by_name(aggregate);
         }
-        if self.kind == SortedSet {
+        if self.kind == SortedSet && !matches!(self.output, Output::Count(_)) {
             result.sort_by_score();
         }
         Ok(result)
@@ -297,8 +328,8 @@ impl Operands for Stored<'_, '_> {
         Ok(len.unwrap_or(0))
     }
 
-    fn copy(&mut self, index: usize, len: usize) -> Parsed<Members> {
-        Members::copy(self.keyspace, self.keys[index], 0..len, self.purpose)
+    fn copy(&mut self, index: usize, ranks: Range<usize>) -> Parsed<Members> {
+        Members::copy(self.keyspace, self.keys[index], ranks, self.purpose)
     }
 
     fn compare(
@@ -318,79 +349,4 @@ impl Operands for Stored<'_, '_> {
         let value = entry.peek();
         members.update(|name, score| update(score, score_of(name, value)));
     }
-}
-
-/// What other nodes have sent, each sorted by name.
-impl Operands for Vec<Members> {
-    fn len(&mut self, index: usize) -> Parsed<usize> {
-        Ok(self[index].len())
-    }
-
-    fn copy(&mut self, index: usize, _: usize) -> Parsed<Members> {
-        Ok(std::mem::take(&mut self[index]))
-    }
-
-    fn compare(
-        &mut self,
-        index: usize,
-        members: &mut Members,
-        update: &dyn Fn(f64, Option<f64>) -> Option<f64>,
-    ) {
-        members.update(|name, score| update(score, self[index].score_of(name)));
-    }
-}
-
-/// The command that reads one key of a command whose keys are [combined](Keys::Combined).
-pub fn operand_command<'a>(spec: &CommandSpec, key: &'a [u8]) -> Vec<&'a [u8]> {
-    match spec.group {
-        Group::Set => vec![b"SMEMBERS", key],
-        _ => vec![b"ZUNION", b"1", key, b"WITHSCORES"],
-    }
-}
-
-/// Replies to such a command, given the replies to [`operand_command`] for each of its keys.
-pub fn combine<'r>(
-    (spec, args): (&CommandSpec, &[&[u8]]),
-    replies: impl Iterator<Item = &'r [u8]>,
-    reply: &mut dyn ValueSink,
-) {
-    let combined = Algebra::new(spec.name, args).and_then(|mut algebra| {
-        let operands = replies.map(|one| match is_wrong_type(one) {
-            true => Err(CommandError::WrongType),
-            false => decode(one, algebra.kind).ok_or(CommandError::TryAgain),
-        });
-        let mut operands = operands.collect::<Parsed<Vec<_>>>()?;
-        if operands.len() != algebra.keys.len() {
-            return Err(CommandError::TryAgain);
-        }
-        let result = algebra.compute(&mut operands)?;
-        algebra.reply(&result, reply);
-        Ok(())
-    });
-    combined.unwrap_or_else(|error| reply.error(&error));
-}
-
-/// Whether a reply is the one error that [`combine`] takes, since an error in the arguments comes before it.
-pub fn is_wrong_type(reply: &[u8]) -> bool {
-    reply.starts_with(b"-WRONGTYPE")
-}
-
-fn decode(mut reply: &[u8], kind: CollectionType) -> Option<Members> {
-    let next_text = |reply: &mut &'_ [u8]| loop {
-        if let Token::Bulk(text) = next_token(reply)? {
-            return Some(text.to_vec());
-        }
-    };
-    let mut members = Members::default();
-    while let Some(name) = next_text(&mut reply) {
-        members.push(
-            &name,
-            match kind {
-                Set => SCORE_IN_SET,
-                _ => score(&next_text(&mut reply)?).ok()?,
-            },
-        );
-    }
-    members.sort_by_name(sum);
-    reply.is_empty().then_some(members)
 }

@@ -1,18 +1,16 @@
 //! Merges the replies to the pieces of one command, as its row says. They stay in the client's version of RESP.
 
+use fulmar_commands::Combination;
 use fulmar_commands::table::{CommandSpec, Merge};
-use fulmar_commands::{combine, is_wrong_type};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
-
-use crate::wire::pending::Pending;
 
 /// The error that a part has got follows.
 const PARTLY_EXECUTED: &[u8] =
     b"-ERR outcome is unknown: it may have been executed for some of its keys; for others: ";
 
 /// A command, and the replies that its pieces have got.
-#[derive(Debug)]
+
 pub(super) struct Whole {
     pub(super) spec: &'static CommandSpec,
     /// Each with the indexes of its piece's keys.
@@ -21,8 +19,8 @@ pub(super) struct Whole {
     pub(super) may_be_begun: bool,
     /// It is about all keys, and these have moved between its pieces.
     pub(super) is_unsure: bool,
-    /// Its arguments, if its pieces read its keys one by one.
-    pub(super) combined: Option<Pending>,
+    /// Set if its pieces read its keys one by one, and none has failed.
+    pub(super) combined: Option<Box<Combination>>,
 }
 
 impl Whole {
@@ -37,6 +35,12 @@ impl Whole {
     }
 
     pub(super) fn add(&mut self, places: Vec<usize>, reply: Vec<u8>) {
+        if let (Some(combination), &[index]) = (&mut self.combined, &places[..])
+            && combination.take(index, &reply)
+        {
+            return;
+        }
+        self.combined = None;
         self.replies.push((places, reply));
     }
 
@@ -49,14 +53,17 @@ impl Whole {
     pub(super) fn heap_bytes(&self) -> usize {
         let one =
             |(places, reply): &(Vec<usize>, Vec<u8>)| size_of_val(&places[..]) + reply.capacity();
-        size_of::<Self>() + self.replies.iter().map(one).sum::<usize>()
+        size_of::<Self>()
+            + self.combined.as_deref().map_or(0, Combination::heap_bytes)
+            + self.replies.iter().map(one).sum::<usize>()
     }
 
     /// Appends the reply. The outcome of a write is unknown if only some of its pieces were executed, or may have been.
     pub(super) fn merge(&mut self, version: RespVersion, random: u64, out: &mut Vec<u8>) {
+        if let Some(combination) = self.combined.take() {
+            return combination.reply(&mut Encoder::new(out, version));
+        }
         let mut replies = std::mem::take(&mut self.replies);
-        replies
-            .sort_by_key(|(places, _)| places.first().copied().filter(|_| self.combined.is_some()));
         let (errors, others): (Vec<_>, Vec<_>) = replies
             .iter()
             .partition(|(_, reply)| reply.starts_with(b"-"));
@@ -64,19 +71,9 @@ impl Whole {
         let is_begun = self.spec.is_write() && (self.may_be_begun || !others.is_empty());
         let is_unknown = self.is_unsure && self.spec.is_write()
             || errors.iter().any(|(_, error)| *error == unknown);
-        let is_combined =
-            self.combined.is_some() && errors.iter().all(|(_, error)| is_wrong_type(error));
         let start = out.len();
         let merged = match (&errors[..], &others[..], self.spec.merge()) {
             _ if is_unknown => None,
-            _ if is_combined => self.combined.as_ref().map(|args| {
-                let operands = replies.iter().map(|(_, reply)| &reply[..]);
-                combine(
-                    (self.spec, &args.args()),
-                    operands,
-                    &mut Encoder::new(out, version),
-                );
-            }),
             ([(_, error), ..], ..) if is_begun && says_not_executed(error) => {
                 return out.extend([PARTLY_EXECUTED, &error[1..]].concat());
             }
