@@ -169,11 +169,12 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
         return Err(CommandError::script(text.concat()));
     }
     let (mut result, mut repeated) = (Vec::new(), Vec::new());
-    // The last value is copied, and the first is merged with the result of all others.
-    for (number, key) in keys.iter().enumerate().rev() {
+    // The first value is copied, unless it is to be merged with the union of all others.
+    let (last, first) = keys.split_at(usize::from(unites_others));
+    for (number, key) in first.iter().chain(last).enumerate() {
         let operation = match operation {
-            BitOperation::And if number + 1 == keys.len() => BitOperation::Or,
-            _ if unites_others && number > 0 => BitOperation::Or,
+            BitOperation::And if number == 0 => BitOperation::Or,
+            _ if unites_others && number < first.len() => BitOperation::Or,
             operation => operation,
         };
         let bytes_count = call.keys.entry(key).read_string(|value| {
