@@ -2,10 +2,11 @@
 
 use std::ffi::c_int;
 
+use fulmar_protocol::command::double;
 use fulmar_protocol::{CommandError, ReplySink};
 
 use crate::lua::{Item, Raised, Stack, before_zero};
-use crate::number::format_general;
+
 use crate::recording::{Part, Recording};
 
 /// The most levels of nested tables. Deeper ones are replaced by an error.
@@ -80,7 +81,7 @@ fn answer_table(stack: &mut Stack<'_>, at: c_int, depth: usize, reply: &mut Reco
         return reply.status(&one_line(before_zero(text)));
     }
     if let Item::Number(number) = field(stack, at, value, "double") {
-        return reply.double(&format_general(number, 17));
+        return double::with_text(number, |text| reply.double(text));
     }
     if let Item::Table = field(stack, at, value, "map") {
         return answer_pairs(stack, value, Part::Map, reply, |stack, key, reply| {

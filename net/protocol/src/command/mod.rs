@@ -1,5 +1,6 @@
 //! What all protocols say about a command: its arguments and its errors.
 
+pub mod double;
 mod error;
 pub mod glob;
 pub mod number;
