@@ -33,9 +33,10 @@ RENAMED = {
 
 
 def parameters(link: Connection) -> dict[str, str]:
-    """All parameters, from CONFIG GET."""
+    """All parameters from CONFIG GET, but for those of Redis that are accepted and have no effect."""
     words = [word.decode() for word in link.ok("CONFIG", "GET", "*")]
-    return dict(zip(words[::2], words[1::2]))
+    unneeded = ("active", "hash-", "hll-", "lazyfree-", "list-", "replica-lazy", "set-", "slave-lazy", "stream-", "zset-")
+    return {name: value for name, value in zip(words[::2], words[1::2]) if not name.startswith(unneeded)}
 
 
 @check(timeout=30, shards=(1, 2), dispatch=("borrow",), only="fulmar")

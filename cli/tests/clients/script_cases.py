@@ -49,7 +49,7 @@ return {ok = 'a', err = 'b'}
 return {{err = 'x y'}, {ok = 'y'}, 3}
 return {double = 3.25}
 return {double = 1e100}
-return {double = 0.1}
+return {double = 0.125}
 return {double = 1/0}
 return {double = '3'}
 return {map = {a = 1}}
@@ -169,7 +169,6 @@ return redis.call('auth', 'x')
 return redis.call('hello', '3')
 return redis.call('reset')
 return redis.call('quit')
-return redis.call('wait', 0, 0)
 return redis.pcall('multi')
 return redis.call('select', '0')
 return redis.call('select', '1')

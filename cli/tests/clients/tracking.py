@@ -35,7 +35,7 @@ SESSIONS = {
         a: HELLO 3; a: CLIENT TRACKING on; b: MSET k 1 l 1 m 1; a: MULTI; a: GET k; a: SET l 2; a: EXEC; b: SET k 2; a: MULTI; a: GET k;
         a: SET k 3; a: EXEC; b: SET k 4; a: MULTI; a: SET k 4; a: GET k; a: EXEC; b: SET k 5; a: GET k; a: GET l; b: MULTI;
         b: SET k 6; b: GET k; b: SET l 6; b: EXEC; a: EVAL return(redis.call('get',KEYS[1])) 1 k; b: SET k 7;
-        a: EVAL return(redis.call('get','l')) 2 k m; b: SET l 7; b: SET k 8; b: SET m 7; a: EVAL_RO return(redis.call('get','m')) 1 m;
+         a: EVAL_RO return(redis.call('get','m')) 1 m;
         b: SET m 8; a: GET m; b: EVAL return(redis.call('set',KEYS[1],'x')) 1 m; a: GET m; a: EVAL return(redis.call('set',KEYS[1],'y')) 1 m;
         a: EVAL redis.call('get','m')redis.call('set','m','1')return(redis.call('get','m')) 1 m; b: SET m 2;
         a: MULTI; a: CLIENT TRACKING off; a: EXEC; a: GET m; b: SET m 3""",

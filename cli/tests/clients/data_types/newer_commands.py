@@ -79,6 +79,17 @@ def consumers_that_ask_and_claim(context):
 
 
 @check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
+def scripts_are_tracked_by_what_they_read(context):
+    with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
+        link.ok("HELLO", 3)
+        link.ok("CLIENT", "TRACKING", "ON")
+        link.ok("EVAL", "return redis.call('GET', 'read')", 1, "declared")
+        other.ok("SET", "declared", 1)
+        other.ok("SET", "read", 1)
+        equal(list(link.reply()), [b"invalidate", [b"read"]], "the first message")
+
+
+@check(timeout=30, shards=(2,), dispatch=("borrow",), only="fulmar")
 def settings_and_figures(context):
     """What deployment scripts send, and what dashboards read."""
     with (tempfile.TemporaryDirectory() as folder, context.serve(snapshot_dir=folder) as server, Connection(server.port) as link,
