@@ -33,7 +33,11 @@ def without_times(value):
     if b"pending" in value[2::2]:
         # Redis 7.0 lacks these fields, or counts them wrongly. `newer_commands` compares them.
         pairs = zip(value[::2], value[1::2], strict=True)
-        value = [one for pair in pairs if pair[0] not in (b"inactive", b"active-time", b"entries-read", b"lag") for one in pair]
+        value = [one for pair in pairs if pair[0] not in (b"inactive", b"active-time", b"entries-read", b"lag", b"nacked-count") for one in pair]
+    if b"idmp-duration" in value:
+        # Idempotent producers came with Redis 8.6.
+        at = value.index(b"idmp-duration")
+        value = value[:at] + value[at + 12:]
     is_pending = len(value) == 4 and [type(one) for one in value[2:]] == [int, int]
     return [None if at and value[at - 1] in (b"radix-tree-keys", b"radix-tree-nodes", b"idle") or is_pending and at == 2
             else without_times(one) for at, one in enumerate(value)]
