@@ -222,3 +222,17 @@ def a_command_in_steps_is_answered_behind_a_delayed_value(context):
         time.sleep(0.2)
         link.send(sent[-6:])
         require(link.frame() == b":5000\r\n", "the keys are counted")
+
+
+@check(timeout=60, shards=(1,), only="fulmar")
+def a_forwarded_value_has_two_copies_at_most(context):
+    """Also if it is the first command on its link."""
+    with Cluster(context, 2, replicas=0, max_memory="96MiB") as cluster, cluster.nodes[0].connect(30) as link:
+        own, foreign = map(cluster.key_of, cluster.nodes)
+        keys = [f"{{{own}}}{number}" for number in range(1_000)]
+        for key in keys:
+            link.ok("SET", key, bytes(100_000))
+        before = status_field(cluster.nodes[0].pid, "VmHWM")
+        link.ok("SET", foreign, bytes(30 << 20))
+        grown, kept = status_field(cluster.nodes[0].pid, "VmHWM") - before, link.ok("EXISTS", *keys)
+        require(grown < 20 << 20 and kept > 150, f"{grown >> 20} MiB more, {kept} keys left")

@@ -516,6 +516,10 @@ impl Connection {
             let out = self.output.writer();
             if out.is_empty() {
                 std::mem::swap(out, frames);
+            } else if out.len() < frames.len() {
+                // There is no room for another copy of a long command.
+                frames.splice(..0, out.drain(..));
+                std::mem::swap(out, frames);
             } else {
                 out.append(frames);
             }

@@ -7,7 +7,7 @@ use fulmar_commands::acl::User;
 use fulmar_commands::table::{CommandId, Scope};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
-use fulmar_shard::{Access, Outcome, UNASKED_BYTES_MAX};
+use fulmar_shard::{Access, Outcome, Purpose, UNASKED_BYTES_MAX};
 
 use super::{Client, Context, Origin, Request};
 use crate::dispatch::halt::{Attempt, Event, Halt};
@@ -48,14 +48,28 @@ impl Client {
         }
         self.require_room_for_foreign_keys()?;
         context.require_room(1)?;
+        let mut staged_bytes = 0;
         if request.bytes_count() > UNASKED_BYTES_MAX {
-            // It is kept for another attempt, and copied into frames.
-            self.make_room(2 * request.bytes_count(), context)?;
+            // It is kept for another attempt, and copied into frames. These take the room that its streamed values leave.
+            staged_bytes = request
+                .argv
+                .staged
+                .iter()
+                .map(|value| value.bytes_count)
+                .sum();
+            self.make_room(2 * request.bytes_count() - staged_bytes, context)?;
         }
         let copy = match spec.scope {
             Scope::Script => context.dispatcher.scripts.portable(spec, args),
             _ => request.unstaged(context)?,
         };
+        if staged_bytes > 0 {
+            _ = context.dispatcher.memory.reserved.reserve(
+                staged_bytes,
+                Purpose::OnlyCopy,
+                context.tokens,
+            );
+        }
         self.note_foreign_keys(spec, args, false);
         let destination = Destination {
             connection: context.id,

@@ -47,7 +47,7 @@ pub enum Purpose {
     ReplyInSteps,
     /// The next part of a reply whose length is not known.
     ReplyPart,
-    /// A reply that has the only copy of what its command has removed. It is never refused.
+    /// The only copy of what has just left a shard, such as the reply of a pop. It is never refused.
     OnlyCopy,
 }
 
