@@ -284,7 +284,7 @@ impl Gather {
                             owner_of(key),
                             vec![index],
                             args,
-                        ))
+                        ));
                     });
                 }
                 _ => whole.add(Vec::new(), encode(&CommandError::TryAgain)),
@@ -423,7 +423,7 @@ impl Gather {
             // They get their owners when they are placed.
             combination.for_each_command(|index, _, args| {
                 self.unsent
-                    .push(Piece::new(0, Owner::Own, vec![index], args))
+                    .push(Piece::new(0, Owner::Own, vec![index], args));
             });
             self.sent = None;
         }

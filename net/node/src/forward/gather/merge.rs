@@ -10,7 +10,6 @@ const PARTLY_EXECUTED: &[u8] =
     b"-ERR outcome is unknown: it may have been executed for some of its keys; for others: ";
 
 /// A command, and the replies that its pieces have got.
-
 pub(super) struct Whole {
     pub(super) spec: &'static CommandSpec,
     /// Each with the indexes of its piece's keys.
