@@ -739,6 +739,10 @@ impl<'n> RemoteNodes<'n> {
         self.links.heard(id, self.now);
     }
 
+    pub(crate) fn note_pong(&mut self, name: LinkName, sent_at: Time) {
+        self.links.note_pong(name, sent_at);
+    }
+
     pub(crate) fn link_failed(&mut self, name: LinkName) {
         self.links.failed(name, self.now);
         self.handle_broken_link(Ended {

@@ -148,6 +148,8 @@ struct Link {
     used_at: Time,
     /// When it was connected, or something last arrived.
     heard_at: Time,
+    /// When the newest ping was sent that is answered. All that was sent before it has arrived.
+    delivered_until: Time,
     /// When a ping was sent that is not answered yet.
     asked_at: Option<Time>,
     /// The ticks since then, or since a later acknowledgement. If this core is late, time passes before a ping has left.
@@ -281,6 +283,7 @@ impl Links {
                 is_wanted: false,
                 used_at: Time(0),
                 heard_at: Time(0),
+                delivered_until: Time(0),
                 asked_at: None,
                 silent_ticks: 0,
                 unanswered: None,
@@ -358,8 +361,18 @@ impl Links {
             } else {
                 IDLE_MS_MAX
             };
-            let is_quiet =
-                silent_ms >= QUIET_MS_MAX || link.unanswered_ms(now) >= UNANSWERED_MS_MAX;
+            // The third node may still have commands, and deliver them after newer ones. Only a break invalidates them.
+            let may_hold_commands = is_unused
+                && link.name.purpose == Purpose::Forward
+                && link.delivered_until <= link.used_at;
+            let is_stuck = may_hold_commands
+                && !is_busy
+                && link
+                    .asked_at
+                    .is_some_and(|at| now.ms_since(at) >= UNUSED_DETOUR_MS_MAX + self.overload_ms);
+            let is_quiet = may_hold_commands && link.is_empty()
+                || silent_ms >= QUIET_MS_MAX
+                || link.unanswered_ms(now) >= UNANSWERED_MS_MAX;
             let silent_ms_max = if ended.was_open && link.unanswered.is_none() {
                 LOST_MS_MAX
             } else {
@@ -367,12 +380,10 @@ impl Links {
             };
             let is_idle =
                 ended.was_open && now.ms_since(link.used_at) >= idle_ms_max && link.is_empty();
-            // The third node may still deliver its commands. Only a break invalidates them.
-            let is_stuck_detour = is_idle && is_unused && link.asked_at.is_some();
-            if silent_ms >= silent_ms_max + self.overload_ms || is_stuck_detour {
+            if silent_ms >= silent_ms_max + self.overload_ms || is_stuck {
                 self.fail(place, now, 0);
                 actions.push((id, LinkAction::Break, ended));
-            } else if is_idle {
+            } else if is_idle && !may_hold_commands {
                 link.reset();
                 actions.push((id, LinkAction::Leave, ended));
             } else if ended.was_open && is_quiet && (link.asked_at.is_none() || link.is_probed(now))
@@ -414,6 +425,12 @@ impl Links {
             }
         }
         all
+    }
+
+    /// Handles the answer to a ping that was sent at `sent_at`.
+    pub(crate) fn note_pong(&mut self, name: LinkName, sent_at: Time) {
+        let position = self.position_or_new(name);
+        self.links[position].delivered_until = sent_at;
     }
 
     /// Handles the arrival of bytes on a link.

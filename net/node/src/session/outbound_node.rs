@@ -152,7 +152,10 @@ impl OutboundNodeSession {
                 nodes.handle_status(status);
                 Ok(())
             }
-            Frame::Pong { .. } if self.is_open => Ok(()),
+            Frame::Pong { nonce } if self.is_open => {
+                nodes.note_pong(self.name, Time(*nonce));
+                Ok(())
+            }
             _ => Err(OutOfStep),
         };
         match followed {

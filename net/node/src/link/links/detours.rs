@@ -256,6 +256,7 @@ mod tests {
         links.connected(DIRECT, THIRD, Time(2_401));
         links.opened(THIRD, Time(2_402));
         let left = (2_500..=6_000).step_by(100).find_map(|at| {
+            links.note_pong(BY_SIX, Time(at));
             links.heard(SECOND, Time(at));
             let mut actions = links.check_timeouts(Time(at)).into_iter();
             actions.find(|(_, action, _)| *action == LinkAction::Leave)
@@ -268,6 +269,8 @@ mod tests {
         let mut links = replaced();
         tick(&mut links, 1_400..=2_400);
         assert_eq!(say(&mut links, 2_400), [SECOND]);
+        // The reply to an earlier command proves nothing.
+        links.heard(SECOND, Time(2_400));
         links.connected(DIRECT, THIRD, Time(2_401));
         links.opened(THIRD, Time(2_402));
         let mut actions = (2_500..=4_000)
@@ -287,6 +290,7 @@ mod tests {
         // The old link through node 6 still exists, and is closed before a new one is made.
         let mut wanted = Vec::new();
         for at in (2_500..=4_500).step_by(100) {
+            links.note_pong(BY_SIX, Time(at));
             links.heard(SECOND, Time(at));
             wanted.extend(tick(&mut links, at..=at));
         }
