@@ -16,7 +16,7 @@ pub enum Keys {
     Together(&'static [KeySpec]),
     /// Each key, with the arguments up to the next, can be a command of its own. Many keys are executed in slices.
     Apart(KeySpec, Merge),
-    /// They are only read. Those of several nodes are read one by one, and [combined](crate::combine).
+    /// They are only read. Those of several nodes are read one by one, and [combined](crate::Combination).
     Combined(KeySpec),
     /// It is about all keys, so each node has a part.
     All(Merge),
