@@ -882,6 +882,13 @@ mod tests {
                 0
             });
             open(&mut nodes, 3, None);
+            nodes.note_pong(
+                LinkName {
+                    relay: Some(NodeId(3)),
+                    ..Remote::Node(OTHER).link_for(Purpose::Forward)
+                },
+                Time(1_000),
+            );
             nodes.start_turn(Time(2_000));
             let is_closed = nodes
                 .tick()
