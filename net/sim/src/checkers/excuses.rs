@@ -53,7 +53,7 @@ excuses! {
     LaggingReplica: "cluster.md", "nobody waits for it until it answers again, so the bound does not hold for it";
     FullReplica: "operations.md", "A replica that is full and can't evict confirms no further write of the ranges concerned";
     LostMessage: "differences.md", "`PUBLISH` and `SPUBLISH` reach all reachable nodes";
-    OldFormatLevel: "operations.md", "Below level 3, `SCAN` may miss keys that move, and a forwarded write that is not answered has an unknown outcome.";
+    OldFormatLevel: "operations.md", "Below level 3, `SCAN` may miss keys that move.";
     LateRights: "security.md", "Other nodes get them when they return.";
     LateInvalidation: "differences.md", "may have missed changes while without a quorum, invalidates what its clients have read";
     ClockJump: "types.md", "Deadlines are Unix times, so unlike those of keys they follow a jump of the wall clock.";
