@@ -27,6 +27,7 @@ const HEAD: ForwardHead = ForwardHead {
         is_local: false,
     },
     copy_reads: None,
+    write_id: None,
 };
 
 fn open() -> Decoder {

@@ -26,10 +26,10 @@ pub(crate) fn reply_version(call: &mut Call<'_>) -> Replied {
 }
 
 pub(crate) fn reserve(call: &mut Call<'_>) -> Replied {
-    let (owner, now) = (owner_of(call.args)?, call.keys.now().time);
+    let owner = owner_of(call.args)?;
     let mut entry = entry_in_cluster(call)?;
     let (range, reservations) = entry.reservations();
-    reservations.add(range, owner, now);
+    reservations.add(range, owner);
     call.reply_ok()
 }
 

@@ -27,6 +27,7 @@ mod memory;
 mod now;
 mod prefetch;
 mod random;
+mod receipts;
 mod replica;
 mod replication_stats;
 mod reservations;

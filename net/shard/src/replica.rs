@@ -3,6 +3,7 @@
 //! The changes that commands make are appended to the log. Writes that other nodes send
 //! as primaries are applied through [`ShardStore`].
 
+mod absent_keys;
 mod old_values;
 mod pieces;
 mod pins;
@@ -33,6 +34,7 @@ pub(crate) struct Replica {
     stages: Vec<Option<Arriving>>,
     pins: Pins,
     old_values: OldValues,
+    pub(crate) absent_keys: absent_keys::AbsentKeys,
     /// The hash of the key that the present command has logged last.
     last_logged: Option<u64>,
     /// About how much followers must be sent for the present command's long values.
@@ -53,7 +55,8 @@ impl Replica {
                 self.command_bytes = 0;
                 self.old_values.transaction_at = Some(self.replication.log_head());
             }
-            Change::Event(..) | Change::Swap(_) | Change::AllShards | Change::Range(_) => {}
+            Change::Range(range) => self.absent_keys.forget_range(range.index()),
+            Change::Event(..) | Change::Swap(_) | Change::AllShards => {}
         }
     }
 
@@ -62,6 +65,9 @@ impl Replica {
     fn log_write(&mut self, cache: &mut Cache, key: &Key<'_>, effect: Effect<'_>, now: Now) {
         let (range, bytes, time) = (range_of(key), key.bytes(), now.cluster_time());
         self.last_logged = Some(key.hash());
+        if !matches!(effect, Effect::Missing) {
+            self.absent_keys.forget(key);
+        }
         let stamp = match effect {
             Effect::Deleted | Effect::Missing => {
                 self.replication.log_deletion(range, bytes, time);
@@ -107,6 +113,7 @@ impl Shard {
             stages: Vec::new(),
             pins: Pins::default(),
             old_values: OldValues::new(),
+            absent_keys: absent_keys::AbsentKeys::default(),
             last_logged: None,
             command_bytes: 0,
             last_large_write: LogOffset(0),
@@ -130,6 +137,7 @@ impl Shard {
             consumers,
             replica,
             budget,
+            receipts,
             ..
         } = self;
         let Replica {
@@ -147,6 +155,7 @@ impl Shard {
             budget: budget.as_ref(),
             pins,
             old_values,
+            receipts,
             hasher: *hasher,
             time: now.time,
             late_ms: 0,
@@ -156,6 +165,7 @@ impl Shard {
         if !old_values.is_empty() {
             old_values.trim(replication, budget.as_ref());
         }
+        self.charge_receipts();
         Some(result)
     }
 

@@ -2,10 +2,8 @@
 //!
 //! Other writes to such a range wait. A reservation ends with its transaction, or after a while if that never comes.
 
-use fulmar_engine::Time;
-
-/// Well below the time for which writes wait.
-const RESERVED_MS_MAX: u64 = 1_000;
+/// Two seconds: enough for a failover at another of its nodes, and less than writes wait. A node that stalls has no ticks.
+const RESERVED_TICKS: u8 = 20;
 
 /// Those of one shard: at most one for each range.
 #[derive(Default)]
@@ -14,7 +12,7 @@ pub struct Reservations(Vec<Reservation>);
 struct Reservation {
     range: u16,
     owner: u64,
-    until: Time,
+    ticks_left: u8,
 }
 
 impl Reservations {
@@ -34,13 +32,12 @@ impl Reservations {
     }
 
     /// Reserves a range, unless somebody has.
-    pub fn add(&mut self, range: u16, owner: u64, now: Time) {
+    pub fn add(&mut self, range: u16, owner: u64) {
         if self.owner(range).is_none() {
-            let until = Time(now.0 + RESERVED_MS_MAX);
             self.0.push(Reservation {
                 range,
                 owner,
-                until,
+                ticks_left: RESERVED_TICKS,
             });
         }
     }
@@ -51,7 +48,8 @@ impl Reservations {
             .retain(|one| (one.range, one.owner) != (range, owner));
     }
 
-    pub(crate) fn tick(&mut self, now: Time) {
-        self.0.retain(|one| one.until > now);
+    pub(crate) fn tick(&mut self) {
+        self.0.iter_mut().for_each(|one| one.ticks_left -= 1);
+        self.0.retain(|one| one.ticks_left > 0);
     }
 }

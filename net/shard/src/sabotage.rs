@@ -13,6 +13,8 @@ pub enum Bug {
     ExecutesLateCommands,
     /// A forwarded write is repeated at the new owner although the old one may still answer.
     RepeatsAtNewOwner,
+    /// A write is sent again although its receipt was found.
+    IgnoresReceipts,
     /// A write that an owner without a quorum has refused is sent again, after later commands.
     RepeatsRefusedWrites,
     /// Commands on a direct link overtake those on the detour that it replaces.

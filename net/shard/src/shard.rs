@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fulmar_cluster::replication::Receipts;
 use fulmar_cluster::replication::Role;
 use fulmar_cluster::{NodeId, Range, RangeSet, ShardIndex};
 use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
@@ -9,6 +10,8 @@ use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
 use crate::change::{Consumer, Consumers};
 use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
+use crate::memory::Charge;
+use crate::receipts::RECEIPTS_BYTES_MAX;
 use crate::replica::Replica;
 use crate::snapshot::{Fit, Staged};
 use crate::survey::Survey;
@@ -32,6 +35,8 @@ pub struct Shard {
     pub(crate) survey: Survey,
     pub(crate) copy_targets: Vec<CopyTarget>,
     pub(crate) replica: Option<Box<Replica>>,
+    pub(crate) receipts: Receipts,
+    pub(crate) receipts_charge: Option<Charge>,
     /// While a snapshot is loaded: the values of which parts have come.
     pub(crate) staged: Vec<Staged>,
     /// What of that snapshot has found no room.
@@ -102,6 +107,8 @@ impl Shard {
             survey: Survey::OFF,
             copy_targets: Vec::new(),
             replica: None,
+            receipts: Receipts::new(RECEIPTS_BYTES_MAX),
+            receipts_charge: None,
             staged: Vec::new(),
             fit: Fit::default(),
             is_frozen: false,
@@ -331,7 +338,12 @@ impl Shard {
             self.emit(|| Change::AllShards, now);
         }
         self.drop_idle_transfers(now.time);
-        self.reservations.tick(now.time);
+        self.reservations.tick();
+        self.replica
+            .iter_mut()
+            .for_each(|replica| replica.absent_keys.tick(now.time));
+        self.receipts.expire(now.cluster_time());
+        self.charge_receipts();
         self.pass_turns(now);
         self.consumers.refresh();
         self.hot_keys.advance(now.time);

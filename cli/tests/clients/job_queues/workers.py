@@ -101,7 +101,7 @@ def when_a_node_is_killed(context):
     """Each library in turn works off a queue whose primary is killed. It goes on soon, and loses or repeats only a few jobs."""
     missed = []
     for name in ("bullmq", "celery", "rq", "sidekiq"):
-        with Cluster(context, 3, eviction=POLICY, unanswered_writes="repeat") as cluster:
+        with Cluster(context, 3, eviction=POLICY) as cluster:
             victim = cluster.holders()[slot_of("jobs" if name != "sidekiq" else "queue:default")][0]
             queue, = libraries([name], [node.port for node in cluster.nodes if node is not victim])
             # The jobs are there, and replicated, before the worker takes any.

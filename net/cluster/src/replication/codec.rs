@@ -15,11 +15,13 @@ use bytes::{Buf, BufMut, TryGetError};
 use thiserror::Error;
 
 use super::history::{Fork, PrimaryTerm};
+use super::limits::RECEIPT_REPLY_BYTES_MAX;
 use super::limits::{ACK_POSITIONS_MAX, FORKS_MAX, KEY_BYTES_MAX, PART_BYTES_MAX, SET_BYTES_MAX};
 use super::message::{
     Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
     RemoteCore, StartFrom, Tail,
 };
+use super::receipts::{Receipt, WriteId};
 use super::{Effect, ItemHead, Stamp};
 use crate::message::{Field, MessageError, structs, write_list};
 use crate::{Epoch, Range, Seq, ShardIndex, Term};
@@ -51,6 +53,8 @@ const LAST_WRITE: u8 = 24;
 const SET_COLLECTION: u8 = 25;
 const SET_WITH_ATTRIBUTES: u8 = 26;
 const LANE_END_WITH_ATTRIBUTES: u8 = 27;
+const RECEIPT: u8 = 28;
+const RECEIPTS_DROPPED: u8 = 29;
 
 const ACK: u8 = 1;
 const START: u8 = 2;
@@ -207,6 +211,8 @@ impl EntrySink for EntryEncoder<'_> {
             }
             EntryKind::EditPart { changes } => encode_tail(changes, out),
             EntryKind::Delete { key } | EntryKind::Touch { key } => encode_key(key, out),
+            EntryKind::Receipt(receipt) => encode_receipt(receipt, out),
+            EntryKind::ReceiptsDropped { age_ms } => out.put_u64_le(age_ms),
             EntryKind::Follow
             | EntryKind::Resync
             | EntryKind::SyncEnd
@@ -259,6 +265,8 @@ const fn kind_of(kind: &EntryKind<'_>) -> u8 {
         EntryKind::Reached => REACHED,
         EntryKind::Fetched => FETCHED,
         EntryKind::Touch { .. } => TOUCH,
+        EntryKind::Receipt(_) => RECEIPT,
+        EntryKind::ReceiptsDropped { .. } => RECEIPTS_DROPPED,
     }
 }
 
@@ -358,6 +366,10 @@ pub fn decode_entry(
         FLUSH => give(EntryKind::Flush),
         REACHED => give(EntryKind::Reached),
         FETCHED => give(EntryKind::Fetched),
+        RECEIPT => give(EntryKind::Receipt(decode_receipt(input)?)),
+        RECEIPTS_DROPPED => give(EntryKind::ReceiptsDropped {
+            age_ms: input.try_get_u64_le()?,
+        }),
         TOUCH => give(EntryKind::Touch {
             key: decode_key(input)?,
         }),
@@ -622,6 +634,29 @@ fn take<'a>(input: &mut &'a [u8], length: usize) -> Decoded<&'a [u8]> {
     Ok(taken)
 }
 
+fn encode_receipt(receipt: Receipt<'_>, out: &mut Vec<u8>) {
+    out.put_u64_le(receipt.id.slot.get());
+    out.put_u32_le(receipt.id.sequence);
+    out.put_u8(receipt.is_idempotent.into());
+    out.put_u32_le(u32::try_from(receipt.reply.len()).expect("at most RECEIPT_REPLY_BYTES_MAX"));
+    out.put_slice(receipt.reply);
+}
+
+fn decode_receipt<'a>(input: &mut &'a [u8]) -> Result<Receipt<'a>, ReplicationError> {
+    let slot = input
+        .try_get_u64_le()?
+        .try_into()
+        .or(Err(ReplicationError::OutOfRange))?;
+    Ok(Receipt {
+        id: WriteId {
+            slot,
+            sequence: input.try_get_u32_le()?,
+        },
+        is_idempotent: input.try_get_u8()? != 0,
+        reply: decode_value(input, RECEIPT_REPLY_BYTES_MAX)?,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::{
@@ -760,6 +795,15 @@ mod tests {
             EntryKind::LastWrite,
             EntryKind::Delete { key: b"gone" },
             EntryKind::Touch { key: b"read" },
+            EntryKind::Receipt(Receipt {
+                id: WriteId {
+                    slot: std::num::NonZeroU64::MAX,
+                    sequence: 7,
+                },
+                reply: b"+OK\r\n",
+                is_idempotent: true,
+            }),
+            EntryKind::ReceiptsDropped { age_ms: 9 },
             EntryKind::Flush,
             EntryKind::Reached,
             EntryKind::Fetched,

@@ -103,6 +103,12 @@ pub const TOUCHES_BYTES_MAX: usize = 256 * 1024;
 pub const TOUCHES_PER_BATCH: usize = 512;
 /// Places in the table of keys that were reported.
 pub const TOUCHES_PLACES: usize = 64 * 1024;
+/// The longest reply that a receipt keeps.
+pub const RECEIPT_REPLY_BYTES_MAX: usize = 16 * 1024;
+
+/// How long a receipt is kept.
+pub const RECEIPT_MS_MAX: u64 = 60_000;
+
 /// Changes of a range's primary that a copy remembers.
 pub const FORKS_MAX: usize = 8;
 /// What a batch's entry costs beside its key and value: an estimate, for windows and lags.

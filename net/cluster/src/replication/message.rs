@@ -13,6 +13,7 @@
 
 #![expect(missing_docs, reason = "names that say enough have no comment")]
 
+use super::receipts::Receipt;
 use crate::{Epoch, Incarnation, NodeId, Range, Seq, ShardIndex, Term};
 
 use super::{Effect, Fork, ItemHead, Stamp};
@@ -172,6 +173,10 @@ pub enum EntryKind<'a> {
     Flush,
     /// The key was read at its primary. Positions don't cover this: if it is lost, it is not repeated.
     Touch { key: &'a [u8] },
+    /// The receipt of the write `seq`, which comes before that write.
+    Receipt(Receipt<'a>),
+    /// Receipts up to this age were dropped before they could be sent.
+    ReceiptsDropped { age_ms: u64 },
     /// All writes up to `seq` are sent. The follower takes that as its position, and acknowledges it.
     Reached,
     /// All keys asked for with [`Control::Fetch`] up to the last [`Control::FetchEnd`] are sent.

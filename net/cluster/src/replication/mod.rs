@@ -30,6 +30,7 @@ pub mod limits;
 mod log;
 mod message;
 mod primaries;
+mod receipts;
 mod restore;
 mod sender;
 mod source;
@@ -55,6 +56,7 @@ pub use message::{
     Address, Control, ControlSink, CopyPosition, Entry, EntryKind, EntrySink, Header, Lane,
     RemoteCore, StartFrom, Tail,
 };
+pub use receipts::{Fate, Receipt, Receipts, WriteId};
 pub use restore::SavedCopy;
 pub use source::Verdict;
 pub use stamp::{Effect, Stamp};

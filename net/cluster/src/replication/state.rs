@@ -209,6 +209,11 @@ impl Replication {
         Some(Write { range, term, seq })
     }
 
+    /// The format level of its topology.
+    pub fn format_level(&self) -> FormatLevel {
+        self.format_level
+    }
+
     /// Whether this node is the primary of a range at home on this core.
     #[inline]
     pub fn is_primary(&self, range: Range) -> bool {

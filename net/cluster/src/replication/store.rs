@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::receipts::Receipts;
 use super::{LogOffset, Stamp};
 use crate::Range;
 
@@ -89,6 +90,16 @@ pub trait Store {
     /// Whether [`read_old`](Self::read_old) may find something.
     fn has_old_values(&self) -> bool {
         false
+    }
+
+    /// The receipts of its writes, if it keeps any.
+    fn receipts(&self) -> Option<&Receipts> {
+        None
+    }
+
+    /// The same, to change them.
+    fn receipts_mut(&mut self) -> Option<&mut Receipts> {
+        None
     }
 
     /// Pins a key's live value; `None` if there is none, or too much is pinned.

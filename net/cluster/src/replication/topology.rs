@@ -54,7 +54,7 @@ impl Replication {
         // If the topology doesn't name this start of the node, it gives it no copies.
         let is_member = topology.is_life_of(own.core.node, own.incarnation);
         let log_head = self.log.head();
-        let mut given_up = Vec::new();
+        let (mut given_up, mut promoted) = (Vec::new(), RangeSet::EMPTY);
         self.primary_ranges = RangeSet::EMPTY;
         for copy in self.copies.iter_mut() {
             let copies = topology.copies(copy.range);
@@ -93,6 +93,7 @@ impl Replication {
                         // The rest of a copy that was given up must not come back.
                         while copy.continue_emptying(store) {}
                         self.primary_terms_count += 1;
+                        promoted.insert(copy.range);
                         copy.become_primary(primary_term(self.primary_terms_count), log_head);
                     }
                     true
@@ -117,6 +118,7 @@ impl Replication {
         for range in given_up {
             self.copies.begin_emptying(range);
         }
+        self.withdraw_receipts(&promoted, store);
         self.rebuild_senders(topology);
         if has_skipped {
             for sender in &mut self.senders {
@@ -136,6 +138,18 @@ impl Replication {
         if cfg!(debug_assertions) {
             self.check_integrity();
         }
+    }
+
+    /// A promoted copy may have receipts whose writes never came. Where that is uncertain, only an idempotent write is to be repeated.
+    fn withdraw_receipts(&self, promoted: &RangeSet, store: &mut dyn Store) {
+        let Some(receipts) = store.receipts_mut().filter(|_| !promoted.is_empty()) else {
+            return;
+        };
+        receipts.withdraw(|(range, seq), is_idempotent| {
+            let copy = self.copies.get(range).filter(|_| promoted.contains(range));
+            let fork = copy.and_then(|copy| copy.history.last());
+            fork.is_some_and(|fork| seq > if is_idempotent { fork.seq } else { fork.start })
+        });
     }
 
     fn rebuild_senders(&mut self, topology: &Topology) {

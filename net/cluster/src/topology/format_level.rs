@@ -12,10 +12,10 @@ impl FormatLevel {
     pub const FIRST: Self = Self(1);
     /// Release 0.2: collections; effects, stamps and lanes in replication; a leaving node alone limits its drain.
     pub const EFFECTS: Self = Self(2);
-    ///  SCAN by ranges; one request a node for a blocking pop.
-    pub const RANGE_SCANS: Self = Self(3);
+    /// Receipts of writes; SCAN by ranges; one request a node for a blocking pop.
+    pub const RECEIPTS: Self = Self(3);
     /// The highest that this release understands.
-    pub const NEWEST: Self = Self::RANGE_SCANS;
+    pub const NEWEST: Self = Self::RECEIPTS;
 
     /// The level of this number, if this release understands it.
     pub fn new(number: u8) -> Option<Self> {

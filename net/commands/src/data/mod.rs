@@ -17,6 +17,7 @@ pub(crate) mod lcs;
 pub(crate) mod matching;
 pub(crate) mod memcached;
 pub(crate) mod numbers;
+pub(crate) mod receipts;
 pub(crate) mod set;
 pub(crate) mod sort;
 pub(crate) mod streams;

@@ -1,5 +1,6 @@
 //! Commands on the connection and the node, with their arguments read.
 
+use fulmar_cluster::replication::WriteId;
 use fulmar_protocol::command::Publication;
 
 /// Commands on the connection, its transaction, or the node.
@@ -49,6 +50,8 @@ pub enum ConnectionCommand<'a> {
     ConfigResetStat,
     /// A long command, whose job in the node reads the arguments
     Job,
+    /// WRITEID slot sequence
+    WriteId(WriteId),
     /// HOTKEYS GET
     HotKeysGet,
     /// MEMORY STATS

@@ -21,6 +21,8 @@ impl CommandId {
     pub const DELMATCH: Self = Self::named("delmatch");
     pub const OVERVIEW: Self = Self::named("overview");
     pub const PREFIXES: Self = Self::named("prefixes");
+    pub const RECEIPT: Self = Self::named("receipt");
+    pub const WRITEID: Self = Self::named("writeid");
     pub const CLUSTER_KEYVERSION: Self = Self::named("cluster|keyversion");
     pub const CLUSTER_RELEASE: Self = Self::named("cluster|release");
     pub const CLUSTER_RESERVE: Self = Self::named("cluster|reserve");

@@ -35,6 +35,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     data::bounded::COMMANDS,
     data::items::COMMANDS,
     data::guard::COMMANDS,
+    data::receipts::COMMANDS,
     data::memcached::COMMANDS,
     data::lcs::COMMANDS,
     data::bitmaps::COMMANDS,

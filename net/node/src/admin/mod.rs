@@ -152,7 +152,7 @@ fn answer(
             node.reset_stats();
             reply.ok();
         }
-        ConnectionCommand::Job => {
+        ConnectionCommand::Job | ConnectionCommand::WriteId(_) => {
             return Err(CommandError::Other("this command is only for clients"));
         }
         ConnectionCommand::HotKeysGet => hot_keys::get(node, reply),

@@ -3,6 +3,7 @@
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
+use fulmar_cluster::replication::WriteId;
 use fulmar_commands::acl::{Denied, User};
 use fulmar_commands::server::{ClientFilter, ClientKind, Replying};
 use fulmar_commands::table::{CommandId, CommandSpec};
@@ -95,6 +96,8 @@ pub(crate) struct ClientState {
     pub is_no_evict: bool,
     /// CLIENT NO-TOUCH ON: its commands don't count as uses of the keys.
     pub is_no_touch: bool,
+    /// The present command gets a receipt under this id.
+    pub write_id: Option<WriteId>,
     /// The endpoint of the node that it connected to.
     pub endpoint: Endpoint,
     /// The database that it selected.
@@ -137,6 +140,7 @@ impl ClientState {
             is_encrypted: false,
             is_no_evict: false,
             is_no_touch: false,
+            write_id: None,
             endpoint: Endpoint::Primary,
             database: Database::FIRST,
             is_cluster_client: false,

@@ -589,9 +589,15 @@ impl Connection {
 
     /// Accepts no more input, and closes when all received commands are answered.
     pub(crate) fn finish(&mut self, dispatcher: &mut Dispatcher<'_>, pool: &mut Pool) -> Progress {
-        self.session
-            .say_goodbye(Goodbye::Stopping, &mut self.output);
-        self.has_remote_closed = true;
+        let is_draining = match &mut self.session {
+            Session::InboundNode(session) => session.begin_drain(),
+            _ => false,
+        };
+        if !is_draining {
+            self.session
+                .say_goodbye(Goodbye::Stopping, &mut self.output);
+            self.has_remote_closed = true;
+        }
         self.serve(dispatcher, pool)
     }
 

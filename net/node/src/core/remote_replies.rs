@@ -1,6 +1,7 @@
 //! Passes what has become of forwarded commands to their connections.
 
 use super::Core;
+use crate::forward::forwards::Forward;
 use crate::forward::forwards::{Destination, Filled, Reply, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::{Returned, execute_returned};
@@ -26,10 +27,31 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
+    /// Looks for the receipt of a write whose range is this node's by now.
+    fn answer_inquiry(&mut self, inquiry: Box<Forward>) {
+        match (
+            execute_returned(&inquiry, &mut self.dispatcher),
+            self.dispatcher.nodes_mut(),
+        ) {
+            (Returned::Done(reply), Some(nodes)) => {
+                nodes.answer_inquiry(&inquiry, Reply::Bytes(reply.bytes))
+            }
+            (_, Some(nodes)) => nodes.keep(inquiry),
+            (_, None) => {}
+        }
+    }
+
     pub(super) fn fill_replies(&mut self, all: Vec<Filled>) {
         // Returned commands of one connection are executed in their order.
         let mut waiting: Vec<ConnectionId> = Vec::new();
         for Filled { destination, reply } in all {
+            let reply = match reply {
+                Reply::Returned(inquiry) if inquiry.is_inquiry() => {
+                    self.answer_inquiry(inquiry);
+                    continue;
+                }
+                reply => reply,
+            };
             let Destination {
                 connection: id,
                 target,

@@ -150,6 +150,7 @@ impl<'n> Dispatcher<'n> {
             reply_id: output.reserve(),
             form: *call.form,
             access: call.access(),
+            write_id: call.write_id(),
             key: (key.range(), key.hash()),
             args_count: call.argv.args.len(),
         };
@@ -284,7 +285,7 @@ impl<'n> Dispatcher<'n> {
             spec,
             argv: &Argv { args, staged: &[] },
             form: &form,
-            sender: Sender::OtherCore(access),
+            sender: Sender::OtherCore(request),
         };
         let first = match spec.has_one_key {
             true => args[1],

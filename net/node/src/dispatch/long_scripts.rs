@@ -9,6 +9,7 @@ use fulmar_commands::Transaction;
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Database;
 
+use super::receipts::DueReceipt;
 use super::script::caller::{SLICE_US_MAX, SLICE_US_MIN};
 use super::script::suspended::Suspended;
 use crate::client::state::ClientState;
@@ -40,6 +41,7 @@ pub(crate) struct LongScript<'n> {
     /// The part of the reply in RESP that is there so far.
     pub(crate) reply: Replies,
     pub(crate) rest: Option<Box<RestOfQueue>>,
+    pub(crate) receipt: Option<Box<DueReceipt>>,
     /// Until then it runs only if its core is not loaded.
     pub(crate) rests_until_us: u64,
 }

@@ -20,6 +20,7 @@ pub(crate) mod held_shards;
 pub(crate) mod long_scripts;
 mod memory;
 mod publisher;
+pub(crate) mod receipts;
 mod replicas;
 pub(crate) mod script;
 mod shard_work;
@@ -33,6 +34,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use fulmar_cluster::replication::WriteId;
 use fulmar_cluster::{self as cluster, ShardIndex};
 use fulmar_commands::execute;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags, Scope};
@@ -60,13 +62,14 @@ use crate::client::state::ClientState;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::cluster::view::View;
 use crate::config::Dispatch;
-use crate::forward::forwards::FORWARD_MS_MAX;
+use crate::forward::forwards::DEFERRED_MS_MAX;
 use crate::forward::remote_nodes::RemoteNodes;
 use crate::host::clock::TurnClock;
 use crate::host::{ConnectionId, Host};
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
 use crate::script::{Contender, CoreScripts};
+use crate::shards::message::Request;
 use crate::shards::token::Tokens;
 use crate::stats::counters::Counters;
 use crate::wire::form::{Keep, ReplyForm, with_sink};
@@ -94,8 +97,8 @@ pub(crate) struct Call<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum Sender<'a> {
     Client(&'a ClientState),
-    /// It is on another core, and the command may use its shard in this way.
-    OtherCore(Access),
+    /// It is on another core, which has sent this.
+    OtherCore(&'a Request),
 }
 
 impl<'a> Call<'a> {
@@ -103,7 +106,15 @@ impl<'a> Call<'a> {
     fn access(self) -> Access {
         match self.sender {
             Sender::Client(client) => self.spec.access(client.reads_replicas()),
-            Sender::OtherCore(access) => access,
+            Sender::OtherCore(request) => request.access,
+        }
+    }
+
+    #[inline]
+    fn write_id(self) -> Option<WriteId> {
+        match self.sender {
+            Sender::Client(client) => client.write_id,
+            Sender::OtherCore(request) => request.write_id,
         }
     }
 
@@ -188,6 +199,7 @@ impl<'n> Dispatcher<'n> {
                     own,
                     config.shards,
                     (value_bytes_max, shard_bytes(process)),
+                    process.host.random(),
                 );
                 nodes.keep_hot_copies(config.hot_copy_ms, shard_bytes(process), process.hasher);
                 Box::new(nodes)
@@ -227,6 +239,11 @@ impl<'n> Dispatcher<'n> {
 
     pub(crate) fn host(&self) -> &'n dyn Host {
         &*self.process.host
+    }
+
+    /// Whether this node stops together with all others.
+    pub(crate) fn is_cluster_stopping(&self) -> bool {
+        self.process.is_stopping() && self.process.is_frozen(self.now())
     }
 
     /// The index of this core.
@@ -392,6 +409,10 @@ impl<'n> Dispatcher<'n> {
             if self.nodes.is_none() && call.spec.is_write() {
                 shard.begin_command(self.now());
             }
+        }
+        if let Some(id) = call.write_id().filter(|_| call.spec.is_write()) {
+            self.execute_with_receipt(call, id, (shard, key), out);
+            return Ok(());
         }
         let decided;
         let form = match *call.form {
@@ -566,7 +587,9 @@ impl<'n> Dispatcher<'n> {
         }
         // A pause that has lasted this long will not end for this command either.
         let mut shards = held(tokens).into_iter();
-        match shards.any(|shard| tokens.shard(shard).writes_paused_ms(self.now()) >= FORWARD_MS_MAX)
+        match self.is_cluster_stopping()
+            || shards
+                .any(|shard| tokens.shard(shard).writes_paused_ms(self.now()) >= DEFERRED_MS_MAX)
         {
             true => Err(CommandError::TryAgain.into()),
             false => Err(Event::Cluster.into()),

@@ -13,12 +13,14 @@
 //! The waiting commands of one connection are tried again in their order, and its next commands wait behind
 //! them. Otherwise a later command on the same key could be executed first.
 //!
-//! A command that may have been executed is repeated only if that makes no difference, or with
-//! `--unanswered-writes repeat`. Otherwise the client is told that the outcome is unknown.
+//! A write that may have been executed is settled by its receipt; see `doubts`. Below format level 3 it is repeated only if that
+//! makes no difference, or with `--unanswered-writes repeat`. Otherwise the client is told that the outcome is unknown.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use fulmar_cluster::replication::WriteId;
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::acl::User;
 use fulmar_commands::table::{CommandId, Group};
@@ -34,6 +36,8 @@ use crate::link::links::Ended;
 use crate::wire::form::ReplyForm;
 use crate::wire::output::ReplyId;
 use crate::wire::pending::Pending;
+
+mod doubts;
 
 /// The most forwarded commands of one core at the same time.
 pub(crate) const FORWARDS_MAX: usize = 1 << 16;
@@ -58,6 +62,12 @@ const SPARE_MAX: usize = 1_024;
 /// Identifies a forwarded command. An id is reused only after its slot was used 2^16 times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestId(pub(crate) u32);
+
+impl RequestId {
+    fn index(self) -> usize {
+        (self.0 & 0xFFFF) as usize
+    }
+}
 
 /// A node, and the node through which it is reached if the link is a detour.
 pub(crate) type Path = (NodeId, Option<NodeId>);
@@ -130,6 +140,11 @@ pub(crate) struct Forward {
     pub(crate) user: Option<Arc<User>>,
     /// It is never sent: if another node gets its keys, its client is redirected.
     pub(crate) redirection: Option<Redirection>,
+    /// The id of its last attempt, if it is a write, and the time of that.
+    pub(crate) write_id: Option<WriteId>,
+    sent_at: Time,
+    /// It was routed by the topology of a minority.
+    pub(crate) was_in_branch: bool,
     hops: u8,
     deadline: Time,
     /// It does not expire before this either, since its node or this core was busy.
@@ -176,6 +191,8 @@ pub(crate) struct Filled {
 #[derive(Debug, Default)]
 struct Place {
     generation: u16,
+    /// That of the ids of its writes.
+    slot: Option<NonZeroU64>,
     forward: Option<Box<Forward>>,
 }
 
@@ -211,6 +228,7 @@ pub(crate) struct Forwards {
     free: Vec<u16>,
     /// Commands that are sent again when the topology or a link has changed.
     waiting: VecDeque<Box<Forward>>,
+    doubts: doubts::Doubts,
     filled: Vec<Filled>,
     pub(super) short_replies: ShortReplies,
     #[expect(clippy::vec_box, reason = "the boxes are what is kept")]
@@ -249,6 +267,9 @@ impl Forward {
             may_read_replica: false,
             user: None,
             redirection: None,
+            write_id: None,
+            sent_at: now,
+            was_in_branch: false,
             hops: 1,
             deadline: now.plus_ms(FORWARD_MS_MAX),
             busy_until: now,
@@ -340,8 +361,9 @@ impl Forward {
 
 impl Forwards {
     /// Accepts no further commands at `args_bytes_max` bytes of arguments.
-    pub(crate) fn new(args_bytes_max: usize) -> Self {
+    pub(crate) fn new(args_bytes_max: usize, random: u64) -> Self {
         Self {
+            doubts: doubts::Doubts::new(random),
             places: Vec::new(),
             free: Vec::new(),
             waiting: VecDeque::new(),
@@ -392,14 +414,17 @@ impl Forwards {
     /// Removes a finished command and reports its result.
     fn leave(&mut self, forward: &Forward, reply: Reply) {
         self.args_bytes -= forward.args.heap_bytes();
-        self.filled.push(Filled {
-            destination: forward.destination,
-            reply,
-        });
+        match forward.is_inquiry() {
+            true => self.answer_inquiry(forward, reply),
+            false => self.filled.push(Filled {
+                destination: forward.destination,
+                reply,
+            }),
+        }
     }
 
     fn count(&self) -> usize {
-        self.places.len() - self.free.len() + self.waiting.len()
+        self.places.len() - self.free.len() + self.waiting.len() + self.doubts.answered_count()
     }
 
     /// Whether any are waiting to be sent again.
@@ -431,12 +456,10 @@ impl Forwards {
             "an attempt begins without a reply"
         );
         debug_assert!(
-            forward.is_idempotent || !forward.was_sent,
+            forward.is_idempotent || forward.write_id.is_some() || !forward.was_sent,
             "it may have been executed"
         );
-        let earlier = self.places[(id.0 & 0xFFFF) as usize]
-            .forward
-            .replace(forward);
+        let earlier = self.places[id.index()].forward.replace(forward);
         debug_assert!(earlier.is_none(), "an id belongs to one command");
     }
 
@@ -447,7 +470,7 @@ impl Forwards {
     }
 
     fn get(&mut self, id: RequestId) -> Option<&mut Place> {
-        let place = self.places.get_mut((id.0 & 0xFFFF) as usize)?;
+        let place = self.places.get_mut(id.index())?;
         (u32::from(place.generation) == id.0 >> 16 && place.forward.is_some()).then_some(place)
     }
 
@@ -584,6 +607,7 @@ impl Forwards {
         };
         forward.reply.clear();
         forward.refused = Some(status.status);
+        forward.write_id = None;
         let knows = Epoch(status.epoch);
         let waited_ms = FORWARD_MS_MAX.saturating_sub(forward.deadline.ms_since(now));
         match status.status {
@@ -673,9 +697,9 @@ impl Forwards {
         // A write that is repeated must not come after a later one of its client that is not.
         let mut last_unrepeated = BTreeMap::new();
         let sent = sent_in(&self.places);
-        for Forward { destination, .. } in
-            sent.filter(|forward| !forward.is_idempotent && is_lost(forward))
-        {
+        for Forward { destination, .. } in sent.filter(|forward| {
+            !forward.is_idempotent && is_lost(forward) && !forward.can_be_settled()
+        }) {
             let last = last_unrepeated
                 .entry(destination.connection)
                 .or_insert(destination.target);
@@ -698,6 +722,15 @@ impl Forwards {
             let id = place.id(index);
             if let Some(mut forward) = self.take(id) {
                 forward.reply.clear();
+                if let Some(write_id) = forward
+                    .write_id
+                    .filter(|_| was_sent && forward.can_be_settled())
+                {
+                    self.counts.retried += 1;
+                    self.doubt(id, forward, write_id, now);
+                    continue;
+                }
+                forward.write_id = None;
                 if was_sent {
                     forward.note_lost();
                 }
@@ -721,8 +754,10 @@ impl Forwards {
         is_member: impl Fn(NodeId) -> bool,
     ) {
         let is_orphaned = |forward: &Forward| !is_member(forward.node);
-        let is_awaited =
-            |one: &Forward| !one.is_idempotent || one.may_write() && working.contains(&one.path());
+        let is_awaited = |one: &Forward| {
+            !one.is_idempotent && !one.can_be_settled()
+                || one.may_write() && working.contains(&one.path())
+        };
         let awaited = sent_in(&self.places).filter(|one| is_orphaned(one) && is_awaited(one));
         let clients: BTreeSet<_> = awaited
             .filter(|_| !Bug::RepeatsAtNewOwner.is_on())
@@ -809,8 +844,8 @@ impl Forwards {
     /// command, this is split again.
     pub(crate) fn drop_lost(&mut self, forward: Box<Forward>) {
         match forward.destination.target {
-            Target::Part(_) => self.hand_back(forward),
-            Target::Reply(_) => self.fail(&forward, Failure::NotExecuted),
+            Target::Part(_) if !forward.is_inquiry() => self.hand_back(forward),
+            _ => self.fail(&forward, Failure::NotExecuted),
         }
     }
 
@@ -851,6 +886,7 @@ impl Forwards {
         );
         let args_bytes = sent()
             .chain(self.waiting.iter().map(Box::as_ref))
+            .chain(self.doubts.writes())
             .map(|one| one.args.heap_bytes());
         assert_eq!(self.args_bytes, args_bytes.sum::<usize>());
     }
@@ -898,7 +934,7 @@ impl Forwards {
             Failure::NotExecuted | Failure::Down if forward.may_be_executed() => Failure::Unknown,
             failure => failure,
         };
-        self.counts.failed += 1;
+        self.counts.failed += u64::from(!forward.is_inquiry());
         self.failed.push((
             forward.destination.connection,
             forward.node,
@@ -909,488 +945,4 @@ impl Forwards {
 }
 
 #[cfg(test)]
-mod tests {
-    use fulmar_cluster::{Epoch, NodeId, Range, Time};
-    use fulmar_commands::table::CommandId;
-    use fulmar_protocol::command::Argv;
-    use fulmar_protocol::node::{ForwardStatus, Part, Purpose, Status};
-    use fulmar_protocol::resp::RespVersion;
-
-    use super::{
-        Destination, FORWARD_MS_MAX, Failure, Forward, Forwards, LINGER_MS, Reply, RequestId,
-        Target,
-    };
-    use crate::host::ConnectionId;
-    use crate::link::links::{Ended, LinkName, Remote};
-    use crate::wire::form::ReplyForm;
-    use crate::wire::pending::Pending;
-
-    const NODE: NodeId = NodeId(1);
-
-    fn forward(part: usize, is_idempotent: bool) -> Box<Forward> {
-        let destination = Destination {
-            connection: ConnectionId::new(0, 0),
-            target: Target::Part(part),
-            form: ReplyForm::Resp(RespVersion::Resp2),
-        };
-        let args: &[&[u8]] = &[b"GET", b"key"];
-        let args = Pending::new(&Argv { args, staged: &[] }, Vec::new());
-        Box::new(Forward::new(
-            destination,
-            CommandId::named("get"),
-            args,
-            is_idempotent,
-            NODE,
-            Some(Range::of(b"key")),
-            Time(0),
-        ))
-    }
-
-    #[test]
-    fn only_a_read_by_the_owner_may_be_kept() {
-        let mut forward = forward(0, true);
-        for (id, is_keepable, may_write) in [
-            (CommandId::named("get"), true, false),
-            (CommandId::named("mget"), false, false),
-            (CommandId::named("set"), false, true),
-            (CommandId::named("flushall"), false, true),
-            (CommandId::named("exec"), false, true),
-        ] {
-            forward.id = Some(id);
-            forward.may_read_replica = false;
-            assert_eq!(forward.is_keepable(), is_keepable, "{id:?}");
-            assert_eq!(forward.may_write(), may_write, "{id:?}");
-            forward.may_read_replica = true;
-            assert!(!forward.is_keepable());
-        }
-    }
-
-    fn insert(forwards: &mut Forwards, forward: Box<Forward>) -> RequestId {
-        forwards.enter(&forward);
-        put(forwards, forward, 5)
-    }
-
-    fn put(forwards: &mut Forwards, forward: Box<Forward>, epoch: u64) -> RequestId {
-        let id = forwards.reserve();
-        forwards.put(id, forward, Epoch(epoch));
-        id
-    }
-
-    fn filled(forwards: &mut Forwards) -> Vec<(usize, Result<Vec<u8>, Failure>)> {
-        let part = |target| match target {
-            Target::Part(part) => part,
-            Target::Reply(_) => unreachable!("the tests use parts"),
-        };
-        let taken = forwards.take_filled().into_iter();
-        let reply = |reply| match reply {
-            Reply::Bytes(bytes) => Ok(bytes),
-            Reply::Failed(failure) => Err(failure),
-            Reply::Returned(_) => unreachable!("nothing was given back"),
-        };
-        taken
-            .map(|filled| (part(filled.destination.target), reply(filled.reply)))
-            .collect()
-    }
-
-    fn part(id: RequestId, offset: u64, bytes: &[u8], is_last: bool) -> Part<'_> {
-        Part {
-            stream: id.0,
-            offset,
-            bytes,
-            is_last,
-            is_aborted: false,
-        }
-    }
-
-    fn status(id: RequestId, status: ForwardStatus, epoch: u64) -> Status {
-        Status {
-            request: id.0,
-            status,
-            epoch,
-        }
-    }
-
-    /// Resends the commands that are due.
-    fn send_again(
-        forwards: &mut Forwards,
-        now: Time,
-        epoch: u64,
-        has_changed: bool,
-    ) -> Vec<RequestId> {
-        let mut ids = Vec::new();
-        for forward in forwards.take_waiting() {
-            if forward.is_due(now, Epoch(epoch), has_changed) {
-                ids.push(put(forwards, forward, epoch));
-            } else {
-                forwards.keep_waiting(forward);
-            }
-        }
-        ids
-    }
-
-    fn break_link(forwards: &mut Forwards, node: NodeId, was_open: bool) {
-        let name = Remote::Node(node).link_for(Purpose::Forward);
-        forwards.handle_broken(&Ended { name, was_open }, node, Time(0));
-    }
-
-    #[test]
-    fn what_went_by_way_of_another_outlives_the_direct_link() {
-        let mut forwards = Forwards::new(1_000_000);
-        let mut sent = forward(1, true);
-        sent.relay = Some(NodeId(7));
-        insert(&mut forwards, sent);
-        break_link(&mut forwards, NODE, true);
-        assert!(!forwards.has_waiting());
-        let ended = Ended {
-            name: LinkName {
-                relay: Some(NodeId(7)),
-                ..Remote::Node(NODE).link_for(Purpose::Forward)
-            },
-            was_open: true,
-        };
-        forwards.handle_broken(&ended, NODE, Time(0));
-        assert_eq!(forwards.take_waiting().len(), 1);
-    }
-
-    #[test]
-    fn replies_find_their_places_and_late_ones_none() {
-        let mut forwards = Forwards::new(1_000_000);
-        let first = insert(&mut forwards, forward(1, true));
-        let second = insert(&mut forwards, forward(2, true));
-        assert_eq!(forwards.handle_reply(second, b"$5\r\nhe", false), Ok(()));
-        assert_eq!(forwards.handle_reply(first, b"+OK\r\n", true), Ok(()));
-        // Frames out of sequence change nothing.
-        assert!(forwards.handle_reply(second, b"again", false).is_err());
-        assert!(forwards.handle_part(&part(second, 1, b"l", false)).is_err());
-        assert_eq!(forwards.handle_part(&part(second, 0, b"ll", false)), Ok(()));
-        assert_eq!(
-            forwards.handle_part(&part(second, 2, b"o\r\n", true)),
-            Ok(())
-        );
-        let expected = [
-            (1, Ok(b"+OK\r\n".to_vec())),
-            (2, Ok(b"$5\r\nhello\r\n".to_vec())),
-        ];
-        assert_eq!(filled(&mut forwards), expected);
-        let third = insert(&mut forwards, forward(3, true));
-        assert_ne!(third, second, "the place is the same, the id is not");
-        assert_eq!(forwards.handle_reply(second, b"late", true), Ok(()));
-        assert_eq!(
-            forwards.handle_reply(RequestId(u32::MAX), b"never", true),
-            Ok(())
-        );
-        assert!(
-            forwards
-                .handle_part(&part(third, 0, b"no beginning", true))
-                .is_err()
-        );
-        assert!(filled(&mut forwards).is_empty());
-    }
-
-    #[test]
-    fn a_write_that_was_sent_once_is_never_said_not_to_be_executed() {
-        for (id, was_open, expected) in [
-            (CommandId::named("set"), true, Failure::Unknown),
-            (CommandId::named("set"), false, Failure::NotExecuted),
-            (CommandId::named("get"), true, Failure::NotExecuted),
-        ] {
-            let mut forwards = Forwards::new(1_000_000);
-            let mut sent = forward(1, true);
-            sent.id = Some(id);
-            insert(&mut forwards, sent);
-            break_link(&mut forwards, NODE, was_open);
-            assert!(filled(&mut forwards).is_empty(), "it is tried again");
-            forwards.expire(Time(FORWARD_MS_MAX));
-            assert_eq!(filled(&mut forwards), [(1, Err(expected))], "{id:?}");
-        }
-    }
-
-    #[test]
-    fn arguments_take_so_much_memory_until_their_commands_are_over() {
-        let bytes = forward(1, true).args.heap_bytes();
-        let mut forwards = Forwards::new(3 * bytes);
-        let first = insert(&mut forwards, forward(1, true));
-        insert(&mut forwards, forward(2, true));
-        assert!(forwards.has_room(1));
-        let third = insert(&mut forwards, forward(3, true));
-        assert!(!forwards.has_room(1));
-        // A command that is to be retried is still pending.
-        forwards.handle_status(
-            &status(third, ForwardStatus::TryAgain, 5),
-            Epoch(5),
-            Time(0),
-        );
-        assert!(!forwards.has_room(1));
-        assert_eq!(forwards.handle_reply(first, b"+OK\r\n", true), Ok(()));
-        assert!(forwards.has_room(1));
-        for again in forwards.take_waiting() {
-            forwards.hand_back(again);
-        }
-        forwards.expire(Time(FORWARD_MS_MAX));
-        assert_eq!((forwards.args_bytes, forwards.count()), (0, 0));
-    }
-
-    #[test]
-    fn a_write_is_not_repeated_behind_a_later_one_that_is_not() {
-        let mut forwards = Forwards::new(1_000_000);
-        for (part, is_idempotent) in [true, false, true].into_iter().enumerate() {
-            let mut write = forward(part, is_idempotent);
-            write.id = Some(CommandId::named("set"));
-            insert(&mut forwards, write);
-        }
-        forwards.give_up(true, Time(0), |_| true);
-        assert_eq!(
-            filled(&mut forwards),
-            [(0, Err(Failure::Unknown)), (1, Err(Failure::Unknown))]
-        );
-        assert_eq!(forwards.take_waiting().len(), 1);
-    }
-
-    #[test]
-    fn a_reply_that_is_dropped_gives_its_memory_back() {
-        let mut forwards = Forwards::new(1_000_000);
-        let first = insert(&mut forwards, forward(1, true));
-        let second = insert(&mut forwards, forward(2, true));
-        assert_eq!(forwards.handle_reply(first, &[b'1'; 60], false), Ok(()));
-        assert_eq!(forwards.handle_reply(second, &[b'2'; 41], false), Ok(()));
-        forwards.drop_reply(second);
-        assert!(
-            matches!(&filled(&mut forwards)[..], [(2, Ok(reply))] if reply.starts_with(b"-OOM"))
-        );
-        // The rest of the failed reply is dropped, and the other reply continues.
-        assert_eq!(forwards.handle_part(&part(second, 0, b"x", true)), Ok(()));
-        assert_eq!(
-            forwards.handle_part(&part(first, 0, &[b'1'; 40], false)),
-            Ok(())
-        );
-        assert_eq!(
-            forwards.handle_part(&part(first, 40, &[b'1'; 5], true)),
-            Ok(())
-        );
-        assert_eq!(filled(&mut forwards), [(1, Ok(vec![b'1'; 105]))]);
-        assert_eq!(forwards.heap_bytes(), 0);
-    }
-
-    #[test]
-    fn a_broken_link_leaves_idempotent_commands_to_be_sent_again() {
-        let mut forwards = Forwards::new(1_000_000);
-        insert(&mut forwards, forward(1, true));
-        insert(&mut forwards, forward(2, false));
-        break_link(&mut forwards, NodeId(9), true);
-        break_link(&mut forwards, NODE, true);
-        assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
-        assert_eq!(forwards.take_waiting().len(), 1);
-        assert!(!forwards.has_waiting());
-    }
-
-    #[test]
-    fn a_command_on_a_lost_detour_does_not_wait_for_its_busy_node() {
-        let mut forwards = Forwards::new(1_000_000);
-        for (part, relay) in [(1, None), (2, Some(NodeId(9)))] {
-            let mut command = forward(part, false);
-            command.relay = relay;
-            insert(&mut forwards, command);
-        }
-        forwards.wait_for(&[(NODE, None)], Time(FORWARD_MS_MAX));
-        forwards.expire(Time(FORWARD_MS_MAX));
-        assert_eq!(filled(&mut forwards), [(2, Err(Failure::Unknown))]);
-    }
-
-    #[test]
-    fn what_a_link_that_never_opened_took_was_not_executed() {
-        let mut forwards = Forwards::new(1_000_000);
-        insert(&mut forwards, forward(1, false));
-        break_link(&mut forwards, NODE, false);
-        assert!(filled(&mut forwards).is_empty());
-        assert_eq!(forwards.take_waiting().len(), 1);
-    }
-
-    #[test]
-    fn refusals_of_a_node_that_is_behind_or_not_serving_do_not_count() {
-        let mut forwards = Forwards::new(1_000_000);
-        let mut id = insert(&mut forwards, forward(1, false));
-        let mut now = Time(0);
-        for round in 0..40 {
-            let why = [
-                ForwardStatus::Moved,
-                ForwardStatus::TryAgain,
-                ForwardStatus::OtherIncarnation,
-                ForwardStatus::Down,
-            ];
-            forwards.handle_status(&status(id, why[round % 4], 4), Epoch(5), now);
-            assert!(send_again(&mut forwards, now.plus_ms(19), 5, false).is_empty());
-            now = now.plus_ms(50);
-            let ids = send_again(&mut forwards, now, 5, false);
-            assert_eq!(ids.len(), 1, "round {round}");
-            id = ids[0];
-        }
-        assert!(filled(&mut forwards).is_empty());
-        // After a change, the command is resent without delay.
-        forwards.handle_status(&status(id, ForwardStatus::Moved, 4), Epoch(5), now);
-        assert_eq!(send_again(&mut forwards, now, 6, true).len(), 1);
-        forwards.expire(Time(FORWARD_MS_MAX));
-        assert_eq!(filled(&mut forwards), [(1, Err(Failure::Unknown))]);
-    }
-
-    #[test]
-    fn the_topology_of_who_knows_more_is_waited_for() {
-        let mut forwards = Forwards::new(1_000_000);
-        let id = insert(&mut forwards, forward(1, false));
-        forwards.handle_status(&status(id, ForwardStatus::Moved, 9), Epoch(5), Time(0));
-        assert!(send_again(&mut forwards, Time(1_000), 8, true).is_empty());
-        assert_eq!(send_again(&mut forwards, Time(1_000), 9, true).len(), 1);
-        assert!(filled(&mut forwards).is_empty());
-    }
-
-    #[test]
-    fn an_owner_of_the_same_topology_that_is_none_is_asked_twice() {
-        let mut forwards = Forwards::new(1_000_000);
-        let id = insert(&mut forwards, forward(1, false));
-        forwards.handle_status(&status(id, ForwardStatus::Moved, 5), Epoch(5), Time(0));
-        let ids = send_again(&mut forwards, Time(50), 5, false);
-        assert!(filled(&mut forwards).is_empty());
-        forwards.handle_status(&status(ids[0], ForwardStatus::Moved, 5), Epoch(5), Time(50));
-        assert_eq!(filled(&mut forwards), [(1, Err(Failure::NotExecuted))]);
-    }
-
-    #[test]
-    fn those_of_a_connection_are_tried_again_in_their_order() {
-        let mut forwards = Forwards::new(1_000_000);
-        // Places are freed in the order of the replies, and reused in reverse order.
-        let ids: Vec<RequestId> = (0..3)
-            .map(|part| insert(&mut forwards, forward(part, true)))
-            .collect();
-        for id in ids {
-            assert_eq!(forwards.handle_reply(id, b"+OK\r\n", true), Ok(()));
-        }
-        for part in 3..6 {
-            insert(&mut forwards, forward(part, true));
-        }
-        break_link(&mut forwards, NODE, true);
-        let again = forwards.take_waiting();
-        let order = again.iter().map(|one| one.destination.target);
-        assert!(order.eq([3, 4, 5].map(Target::Part)));
-    }
-
-    #[test]
-    fn a_command_of_an_older_topology_counts_until_it_is_answered() {
-        let mut forwards = Forwards::new(1_000_000);
-        let [_, id] = [3, 2].map(|part| insert(&mut forwards, forward(part, true)));
-        let first = |forwards: &Forwards, epoch| {
-            forwards
-                .first_sent_before(Epoch(epoch))
-                .into_values()
-                .next()
-        };
-        assert_eq!(
-            (first(&forwards, 5), first(&forwards, 6)),
-            (None, Some(Target::Part(2)))
-        );
-        forwards.handle_status(
-            &status(id, ForwardStatus::OtherIncarnation, 5),
-            Epoch(6),
-            Time(0),
-        );
-        assert_eq!(first(&forwards, 6), Some(Target::Part(3)));
-    }
-
-    #[test]
-    fn a_refusal_that_came_with_a_new_topology_does_not_count() {
-        let mut forwards = Forwards::new(1_000_000);
-        let mut id = insert(&mut forwards, forward(1, false));
-        // Sent under one topology and refused under the next, which this node has by then, too.
-        for epoch in 6..16 {
-            forwards.handle_status(
-                &status(id, ForwardStatus::Moved, epoch),
-                Epoch(epoch),
-                Time(0),
-            );
-            let ids = send_again(&mut forwards, Time(50), epoch, false);
-            assert_eq!(ids.len(), 1, "epoch {epoch}");
-            id = ids[0];
-        }
-        assert!(filled(&mut forwards).is_empty());
-    }
-
-    #[test]
-    fn a_node_that_handed_its_keys_over_says_what_became_of_a_command() {
-        let mut forwards = Forwards::new(1_000_000);
-        insert(&mut forwards, forward(1, true));
-        forwards.handle_members(Time(0), &[], |node| node == NODE);
-        assert!(!forwards.has_waiting(), "a member answers");
-        forwards.handle_members(Time(0), &[], |_| false);
-        assert_eq!(forwards.take_waiting().len(), 1, "the first is sent again");
-        // A node that has left lingers, and either reports that a command was not executed or stays silent.
-        let id = insert(&mut forwards, forward(2, false));
-        insert(&mut forwards, forward(3, false));
-        insert(&mut forwards, forward(4, true));
-        forwards.handle_members(Time(0), &[], |_| false);
-        assert!(!forwards.has_waiting(), "the fourth must not overtake");
-        forwards.handle_status(&status(id, ForwardStatus::Moved, 6), Epoch(6), Time(0));
-        assert_eq!(forwards.take_waiting().len(), 1, "the second is sent again");
-        forwards.expire(Time(LINGER_MS - 1));
-        assert_eq!(filled(&mut forwards), []);
-        forwards.expire(Time(LINGER_MS));
-        assert_eq!(filled(&mut forwards), [(3, Err(Failure::Unknown))]);
-        assert_eq!(forwards.take_waiting().len(), 1, "the fourth is sent again");
-    }
-
-    #[test]
-    fn a_write_to_a_drained_node_keeps_its_known_outcome() {
-        let (mut forwards, mut write) = (Forwards::new(1_000_000), forward(1, true));
-        write.id = Some(CommandId::named("set"));
-        let id = insert(&mut forwards, write);
-        forwards.handle_members(Time(0), &[(NODE, None)], |_| false);
-        forwards.handle_status(&status(id, ForwardStatus::Moved, 6), Epoch(6), Time(0));
-        assert!(!forwards.take_waiting()[0].may_be_executed());
-    }
-
-    #[test]
-    fn a_refused_write_is_unknown_if_an_earlier_attempt_was_lost() {
-        let mut forwards = Forwards::new(1_000_000);
-        let [first, second, third] = [1, 2, 3].map(|number| {
-            let mut write = forward(number, true);
-            (write.id, write.was_sent) = (Some(CommandId::named("set")), number > 1);
-            insert(&mut forwards, write)
-        });
-        for id in [first, second] {
-            forwards.handle_status(&status(id, ForwardStatus::Down, 5), Epoch(5), Time(0));
-        }
-        forwards
-            .handle_reply(third, b"-BUSY\r\n", true)
-            .expect("in step");
-        let expected = [
-            (1, Failure::Down),
-            (2, Failure::Unknown),
-            (3, Failure::Unknown),
-        ];
-        assert_eq!(
-            filled(&mut forwards),
-            expected.map(|(number, why)| (number, Err(why)))
-        );
-    }
-
-    #[test]
-    fn at_the_deadline_clients_are_told_what_is_known() {
-        let mut forwards = Forwards::new(1_000_000);
-        for (number, why) in [(1, ForwardStatus::Down), (2, ForwardStatus::TryAgain)] {
-            let id = insert(&mut forwards, forward(number, true));
-            forwards.handle_status(&status(id, why, 4), Epoch(5), Time(0));
-        }
-        let id = insert(&mut forwards, forward(3, true));
-        insert(&mut forwards, forward(4, true));
-        forwards.handle_status(&status(id, ForwardStatus::Refused, 5), Epoch(5), Time(0));
-        assert_eq!(filled(&mut forwards), [(3, Err(Failure::TooLong))]);
-        forwards.expire(Time(FORWARD_MS_MAX - 1));
-        assert!(filled(&mut forwards).is_empty());
-        forwards.expire(Time(FORWARD_MS_MAX));
-        let mut failed = filled(&mut forwards);
-        failed.sort_by_key(|(number, _)| *number);
-        let expected = [
-            (1, Err(Failure::Down)),
-            (2, Err(Failure::NotExecuted)),
-            (4, Err(Failure::Unknown)),
-        ];
-        assert_eq!(failed, expected);
-    }
-}
+mod tests;

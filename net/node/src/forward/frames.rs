@@ -166,6 +166,7 @@ mod tests {
             is_local: false,
         },
         copy_reads: None,
+        write_id: None,
     };
 
     /// Assembles a command from these frames; `None` if it fits in one.

@@ -161,6 +161,10 @@ impl Gather {
         self.deadline
     }
 
+    pub(crate) fn set_deadline(&mut self, deadline: Time) {
+        self.deadline = deadline;
+    }
+
     pub(crate) fn is_late(&self, now: Time) -> bool {
         now.plus_ms(LAST_TRY_MS) >= self.deadline
     }

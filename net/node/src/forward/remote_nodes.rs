@@ -78,6 +78,7 @@ impl<'n> RemoteNodes<'n> {
         core: ShardIndex,
         cores: u16,
         (value_bytes_max, shard_bytes): (usize, usize),
+        random: u64,
     ) -> Self {
         let bytes_max = command::core_bytes_max(value_bytes_max);
         Self {
@@ -94,7 +95,7 @@ impl<'n> RemoteNodes<'n> {
             links: Links::default(),
             broken_connections: Vec::new(),
             relays: Relays::default(),
-            forwards: Forwards::new((shard_bytes / 8).clamp(1 << 20, bytes_max)),
+            forwards: Forwards::new((shard_bytes / 8).clamp(1 << 20, bytes_max), random),
             patience: Patience::default(),
             hot_copies: None,
             now: Time(0),
@@ -222,6 +223,7 @@ impl<'n> RemoteNodes<'n> {
     /// Sends commands that were waiting for a change, or are due. Returns whether the view or a link has changed.
     pub(crate) fn turn(&mut self) -> bool {
         self.forwards.check_old_detours();
+        self.has_changed |= self.forwards.resolve_doubts(self.now);
         let is_time = self.has_changed || !self.is_timer_set;
         if is_time && self.forwards.has_waiting() {
             self.send_again();
@@ -239,7 +241,11 @@ impl<'n> RemoteNodes<'n> {
         if self.is_timer_set {
             return None;
         }
-        let retry = self.forwards.next_retry(self.epoch());
+        let retry = if self.forwards.has_answered_inquiries() {
+            Some(self.now)
+        } else {
+            self.forwards.next_retry(self.epoch())
+        };
         let at = [retry, self.sync_at].into_iter().flatten().min()?;
         self.is_timer_set = true;
         Some(at.clamp(self.now.plus_ms(1), self.now.plus_ms(TIMER_MS_MAX)))
@@ -359,7 +365,8 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn forward(&mut self, forward: Forward) {
         let client = forward.destination.connection;
         let mut forward = self.forwards.boxed(forward);
-        forward.is_idempotent |= self.shared().config.repeats_writes;
+        forward.is_idempotent |=
+            self.shared().config.repeats_writes && self.format_level() < FormatLevel::RECEIPTS;
         self.keep_within_budget(&mut forward);
         self.forwards.enter(&forward);
         let is_heard = || self.view().is_some_and(|view| view.is_heard(forward.node));
@@ -480,6 +487,10 @@ impl<'n> RemoteNodes<'n> {
             is_local: forward.range.is_none(),
         };
         let id = self.forwards.reserve();
+        if forward.may_write() && view.topology().format_level() >= FormatLevel::RECEIPTS {
+            self.forwards.name_write(id, &mut forward, self.now);
+        }
+        forward.was_in_branch |= view.topology().branch().is_some();
         let copies = self.hot_copies.as_mut();
         let copies = copies.filter(|_| forward.is_keepable());
         let copy_reads = forward.args.with_argv(|argv| {
@@ -488,6 +499,7 @@ impl<'n> RemoteNodes<'n> {
                 fence,
                 options,
                 copy_reads,
+                write_id: forward.write_id.map(|id| (id.slot, id.sequence)),
             };
             if forward.needs_reply_room(argv.args, self.budget) {
                 Encoder::new(writer).reply_room(self.budget.reply_room() as u64);
@@ -514,18 +526,23 @@ impl<'n> RemoteNodes<'n> {
         for mut forward in self.forwards.take_waiting() {
             let connection = Some(forward.destination.connection);
             let is_due = forward.is_due(self.now, epoch, self.has_changed);
-            if !is_due || waiting == connection {
+            // Inquiries have no order to keep, and all other commands of their client wait for them.
+            let keeps_order = !forward.is_inquiry();
+            if !is_due || keeps_order && waiting == connection {
                 waiting = connection;
                 self.forwards.keep_waiting(forward);
                 continue;
             }
             let first = unanswered.get(&forward.destination.connection);
-            if first.is_some_and(|&first| first < forward.destination.target) {
+            let is_behind = first.is_some_and(|&first| first < forward.destination.target)
+                || self.forwards.is_in_doubt(forward.destination.connection);
+            if keeps_order && is_behind {
                 waiting = connection;
                 self.forwards.retry_later(forward, self.now);
                 continue;
             }
             let view = self.view.get();
+            forward.was_in_branch |= view.is_some_and(|view| view.topology().branch().is_some());
             match view
                 .zip(forward.range)
                 .map(|(view, range)| view.owner(range))
@@ -659,6 +676,11 @@ impl<'n> RemoteNodes<'n> {
         self.forwards.handle_status(status, epoch, self.now);
     }
 
+    /// This node has answered an inquiry itself.
+    pub(crate) fn answer_inquiry(&mut self, inquiry: &Forward, reply: super::forwards::Reply) {
+        self.forwards.answer_inquiry(inquiry, reply);
+    }
+
     /// The clients whose commands have begun to wait.
     pub(crate) fn take_delayed(&mut self) -> Vec<Destination> {
         self.forwards.take_delayed()
@@ -754,6 +776,16 @@ impl<'n> RemoteNodes<'n> {
     pub(crate) fn link_ended(&mut self, id: ConnectionId, is_refused: bool) {
         if let Some(ended) = self.links.ended(id, is_refused, self.now) {
             self.handle_broken_link(ended);
+        }
+    }
+
+    /// The other node stops, and has executed none of the commands that it has not answered.
+    pub(crate) fn handle_drained(&mut self, id: ConnectionId) {
+        if let Some(ended) = self.links.ended(id, false, self.now) {
+            self.handle_broken_link(Ended {
+                was_open: false,
+                ..ended
+            });
         }
     }
 
@@ -863,7 +895,7 @@ mod tests {
             let shared = shared();
             let budget = fulmar_shard::Budget::new(64 << 20, 1, fulmar_engine::Eviction::Never);
             let mut nodes =
-                RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20));
+                RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20), 0);
             let open = |nodes: &mut RemoteNodes<'_>, index, relay| {
                 let name = LinkName {
                     relay,
@@ -903,7 +935,8 @@ mod tests {
     fn a_detour_that_never_opened_does_not_end_replication() {
         let shared = shared();
         let budget = fulmar_shard::Budget::new(64 << 20, 1, fulmar_engine::Eviction::Never);
-        let mut nodes = RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20));
+        let mut nodes =
+            RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20), 0);
         let direct = Remote::Node(OTHER).link_for(Purpose::Replicate);
         let by_three = LinkName {
             relay: Some(NodeId(3)),
@@ -923,7 +956,8 @@ mod tests {
     fn a_write_that_waits_to_be_sent_ends_the_copy() {
         let shared = shared();
         let budget = fulmar_shard::Budget::new(64 << 20, 1, fulmar_engine::Eviction::Never);
-        let mut nodes = RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20));
+        let mut nodes =
+            RemoteNodes::new(&shared, &budget, ShardIndex(0), 1, (1 << 20, 64 << 20), 0);
         nodes.keep_hot_copies(250, 1 << 30, KeyHasher::new([1, 2, 3, 4]));
         let connection = ConnectionId::new(1, 0);
         let (key, now) = (b"bar", Time(1_000));

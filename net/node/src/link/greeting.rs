@@ -122,7 +122,7 @@ const FORMAT_LEVELS: u64 = FORMAT_LEVEL_2 | FORMAT_LEVEL_3;
 
 fn format_level_of(versions: Versions) -> FormatLevel {
     match versions.features & FORMAT_LEVELS {
-        FORMAT_LEVELS => FormatLevel::RANGE_SCANS,
+        FORMAT_LEVELS => FormatLevel::RECEIPTS,
         FORMAT_LEVEL_2 => FormatLevel::EFFECTS,
         _ => FormatLevel::FIRST,
     }

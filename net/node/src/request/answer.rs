@@ -4,6 +4,7 @@ use fulmar_commands::server::{
     ClientCommand, ClusterCommand, ClusterMap, ConnectionCommand, PubSubCommand, Replying,
 };
 use fulmar_commands::table::CommandId;
+use fulmar_protocol::CommandError;
 use fulmar_protocol::ReplySink;
 use fulmar_protocol::resp::Encoder;
 use fulmar_shard::Outcome;
@@ -60,6 +61,18 @@ impl Client {
                 )
             }
             ConnectionCommand::Exec => self.execute_queue(form, context),
+            // A write that is forwarded gets an id of this node.
+            ConnectionCommand::WriteId(_)
+                if context.dispatcher.nodes().is_some() && !self.mode().is_cluster_aware =>
+            {
+                is_ok(Err(CommandError::Other(
+                    "in a cluster, WRITEID is for clients that know the slot map",
+                )))
+            }
+            ConnectionCommand::WriteId(id) => {
+                self.state.write_id = Some(id);
+                is_ok(Ok(()))
+            }
             ConnectionCommand::Wait {
                 replicas,
                 timeout_ms,

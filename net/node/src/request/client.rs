@@ -23,6 +23,7 @@ use crate::cluster::route::ClientMode;
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
+use crate::dispatch::receipts::DueReceipt;
 use crate::host::Socket;
 use crate::host::socket::ClientAddress;
 use crate::shards::token::Tokens;
@@ -86,6 +87,8 @@ pub(crate) struct Client {
     /// The version of the users when its own was last looked up.
     users_generation: u64,
     pub(super) checks: Checks,
+    /// Set while a write with an id is executed. One that ends later takes it along.
+    pub(super) receipt: Option<Box<DueReceipt>>,
     /// A [long reply](super::jobs::long_reply) to its present command was given up.
     pub(crate) reads_at_once: bool,
     /// Set while a command is executed that may wait for an element.
@@ -162,6 +165,7 @@ impl Client {
             foreign_keys: Vec::new(),
             users_generation,
             checks: Checks::default(),
+            receipt: None,
             reads_at_once: false,
             waiter: None,
             resolved: Box::default(),

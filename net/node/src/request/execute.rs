@@ -16,6 +16,7 @@ use super::place::scan_part;
 use super::{Client, Context, Origin, Request};
 use crate::cluster::route::is_divisible;
 use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::receipts::DueReceipt;
 use crate::dispatch::{Call, Dispatcher, Sender};
 use crate::script::Permit;
 use crate::shards::token::Tokens;
@@ -50,6 +51,7 @@ impl Client {
         // A part of a gathered command is executed at once.
         if self.origin.can_wait()
             && context.aside.is_none()
+            && self.state.write_id.is_none()
             && let Some(sliced) = SlicedCommand::begin(spec, args)
         {
             context.require_no_pending()?;
@@ -171,6 +173,8 @@ impl Client {
         {
             self.await_waiters(request, context)?;
         }
+        self.receipt = self.begin_receipt(request, &mask, context)?;
+        let start = context.output.writer().len();
         let tracking = &context.dispatcher.process().tracking;
         let executing = tracking.begin(
             &self.state,
@@ -181,6 +185,13 @@ impl Client {
         match command {
             None => self.execute_data(request, (&mask, permit), context)?,
             Some(command) => self.answer(request, command, context)?,
+        }
+        if let Some(receipt) = self.receipt.take() {
+            receipt.file(
+                context.output.replies().short_reply_at(start, request.form),
+                context.tokens,
+                context.dispatcher,
+            );
         }
         if context.dispatcher.nodes().is_some()
             && (spec.is_publish() || is_exec || spec.scope == Scope::Script)
@@ -196,6 +207,26 @@ impl Client {
             tracking.invalidate(self.state.id, None);
         }
         Ok(())
+    }
+
+    fn begin_receipt(
+        &self,
+        request: &Request<'_, '_>,
+        mask: &ShardMask,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt<Option<Box<DueReceipt>>> {
+        let Some(id) = self.state.write_id else {
+            return Ok(None);
+        };
+        let mut receipt = DueReceipt::begin(id, mask, context.tokens)?;
+        match request.spec.id {
+            CommandId::EXEC => self
+                .transaction
+                .commands()
+                .for_each(|(spec, args)| receipt.add(spec, &args, context.dispatcher)),
+            _ => receipt.add(request.spec, request.argv.args, context.dispatcher),
+        }
+        Ok(Some(Box::new(receipt)))
     }
 
     /// The permit for a script that need not start with all shards, and the shards of its keys.

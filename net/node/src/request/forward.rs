@@ -156,6 +156,7 @@ pub(crate) fn try_again(
         range,
         now,
     );
+    forward.write_id = request.write_id;
     forward.may_read_replica = request.access == Access::ReadStale;
     forward.redirection = redirection.filter(|_| !forward.may_read_replica);
     if let Some(nodes) = dispatcher.nodes_mut() {
@@ -183,6 +184,7 @@ pub(crate) fn execute_returned(forward: &Forward, dispatcher: &mut Dispatcher<'_
         forward.may_read_replica,
         forward.user.clone(),
     );
+    client.state.write_id = forward.write_id;
     let Destination {
         connection,
         target,

@@ -25,7 +25,7 @@ impl<'n> Context<'_, 'n> {
         &mut self,
         script: Box<Suspended>,
         shards: &ShardMask,
-        client: &Client,
+        client: &mut Client,
         (id, args, form): (CommandId, &[&[u8]], ReplyForm),
     ) -> &mut LongScript<'n> {
         let destination = self.reply_later(form);
@@ -42,6 +42,7 @@ impl<'n> Context<'_, 'n> {
             },
             reply: Replies::default(),
             rest: None,
+            receipt: client.receipt.take(),
             rests_until_us: 0,
         };
         let host = self.dispatcher.host();
@@ -118,6 +119,13 @@ fn run_slice<'n>(
         if dispatcher.nodes().is_some() {
             dispatcher.note_written(shard);
         }
+    }
+    if let Some(receipt) = &long.receipt {
+        receipt.file(
+            long.reply.short_reply_at(0, form.unframed()),
+            &mut long.tokens,
+            dispatcher,
+        );
     }
     let (origin, reply) = (long.origin, form.frame(long.reply));
     let writes = long.tokens.take_large_writes();

@@ -111,6 +111,7 @@ impl Client {
         if attempt.is_ok()
             && self.waiting.is_none()
             && self.news.is_empty()
+            && self.state.write_id.is_none()
             && !self.state.tracking.is_on()
         {
             return Ok(());
@@ -164,6 +165,9 @@ impl Client {
     fn finish(&mut self, context: &mut Context<'_, '_>) {
         if self.waiting.is_none() {
             self.reads_at_once = false;
+            self.state
+                .write_id
+                .take_if(|_| self.state.last_command != Some(CommandId::WRITEID));
             self.transit.end_wait();
             self.end_tracked(context.output);
             self.send_news(context);
@@ -190,6 +194,7 @@ impl Client {
             _ => cleanups.free(&mut self.transaction.abort()),
         }
         self.end_choice(spec);
+        self.state.write_id = None;
         context
             .dispatcher
             .refuse(id, error, form, context.output.replies());

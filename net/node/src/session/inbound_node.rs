@@ -57,6 +57,15 @@ enum Phase {
     Open(AuthenticatedNode),
 }
 
+/// How far a connection for commands is with its end, when this node stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Drain {
+    /// It begins no more commands, and waits for the replies to those that have begun.
+    Begun,
+    /// It has said so, and ignores its input. Closing with unread input could destroy that goodbye.
+    Announced,
+}
+
 /// The state of such a connection.
 pub(crate) struct InboundNodeSession {
     address: Option<SocketAddr>,
@@ -64,6 +73,7 @@ pub(crate) struct InboundNodeSession {
     heard_at: Time,
     decoder: Decoder,
     phase: Phase,
+    drain: Option<Drain>,
     /// Set if it is for commands.
     generation: Option<ConnectionGeneration>,
     /// When the next batch was sent, by the other node's clock.
@@ -105,6 +115,7 @@ impl InboundNodeSession {
             heard_at: now,
             decoder: Decoder::new(),
             phase: Phase::Silent,
+            drain: None,
             generation: None,
             sent_ms: None,
             lateness: Lateness::default(),
@@ -155,6 +166,7 @@ impl InboundNodeSession {
 
     pub(crate) fn has_pending(&self) -> bool {
         self.complete.is_some()
+            || self.drain == Some(Drain::Begun)
             || !self.deferred.is_empty()
             || self.tickets.have_work()
             || !self.blocked.is_empty()
@@ -194,7 +206,25 @@ impl InboundNodeSession {
         }
     }
 
+    /// This node stops. False if the connection can be closed now.
+    pub(crate) fn begin_drain(&mut self) -> bool {
+        self.generation.is_some() && *self.drain.get_or_insert(Drain::Begun) == Drain::Begun
+    }
+
     pub(crate) fn serve(&mut self, input: &[u8], context: &mut Context<'_, '_>) -> Served {
+        if let Some(drain) = &mut self.drain {
+            if *drain == Drain::Begun
+                && context.output.pending_count() == 0
+                && !context.output.has_delayed()
+            {
+                Encoder::new(context.output.writer()).goodbye(Goodbye::Drained);
+                *drain = Drain::Announced;
+            }
+            return Served {
+                consumed: input.len(),
+                stop: Stop::NeedInput,
+            };
+        }
         self.heard_at = context.dispatcher.now().cluster_time();
         self.needed_bytes = 0;
         self.tickets.run(context);

@@ -140,6 +140,10 @@ impl OutboundNodeSession {
             Frame::HelloReply(reply) if !self.is_open => {
                 return self.handle_hello_reply(id, reply, output, nodes);
             }
+            Frame::Goodbye(Goodbye::Drained) if self.is_open => {
+                nodes.handle_drained(id);
+                return Some(Stop::Close);
+            }
             Frame::Goodbye(reason) => {
                 if let Some(refusal) = Refusal::of(*reason) {
                     self.refuse(refusal, None, nodes);

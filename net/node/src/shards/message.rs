@@ -6,6 +6,7 @@
 
 use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::LogOffset;
+use fulmar_cluster::replication::WriteId;
 use fulmar_commands::table::CommandId;
 use fulmar_engine::Key;
 use fulmar_shard::Access;
@@ -35,6 +36,7 @@ pub(crate) struct Request {
     pub(crate) reply_id: ReplyId,
     pub(crate) form: ReplyForm,
     pub(crate) access: Access,
+    pub(crate) write_id: Option<WriteId>,
     /// The range and hash of the first key.
     pub(crate) key: (u16, u64),
     pub(crate) args_count: usize,
@@ -233,6 +235,7 @@ mod tests {
         for _ in 0..2 {
             for args in commands {
                 let request = Request {
+                    write_id: None,
                     id: CommandId::named("get"),
                     connection: ConnectionId::new(0, 0),
                     reply_id: output.reserve(),

@@ -1,5 +1,6 @@
 //! The protocol in which a reply is encoded, and the encoder for each.
 
+use fulmar_protocol::node::{HEADER_BYTES, PART_BYTES_MAX};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, http, memcached};
 use fulmar_shard::ValueSink;
@@ -129,4 +130,25 @@ pub(crate) fn with_sink<R>(
 pub(crate) fn reply_text_pair(name: &str, value: &str, reply: &mut dyn ReplySink) {
     reply.bulk(name.as_bytes());
     reply.bulk(value.as_bytes());
+}
+
+impl Replies {
+    /// The last reply in RESP, which begins at `start`; empty if it is not there in one piece.
+    pub(crate) fn short_reply_at(&self, start: usize, form: ReplyForm) -> &[u8] {
+        let reply = self.bytes.get(start..).unwrap_or_default();
+        match form {
+            _ if self
+                .segments
+                .last()
+                .is_some_and(|segment| segment.at >= start) =>
+            {
+                &[]
+            }
+            ReplyForm::Node { .. } => reply
+                .get(HEADER_BYTES..)
+                .filter(|body| body.len() <= PART_BYTES_MAX)
+                .unwrap_or_default(),
+            _ => reply,
+        }
+    }
 }

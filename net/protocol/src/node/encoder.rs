@@ -27,7 +27,7 @@ use super::{ARGUMENTS_MAX, DATA_BYTES_MAX, KEEP_MS_MAX, PART_BYTES_MAX, varint};
 ///     may_read_replica: false,
 ///     is_local: false,
 /// };
-/// let head = ForwardHead { fence, options, copy_reads: None };
+/// let head = ForwardHead { fence, options, copy_reads: None, write_id: None };
 /// let value = [7; 40_000];
 /// let mut arguments =
 ///     [Blob::Whole(b"SET"), Blob::Whole(b"key"), Blob::InParts(value.len()), Blob::Whole(b"NX")]

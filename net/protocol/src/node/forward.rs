@@ -1,5 +1,7 @@
 //! A command for another node, and its answer.
 
+use std::num::NonZeroU64;
+
 use super::blob::Blob;
 use super::items::Items;
 use super::varint::Reader;
@@ -48,6 +50,8 @@ impl ForwardOptions {
     const IS_LOCAL: u8 = 1 << 4;
     /// The number of reads by the sender's copy follows. This is about the head and not an option.
     const HAS_COPY_READS: u8 = 1 << 5;
+    /// So is this: the id of a write follows.
+    const HAS_WRITE_ID: u8 = 1 << 6;
     const ALL: u8 = (1 << 5) - 1;
 
     const fn to_byte(self) -> u8 {
@@ -92,6 +96,8 @@ pub struct ForwardHead {
     /// If present, the sender can keep the answer for a while, and this is how many reads of the key it has
     /// answered from its copy since its last request.
     pub copy_reads: Option<u32>,
+    /// If present, the slot and the sequence number under which the receiver files a receipt.
+    pub write_id: Option<(NonZeroU64, u32)>,
 }
 
 /// Arguments in one frame, in order. Only the last can be a long one.
@@ -203,12 +209,17 @@ impl ForwardHead {
     #[inline]
     pub(super) fn encode(&self, arguments_count: usize, out: &mut Vec<u8>) {
         self.fence.encode(out);
-        match self.copy_reads {
-            None => out.push(self.options.to_byte()),
-            Some(reads) => {
-                out.push(self.options.to_byte() | ForwardOptions::HAS_COPY_READS);
-                varint::encode(reads.into(), out);
-            }
+        let reads_bit = self
+            .copy_reads
+            .map_or(0, |_| ForwardOptions::HAS_COPY_READS);
+        let id_bit = self.write_id.map_or(0, |_| ForwardOptions::HAS_WRITE_ID);
+        out.push(self.options.to_byte() | reads_bit | id_bit);
+        if let Some(reads) = self.copy_reads {
+            varint::encode(reads.into(), out);
+        }
+        if let Some((slot, sequence)) = self.write_id {
+            out.extend_from_slice(&slot.get().to_le_bytes());
+            out.extend_from_slice(&sequence.to_le_bytes());
         }
         varint::encode(arguments_count as u64, out);
     }
@@ -223,9 +234,21 @@ impl ForwardHead {
             let reads = u32::try_from(body.varint()?);
             Some(reads.map_err(|_| WireError::Malformed)?)
         };
+        let write_id = if byte & ForwardOptions::HAS_WRITE_ID == 0 {
+            None
+        } else {
+            let slot = NonZeroU64::new(u64::from_le_bytes(body.array()?));
+            Some((
+                slot.ok_or(WireError::Malformed)?,
+                u32::from_le_bytes(body.array()?),
+            ))
+        };
         Ok(Self {
             fence,
-            options: ForwardOptions::from_byte(byte & !ForwardOptions::HAS_COPY_READS)?,
+            options: ForwardOptions::from_byte(
+                byte & !(ForwardOptions::HAS_COPY_READS | ForwardOptions::HAS_WRITE_ID),
+            )?,
+            write_id,
             copy_reads,
         })
     }

@@ -155,6 +155,8 @@ pub enum Goodbye {
     OldIncarnation,
     /// The node has connected to itself.
     Itself,
+    /// The node stops, and has executed no command that it has not answered.
+    Drained,
     /// A reason of a newer version.
     Other(u8),
 }
@@ -171,6 +173,7 @@ impl Goodbye {
             Self::Overloaded => 7,
             Self::OldIncarnation => 8,
             Self::Itself => 9,
+            Self::Drained => 10,
             Self::Other(byte) => byte,
         }
     }
@@ -187,6 +190,7 @@ impl Goodbye {
             7 => Self::Overloaded,
             8 => Self::OldIncarnation,
             9 => Self::Itself,
+            10 => Self::Drained,
             other => Self::Other(other),
         }
     }

@@ -201,8 +201,10 @@ pub(crate) fn head() -> impl Strategy<Value = ForwardHead> {
     let form = select(&[ReplyForm::Resp2, ReplyForm::Resp3]);
     let flags = any::<[bool; 2]>();
     let copy_reads = option::of(any::<u32>());
-    (fence(), form, 1..=2u8, flags, copy_reads).prop_map(
-        |(fence, form, hops, [may_read_replica, is_local], copy_reads)| ForwardHead {
+    let write_id = option::of((1..u64::MAX, any::<u32>()));
+    (fence(), form, 1..=2u8, flags, copy_reads, write_id).prop_map(
+        |(fence, form, hops, [may_read_replica, is_local], copy_reads, write_id)| ForwardHead {
+            write_id: write_id.and_then(|(slot, sequence)| Some((slot.try_into().ok()?, sequence))),
             fence,
             options: ForwardOptions {
                 form,
@@ -347,6 +349,7 @@ pub(crate) const HEAD: ForwardHead = ForwardHead {
         is_local: false,
     },
     copy_reads: None,
+    write_id: None,
 };
 
 /// A strategy that always yields `value`.

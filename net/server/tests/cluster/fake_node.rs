@@ -117,6 +117,7 @@ impl FakeNode {
                 is_local: false,
             },
             copy_reads: None,
+            write_id: None,
         }
     }
 

@@ -305,6 +305,9 @@ impl Shard {
                 .replication()
                 .map_or(Role::None, |one| one.role(range))
         };
+        if !self.gets_receipts() && !self.cache.is_empty() {
+            self.receipts.forget_until(now.cluster_time());
+        }
         let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();
         self.replicate(now, |replication, store| {
             replication.handle_topology(topology, store);

@@ -7,6 +7,7 @@
 use std::iter::once;
 use std::ops::Range;
 
+use fulmar_cluster::replication::{Fate, WriteId};
 use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
@@ -114,10 +115,16 @@ impl<'s, 'k> Entry<'s, 'k> {
         Some(item.deadline().map(|deadline| self.now.ms_left(deadline)))
     }
 
-    /// In a cluster, a text that changes with each write of its value or deadline. All missing keys have the same.
+    /// In a cluster, a text that changes with each write of its value or deadline.
     pub fn version(&mut self) -> Result<String, CommandError> {
         let Some(item) = self.shard.cache.peek(&self.key, self.now.time) else {
-            return Ok("missing".to_owned());
+            let Shard {
+                replica, random, ..
+            } = &mut *self.shard;
+            let version = replica
+                .as_mut()
+                .map_or(0, |one| one.absent_keys.version(&self.key, random.next()));
+            return Ok(format!("missing-{version:x}"));
         };
         let deadline = item.deadline().map_or(0, |at| at.0);
         if item.stamp().is_some() || item.string().is_none() {
@@ -144,6 +151,16 @@ impl<'s, 'k> Entry<'s, 'k> {
     /// hashes of keys must stay secret.
     pub fn order_id(&self) -> u64 {
         self.shard.cache.key(&[]).hash()
+    }
+
+    /// What has become of a write to it that was sent `age_ms` ago. If nothing has, the write is cancelled.
+    pub fn settle_write(&mut self, id: WriteId, age_ms: u64) -> Fate<'_> {
+        let range = fulmar_cluster::Range::from_index(
+            self.key.in_database(fulmar_engine::Database::FIRST).range(),
+        );
+        range.map_or(Fate::Unknown, |range| {
+            self.shard.settle_write(id, range, age_ms, self.now)
+        })
     }
 
     /// Its range, and the reservations of its shard.

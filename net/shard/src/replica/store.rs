@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use fulmar_cluster::Range;
+use fulmar_cluster::replication::Receipts;
 use fulmar_cluster::replication::{
     Elements, ItemHead, ItemView, LogOffset, Pinned, StageId, Stamp, Store,
 };
@@ -26,6 +27,7 @@ pub struct ShardStore<'s> {
     pub(super) budget: Option<&'s Arc<Budget>>,
     pub(super) pins: &'s mut Pins,
     pub(super) old_values: &'s OldValues,
+    pub(super) receipts: &'s mut Receipts,
     pub(super) hasher: KeyHasher,
     pub(super) time: Time,
     /// How long the changes that are being applied were on their way: the time to live of their keys is
@@ -138,6 +140,14 @@ impl Store for ShardStore<'_> {
     ) -> bool {
         let old = self.old_values.after(entry, &self.key(range, key));
         old.map(|old| old.visit(self.time, visit)).is_some()
+    }
+
+    fn receipts(&self) -> Option<&Receipts> {
+        Some(self.receipts)
+    }
+
+    fn receipts_mut(&mut self) -> Option<&mut Receipts> {
+        Some(self.receipts)
     }
 
     fn has_old_values(&self) -> bool {

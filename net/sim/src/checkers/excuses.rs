@@ -38,10 +38,11 @@ excuses! {
     FullDisk: "snapshots.md", "Each failure is logged with its cause, and the previous snapshot stays.";
     Unavailable: "differences.md", "follows moving keys for up to 3 s, then gets `TRYAGAIN`";
     SlowHandOver: "cluster.md", "clients get TRYAGAIN within 3 s while the pause continues";
-    UnknownOutcome: "differences.md", "A write gets `ERR outcome is unknown` if it was forwarded and not answered";
-    TwoDrains: "differences.md", "It can also happen when the client's node and the key's node leave within a second of each other.";
+    UnknownOutcome: "cluster.md", "no primary of its range can be reached within its 3 s";
+    PartialWrite: "differences.md", "A write on several nodes that is partly executed";
+    LongReceipt: "cluster.md", "its reply is longer than 16 KiB";
     LateWrite: "differences.md", "Such a write may still be executed after those of its client's next connection.";
-    RepeatedRead: "differences.md", "A forwarded read that is resent may see later writes of its own pipeline.";
+    NoReceipts: "cluster.md", "Below format level 3 there are no receipts";
     BusyScript: "scripts.md", "commands that need its shards get `BUSY`";
     EndedScript: "scripts.md", "A script gets only one second if its server is stopping or a failover waits for its shards.";
     BusyNode: "cluster.md", "Their forwarded commands and connections then wait for it.";
@@ -49,7 +50,7 @@ excuses! {
     StalledNode: "cluster.md", "it executes nothing until there is new contact";
     FailingPipeline: "differences.md", "Behind a command that has waited in vain, a pipeline gives each other node another 0.3 s.";
     LapsedReservation: "differences.md", "If a node takes too long to check its keys, `EXEC` gets `TRYAGAIN`.";
-    PartialTransaction: "differences.md", "that key's node leaves out its commands, which have errors in the reply";
+    LateCommit: "differences.md", "another client's write to a watched key may come first";
     LaggingReplica: "cluster.md", "nobody waits for it until it answers again, so the bound does not hold for it";
     FullReplica: "operations.md", "A replica that is full and can't evict confirms no further write of the ranges concerned";
     LostMessage: "differences.md", "`PUBLISH` and `SPUBLISH` reach all reachable nodes";

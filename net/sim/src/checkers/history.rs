@@ -191,9 +191,10 @@ impl History {
             let may_be_repeated = || {
                 let case = &read.case(now);
                 timeline.excuse(
-                    Excuse::RepeatedRead,
+                    Excuse::NoReceipts,
                     case,
-                    timeline.was_struck(case) || timeline.has_moved(case),
+                    timeline.setup.is_upgraded
+                        && (timeline.was_struck(case) || timeline.has_moved(case)),
                 )
             };
             require(!is_later || may_be_repeated(), || {

@@ -21,6 +21,8 @@ pub(crate) struct Traits {
     pub(crate) stores: bool,
     /// Its reply may be longer than all memory.
     pub(crate) asks_too_much: bool,
+    /// It may write and reply with more than a receipt holds.
+    pub(crate) may_take_much: bool,
     /// Its client knows the slot map.
     pub(crate) follows_map: bool,
     pub(crate) is_at_replica: bool,
@@ -110,8 +112,20 @@ pub(crate) fn check_errors(
             ) || has_long_script()
         }
         (Some(Failure::Unknown), _) => {
-            excuse(Excuse::UnknownOutcome, timeline.was_struck(case))
-                || excuse(Excuse::TwoDrains, timeline.were_both_leaving(case))
+            excuse(Excuse::UnknownOutcome, timeline.was_unreachable(case))
+                || excuse(
+                    Excuse::NoReceipts,
+                    timeline.setup.is_upgraded && is_disturbed(),
+                )
+                || excuse(
+                    Excuse::LongReceipt,
+                    traits.may_take_much && timeline.was_struck(case),
+                )
+                || excuse(
+                    Excuse::PartialWrite,
+                    has_several_slots(case)
+                        && (timeline.was_stopping(case) || case.keys.is_none() && is_disturbed()),
+                )
                 || is_slow_move()
         }
         (Some(Failure::OutOfMemory), _) => {

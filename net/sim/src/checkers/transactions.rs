@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::timeline::Timeline;
 use super::{Case, Excuse, Verdict, require};
+use crate::clients::Reply;
 use crate::kernel::MS;
 
 /// The values from which an increment has succeeded, and when it began.
@@ -11,20 +12,30 @@ use crate::kernel::MS;
 pub(crate) struct Transactions(BTreeMap<u64, u64>);
 
 impl Transactions {
-    /// Joins and drains never make a node leave out its part.
-    pub(crate) fn note_partial(case: &Case, timeline: &Timeline) -> Verdict {
-        let may_be_late = timeline.was_struck(case) || timeline.busy_us(case) > 1_000 * MS;
-        require(
-            timeline.excuse(Excuse::PartialTransaction, case, may_be_late),
-            || "a transaction was executed in part".to_owned(),
-        )
+    /// No node leaves out its part because of a watched key.
+    pub(crate) fn check_whole(executed: &Reply) -> Verdict {
+        let is_left_out =
+            |one: &Reply| matches!(one, Reply::Error(text) if text.starts_with("ERR not executed"));
+        require(!executed.items().iter().any(is_left_out), || {
+            "a transaction was executed in part".to_owned()
+        })
     }
 
     pub(crate) fn claim(&mut self, value: u64, mut case: Case, timeline: &Timeline) -> Verdict {
         let other = self.0.insert(value, case.span.start);
         case.span.start = case.span.start.min(other.unwrap_or(u64::MAX));
-        require(other.is_none() || timeline.excuses_loss(&case), || {
-            format!("two transactions have incremented {value}")
-        })
+        let may_be_late = || {
+            case.span.end - case.span.start > 1_500 * MS
+                && (timeline.was_struck(&Case {
+                    keys: None,
+                    ..case.clone()
+                }) || timeline.busy_us(&case) > 1_500 * MS)
+        };
+        require(
+            other.is_none()
+                || timeline.excuses_loss(&case)
+                || timeline.excuse(Excuse::LateCommit, &case, may_be_late()),
+            || format!("two transactions have incremented {value}"),
+        )
     }
 }

@@ -76,7 +76,8 @@ impl Generator<'_> {
             "numkeys" | "numfields" | "numids" => return self.repetitions.to_string(),
             "count" | "length" | "offset" | "index" | "start" | "stop" | "integer" | "number"
             | "score" | "cursor" | "seconds" | "milliseconds" | "unix-seconds"
-            | "unix-milliseconds" | "slot" | "database" | "weight" | "distance"
+            | "unix-milliseconds" | "slot" | "sequence" | "age" | "database" | "weight"
+            | "distance"
                 if is_rare =>
             {
                 &EXTREMES

@@ -40,6 +40,7 @@ impl Mode {
         if let Some(before) = &self.transaction {
             sent.add_keys(before);
             sent.traits.stores |= before.traits.stores;
+            sent.traits.may_take_much |= before.traits.may_take_much;
             sent.traits.is_watching |= before.traits.is_watching;
         }
         let is_open = self.transaction.is_some()
@@ -72,6 +73,9 @@ impl Sent {
             keys,
             traits: Traits {
                 stores,
+                may_take_much: spec.is_some_and(|spec| {
+                    spec.is_on_data() && spec.returns_data(&args) && spec.blocks.is_none()
+                }),
                 ..Traits::default()
             },
             ..Self::default()

@@ -117,13 +117,9 @@ async fn increment_by_version(client: &mut Client) -> Option<()> {
 }
 
 fn judge(client: &Client, executed: &Reply, value: u64, case: &Case) {
-    if { executed.items().iter() }
-        .any(|one| matches!(one, Reply::Error(text) if text.starts_with("ERR not executed")))
-    {
-        client.scene.judge("transactions", |checkers, _| {
-            Transactions::note_partial(case, &checkers.timeline)
-        });
-    }
+    client
+        .scene
+        .judge("transactions", |_, _| Transactions::check_whole(executed));
     if executed.items().first().is_some_and(Reply::is_ok) {
         claim(client, value, case.span.start);
     }

@@ -15,12 +15,13 @@ pub use self::shrink::shrink;
 use crate::clients::Workload;
 
 /// All bugs that can be put back. To save time, `--find-bugs` skips the plans that lack the text beside a bug.
-pub const BUGS: [(Bug, &str); 26] = [
+pub const BUGS: [(Bug, &str); 27] = [
     (Bug::WaitsForQuorumForEver, ""),
     (Bug::WaitsAddUp, ""),
     (Bug::ForwardsClusterWrites, "KeysByMap"),
     (Bug::ExecutesLateCommands, "delivers_late: true"),
-    (Bug::RepeatsAtNewOwner, "Drain"),
+    (Bug::RepeatsAtNewOwner, "is_upgraded: true"),
+    (Bug::IgnoresReceipts, "Reset"),
     (Bug::RepeatsRefusedWrites, "Refuse"),
     (Bug::OvertakesDetour, "Cut"),
     (Bug::OvertakesDeferred, ""),

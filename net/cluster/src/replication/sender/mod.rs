@@ -21,6 +21,7 @@ mod full_sync;
 mod item;
 mod long;
 mod poll;
+mod receipts;
 mod reply;
 mod sync;
 mod sync_permit;
@@ -70,6 +71,8 @@ pub(super) struct FollowerSender {
     /// Keys whose values the follower is missing.
     missing: VecDeque<(Range, Term, Box<[u8]>)>,
     last_writes_sent: Time,
+    /// The number of the last receipt that was sent.
+    last_receipt: u64,
     /// The place up to which read keys were reported, and when that last happened.
     touches_cursor: LogOffset,
     touches_sent: Time,
@@ -142,6 +145,7 @@ impl FollowerSender {
             fetches: VecDeque::new(),
             missing: VecDeque::new(),
             last_writes_sent: Time(0),
+            last_receipt: 0,
             touches_cursor: LogOffset(0),
             touches_sent: Time(0),
             touches_end: None,
@@ -200,6 +204,9 @@ impl FollowerSender {
             while old.next_if(|followed| followed.range < range).is_some() {}
             let is_same = |followed: &Followed| followed.range == range && followed.term == term;
             let kept = old.next_if(is_same);
+            if kept.as_ref().is_none_or(|one| one.stage == Stage::Refused) {
+                self.last_receipt = 0;
+            }
             let mut followed = kept.unwrap_or_else(|| Followed::new(range, term));
             if followed.stage == Stage::Refused {
                 followed.offer();
@@ -253,6 +260,7 @@ impl FollowerSender {
         self.in_flight_bytes = 0;
         self.transfers = Transfers::default();
         self.effect_sent = None;
+        self.last_receipt = 0;
         self.fetches.clear();
         self.missing.clear();
         self.needs_attention = true;

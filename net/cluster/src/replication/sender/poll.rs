@@ -1,4 +1,4 @@
-//! Makes a batch. Offers come first, then what the follower asked for, the log, the full sync and the parts of
+//! Makes a batch. Offers come first, then receipts, what the follower asked for, the log, the full sync and the parts of
 //! long values, and last the positions reached.
 
 use super::batch::{Batch, SendContext};
@@ -32,16 +32,20 @@ impl FollowerSender {
         self.restart_behind_log(context);
         let (first_read, first_unsent) = (self.cursor, self.first_unsent(context.copies));
         self.send_pending(context, &mut batch);
-        self.answer_fetches(context, &mut batch);
-        self.answer_missing(context, &mut batch);
-        self.read_log(context, &mut batch);
+        let may_send_values = self.send_receipts(context, &mut batch);
+        if may_send_values {
+            self.answer_fetches(context, &mut batch);
+            self.answer_missing(context, &mut batch);
+            self.read_log(context, &mut batch);
+        }
         self.reread_from
             .take_if(|_| self.cursor == context.log.head());
         // Other bytes in flight don't count, or writes could stop a sync for ever.
         let sync_bytes = self.in_flight.iter().map(|batch| batch.sync_bytes);
         let may_sync = sync_bytes.sum::<usize>() < SYNC_WINDOW_BYTES_MAX;
         let bytes_before = batch.bytes;
-        let sync = may_sync.then(|| self.continue_sync(context, permit, &mut batch));
+        let sync =
+            (may_sync && may_send_values).then(|| self.continue_sync(context, permit, &mut batch));
         let sync = sync.flatten();
         let mut sync_bytes = batch.bytes - bytes_before;
         // The other half of the window stays free for new writes.
@@ -49,7 +53,11 @@ impl FollowerSender {
         let has_room = self.transfers.is_empty()
             || part_bytes.sum::<usize>() < context.limits.window_bytes_max / 2;
         let bytes_before = batch.bytes;
-        if has_room && !self.transfers.is_empty() && self.cursor == context.log.head() {
+        if may_send_values
+            && has_room
+            && !self.transfers.is_empty()
+            && self.cursor == context.log.head()
+        {
             sync_bytes +=
                 self.send_transfers(context, may_sync.then_some(&mut *permit), &mut batch);
         }

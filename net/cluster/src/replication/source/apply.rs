@@ -114,6 +114,19 @@ impl Source {
                 true
             }
             EntryKind::Flush => return self.flush(entry, context),
+            EntryKind::Receipt(receipt) => {
+                let receipts = context.store.receipts_mut().into_iter();
+                return receipts
+                    .for_each(|all| all.file(receipt, (entry.range, entry.seq), context.now));
+            }
+            EntryKind::ReceiptsDropped { age_ms } => {
+                let at = Time(context.now.0.saturating_sub(age_ms));
+                return context
+                    .store
+                    .receipts_mut()
+                    .into_iter()
+                    .for_each(|all| all.forget_until(at));
+            }
             EntryKind::Touch { key } => return context.store.touch(entry.range, key),
             // An item, or a part of a long value.
             _ => {

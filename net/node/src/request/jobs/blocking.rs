@@ -435,7 +435,7 @@ impl Blocked {
                         )
                     })
                     .collect();
-                if view.topology().format_level() >= FormatLevel::RANGE_SCANS {
+                if view.topology().format_level() >= FormatLevel::RECEIPTS {
                     owned.sort_unstable();
                 }
                 for run in owned.chunk_by(|one, next| one.0 == next.0) {

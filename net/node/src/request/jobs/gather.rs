@@ -43,7 +43,7 @@ impl Job for Gathering {
             let reply = client.complete(gather, form, context)?;
             match sequel.take() {
                 None => break reply,
-                Some(one) => match one.follow(reply, &mut client.transaction) {
+                Some(one) => match one.follow(reply, &mut client.transaction, context) {
                     Ok(next) => (*gather, *sequel) = next,
                     Err(reply) => break reply,
                 },

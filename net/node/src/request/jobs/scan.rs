@@ -47,7 +47,7 @@ enum Round {
 
 /// Whether a SCAN goes by ranges. Below format level 3 it goes by members.
 pub(crate) fn goes_by_ranges(args: &[&[u8]], view: &View) -> bool {
-    view.topology().format_level() >= FormatLevel::RANGE_SCANS
+    view.topology().format_level() >= FormatLevel::RECEIPTS
         || scan_cursor(args).and_then(RangeCursor::new).is_some()
 }
 

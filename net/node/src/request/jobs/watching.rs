@@ -6,43 +6,82 @@
 //!         2. at all of them: release these, and execute the node's part; if a check has failed, only release
 //! ```
 //! That is two-phase locking, and the order prevents deadlocks. If one node has all keys, it does both steps at once.
-//! A node whose reservation has ended early checks the versions again.
+//! The second step is unconditional, also at a new primary, so it begins only while all reservations are fresh.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range as Places;
 
+use fulmar_cluster::Time;
 use fulmar_cluster::{NodeId, Range, RangeSet};
 use fulmar_commands::table::{CommandId, Keys};
 use fulmar_commands::{Transaction, WatchedKey};
 use fulmar_protocol::resp::{Token, next_token, next_value};
 
 use crate::cluster::view::{Owner, View};
+use crate::forward::forwards::FORWARD_MS_MAX;
 use crate::forward::gather::Gather;
+use crate::forward::patience::LAST_CHANCE_MS;
 use crate::request::Context;
 use crate::wire::pending::Pending;
+
+/// If the checks take longer, they are made again, which also renews the reservations.
+const CHECKS_MS_MAX: u64 = 500;
 
 /// What follows when a gather has its reply.
 pub(crate) enum Sequel {
     /// That has the versions of the watched keys with these places.
     Versions(Places<usize>),
-    /// That is of a reservation, or of the transaction, which is the last of `next`.
-    Reserving {
-        next: VecDeque<Gather>,
-        release: Box<Gather>,
-    },
+    /// That is of one node's check.
+    Checking(Box<Checks>),
+    /// That is of the transaction.
+    Executing(Guards),
     /// This is the client's reply.
     Reply(Vec<u8>),
+}
+
+/// The first step of a transaction on several nodes.
+pub(crate) struct Checks {
+    guards: Guards,
+    queue: Gather,
+    /// The nodes that were asked in this round, and when it began.
+    asked_count: usize,
+    since: Time,
+}
+
+impl Checks {
+    /// What follows when all checks so far have passed.
+    fn next(mut self: Box<Self>, context: &Context<'_, '_>) -> (Gather, Option<Sequel>) {
+        if self.asked_count == self.guards.by_node.len() {
+            if context.now().ms_since(self.since) <= CHECKS_MS_MAX {
+                self.queue
+                    .set_deadline(context.waits_since().plus_ms(FORWARD_MS_MAX));
+                return (self.queue, Some(Sequel::Executing(self.guards)));
+            }
+            (self.asked_count, self.since) = (0, context.now());
+        }
+        let mut gather = context.new_gather(true);
+        gather.set_deadline(self.queue.deadline());
+        for (key, version) in self
+            .guards
+            .by_node
+            .values()
+            .nth(self.asked_count)
+            .into_iter()
+            .flatten()
+        {
+            self.guards
+                .add(CommandId::CLUSTER_RESERVE, key, version, &mut gather);
+        }
+        self.asked_count += 1;
+        (gather, Some(Sequel::Checking(self)))
+    }
 }
 
 impl Sequel {
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
-            Self::Reserving { next, release } => next
-                .iter()
-                .chain([&**release])
-                .map(Gather::heap_bytes)
-                .sum(),
-            Self::Versions(_) | Self::Reply(_) => 0,
+            Self::Checking(checks) => checks.queue.heap_bytes(),
+            Self::Executing(_) | Self::Versions(_) | Self::Reply(_) => 0,
         }
     }
 
@@ -51,17 +90,24 @@ impl Sequel {
         self,
         reply: Vec<u8>,
         transaction: &mut Transaction,
+        context: &Context<'_, '_>,
     ) -> Result<(Gather, Option<Self>), Vec<u8>> {
         match self {
             Self::Reply(reply) => Err(reply),
             Self::Versions(places) => Err(take_versions(&reply, places, transaction).to_vec()),
-            Self::Reserving { mut next, release } => match (failure_in(&reply), next.pop_front()) {
-                (None, None) => Err(reply),
-                // A node that has refused its part, as for lack of memory, still has its reservations.
-                (Some(_), None) => Ok((*release, Some(Self::Reply(reply)))),
-                (None, Some(gather)) => Ok((gather, Some(Self::Reserving { next, release }))),
-                (Some(failure), Some(_)) => Ok((*release, Some(Self::Reply(failure.to_vec())))),
-            },
+            Self::Checking(checks) => Ok(match failure_in(&reply) {
+                None => checks.next(context),
+                Some(failure) => {
+                    checks
+                        .guards
+                        .release(failure.to_vec(), checks.queue.deadline(), context)
+                }
+            }),
+            // A node that has refused its part, as for lack of memory, still has its reservations.
+            Self::Executing(guards) if failure_in(&reply).is_some() => {
+                Ok(guards.release(reply, context.now(), context))
+            }
+            Self::Executing(_) => Err(reply),
         }
     }
 }
@@ -110,7 +156,7 @@ impl Context<'_, '_> {
 }
 
 /// The keys of a transaction that must be checked or reserved, by their nodes.
-pub(super) struct Guards {
+pub(crate) struct Guards {
     owner: String,
     by_node: BTreeMap<NodeId, Vec<WatchedKey>>,
     is_on_one_node: bool,
@@ -155,48 +201,53 @@ impl Guards {
 
     /// Begins a queue with the guards that release.
     pub(super) fn release_in(&self, gather: &mut Gather) {
-        (self.by_node.values().flatten())
-            .for_each(|guard| self.add(CommandId::CLUSTER_RELEASE, guard, gather));
+        for (key, version) in self.by_node.values().flatten() {
+            self.add(
+                CommandId::CLUSTER_RELEASE,
+                key,
+                if self.is_on_one_node { version } else { b"" },
+                gather,
+            );
+        }
         gather.hide_replies();
         gather.is_for_one_node = self.is_on_one_node;
     }
 
     /// The first gather and its sequel, for a queue that begins so.
     pub(super) fn around(
-        &self,
+        self,
         queue: Gather,
         context: &Context<'_, '_>,
     ) -> (Gather, Option<Sequel>) {
-        let reserve = |guards: &Vec<WatchedKey>| {
-            let mut gather = context.new_gather(true);
-            guards
-                .iter()
-                .for_each(|guard| self.add(CommandId::CLUSTER_RESERVE, guard, &mut gather));
-            gather
-        };
-        let mut next: VecDeque<_> = self
-            .by_node
-            .values()
-            .filter(|_| !self.is_on_one_node)
-            .map(reserve)
-            .collect();
-        let Some(first) = next.pop_front() else {
-            return (queue, None);
-        };
-        next.push_back(queue);
-        let mut release = Box::new(context.new_gather(true));
-        release.ignores_failures = true;
-        for (key, _) in self.by_node.values().flatten() {
-            self.add(
-                CommandId::CLUSTER_RELEASE,
-                &(key.clone(), Box::default()),
-                &mut release,
-            );
+        match self.is_on_one_node {
+            true => (queue, None),
+            false => Box::new(Checks {
+                guards: self,
+                queue,
+                asked_count: 0,
+                since: context.now(),
+            })
+            .next(context),
         }
-        (first, Some(Sequel::Reserving { next, release }))
     }
 
-    fn add(&self, id: CommandId, (key, version): &WatchedKey, gather: &mut Gather) {
+    /// Ends all reservations, and then gives the client this reply.
+    fn release(
+        &self,
+        reply: Vec<u8>,
+        deadline: Time,
+        context: &Context<'_, '_>,
+    ) -> (Gather, Option<Sequel>) {
+        let mut gather = context.new_gather(true);
+        gather.ignores_failures = true;
+        gather.set_deadline(deadline.max(context.now().plus_ms(LAST_CHANCE_MS)));
+        for (key, _) in self.by_node.values().flatten() {
+            self.add(CommandId::CLUSTER_RELEASE, key, b"", &mut gather);
+        }
+        (gather, Some(Sequel::Reply(reply)))
+    }
+
+    fn add(&self, id: CommandId, key: &[u8], version: &[u8], gather: &mut Gather) {
         let name: &[u8] = if id == CommandId::CLUSTER_RESERVE {
             b"RESERVE"
         } else {

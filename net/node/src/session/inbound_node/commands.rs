@@ -4,6 +4,7 @@
 //! gets the reason and tries again.
 
 use fulmar_cluster::Epoch;
+use fulmar_cluster::replication::WriteId;
 use fulmar_commands::Transaction;
 use fulmar_commands::table::Scope;
 use fulmar_protocol::command::Argv;
@@ -510,13 +511,20 @@ impl InboundNodeSession {
             !self.client.transaction.is_open(),
             "nothing is left of another client's command"
         );
-        let ForwardHead { fence, options, .. } = forwarded.head;
+        let ForwardHead {
+            fence,
+            options,
+            write_id,
+            ..
+        } = forwarded.head;
+        let write_id = write_id.map(|(slot, sequence)| WriteId { slot, sequence });
         let (epoch, is_local, chains) = (Epoch(fence.epoch), options.is_local, &mut Vec::new());
         let origin = Origin::Node { epoch, is_local };
         if let Some(commands) = decode_transaction(args) {
             // An earlier release also sends commands that change their client.
             let mut client = Client::unlisted(origin, context.dispatcher);
             client.stand_in(origin, false, user);
+            client.state.write_id = write_id;
             client.transaction =
                 Transaction::of(commands.into_iter(), context.dispatcher.placement())?;
             return client.attempt(&mut Request::exec(chains, forwarded.form()), context);
@@ -534,6 +542,7 @@ impl InboundNodeSession {
             request.form = forwarded.keepable_form();
         }
         self.client.stand_in(origin, options.may_read_replica, user);
+        self.client.state.write_id = write_id;
         self.client.attempt(request, context)
     }
 }

@@ -96,18 +96,17 @@ impl Timeline {
             })
     }
 
-    /// Whether its client's node, and another one with a primary of its keys, were both leaving.
-    pub(crate) fn were_both_leaving(&self, case: &Case) -> bool {
-        let is_leaving = |&machine: &usize| {
-            self.drained_at[machine].is_some_and(|at| {
-                self.periods_in(&case.span)
-                    .any(|period| period.span.contains(&at))
-            })
+    /// Whether its client's node may have reached no primary of its keys for seconds. A reset, a planned stop, or one node that dies
+    /// or stalls beside a replica is no such reason.
+    pub(crate) fn was_unreachable(&self, case: &Case) -> bool {
+        let is_bridged = |period: &Period| match period.faults[..] {
+            [FaultKind::Reset { .. } | FaultKind::StopAll { .. }] => true,
+            [FaultKind::Kill { node, .. } | FaultKind::Stall { node }] => {
+                period.has_reserve && case.machines >> node & 1 == 0
+            }
+            _ => false,
         };
-        let leaving = (0..self.drained_at.len())
-            .filter(is_leaving)
-            .fold(0, |bits, machine| bits | 1 << machine);
-        leaving & case.machines != 0 && leaving & self.holders(case, false) & !case.machines != 0
+        self.was_struck(case) && !self.periods_in(&case.span).all(is_bridged)
     }
 
     /// Whether a wall clock was set, or set back, in that time.

@@ -1,0 +1,59 @@
+//! Versions for missing keys that other nodes' clients watch, so that EXEC notices one that was created and removed again.
+//!
+//! A key that is forgotten gets another version, and so counts as changed.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use fulmar_engine::{Key, Time};
+
+/// A generation ends with this many keys, or after this time.
+const GENERATION_KEYS_MAX: usize = 8_192;
+const GENERATION_MS: u64 = 300_000;
+
+#[derive(Default)]
+pub(crate) struct AbsentKeys {
+    /// By range and hash.
+    young: BTreeMap<(u16, u64), u64>,
+    old: BTreeMap<(u16, u64), u64>,
+    began_ms: u64,
+}
+
+impl AbsentKeys {
+    /// The version of a key that is missing; `fresh` if it has none yet.
+    pub(crate) fn version(&mut self, key: &Key<'_>, fresh: u64) -> u64 {
+        let name = (key.range(), key.hash());
+        let version = *self
+            .young
+            .entry(name)
+            .or_insert_with(|| self.old.remove(&name).unwrap_or(fresh));
+        if self.young.len() >= GENERATION_KEYS_MAX {
+            self.old = mem::take(&mut self.young);
+        }
+        version
+    }
+
+    #[inline]
+    pub(super) fn forget(&mut self, key: &Key<'_>) {
+        for generation in [&mut self.young, &mut self.old]
+            .into_iter()
+            .filter(|one| !one.is_empty())
+        {
+            generation.remove(&(key.range(), key.hash()));
+        }
+    }
+
+    pub(super) fn forget_range(&mut self, range: u16) {
+        for generation in [&mut self.young, &mut self.old] {
+            while let Some((&name, _)) = generation.range((range, 0)..(range + 1, 0)).next() {
+                generation.remove(&name);
+            }
+        }
+    }
+
+    pub(crate) fn tick(&mut self, now: Time) {
+        if now.0 >= self.began_ms + GENERATION_MS {
+            (self.old, self.began_ms) = (mem::take(&mut self.young), now.0);
+        }
+    }
+}
