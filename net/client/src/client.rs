@@ -77,6 +77,7 @@ impl Client {
             discovery,
             nodes,
             hot: HotKeys::new(),
+            slots: crate::write_id::Slots::default(),
             options,
         });
         let mut tasks = JoinSet::new();

@@ -50,7 +50,7 @@ pub struct Command {
 }
 
 /// Commands that would change, block or close a connection that other calls use, too.
-const REFUSED: [&str; 33] = [
+const REFUSED: [&str; 34] = [
     "ASKING",
     "AUTH",
     "BLMOVE",
@@ -84,6 +84,7 @@ const REFUSED: [&str; 33] = [
     "UNWATCH",
     "WAIT",
     "WATCH",
+    "WRITEID",
 ];
 
 /// The beginnings of commands that request the map. After one of these, a server assumes that the client
@@ -247,6 +248,18 @@ impl Request {
     /// Whether the local cache may answer it and keep the reply.
     pub(crate) fn may_be_kept(&self) -> bool {
         self.may_be_old() && self.is_get()
+    }
+
+    /// Whether a server can keep its reply. The channel of a message is no key.
+    pub(crate) fn can_have_receipt(&self) -> bool {
+        let name = self.frame[..]
+            .split(|&byte| byte == b'\n')
+            .nth(2)
+            .unwrap_or_default();
+        let publishes = name
+            .last_chunk::<8>()
+            .is_some_and(|end| end.eq_ignore_ascii_case(b"PUBLISH\r"));
+        self.kind != Kind::Read && self.key.is_some() && !publishes
     }
 
     /// Whether it is a GET, the only command that is answered from copies of hot keys.

@@ -146,6 +146,7 @@ async fn serve(mut stream: TcpStream, state: &State) {
             let command = words.join(" ").replace("CLUSTER PLAIN", "PING");
             let action = match command.as_str() {
                 "READONLY" | "READWRITE" | "CLIENT INFO" => Action::reply("+OK\r\n"),
+                "WRITEID 1 0" => Action::reply("-ERR unknown command\r\n"),
                 "CLIENT CORE" => Action::reply(format!(
                     "*2\r\n:0\r\n:{}\r\n",
                     state.cores_count.load(Ordering::SeqCst)

@@ -105,6 +105,7 @@ mod slot;
 mod tls;
 mod topology;
 mod value;
+mod write_id;
 
 pub use batch::{BatchOptions, Batcher, BufferedWrite, FlushError, WriteFailure};
 pub use client::Client;

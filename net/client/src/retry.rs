@@ -6,7 +6,8 @@
 //! | MOVED | redirect at once | redirect at once | redirect at once |
 //! | TRYAGAIN, CLUSTERDOWN, BUSY for a command with one key: refused, not executed | retry | retry | retry |
 //! | the same with several keys or none: a part may be executed | retry | retry | fails, may have been applied |
-//! | sent, and the connection ended | retry | retry, once it can't be executed any more | fails, may have been applied |
+//! | sent, and the connection ended | retry | ask for its receipt: that has the reply, or cancels it for a retry | the same |
+//! | the same, and no receipt tells | retry | retry, once it can't be executed any more | fails, may have been applied |
 //! | the server does not know the outcome | retry | fails, may have been applied | the same |
 //! | the call's time-out passed | fails | fails, may have been applied if it was sent | the same |
 //! | any other error for a command with one key | fails | fails | fails |
@@ -21,12 +22,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
+
 use crate::backoff::backoff;
 use crate::command::{Kind, Request};
 use crate::connection::{Fence, Lost};
+use crate::decode::Decoder;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Options;
 use crate::value::Value;
+use crate::write_id::{Slots, WriteId};
 
 /// How many redirections are followed at once. After that there is a pause, because the nodes disagree.
 const REDIRECTIONS_MAX: u32 = 3;
@@ -40,7 +46,7 @@ pub(crate) enum Outcome {
     Unreachable(Error),
     /// The connection has ended.
     Lost(Lost, Fence),
-    /// It was not sent, since an earlier attempt may still be executed.
+    /// It was not sent, since an earlier attempt may still be executed, or the receipts of its batch come first.
     AwaitsFence,
     /// The call's time-out passed.
     TimedOut {
@@ -71,6 +77,10 @@ pub(crate) struct Attempts {
     /// The connections that were lost with this write in them, and the addresses of their nodes.
     lost: Vec<(Box<str>, Fence)>,
     has_slot: bool,
+    /// The id of the last attempt at a write.
+    write_id: Option<WriteId>,
+    /// Set while the receipt of that attempt is asked for: why it has no reply, its node and its connection.
+    unanswered: Option<(Error, Box<str>, Fence)>,
     /// Why the last attempt failed.
     last: Option<Error>,
 }
@@ -86,6 +96,8 @@ impl Attempts {
             lost: Vec::new(),
             has_slot: request.slot().is_some(),
             last: None,
+            write_id: None,
+            unanswered: None,
         }
     }
 
@@ -101,8 +113,90 @@ impl Attempts {
         open.any(|(asked, _)| !has_map || **asked == *address)
     }
 
+    pub(crate) fn is_inquiring(&self) -> bool {
+        self.unanswered.is_some()
+    }
+
+    /// What the next attempt sends, and a command before that. Without `slots` its server keeps no receipts.
+    pub(crate) fn frames(
+        &mut self,
+        request: &Request,
+        slots: Option<&Slots>,
+        deadline: Instant,
+    ) -> (Option<Bytes>, Bytes) {
+        if let (Some(_), Some(id), Some(key)) = (&self.unanswered, &self.write_id, &request.key) {
+            return (None, id.inquiry(key, deadline));
+        }
+        self.write_id = slots
+            .filter(|_| request.can_have_receipt())
+            .map(Slots::next_id);
+        (
+            self.write_id.as_ref().map(WriteId::announcement),
+            request.frame.clone(),
+        )
+    }
+
     /// Decides what follows an attempt at the node at `asked`.
     pub(crate) fn decide(&mut self, outcome: Outcome, asked: &str, options: &Options) -> Decision {
+        match self.unanswered.take() {
+            None => self.follow_command(outcome, asked, options),
+            Some(unanswered) => self.follow_inquiry(unanswered, outcome, asked, options),
+        }
+    }
+
+    fn follow_inquiry(
+        &mut self,
+        unanswered: (Error, Box<str>, Fence),
+        outcome: Outcome,
+        asked: &str,
+        options: &Options,
+    ) -> Decision {
+        let decision = match outcome {
+            Outcome::Answered(Value::Bytes(reply)) => {
+                let Ok(Some(reply)) =
+                    Decoder::new(options.reply_bytes_max).decode(&mut BytesMut::from(reply))
+                else {
+                    return self.without_receipt(unanswered, options);
+                };
+                self.is_doubtful = !self.lost.is_empty();
+                return self.follow_command(Outcome::Answered(reply), asked, options);
+            }
+            // It stays doubtful: a primary on the other side of a partition may have executed it.
+            Outcome::Answered(Value::Status(_)) => return Decision::Redirect(asked.into()),
+            Outcome::Answered(Value::Error(error)) => match error.moved_to(asked) {
+                Some(address) => self.redirect(address, asked, unanswered.0.clone(), options),
+                None if error.is_temporary() && !error.is_outcome_unknown() => {
+                    self.retry(unanswered.0.clone(), options)
+                }
+                None => return self.without_receipt(unanswered, options),
+            },
+            Outcome::Answered(_) => return self.without_receipt(unanswered, options),
+            Outcome::Lost(..) => self.retry(unanswered.0.clone(), options),
+            other => self.follow_command(other, asked, options),
+        };
+        self.unanswered = Some(unanswered);
+        decision
+    }
+
+    /// A command was sent, and nothing tells whether it was executed.
+    fn without_receipt(
+        &mut self,
+        (error, asked, fence): (Error, Box<str>, Fence),
+        options: &Options,
+    ) -> Decision {
+        match self.kind {
+            Kind::Read => {}
+            Kind::IdempotentWrite if self.has_slot => {
+                fence.request();
+                self.lost.push((asked, fence));
+            }
+            // A write without a key may be on its way to other nodes.
+            _ => return self.fail(error),
+        }
+        self.retry(error, options)
+    }
+
+    fn follow_command(&mut self, outcome: Outcome, asked: &str, options: &Options) -> Decision {
         match outcome {
             Outcome::Answered(Value::Error(error)) => {
                 if let Some(address) = error.moved_to(asked) {
@@ -140,15 +234,10 @@ impl Attempts {
                     return self.retry(error, options);
                 }
                 self.doubt();
-                match self.kind {
-                    Kind::Read => {}
-                    Kind::IdempotentWrite if self.has_slot => {
-                        fence.request();
-                        self.lost.push((asked.into(), fence));
-                    }
-                    // A write without a key may be on its way to other nodes.
-                    _ => return self.fail(error),
+                if self.write_id.is_none() {
+                    return self.without_receipt((error, asked.into(), fence), options);
                 }
+                self.unanswered = Some((error.clone(), asked.into(), fence));
                 self.retry(error, options)
             }
             Outcome::TimedOut { was_sent } => {

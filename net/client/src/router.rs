@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
@@ -19,12 +20,14 @@ use crate::options::{Options, ReadFrom};
 use crate::retry::{Attempts, Decision, Outcome};
 use crate::topology::Topology;
 use crate::value::Value;
+use crate::write_id::Slots;
 
 #[derive(Debug)]
 pub(crate) struct Router {
     pub(crate) discovery: Discovery,
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) hot: HotKeys,
+    pub(crate) slots: Slots,
     pub(crate) options: Arc<Options>,
 }
 
@@ -76,7 +79,10 @@ impl Router {
             let target = self.target(request, &attempts, named.take(), &self.read_map());
             let outcome = match attempts.must_wait_for(&target.address, target.has_map) {
                 true => Outcome::AwaitsFence,
-                false => self.attempt(request, &target, deadline).await,
+                false => {
+                    self.attempt(request, &mut attempts, &target, deadline)
+                        .await
+                }
             };
             match attempts.decide(outcome, &target.address, &self.options) {
                 Decision::Done(result) => break result,
@@ -193,10 +199,21 @@ impl Router {
             }
         };
         let (sender, mut pending) = mpsc::channel(calls.len().max(1));
+        let is_inquiring = calls.iter().any(|call| call.attempts.is_inquiring());
+        let slots = connection.has_receipts.then_some(&self.slots);
         let send_all = async {
-            for call in calls {
+            for mut call in calls {
+                if is_inquiring && !call.attempts.is_inquiring() {
+                    let _ = sender.try_send((call, None, Err(Outcome::AwaitsFence)));
+                    continue;
+                }
                 let place = self.begin(&call.request, target, &connection);
-                let sent = send(&connection, &call.request, deadline).await;
+                let sent = send(
+                    &connection,
+                    call.attempts.frames(&call.request, slots, deadline),
+                    deadline,
+                )
+                .await;
                 // The channel has room for all of them, and its receiver lives longer than this.
                 let _ = sender.try_send((call, place, sent));
             }
@@ -216,7 +233,13 @@ impl Router {
         round
     }
 
-    async fn attempt(&self, request: &Request, target: &Target, deadline: Instant) -> Outcome {
+    async fn attempt(
+        &self,
+        request: &Request,
+        attempts: &mut Attempts,
+        target: &Target,
+        deadline: Instant,
+    ) -> Outcome {
         let connection = match self
             .connection(target, request.slot().as_slice(), deadline)
             .await
@@ -225,7 +248,12 @@ impl Router {
             Err(outcome) => return outcome,
         };
         let place = self.begin(request, target, &connection);
-        match send(&connection, request, deadline).await {
+        let frames = attempts.frames(
+            request,
+            connection.has_receipts.then_some(&self.slots),
+            deadline,
+        );
+        match send(&connection, frames, deadline).await {
             Ok(pending) => {
                 let outcome = wait(&connection, pending, deadline).await;
                 self.fill(place, &outcome);
@@ -349,7 +377,7 @@ fn read_what_is_written(requests: &mut [Request]) {
 
 async fn send(
     connection: &Connection,
-    request: &Request,
+    (prefix, frame): (Option<Bytes>, Bytes),
     deadline: Instant,
 ) -> std::result::Result<PendingReply, Outcome> {
     let unsent = Outcome::TimedOut { was_sent: false };
@@ -357,7 +385,7 @@ async fn send(
     if Instant::now() >= deadline {
         return Err(unsent);
     }
-    match timeout_at(deadline, connection.send(request.frame.clone())).await {
+    match timeout_at(deadline, connection.send_behind(prefix, frame)).await {
         Ok(sent) => sent.map_err(|lost| Outcome::Lost(lost, connection.fence.clone())),
         Err(_) => Err(unsent),
     }

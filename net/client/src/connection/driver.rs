@@ -154,6 +154,10 @@ impl<O: AsyncWrite + Unpin> Writer<'_, O> {
         let mut next = Some(first);
         while let Some(queued) = next.take() {
             if queued.ticket.send() {
+                if let Some(prefix) = &queued.prefix {
+                    self.batch.extend_from_slice(prefix);
+                    self.waiters.push(None);
+                }
                 self.waiters.push(Some(queued.reply));
                 room -= 1;
                 if queued.frame.len() > COPIED_BYTES_MAX {

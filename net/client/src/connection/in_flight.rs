@@ -11,7 +11,7 @@ use super::{Lost, Reply};
 use crate::error::Disconnect;
 use crate::value::Value;
 
-/// The receiver of a reply; `None` for the reply to a PING.
+/// The receiver of a reply; `None` if it is dropped.
 pub(super) type Waiter = Option<oneshot::Sender<Reply>>;
 
 #[derive(Debug)]

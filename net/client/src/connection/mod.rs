@@ -54,7 +54,13 @@ impl Role {
     /// knows the map.
     fn greeting(self) -> &'static [&'static str] {
         match self {
-            Self::Routed => &["READONLY", "READWRITE", "CLIENT CORE", "CLIENT INFO"],
+            Self::Routed => &[
+                "READONLY",
+                "READWRITE",
+                "CLIENT CORE",
+                "WRITEID 1 0",
+                "CLIENT INFO",
+            ],
             Self::Replica => &["READONLY"],
             Self::Plain => &["CLUSTER PLAIN"],
             Self::Tracking => &["READONLY", "READWRITE", "HELLO 3", "CLIENT TRACKING ON"],
@@ -75,6 +81,8 @@ type Reply = Result<Value, Lost>;
 /// A request in the queue of the writer.
 #[derive(Debug)]
 struct Queued {
+    /// A command before it, whose reply is dropped.
+    prefix: Option<Bytes>,
     frame: Bytes,
     ticket: Ticket,
     reply: oneshot::Sender<Reply>,
@@ -150,6 +158,8 @@ pub(crate) struct Connection {
     pub(crate) fence: Fence,
     /// The number of cores of its node; 0 if that is not known.
     pub(crate) cores_count: usize,
+    /// Its server keeps the replies to writes that have an id.
+    pub(crate) has_receipts: bool,
 }
 
 impl Connection {
@@ -173,6 +183,7 @@ impl Connection {
             requests,
             tracked_as,
             fence: Fence::default(),
+            has_receipts: role == Role::Routed && !is_error(&replies[3]),
             cores_count: replies
                 .get(2)
                 .filter(|_| role == Role::Routed)
@@ -205,9 +216,19 @@ impl Connection {
     /// Queues a request, and waits while the queue is full. An error means that the connection has ended and
     /// nothing was sent.
     pub(crate) async fn send(&self, frame: Bytes) -> Result<PendingReply, Lost> {
+        self.send_behind(None, frame).await
+    }
+
+    /// The same right behind another command, whose reply is dropped.
+    pub(crate) async fn send_behind(
+        &self,
+        prefix: Option<Bytes>,
+        frame: Bytes,
+    ) -> Result<PendingReply, Lost> {
         let (sender, reply) = oneshot::channel();
         let ticket = Ticket::new();
         let queued = Queued {
+            prefix,
             frame,
             ticket: ticket.clone(),
             reply: sender,
