@@ -60,7 +60,7 @@ mod wheel;
 
 pub use attributes::{Attributes, Freshness, Version};
 pub use cache::{
-    Cache, Chain, Draft, Editor, End, Lease, LongReadId, Need, Progress, Put, Rooms,
+    Cache, Chain, Draft, Editor, End, Idleness, Lease, LongReadId, Need, Progress, Put, Rooms,
     SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply,
 };
 pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};

@@ -15,6 +15,7 @@
 //! | `field_timers` | hashes whose fields expire |
 //! | `long_reads` | a large collection, read in steps |
 //! | `sweep` | all items in their order of use, read in steps |
+//! | `idle` | how long an item was not used |
 //! | `lease` | items pinned while they are sent |
 //! | `depart` | how an item leaves, whatever the reason |
 //! | `evict` | making room: the mechanism |
@@ -40,6 +41,7 @@ mod expiry;
 mod field_timers;
 mod flush;
 mod grow;
+mod idle;
 mod integrity;
 mod lease;
 mod long_reads;
@@ -57,6 +59,7 @@ pub use budget::{Need, Supply};
 pub use chain::{Chain, Rooms};
 pub use collections::Draft;
 pub use editor::{Editor, Put};
+pub use idle::Idleness;
 pub use lease::Lease;
 pub use long_reads::{LongReadId, Progress};
 pub use samples::SAMPLED_STRING_BYTES_MAX;

@@ -12,6 +12,7 @@
 //! Marks are made at even intervals and thinned out as they age, so that the distance between neighbours
 //! stays about a quarter of their age.
 
+use crate::Time;
 use crate::item::Meta;
 use crate::order::id::ListId;
 use crate::slab::{Handle, Slab};
@@ -22,6 +23,9 @@ const MARKS_MAX: usize = 48;
 const INTERVAL_MIN: u64 = 64 * 1024;
 /// how many are made in a turn over all items, about.
 const MARKS_PER_TURNOVER: u64 = 32;
+
+/// While items are used, a mark is also made after this time.
+const INTERVAL_MS_MAX: u64 = 500;
 
 /// Bounds of how many bytes ago (of any items) an item was last used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +44,9 @@ pub(super) struct Ages {
     /// When the marks were made, oldest first: by the clock, and by that of all caches.
     made: [u64; MARKS_MAX],
     made_in_all: [u64; MARKS_MAX],
+    /// The same by the time, as far as it was told.
+    made_at: [Time; MARKS_MAX],
+    now: Time,
     /// The common clock of all caches when it was last observed, and this cache's clock at that moment.
     reported: u64,
     reported_at: u64,
@@ -61,6 +68,8 @@ impl Ages {
             due: INTERVAL_MIN,
             made: [0; MARKS_MAX],
             made_in_all: [0; MARKS_MAX],
+            made_at: [Time(0); MARKS_MAX],
+            now: Time(0),
             reported: 0,
             reported_at: 0,
             used_at: 0,
@@ -82,6 +91,26 @@ impl Ages {
         self.clock >= self.due
     }
 
+    /// Takes the time. True if the heads are to be marked, since items were used and the last mark is old.
+    pub(super) fn set_time(&mut self, now: Time) -> bool {
+        self.now = now;
+        match self.count.checked_sub(1) {
+            Some(last) => {
+                self.clock > self.made[last] && now.0 >= self.made_at[last].0 + INTERVAL_MS_MAX
+            }
+            None => self.clock > self.started,
+        }
+    }
+
+    /// The time of the oldest mark at an item. Neither that item nor one behind it was used since.
+    pub(super) fn unused_since(&self, list: ListId, handle: Handle) -> Option<Time> {
+        Some(
+            self.made_at[self.marks[list.index()][..self.count]
+                .iter()
+                .position(|&mark| mark == handle)?],
+        )
+    }
+
     /// Records the use of an item of `bytes` bytes.
     #[inline]
     pub(super) fn advance(&mut self, bytes: usize) {
@@ -94,6 +123,7 @@ impl Ages {
             self.forget_one();
         }
         self.made[self.count] = self.clock;
+        self.made_at[self.count] = self.now;
         self.made_in_all[self.count] = self.clock_of_all();
         for (marks, head) in self.marks.iter_mut().zip(heads) {
             marks[self.count] = head;
@@ -194,6 +224,7 @@ impl Ages {
                 .expect("there are more than two")
         };
         self.made.copy_within(forgotten + 1.., forgotten);
+        self.made_at.copy_within(forgotten + 1.., forgotten);
         self.made_in_all.copy_within(forgotten + 1.., forgotten);
         for marks in &mut self.marks {
             marks.copy_within(forgotten + 1.., forgotten);

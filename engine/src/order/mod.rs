@@ -15,6 +15,7 @@ use cursors::Cursor;
 use id::LISTS_COUNT;
 use list::List;
 
+use crate::Time;
 use crate::item::{ItemValue, Meta};
 use crate::limits::PAGE_BYTES;
 use crate::slab::{CLASSES_COUNT, ClassId, Handle, Slab};
@@ -205,6 +206,16 @@ impl Lists {
         };
         let chunk_bytes = list.class().chunk_bytes();
         self.ages.advance(chunk_bytes.max(segments_bytes));
+    }
+
+    pub(crate) fn set_time(&mut self, slab: &mut Slab, now: Time) {
+        if self.ages.set_time(now) {
+            self.mark_heads(slab);
+        }
+    }
+
+    pub(crate) fn unused_since(&self, list: ListId, handle: Handle) -> Option<Time> {
+        self.ages.unused_since(list, handle)
     }
 
     #[cold]
