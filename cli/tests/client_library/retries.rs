@@ -1,4 +1,4 @@
-//! The first attempt of a write is not executed after its retry.
+//! A write whose connection breaks is executed once.
 
 use fulmar_client::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,7 +10,7 @@ use crate::cluster::{Lone, runtime};
 /// A write that a proxy has kept, and its connection to the server.
 type Kept = (Vec<u8>, TcpStream);
 
-/// Passes on everything but the first write of `old`, with which it ends the connection for the client only.
+/// Ends the connection, for the client only, at the first write of `old` and at each reply of 7.
 async fn proxy(mut client: TcpStream, server: String, kept: mpsc::Sender<Kept>) -> Option<()> {
     let mut server = TcpStream::connect(server).await.ok()?;
     loop {
@@ -23,13 +23,16 @@ async fn proxy(mut client: TcpStream, server: String, kept: mpsc::Sender<Kept>) 
         if request.ends_with(b"old\r\n") && kept.capacity() > 0 {
             return kept.send((request, server)).await.ok();
         }
+        if reply.ends_with(b":7\r\n") {
+            return None;
+        }
         server.write_all(&request).await.ok()?;
         client.write_all(&reply).await.ok()?;
     }
 }
 
 #[test]
-fn a_write_that_a_proxy_delivers_late_is_not_executed() {
+fn a_late_write_is_not_executed_and_a_lost_reply_is_fetched() {
     let lone = Lone::start();
     runtime().block_on(async {
         let direct = Client::connect([lone.address()]).await.expect("it answers");
@@ -49,5 +52,7 @@ fn a_write_that_a_proxy_delivers_late_is_not_executed() {
         let _ = server.write_all(&request).await;
         let _ = server.read_u8().await;
         assert_eq!(direct.get("k").await.expect("answered"), Some("new".into()));
+        assert_eq!(client.increment("n", 7).await.expect("its receipt"), 7);
+        assert_eq!(direct.get("n").await.expect("answered"), Some("7".into()));
     });
 }

@@ -36,7 +36,7 @@ pub(crate) struct Values<'c> {
 ///
 /// The caller holds all `shards` that [`route`](crate::route()) names for it. `staged` has the chain of each
 /// staged argument, in order; `None` where memory ran out while the value arrived. When it returns, all of
-/// them are stored or freed.
+/// them are stored or freed, unless the command [takes long](Outcome::TakesLong).
 ///
 /// # Panics
 /// If it is a command on the connection or the node.
@@ -64,6 +64,9 @@ pub fn execute(
         Handler::Script => run_script(spec, argv.args, shards, now, reply).map(|one| outcome = one),
         Handler::Server(_) => unreachable!("the node answers {}", spec.name),
     };
+    if let Err(CommandError::TakesLong) = result {
+        return Outcome::TakesLong;
+    }
     for unused in staged.iter_mut().filter_map(Option::take) {
         shards.at(unused.shard.index()).free_staged(unused);
     }

@@ -84,6 +84,7 @@ impl Scratch {
         let sink = &mut Encoder::new(&mut reply, RespVersion::Resp2);
         match execute(spec, Argv { args, staged: &[] }, &mut [], self, now, sink) {
             Outcome::Done => Ok(()),
+            Outcome::TakesLong => unreachable!("it executes all commands at once"),
             Outcome::Failed => Err(String::from_utf8_lossy(reply[1..].trim_ascii_end()).into()),
         }
     }

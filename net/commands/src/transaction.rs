@@ -56,6 +56,16 @@ pub trait Replay<Shards> {
         reply: &mut dyn ReplySink,
     ) -> Outcome;
 
+    /// Takes a command that [takes long](Outcome::TakesLong). It suspends the transaction if it `may`, or else executes the command at once.
+    fn execute_long(
+        &mut self,
+        command: (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
+        may: bool,
+        shards: &mut Shards,
+        now: Now,
+        reply: &mut dyn ValueSink,
+    ) -> Outcome;
+
     /// Is called after a queued command on data was executed, while its shards are still held.
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {
         let _ = (spec, args);
@@ -294,14 +304,36 @@ impl Transaction {
     pub fn can_be_suspended(&self) -> bool {
         let specs = self.queue.commands.iter().map(|queued| queued.spec);
         let mut rest = specs.skip_while(|spec| spec.scope != Scope::Script);
-        let is_stateless = |spec: &CommandSpec| {
-            spec.scope != Scope::Connection
-                || matches!(
-                    spec.id,
-                    CommandId::ECHO | CommandId::PING | CommandId::PUBLISH | CommandId::TIME
-                )
-        };
+
         self.needs_all && rest.next().is_some() && rest.all(is_stateless)
+    }
+
+    /// Whether one of its commands may take long.
+    pub fn may_take_long(&self) -> bool {
+        self.queue
+            .commands
+            .iter()
+            .any(|queued| queued.spec.may_take_long())
+    }
+
+    /// The keys of those commands.
+    pub fn keys_that_may_take_long(&self) -> impl Iterator<Item = &[u8]> {
+        let commands = self
+            .may_take_long()
+            .then(|| self.commands())
+            .into_iter()
+            .flatten();
+        commands
+            .filter(|(spec, _)| spec.may_take_long())
+            .flat_map(|(spec, args)| Vec::from_iter(spec.keys_in(&args)))
+    }
+
+    /// Whether it has a script or a command on all keys.
+    pub fn has_whole_shards(&self) -> bool {
+        self.queue
+            .commands
+            .iter()
+            .any(|queued| matches!(queued.spec.scope, Scope::AllShards | Scope::Script))
     }
 
     /// Whether a command was refused, so that EXEC will fail.
@@ -459,8 +491,8 @@ impl Transaction {
 
     /// EXEC: checks, executes the queue, replies, and closes the transaction.
     ///
-    /// `shards` must have all shards of [`shards_needed`](Self::shards_needed). If it suspends a script, the
-    /// transaction stays open. Once that script has replied, another call executes the rest.
+    /// `shards` must have all shards of [`shards_needed`](Self::shards_needed). If it suspends a script or a long command, the
+    /// transaction stays open. Once that has replied, another call executes the rest.
     pub fn execute<Shards: ShardSet>(
         &mut self,
         shards: &mut Shards,
@@ -604,7 +636,19 @@ impl Transaction {
                     Err(error) => fail(&error, reply),
                 },
                 (Ok(()), _) => {
-                    let outcome = execute(queued.spec, argv, chains, shards, now, reply);
+                    let mut outcome = execute(queued.spec, argv, chains, shards, now, reply);
+                    if outcome == Outcome::TakesLong {
+                        let may = self.queue.commands[self.executed_count..]
+                            .iter()
+                            .all(|one| is_stateless(one.spec));
+                        outcome = replay.execute_long(
+                            (queued.spec, argv, chains),
+                            may,
+                            shards,
+                            now,
+                            reply,
+                        );
+                    }
                     replay.note_executed(queued.spec, &args);
                     outcome
                 }
@@ -626,6 +670,15 @@ impl Transaction {
         self.has_shortage = false;
         self.queue.clear();
     }
+}
+
+/// Whether a command can be executed without its connection.
+fn is_stateless(spec: &CommandSpec) -> bool {
+    spec.scope != Scope::Connection
+        || matches!(
+            spec.id,
+            CommandId::ECHO | CommandId::PING | CommandId::PUBLISH | CommandId::TIME
+        )
 }
 
 /// Whether a command is left out once the reply is too long: one that may reply with stored data.

@@ -102,6 +102,11 @@ impl Node {
         self.process.scripts.watchdog.has_scripts()
     }
 
+    /// Whether a long command or script runs.
+    pub fn has_long_command(&self) -> bool {
+        self.process.total(|counters| &counters.long_commands) > 0
+    }
+
     /// The memory that no shard and no buffer has taken.
     pub fn free_bytes(&self) -> usize {
         self.process.budget.available().max(0).unsigned_abs()

@@ -16,6 +16,11 @@ impl Shard {
         while work < work_max && self.cache.next_field_deadline() <= now.for_fields() {
             if let Some(key) = self.cache.take_due_hash(&mut bytes) {
                 let is_writable = may_write && self.can_serve(key.range(), Access::Write);
+                if self.consumers.locks.has_key(key.bytes()) {
+                    self.cache
+                        .restart_field_timer(&key, FieldDeadline::at(now.unix_ms + RETRY_MS));
+                    continue;
+                }
                 work +=
                     self.remove_expired(&key, if is_writable { work_max - work } else { 0 }, now);
                 let soonest = now.unix_ms + if is_writable { 0 } else { RETRY_MS };

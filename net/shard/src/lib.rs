@@ -22,6 +22,7 @@ mod hot_keys;
 mod key_events;
 mod keyspace;
 mod listed_keys;
+mod locks;
 mod memcached_counts;
 mod memory;
 mod now;
@@ -56,9 +57,10 @@ pub use fulmar_engine::{
 pub use hot_keys::{HotKey, gap as hot_key_sample_gap};
 pub use key_events::{KeyEvent, KeyEventClasses};
 pub use keyspace::{
-    ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, RangeCursor, SCAN_COUNT_MAX, ScanPart,
-    Value,
+    Builder, ElementWriter, Entry, Head, KeyList, Keyspace, LongRead, RangeCursor, SCAN_COUNT_MAX,
+    ScanPart, Target, Value,
 };
+pub use locks::{KeyLock, Resumption};
 pub use memcached_counts::{MemcachedCounter, MemcachedCounts};
 pub use memory::{
     Account, Balancer, Budget, Buffer, Charge, Claim, Denial, Engines, Held, Input,
@@ -73,7 +75,7 @@ pub use reservations::Reservations;
 pub use sabotage::Bug;
 pub use shard::{Access, Content, Shard, StagedChain};
 pub use shard_mask::{SHARDS_COUNT_MAX, ShardMask};
-pub use shard_set::{Outcome, Placement, RangeOf, ShardSet, Single, Steps};
+pub use shard_set::{Outcome, Pace, Placement, RangeOf, ShardSet, Single, Steps};
 pub use stats::{KeyCounts, ShardStats};
 pub use undo::{Recorded, UndoLog};
 pub use value_sink::{LEASED_BYTES_MIN, Leased, ValueSink};

@@ -4,6 +4,7 @@
 //! as primaries are applied through [`ShardStore`].
 
 mod absent_keys;
+mod held_writes;
 mod old_values;
 mod pieces;
 mod pins;
@@ -19,6 +20,7 @@ use pins::Pins;
 
 use crate::{Change, Effect, Now, Shard};
 
+pub(crate) use held_writes::HeldWrites;
 pub use store::ShardStore;
 
 /// A command is a large write if followers must be sent this much for it, which takes some turns.
@@ -33,6 +35,8 @@ pub(crate) struct Replica {
     /// Long values that are arriving, by the number of their stage.
     stages: Vec<Option<Arriving>>,
     pins: Pins,
+    /// Set while a long command has the shard.
+    pub(crate) held: Option<Box<HeldWrites>>,
     old_values: OldValues,
     pub(crate) absent_keys: absent_keys::AbsentKeys,
     /// The hash of the key that the present command has logged last.
@@ -67,6 +71,9 @@ impl Replica {
         self.last_logged = Some(key.hash());
         if !matches!(effect, Effect::Missing) {
             self.absent_keys.forget(key);
+        }
+        if let Some(held) = &mut self.held {
+            return held.push(key, effect, self.replication.effect_bytes_max(), cache);
         }
         let stamp = match effect {
             Effect::Deleted | Effect::Missing => {
@@ -112,6 +119,7 @@ impl Shard {
             hasher,
             stages: Vec::new(),
             pins: Pins::default(),
+            held: None,
             old_values: OldValues::new(),
             absent_keys: absent_keys::AbsentKeys::default(),
             last_logged: None,
@@ -194,10 +202,8 @@ impl Shard {
             && replica.last_logged.take() != Some(key.hash())
             && self.cache.peek_any(key, now.time).is_none()
         {
-            (replica.replication).log_deletion(range_of(key), key.bytes(), now.cluster_time());
-            replica
-                .old_values
-                .set_logged_until(key, replica.replication.log_head());
+            replica.log_write(&mut self.cache, key, Effect::Missing, now);
+            replica.last_logged = None;
         }
     }
 

@@ -7,6 +7,7 @@ use fulmar_cluster::replication::Role;
 use fulmar_cluster::{NodeId, Range, RangeSet, ShardIndex};
 use fulmar_engine::{Cache, Chain, Config, ConfigError, Database, Key, Time};
 
+use crate::Pace;
 use crate::change::{Consumer, Consumers};
 use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
@@ -31,6 +32,8 @@ pub struct Shard {
     /// What the running script has changed.
     pub undo_log: UndoLog,
     pub(crate) consumers: Consumers,
+    /// That of the commands that need only this shard.
+    pub pace: Pace,
     pub(crate) hot_keys: HotKeys,
     pub(crate) survey: Survey,
     pub(crate) copy_targets: Vec<CopyTarget>,
@@ -105,6 +108,7 @@ impl Shard {
             consumers: Consumers::new(),
             hot_keys: HotKeys::new(0, seed),
             survey: Survey::OFF,
+            pace: Pace::AtOnce,
             copy_targets: Vec::new(),
             replica: None,
             receipts: Receipts::new(RECEIPTS_BYTES_MAX),
@@ -198,6 +202,7 @@ impl Shard {
     /// Then its reads are paused too, since the successor may execute writes before this node hears of the decision.
     pub fn try_hand_over(&mut self, range: Range, successor: NodeId) -> bool {
         let is_ready = self.reservations.owner(range.index()).is_none()
+            && !self.consumers.locks.has_range(range)
             && (self.replication()).is_some_and(|one| one.is_caught_up(range, successor));
         if is_ready && self.paused_writes.contains(range) {
             self.paused_reads.insert(range);
@@ -331,13 +336,14 @@ impl Shard {
 
     /// Measures the hot keys and flushes if the time has come, and drops abandoned work. To be called at every tick.
     pub fn tick(&mut self, now: Now) {
-        let may_write = self.can_write_all() && self.reservations.is_empty();
+        let may_write = self.can_write_all() && self.reservations.is_empty() && !self.has_locks();
         if may_write && self.delayed_flush.take_due(now) {
             self.begin_command(now);
             self.flush(Some(Database::FIRST), now);
             self.emit(|| Change::AllShards, now);
         }
         self.drop_idle_transfers(now.time);
+        self.cache.tick(now.time);
         self.reservations.tick();
         self.replica
             .iter_mut()

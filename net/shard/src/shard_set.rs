@@ -17,6 +17,19 @@ pub enum Outcome {
     Done,
     /// The reply was an error.
     Failed,
+    /// It has done nothing and has no reply, since it would take longer than its [`Pace`] allows.
+    TakesLong,
+}
+
+/// How a command deals with much work. The unit of work is about that of adding one element to a large collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// It does all of it.
+    AtOnce,
+    /// With more than this much it ends as [`Outcome::TakesLong`], and is executed again in steps.
+    Brief(usize),
+    /// It [pauses](ShardSet::pause) after each step of this much.
+    InSteps(usize),
 }
 
 /// The shards whose tokens the caller holds right now.
@@ -91,6 +104,19 @@ pub trait ShardSet: Held {
     /// has to be executed again.
     fn is_unfinished(&self) -> bool {
         false
+    }
+
+    /// How the command deals with much work.
+    fn pace(&self) -> Pace {
+        Pace::AtOnce
+    }
+
+    /// Lets other commands run, if it is time to. They don't see or change this one's keys.
+    ///
+    /// # Errors
+    /// [`CommandError::Interrupted`]: the command must end without another write.
+    fn pause(&mut self) -> Result<(), CommandError> {
+        Ok(())
     }
 
     /// False if none of them is replicated.
@@ -231,6 +257,10 @@ impl ShardSet for Single<'_, '_> {
     }
 
     #[inline]
+    fn pace(&self) -> Pace {
+        self.shard.pace
+    }
+
     fn may_have_copies(&self) -> bool {
         self.shard.replica.is_some()
     }

@@ -11,6 +11,7 @@
 //! A waiter is gone once its owner drops it, which needs no shard. So is the turn of one that does not come in time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -34,6 +35,8 @@ pub struct Waiter {
     number: u64,
     is_woken: AtomicBool,
     pub(crate) keys_max: AtomicUsize,
+    /// The [arrivals](Queue::arrivals) of the key to which it moves its element.
+    destination: OnceLock<Arc<AtomicUsize>>,
     ring: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -44,6 +47,7 @@ impl Waiter {
             number,
             is_woken: AtomicBool::new(false),
             keys_max: AtomicUsize::new(usize::MAX),
+            destination: OnceLock::new(),
             ring: Box::new(ring),
         })
     }
@@ -58,10 +62,31 @@ impl Waiter {
         self.keys_max.store(count, Ordering::Relaxed);
     }
 
+    pub(crate) fn ring(&self) {
+        (self.ring)();
+    }
+
     fn wake(&self) {
         if !self.is_woken.swap(true, Ordering::Release) {
-            (self.ring)();
+            self.destination
+                .get()
+                .map(|count| count.fetch_add(1, Ordering::Relaxed));
+            self.ring();
         }
+    }
+
+    fn end_turn(&self) {
+        if self.is_woken.swap(false, Ordering::Relaxed) {
+            self.destination
+                .get()
+                .map(|count| count.fetch_sub(1, Ordering::Relaxed));
+        }
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.end_turn();
     }
 }
 
@@ -122,6 +147,8 @@ struct Queue {
     key: Box<[u8]>,
     placed: (Database, u16, u64),
     places: BTreeMap<u64, Place>,
+    /// The number of woken waiters of other keys that will move an element here. Those may be in other shards.
+    arrivals: Option<Arc<AtomicUsize>>,
     /// It is among those in which a waiter has its turn.
     is_listed: bool,
     /// Some of them have wanted entries.
@@ -162,10 +189,14 @@ impl Queue {
     }
 
     fn is_delivering(&mut self, cache: &Cache, now: Time) -> bool {
+        let has_arrivals = self
+            .arrivals
+            .as_ref()
+            .is_some_and(|count| count.load(Ordering::Relaxed) > 0);
         let since = match self.delivery {
-            Delivery::Done => return false,
+            Delivery::Done if !has_arrivals => return false,
             Delivery::Lapsed(until) if now < until => return false,
-            Delivery::Open | Delivery::Lapsed(_) => now,
+            Delivery::Done | Delivery::Open | Delivery::Lapsed(_) => now,
             Delivery::Awaited(since) => since,
         };
         let is_coming = |one: &Place| {
@@ -174,6 +205,7 @@ impl Queue {
                 && one.holds_up(one.interest, now)
         };
         self.delivery = match self.wake_first(cache, now)
+            || has_arrivals
             || self.has_readers && self.places.values().any(is_coming)
         {
             false => Delivery::Done,
@@ -181,6 +213,14 @@ impl Queue {
             true => Delivery::Awaited(since),
         };
         matches!(self.delivery, Delivery::Awaited(_))
+    }
+
+    fn is_unused(&self) -> bool {
+        self.places.is_empty()
+            && self
+                .arrivals
+                .as_ref()
+                .is_none_or(|count| Arc::strong_count(count) == 1)
     }
 
     fn note_news(&mut self) {
@@ -211,6 +251,22 @@ impl Queue {
         }
         is_timed || !groups.is_empty()
     }
+}
+
+fn queue_of<'q>(queues: &'q mut HashTable<Queue>, key: &Key<'_>) -> &'q mut Queue {
+    let new = || Queue {
+        key: key.bytes().into(),
+        placed: (key.database(), key.range(), key.hash()),
+        places: BTreeMap::new(),
+        arrivals: None,
+        delivery: Delivery::Done,
+        is_listed: false,
+        has_readers: false,
+    };
+    queues
+        .entry(key.hash(), |queue| queue.is_of(key), |queue| queue.placed.2)
+        .or_insert_with(new)
+        .into_mut()
 }
 
 fn kind_of(key: &Key<'_>, cache: &Cache, now: Time) -> Option<CollectionType> {
@@ -280,20 +336,22 @@ impl Waiters {
         self.held_cores.drain(..).for_each(|core| (core.ring)());
     }
 
+    /// Commands on `key` wait for a waiter whenever that is woken. It must not have joined a queue yet.
+    pub(crate) fn add_destination(&mut self, waiter: &Waiter, key: &Key<'_>) {
+        waiter.destination.get_or_init(|| {
+            Arc::clone(
+                queue_of(&mut self.queues, key)
+                    .arrivals
+                    .get_or_insert_default(),
+            )
+        });
+        self.joined_count += 1;
+    }
+
     /// A waiter has found nothing. It keeps its place if it has one.
     pub(crate) fn join(&mut self, waiter: &Arc<Waiter>, key: &Key<'_>, interest: Interest) {
         self.ring_held_cores();
-        let entry =
-            (self.queues).entry(key.hash(), |queue| queue.is_of(key), |queue| queue.placed.2);
-        let queue = entry.or_insert_with(|| Queue {
-            key: key.bytes().into(),
-            placed: (key.database(), key.range(), key.hash()),
-            places: BTreeMap::new(),
-            delivery: Delivery::Done,
-            is_listed: false,
-            has_readers: false,
-        });
-        let queue = queue.into_mut();
+        let queue = queue_of(&mut self.queues, key);
         queue.has_readers |= interest.is_in_news();
         if matches!(interest, Interest::Write(_)) && !std::mem::replace(&mut queue.is_listed, true)
         {
@@ -313,19 +371,19 @@ impl Waiters {
             has_news: false,
         };
         queue.places.insert(waiter.number, place);
-        waiter.is_woken.store(false, Ordering::Relaxed);
+        waiter.end_turn();
         self.joined_count += 1;
     }
 
     pub(crate) fn leave(&mut self, waiter: &Waiter, key: &Key<'_>, now: Time) {
         self.ring_held_cores();
-        waiter.is_woken.store(false, Ordering::Relaxed);
+        waiter.end_turn();
         if let Ok(mut entry) = self.queues.find_entry(key.hash(), |queue| queue.is_of(key)) {
             let left = entry.get_mut().places.remove(&waiter.number);
             if let Some(group @ Interest::Entries(Some(_))) = left.map(|place| place.interest) {
                 entry.get_mut().wake_one(group, now);
             }
-            if entry.get().places.is_empty() {
+            if entry.get().is_unused() {
                 entry.remove();
             }
         }
@@ -350,6 +408,9 @@ impl Waiters {
             queue.note_news();
             if queue.wake_readers(now) && !std::mem::replace(&mut queue.is_listed, true) {
                 self.listed.push(key.hash());
+            }
+            if queue.arrivals.is_some() {
+                self.ring_held_cores();
             }
             self.wake(key, cache, now);
         }
@@ -397,7 +458,7 @@ impl Waiters {
                     .filter(|one| matches!(one.interest, Interest::Entries(Some(_))));
                 groups.for_each(|one| one.wake(now));
             }
-            !queue.places.is_empty()
+            !queue.is_unused()
         });
         self.queues
             .shrink_to(SWEEP_COUNT_MIN, |queue| queue.placed.2);

@@ -51,7 +51,8 @@ fn a_bug_is_found_and_its_plan_shrinks() {
         plan.bug = Some(Bug::ForwardsDigestOnly);
         // Shrinking takes many runs, which are quick in small clusters.
         let text = plan.to_string();
-        (text.contains("cores: [1, 1],") || text.contains("cores: [2, 1],")).then_some(())?;
+        let is_small = text.contains("cores: [1, 1],") || text.contains("cores: [2, 1],");
+        (is_small && !text.contains("Heavy")).then_some(())?;
         Some((run(&plan).finding?, plan))
     };
     let (finding, plan) = (1..5_000)

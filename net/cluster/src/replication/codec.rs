@@ -795,8 +795,8 @@ mod tests {
             EntryKind::LastWrite,
             EntryKind::Delete { key: b"gone" },
             EntryKind::Touch { key: b"read" },
-            EntryKind::Receipt(Receipt {
-                id: WriteId {
+            EntryKind::Receipt(super::Receipt {
+                id: super::WriteId {
                     slot: std::num::NonZeroU64::MAX,
                     sequence: 7,
                 },

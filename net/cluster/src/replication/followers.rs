@@ -75,6 +75,13 @@ impl Replication {
         self.senders.iter().any(FollowerSender::has_transfers)
     }
 
+    /// The same for the value of one key.
+    pub fn is_transferring(&mut self, key: &[u8]) -> bool {
+        self.senders
+            .iter_mut()
+            .any(|sender| sender.is_transferring(key))
+    }
+
     /// A command is about to replace or delete a key. If its value is being sent, that is pinned until it has arrived.
     pub fn pin_if_sending(&mut self, key: &[u8], store: &mut dyn Store) {
         for sender in &mut self.senders {

@@ -9,6 +9,7 @@ use super::touches::Touches;
 use super::{
     Address, CopyPosition, Effect, Limits, Log, LogEntry, LogKind, RemoteCore, Stamp, Store,
 };
+use crate::Topology;
 use crate::{
     Epoch, FormatLevel, HomeTable, Incarnation, NodeId, Range, RangeSet, Seq, ShardIndex, Term,
     Time,
@@ -207,6 +208,15 @@ impl Replication {
         let copy = self.copies.get(range).filter(|copy| copy.is_primary())?;
         let (term, seq) = (copy.term, copy.seq);
         Some(Write { range, term, seq })
+    }
+
+    /// Whether this node is the primary of a range, and stays so in the same term by a newer topology.
+    pub fn stays_primary(&self, range: Range, topology: &Topology) -> bool {
+        let (copies, node) = (topology.copies(range), self.own.core.node);
+        self.last_write(range)
+            .is_some_and(|write| write.term == copies.term)
+            && copies.primary == node
+            && topology.is_life_of(node, self.own.incarnation)
     }
 
     /// The format level of its topology.

@@ -7,14 +7,17 @@ mod payload;
 pub mod rdb;
 mod streams;
 
+use self::payload::{STEP_BYTES, seal_in_steps};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Deadline;
+use fulmar_shard::Purpose;
 use fulmar_shard::{CollectionType, Content, Direction, Expiry, Item, KeyEvent, Value};
 
 use self::forms::STRING;
 pub use self::libraries::{decode_library_record, dump_libraries, restore_libraries};
 use self::payload::{encode, open, read_string};
 use super::collections::reply::AT_ONCE_BYTES_MAX;
+use super::steps::{AtOnce, Pause};
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
@@ -45,6 +48,12 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .docs("3.0.0", "O(N) where N is the length of the value", "RESTORE, as MIGRATE sends it to a cluster"),
 ];
 
+/// DUMP measures up to this many elements at once. Writers don't wait for such a DUMP.
+const MEASURED_MAX: usize = 100_000;
+
+/// About the shortest element in a payload.
+const ELEMENT_BYTES_MIN: usize = 16;
+
 /// What DUMP replies for an item.
 pub(crate) fn payload_of(item: &Item<'_>) -> Vec<u8> {
     if let Some(collection) = item.collection() {
@@ -57,24 +66,10 @@ pub(crate) fn payload_of(item: &Item<'_>) -> Vec<u8> {
 }
 
 fn dump(call: &mut Call<'_>) -> Replied {
-    let may_take_steps = call.keys.may_take_steps();
     let mut entry = call.keys.entry(call.args[1]);
     if let Some(Value::Collection(collection)) = entry.peek() {
-        let (kind, bytes) = (collection.kind(), entry.footprint());
-        if may_take_steps && bytes > AT_ONCE_BYTES_MAX && kind != CollectionType::Stream {
-            let (all, (bytes, write)) = (
-                0..collection.len(),
-                collections::encode_in_steps(&collection),
-            );
-            call.keys
-                .read_later(call.args[1], (all, Direction::Forward), bytes, write);
-            return Ok(());
-        }
-        // The second copy is the reply.
-        call.reserve_reply(call.args[1], 2 * bytes)?;
-        let payload = (call.keys.entry(call.args[1])).read_collection(kind, collections::encode)?;
-        call.reply.bulk(&payload.expect("it was not evicted"));
-        return Ok(());
+        let (kind, len, bytes) = (collection.kind(), collection.len(), entry.footprint());
+        return dump_collection(call, kind, len, bytes);
     }
     match entry.read_string(encode)? {
         Some((head, bytes_count, tail)) => {
@@ -83,6 +78,55 @@ fn dump(call: &mut Call<'_>) -> Replied {
         None => call.reply.null(),
     }
     Ok(())
+}
+
+fn dump_collection(call: &mut Call<'_>, kind: CollectionType, len: usize, bytes: usize) -> Replied {
+    let key = call.args[1];
+    // Without memory for the payload and its copy in the reply, the key is sent while it is read.
+    if bytes > AT_ONCE_BYTES_MAX
+        && kind != CollectionType::Stream
+        && call.keys.may_take_steps()
+        && (len <= MEASURED_MAX
+            || call
+                .keys
+                .reserve_for(key, 2 * bytes, Purpose::ReplyInSteps)
+                .is_err())
+    {
+        let (bytes, write) = call.keys.peek_again(key, collections::encode_in_steps)?;
+        call.keys
+            .read_later(key, (0..len, Direction::Forward), bytes, write);
+        return Ok(());
+    }
+    call.keys.expect_bytes(
+        bytes
+            + if kind == CollectionType::Stream {
+                256
+            } else {
+                8
+            } * len,
+    )?;
+    call.keys.release_reserved();
+    call.reserve_reply(key, 2 * bytes)?;
+    call.keys.entry(key).read_collection(kind, |_| ())?;
+    let (mut encoder, count) = (
+        call.keys.peek_again(key, collections::Encoder::new)?,
+        call.keys.step_work(),
+    );
+    while call.keys.peek_again(key, |all| encoder.step(all, count))? {
+        call.keys.pause()?;
+    }
+    let payload = seal_in_steps(encoder.out, &mut call.keys)?;
+    if !call.keys.is_in_steps() {
+        call.reply.bulk(&payload);
+        return Ok(());
+    }
+    call.reply
+        .append_resp(format!("${}\r\n", payload.len()).as_bytes());
+    for part in payload.chunks(STEP_BYTES).chain([&b"\r\n"[..]]) {
+        call.reply.append_resp(part);
+        call.keys.pause()?;
+    }
+    call.keys.free(payload)
 }
 
 /// Its options for idle time and frequency are checked and ignored.
@@ -124,9 +168,11 @@ fn restore(call: &mut Call<'_>) -> Replied {
     };
     let expiry = deadline.map_or(Expiry::Never, |at| call.keys.expiry_at(at));
     let is_past = deadline.is_some_and(|at| call.keys.now().ms_until(at) <= 0);
+    call.keys
+        .expect_work(call.values.argv.bytes_count(3) / ELEMENT_BYTES_MIN)?;
     let payload = call.value(3)?;
     let bytes_max = call.keys.entry(call.args[1]).value_bytes_max();
-    let (form, mut content) = open(&payload)?;
+    let (form, mut content) = open(&payload, &mut call.keys)?;
     if form == STRING {
         let value = read_string(&mut content, &mut |bytes_count, is_compressed| {
             check_length(bytes_count, bytes_max)?;
@@ -137,10 +183,8 @@ fn restore(call: &mut Call<'_>) -> Replied {
         }
     } else {
         let kind = collections::kind_of(form).ok_or(CommandError::DumpOfOtherType)?;
-        (call.keys.entry(call.args[1])).store_collection(
-            (kind, expiry),
-            None,
-            |edit| match is_past {
+        call.keys
+            .store_collection(call.args[1], (kind, expiry), None, |edit| match is_past {
                 true => Ok(()),
                 false => collections::decode(
                     form,
@@ -148,8 +192,7 @@ fn restore(call: &mut Call<'_>) -> Replied {
                     &mut |bytes, _| check_length(bytes, bytes_max),
                     edit,
                 ),
-            },
-        )?;
+            })?;
     }
     match is_past {
         true => _ = call.keys.entry(call.args[1]).delete(),
@@ -161,7 +204,7 @@ fn restore(call: &mut Call<'_>) -> Replied {
 /// `RESTORE key 0 payload APPEND` adds the elements of a payload to a collection, which lets a large one arrive in parts.
 fn append(call: &mut Call<'_>) -> Replied {
     let payload = call.value(3)?;
-    let (form, content) = open(&payload)?;
+    let (form, content) = open(&payload, &mut AtOnce)?;
     let kind = collections::kind_of(form).ok_or(CommandError::DumpOfOtherType)?;
     let mut entry = call.keys.entry(call.args[1]);
     entry

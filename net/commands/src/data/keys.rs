@@ -72,11 +72,10 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key")
         .tips(&["nondeterministic_output"])
         .docs("4.0.0", "O(1)", "Get the logarithmic access frequency counter of a Redis object"),
-    read(("object|idletime", 3), Group::Generic, SLOW, INSPECTED,
-        |call| inspect(call, |_| Err(CommandError::IdleTimeNotTracked)))
+    read(("object|idletime", 3), Group::Generic, SLOW, INSPECTED, idle_time)
         .syntax("key")
         .tips(&["nondeterministic_output"])
-        .docs("2.2.3", "O(1)", "Get the time since a Redis object was last accessed"),
+        .docs("2.2.3", "O(keys of about the same age and size)", "Get the time since a Redis object was last accessed"),
     read(("object|refcount", 3), Group::Generic, SLOW, INSPECTED, |call| inspect(call, |_| Ok(1)))
         .syntax("key")
         .tips(&["nondeterministic_output"])
@@ -223,4 +222,14 @@ fn encoding(value: Value<'_>) -> &'static str {
             CollectionType::List => "quicklist",
         },
     }
+}
+
+fn idle_time(call: &mut Call<'_>) -> Replied {
+    match call.keys.entry(call.args[2]).exists() {
+        true => call
+            .reply
+            .integer((call.keys.idle_ms(call.args[2])? / 1_000).cast_signed()),
+        false => call.reply.null(),
+    }
+    Ok(())
 }

@@ -44,6 +44,11 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("key verb options")
         .ruled_like("incrby")
         .docs("7.4.0", "O(1)", "Increment or decrement a number for a memcached client"),
+    job(("mcdump", -1), Group::Server, SLOW)
+        .syntax("[count]")
+        .only_categories(&[Category::Keyspace, Category::Dangerous])
+        .ruled_like("keys")
+        .docs("7.4.0", "O(N)", "List all keys for a memcached client"),
     write(("mcflush", 2), Group::Server, SLOW, Repeat::Never, Keys::All(Merge::Ok), flush)
         .syntax("delay")
         .only_categories(&[Category::Keyspace, Category::Dangerous])

@@ -20,6 +20,7 @@ pub(crate) mod numbers;
 pub(crate) mod receipts;
 pub(crate) mod set;
 pub(crate) mod sort;
+mod steps;
 pub(crate) mod streams;
 pub(crate) mod strings;
 

@@ -2,13 +2,16 @@
 
 use std::cmp::Ordering;
 
+use fulmar_engine::Direction;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
+use fulmar_shard::Target;
 use fulmar_shard::{CollectionType, Expiry, KeyEvent, Purpose, Value};
 
 use super::collections::hashes::live_field;
 use super::collections::score::score;
 use super::has_word;
+use super::steps::{Pause, TextId, Texts};
 use crate::arguments::{integer, is};
 use crate::table::declare::*;
 
@@ -57,10 +60,11 @@ struct Sort<'a> {
 }
 
 /// An element, and what it is sorted by.
+#[derive(Clone, Copy)]
 struct Item {
-    name: Vec<u8>,
+    name: TextId,
     number: f64,
-    text: Option<Vec<u8>>,
+    text: Option<TextId>,
 }
 
 /// The hash tag of a key, or of all keys that a pattern makes.
@@ -109,12 +113,15 @@ impl<'a> Sort<'a> {
         }
         Ok(sort)
     }
+}
 
-    fn order(&self, one: &Item, other: &Item) -> Ordering {
-        let by_value = (one.number + 0.0)
+impl Item {
+    fn order(&self, other: &Self, texts: &Texts) -> Ordering {
+        let text = |item: &Self| item.text.map(|id| texts.get(id));
+        let by_value = (self.number + 0.0)
             .total_cmp(&(other.number + 0.0))
-            .then_with(|| one.text.cmp(&other.text));
-        by_value.then_with(|| one.name.cmp(&other.name))
+            .then_with(|| text(self).cmp(&text(other)));
+        by_value.then_with(|| texts.get(self.name).cmp(texts.get(other.name)))
     }
 }
 
@@ -126,6 +133,24 @@ struct Finder<'c, 'a> {
 }
 
 impl Finder<'_, '_> {
+    /// Finds what an item is sorted by.
+    fn weigh(&mut self, item: &mut Item, sort: &Sort<'_>, texts: &mut Texts) -> Replied {
+        let name = texts.get(item.name);
+        let found = sort
+            .by
+            .map(|pattern| self.find(pattern, name))
+            .transpose()?;
+        if sort.is_by_text {
+            item.text = found.flatten().map(|text| texts.push(&text));
+        } else if let Some(text) = found.as_ref().map_or(Some(name), Option::as_deref) {
+            let number = score(text).ok().or_else(|| text.is_empty().then_some(0.0));
+            item.number = number.ok_or(CommandError::Other(
+                "One or more scores can't be converted into double",
+            ))?;
+        }
+        Ok(())
+    }
+
     /// `key*->field` is a hash's field, `key*` a string, and `#` the element itself.
     fn find(&mut self, pattern: &[u8], element: &[u8]) -> Parsed<Option<Vec<u8>>> {
         let found = match pattern.iter().position(|&byte| byte == b'*') {
@@ -173,29 +198,35 @@ impl Finder<'_, '_> {
 }
 
 /// The elements of the first key, and its type.
-fn elements(call: &mut Call<'_>, purpose: Purpose) -> Parsed<(Vec<Item>, CollectionType)> {
-    let (kind, bytes) = match call.keys.entry(call.args[1]).peek() {
-        None => (CollectionType::List, 0),
+fn elements(
+    call: &mut Call<'_>,
+    sort: &Sort<'_>,
+    purpose: Purpose,
+    texts: &mut Texts,
+) -> Parsed<(Vec<Item>, CollectionType)> {
+    let key = call.args[1];
+    let (kind, len, bytes) = match call.keys.entry(key).peek() {
+        None => (CollectionType::List, 0, 0),
         Some(Value::Collection(all))
             if !matches!(all.kind(), CollectionType::Hash | CollectionType::Stream) =>
         {
-            (
-                all.kind(),
-                3 * all.bytes_of(0..all.len()) + all.len() * ELEMENT_BYTES,
-            )
+            (all.kind(), all.len(), all.bytes_of(0..all.len()))
         }
         Some(_) => return Err(CommandError::WrongType),
     };
-    let mut items = Vec::new();
-    call.keys.reserve_for(call.args[1], bytes, purpose)?;
-    call.keys.entry(call.args[1]).read_collection(kind, |all| {
-        all.for_each(|one| {
-            items.push(Item {
-                name: one.name.bytes().into(),
-                number: 0.0,
-                text: None,
-            });
+    call.keys.expect_work(len * (1 + sort.gets.len()))?;
+    call.keys.expect_bytes(bytes)?;
+    call.keys
+        .reserve_for(key, 3 * bytes + len * ELEMENT_BYTES, purpose)?;
+    call.keys.entry(key).read_collection(kind, |_| ())?;
+    let mut items = Vec::with_capacity(len);
+    call.keys.visit(key, (0..len, Direction::Forward), |one| {
+        items.push(Item {
+            name: texts.push(&one.name.bytes()),
+            number: 0.0,
+            text: None,
         });
+        true
     })?;
     Ok((items, kind))
 }
@@ -211,68 +242,80 @@ fn execute(call: &mut Call<'_>, may_store: bool) -> Replied {
     sort.target
         .map(|target| call.require_key(target))
         .transpose()?;
-    let (mut items, kind) = elements(call, purpose)?;
+    let (mut texts, step_work) = (Texts::default(), call.keys.step_work());
+    let (mut items, kind) = elements(call, &sort, purpose, &mut texts)?;
     let mut finder = Finder {
         call,
         unreserved_bytes: 0,
         purpose,
     };
-    for item in items.iter_mut().filter(|_| !sort.is_unsorted) {
-        let found = sort
-            .by
-            .map(|pattern| finder.find(pattern, &item.name))
-            .transpose()?;
-        if sort.is_by_text {
-            item.text = found.flatten();
-        } else if let Some(text) = found.as_ref().map_or(Some(&item.name), Option::as_ref) {
-            let number = score(text).ok().or_else(|| text.is_empty().then_some(0.0));
-            item.number = number.ok_or(CommandError::Other(
-                "One or more scores can't be converted into double",
-            ))?;
-        }
+    for step in items.chunks_mut(step_work).filter(|_| !sort.is_unsorted) {
+        step.iter_mut()
+            .try_for_each(|item| finder.weigh(item, &sort, &mut texts))?;
+        finder.call.keys.pause()?;
     }
     // A set has no order of its own.
     if !sort.is_unsorted || kind == CollectionType::Set {
-        items.sort_unstable_by(|one, other| sort.order(one, other));
-    }
-    if sort.is_descending {
-        items.reverse();
+        finder
+            .call
+            .keys
+            .sort(&mut items, |one, other| one.order(other, &texts))?;
     }
     let (offset, count) = sort.limit.unwrap_or((0, -1));
-    let chosen = items
-        .into_iter()
-        .skip(offset.try_into().unwrap_or(0))
-        .take(count.try_into().unwrap_or(usize::MAX));
+    let chosen =
+        (offset.try_into().unwrap_or(0)..items.len()).take(count.try_into().unwrap_or(usize::MAX));
     let mut values = Vec::new();
-    for item in chosen {
+    for index in chosen {
+        let item = items[if sort.is_descending {
+            items.len() - 1 - index
+        } else {
+            index
+        }];
         for pattern in &sort.gets {
-            values.push(finder.find(pattern, &item.name)?);
+            values.push(
+                finder
+                    .find(pattern, texts.get(item.name))?
+                    .map(|found| texts.push(&found)),
+            );
         }
         values.extend(sort.gets.is_empty().then_some(Some(item.name)));
-    }
-    deliver(call, sort.target, &values)
-}
-
-fn deliver(call: &mut Call<'_>, target: Option<&[u8]>, values: &[Option<Vec<u8>>]) -> Replied {
-    if let Some(target) = target {
-        let list = (CollectionType::List, Expiry::Never);
-        let count =
-            call.keys
-                .entry(target)
-                .store_collection(list, Some(KeyEvent::SortStore), |edit| {
-                    (values.iter().enumerate()).try_for_each(|(rank, value)| {
-                        edit.insert(rank, value.as_deref().unwrap_or_default())
-                    })
-                })?;
-        return call.reply_count(count);
-    }
-    call.require_reader_room(values.iter().flatten().map(Vec::len).sum())?;
-    call.reply.array(values.len());
-    for value in values {
-        match value {
-            Some(value) => call.reply.bulk(value),
-            None => call.reply.null(),
+        if index % step_work == 0 {
+            finder.call.keys.pause()?;
         }
     }
-    Ok(())
+    call.keys.free(items)?;
+    deliver(call, sort.target, values, texts)
+}
+
+fn deliver(
+    call: &mut Call<'_>,
+    target: Option<&[u8]>,
+    values: Vec<Option<TextId>>,
+    texts: Texts,
+) -> Replied {
+    if let Some(target) = target {
+        let list = (CollectionType::List, Expiry::Never);
+        let count = call
+            .keys
+            .store_collection(target, list, Some(KeyEvent::SortStore), |new| {
+                new.for_each(values.iter().enumerate(), |edit, (rank, value)| {
+                    edit.insert(rank, texts.get(value.unwrap_or_default()))
+                })?;
+                new.keys.free(values).and_then(|()| new.keys.free(texts.0))
+            })?;
+        return call.reply_count(count);
+    }
+    let mut bytes = 0;
+    call.keys.for_each(&values, |value| {
+        bytes += texts.get(value.unwrap_or_default()).len()
+    })?;
+    call.require_reader_room(bytes)?;
+    call.reply.array(values.len());
+    call.keys.for_each(&values, |value| match *value {
+        Some(value) => call.reply.bulk(texts.get(value)),
+        None => call.reply.null(),
+    })?;
+    call.keys
+        .free(values)
+        .and_then(|()| call.keys.free(texts.0))
 }

@@ -138,6 +138,22 @@ impl CommandSpec {
         }
     }
 
+    /// Whether its work may grow with a key, so that it [takes long](fulmar_shard::Outcome::TakesLong).
+    pub fn may_take_long(&self) -> bool {
+        let is_fast = self.flags.contains(Flags::FAST)
+            && self.replies_with_data.is_none()
+            && self.group != Group::Stream;
+        self.scope == Scope::Keys
+            && self.group != Group::String
+            && !is_fast
+            && !matches!(self.keys, Keys::Apart(..))
+    }
+
+    /// Whether it is a write that Redis allows on a full server.
+    pub fn only_drains(&self) -> bool {
+        self.flags.contains(Flags::WRITE) && !self.flags.contains(Flags::DENY_OOM)
+    }
+
     /// The subcommands of a container, else none.
     pub fn subcommands(&self) -> &'static [Self] {
         let start = self.id.index() + 1;

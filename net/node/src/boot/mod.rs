@@ -111,6 +111,7 @@ impl Boot {
         };
         let mut shard = Shard::new(index, engine, host.random())?;
         shard.detect_hot_keys(config.hot_key_rps);
+        shard.pace = fulmar_shard::Pace::Brief(host.brief_work_max());
         if let Some(separators) = &config.prefix_separators {
             shard.begin_survey(separators.as_bytes());
         }

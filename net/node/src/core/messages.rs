@@ -2,9 +2,11 @@
 
 use super::Core;
 use crate::dispatch::HeldReply;
+use crate::dispatch::returned::Settled;
 use crate::forward::forwards::{Destination, Target};
 use crate::host::{Backend, ConnectionId};
 use crate::request::try_again;
+use crate::shards::message::Request;
 use crate::shards::message::{Answer, Batch, Message};
 use crate::wire::replies::Replies;
 use crate::wire::segment::Segment;
@@ -59,22 +61,52 @@ impl<B: Backend> Core<'_, B> {
         }
     }
 
+    #[cold]
+    pub(super) fn execute_returned(&mut self) {
+        self.dispatcher.begin_slice();
+        for settled in self.dispatcher.execute_returned() {
+            match settled {
+                Settled::Replied(held) if held.writes.is_empty() => {
+                    self.fill_late(held.destination, held.reply)
+                }
+                Settled::Replied(held) => self.dispatcher.held_replies.push(held),
+                Settled::NotOwned(request, args) => self.follow_keys(&request, &args.args()),
+            }
+        }
+    }
+
+    /// Keeps a command whose keys have moved while it was in a batch.
+    fn follow_keys(&mut self, request: &Request, args: &[&[u8]]) {
+        if let Some(connection) = self.connections.get_mut(request.connection) {
+            connection.output.mark_delayed(request.reply_id);
+            connection.tie_to_core();
+            try_again(
+                request,
+                args,
+                connection.redirection(),
+                &mut self.dispatcher,
+            );
+        }
+    }
+
     fn handle_replies(&mut self, mut batch: Batch) {
         let mut filled = Vec::with_capacity(batch.len());
+        if batch.is_returned {
+            self.dispatcher.keep_returned(&batch);
+            for request in batch.remaining() {
+                if let Some(connection) = self.connections.get_mut(request.connection) {
+                    connection.output.mark_delayed(request.reply_id);
+                    connection.output.lend(&mut self.pool);
+                    filled.push(request.connection);
+                }
+            }
+        }
         let large_writes = std::mem::take(&mut batch.large_writes);
         batch.drain_replies(|request, answer| {
             let id = request.connection;
             let (reply, values) = match answer {
                 Answer::Reply(reply, values) => (reply, values),
-                Answer::NotExecuted(args) => {
-                    if let Some(connection) = self.connections.get_mut(id) {
-                        connection.output.mark_delayed(request.reply_id);
-                        connection.tie_to_core();
-                        let redirection = connection.redirection();
-                        try_again(request, args, redirection, &mut self.dispatcher);
-                    }
-                    return;
-                }
+                Answer::NotExecuted(args) => return self.follow_keys(request, args),
             };
             if let Some((_, writes)) = large_writes
                 .iter()

@@ -42,7 +42,7 @@ use crate::forward::forwards::{Destination, Reply, Target};
 use crate::host::{Backend, Completion, ConnectionId, ListeningSocket, Operation, failure};
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
-use crate::request::{Ended, resume_script};
+use crate::request::{Ended, resume_long_command};
 use crate::session::prefetch_single_commands;
 use crate::shards::message::Batch;
 use crate::wire::pool::Pool;
@@ -292,7 +292,10 @@ impl<'n, B: Backend> Core<'n, B> {
         if self.handle.has_messages() {
             self.handle_messages();
         }
-        self.resume_script();
+        if self.dispatcher.has_returned_batches() {
+            self.execute_returned();
+        }
+        self.resume_long_command();
         self.serve_woken();
         self.rearm_starved();
         self.reclaim_expired();
@@ -524,14 +527,14 @@ impl<'n, B: Backend> Core<'n, B> {
         }
     }
 
-    fn resume_script(&mut self) {
+    fn resume_long_command(&mut self) {
         let load = (!self.sendable.is_empty(), !self.ready.is_empty());
         let Some(Ended {
             origin,
             reply,
             writes,
             us,
-        }) = resume_script(&mut self.dispatcher, load)
+        }) = resume_long_command(&mut self.dispatcher, load)
         else {
             return;
         };

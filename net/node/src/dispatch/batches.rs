@@ -41,6 +41,11 @@ pub(super) struct Outboxes {
 struct Outbox {
     batch: Option<Batch>,
     credits: usize,
+    /// That core has returned a batch, so it gets none until all those commands are executed.
+    is_closed: bool,
+    /// The series of the batches for that core, and the last series from it that this core has returned.
+    series: u64,
+    returned_series: u64,
 }
 
 impl Outboxes {
@@ -48,6 +53,9 @@ impl Outboxes {
         let outbox = || Outbox {
             batch: None,
             credits: BATCHES_IN_FLIGHT_MAX,
+            is_closed: false,
+            series: 1,
+            returned_series: 0,
         };
         Self {
             by_core: (0..cores_count).map(|_| outbox()).collect(),
@@ -55,17 +63,33 @@ impl Outboxes {
             spare: Vec::new(),
         }
     }
+
+    pub(super) fn close(&mut self, home: usize) {
+        self.by_core[home].is_closed = true;
+    }
+
+    /// Opens those whose batches are all back, unless `has_returned` says that their commands still wait. True if all are open.
+    pub(super) fn reopen(&mut self, has_returned: impl Fn(usize) -> bool) -> bool {
+        for (home, outbox) in self.by_core.iter_mut().enumerate() {
+            if outbox.is_closed && outbox.credits == BATCHES_IN_FLIGHT_MAX && !has_returned(home) {
+                (outbox.is_closed, outbox.series) = (false, outbox.series + 1);
+            }
+        }
+        !self.by_core.iter().any(|outbox| outbox.is_closed)
+    }
 }
 
 impl<'n> Dispatcher<'n> {
     /// Sends the batches for which there are credits. Adds the cores that must be woken to `doorbells`.
     pub(crate) fn flush(&mut self, doorbells: &mut Vec<u32>) {
         for (index, outbox) in self.outboxes.by_core.iter_mut().enumerate() {
-            if outbox.credits == 0 {
+            if outbox.credits == 0 || outbox.is_closed {
+                self.returned.need_turn |=
+                    outbox.credits == BATCHES_IN_FLIGHT_MAX && outbox.batch.is_some();
                 continue;
             }
             if let Some(mut batch) = outbox.batch.take() {
-                batch.waits_for_key = false;
+                (batch.waits_for_key, batch.series) = (false, outbox.series);
                 outbox.credits -= 1;
                 self.outboxes.batched -= batch.remaining().len();
                 let counters = &self.process.cores[self.own.index()].counters;
@@ -84,7 +108,7 @@ impl<'n> Dispatcher<'n> {
 
     /// Executes the batch for one of the other shards, if there is one that its own core does not use now.
     pub(crate) fn execute_batched(&mut self) -> Option<Batch> {
-        if self.outboxes.batched == 0 || self.process.config.dispatch == Dispatch::Message {
+        if self.outboxes.batched == 0 {
             return None;
         }
         for shard in (0..self.process.config.shards).map(ShardIndex) {
@@ -92,13 +116,19 @@ impl<'n> Dispatcher<'n> {
             // It must not overtake a batch that was sent before.
             let may_borrow = outbox.batch.is_some()
                 && outbox.credits == BATCHES_IN_FLIGHT_MAX
-                && self.process.cores[shard.index()].is_in_kernel();
+                && (outbox.is_closed
+                    || self.process.config.dispatch == Dispatch::Borrow
+                        && self.process.cores[shard.index()].is_in_kernel());
             let Some(mut batch) = outbox.batch.take_if(|_| may_borrow) else {
                 continue;
             };
+            batch.is_returned = outbox.is_closed;
             let count = batch.remaining().len();
             let mut tokens = Tokens::new(&self.process.shards);
-            while tokens.try_take(shard) && self.execute_some(&mut batch, &mut tokens) {
+            while !batch.is_returned
+                && tokens.try_take(shard)
+                && self.execute_some(&mut batch, &mut tokens)
+            {
                 tokens.release_all();
                 if batch.remaining().is_empty() {
                     break;
@@ -107,7 +137,8 @@ impl<'n> Dispatcher<'n> {
             let executed = count - batch.remaining().len();
             self.outboxes.batched -= executed;
             self.counters().borrows.add(executed as u64);
-            if batch.remaining().is_empty() {
+            if batch.remaining().is_empty() || batch.is_returned {
+                self.outboxes.batched -= batch.remaining().len();
                 self.outboxes.by_core[shard.index()].credits -= 1;
                 return Some(batch);
             }
@@ -194,11 +225,14 @@ impl<'n> Dispatcher<'n> {
                     Attempt::Done
                 });
             }
-            let mut goes_on = true;
+            batch.is_returned = batch.series == self.outboxes.by_core[batch.sender].returned_series;
+            let mut goes_on = !batch.is_returned;
             while goes_on && !batch.remaining().is_empty() {
                 goes_on = self.execute_some(batch, &mut tokens);
             }
-            if !goes_on {
+            if batch.is_returned {
+                self.outboxes.by_core[batch.sender].returned_series = batch.series;
+            } else if !goes_on {
                 waiting.push(batch.sender);
                 continue;
             }
@@ -272,7 +306,7 @@ impl<'n> Dispatcher<'n> {
         backlog.iter().any(|batch| !waits(batch.sender))
     }
 
-    fn execute_one(
+    pub(super) fn execute_one(
         &mut self,
         request: &Request,
         args: &[&[u8]],
@@ -295,9 +329,14 @@ impl<'n> Dispatcher<'n> {
         else {
             return Attempt::Done;
         };
-        if halt == Event::Key.into() {
-            self.wait(Wake::Keys, ConnectionId::NOBODY);
-            return Attempt::WaitsForKey;
+        match halt {
+            Halt::Wait(Event::Key) => {
+                self.wait(Wake::Keys, ConnectionId::NOBODY);
+                return Attempt::WaitsForKey;
+            }
+            Halt::Wait(Event::Lock) => return Attempt::WaitsForLock,
+            Halt::Wait(Event::Fiber) => return Attempt::TakesLong,
+            _ => {}
         }
         let shard = tokens.shard(home);
         if (spec.keys_in(args)).any(|key| shard.is_paused(Range::of(key), access)) {

@@ -17,6 +17,10 @@ pub(crate) enum Event {
     Element,
     /// A blocked client that has yet to come for an element of its key.
     Key,
+    /// The end of a long command that has locked one of its keys.
+    Lock,
+    /// Nothing: it takes long, so it must be attempted where it can be suspended.
+    Fiber,
     /// The next tick, until a pause or a sleep is over.
     Tick,
     /// Memory that other clients hold, for some seconds.

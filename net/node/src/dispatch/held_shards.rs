@@ -9,15 +9,18 @@ use fulmar_cluster::{HomeTable, ShardIndex};
 use fulmar_commands::QUEUE_BYTES_MAX;
 use fulmar_commands::table::CommandSpec;
 use fulmar_engine::{Database, Key};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::command::Eval;
+use fulmar_shard::Pace;
+use fulmar_shard::StagedChain;
 use fulmar_shard::{
     Access, Budget, Databases, Held, Now, Outcome, Placement, ScanPart, Shard, ShardSet, Steps,
     ValueSink, Waiter,
 };
 
+use super::long_commands::Rest;
 use super::publisher::Publisher;
 use super::script::run::Started;
-use super::script::suspended::Suspended;
 use crate::client::state::ClientState;
 use crate::cluster::map::endpoint::Endpoint;
 use crate::script::{CoreScripts, Permit};
@@ -44,7 +47,9 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) is_plain: bool,
     /// A long script of a transaction is left in `suspended`. Otherwise it keeps the core until it ends.
     pub(crate) may_suspend: bool,
-    pub(crate) suspended: Option<Box<Suspended>>,
+    pub(crate) suspended: Option<Rest<'n>>,
+    /// A command that takes long is executed all the same.
+    pub(crate) is_at_once: bool,
     /// Set while a script roams.
     pub(crate) permit: Option<Permit>,
     /// When the first long script of a transaction began. The time limits of all its scripts count from then.
@@ -55,6 +60,21 @@ pub(crate) struct HeldShards<'t, 'n> {
     pub(crate) has_shortage: bool,
     /// A command that finds no element waits as this. Otherwise it replies with null.
     pub(crate) waiter: Option<Arc<Waiter>>,
+}
+
+impl HeldShards<'_, '_> {
+    /// Executes a command that takes long where it can't be suspended.
+    pub(crate) fn execute_at_once(
+        &mut self,
+        (spec, argv, chains): (&CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
+        now: Now,
+        reply: &mut dyn ValueSink,
+    ) -> Outcome {
+        self.is_at_once = true;
+        let outcome = fulmar_commands::execute(spec, argv, chains, self, now, reply);
+        self.is_at_once = false;
+        outcome
+    }
 }
 
 impl Held for HeldShards<'_, '_> {
@@ -77,7 +97,7 @@ impl ShardSet for HeldShards<'_, '_> {
             Started::Suspended(mut script) => {
                 script.since_us = *self.long_since_us.get_or_insert(script.since_us);
                 if self.may_suspend {
-                    self.suspended = Some(script);
+                    self.suspended = Some(Rest::Script(script));
                     Outcome::Done
                 } else {
                     script.run_to_end(self, reply)
@@ -126,6 +146,14 @@ impl ShardSet for HeldShards<'_, '_> {
 
     fn may_have_copies(&self) -> bool {
         self.publisher.process.cluster.is_some()
+    }
+
+    fn pace(&self) -> Pace {
+        if self.is_at_once {
+            Pace::AtOnce
+        } else {
+            Pace::Brief(self.publisher.process.host.brief_work_max())
+        }
     }
 
     fn may_take_steps(&self) -> bool {

@@ -15,13 +15,16 @@
 mod batches;
 mod cleanups;
 pub(crate) mod fanout;
+pub(crate) mod fiber;
 pub(crate) mod halt;
 pub(crate) mod held_shards;
-pub(crate) mod long_scripts;
+mod locks;
+pub(crate) mod long_commands;
 mod memory;
 mod publisher;
 pub(crate) mod receipts;
 mod replicas;
+pub(crate) mod returned;
 pub(crate) mod script;
 mod shard_work;
 mod stats;
@@ -50,7 +53,7 @@ use self::batches::Outboxes;
 pub(crate) use self::cleanups::Cleanups;
 use self::halt::{Attempt, Event};
 use self::held_shards::{HeldShards, serves};
-pub(crate) use self::long_scripts::{LongScript, LongScripts, RestOfQueue, ScriptOrigin};
+pub(crate) use self::long_commands::{CommandOrigin, LongCommand, LongCommands, RestOfQueue};
 pub(crate) use self::memory::Memory;
 use self::publisher::Publisher;
 pub(crate) use self::replicas::HeldReply;
@@ -143,6 +146,7 @@ pub(crate) struct Dispatcher<'n> {
     pub(crate) prefetched: Option<Prefetched>,
     pub(crate) scripts: Rc<CoreScripts<'n>>,
     outboxes: Outboxes,
+    returned: returned::Returned,
     pub(crate) cleanups: Cleanups<'n>,
     pub(crate) memory: Memory<'n>,
     pub(crate) wakeups: Wakeups,
@@ -151,7 +155,7 @@ pub(crate) struct Dispatcher<'n> {
     own_waiter: Arc<Waiter>,
     /// The number of the last part that a job of this core has sent.
     parts_count: usize,
-    pub(crate) long_scripts: LongScripts<'n>,
+    pub(crate) long_commands: LongCommands<'n>,
     /// The other nodes, if this one belongs to a cluster.
     nodes: Option<Box<RemoteNodes<'n>>>,
     applied: AppliedSettings,
@@ -184,13 +188,14 @@ impl<'n> Dispatcher<'n> {
             clock: TurnClock::new(&*process.host),
             scripts: Rc::new(CoreScripts::new(&process.scripts, &*process.host)),
             outboxes: Outboxes::new(process.cores.len()),
+            returned: returned::Returned::default(),
             cleanups: Cleanups::new(process),
             memory: Memory::new(process, own),
             wakeups: Wakeups::default(),
             waits: waits::Waits::default(),
             own_waiter: waits::waiter_of(process, index, ConnectionId::NOBODY, 0),
             parts_count: 0,
-            long_scripts: LongScripts::default(),
+            long_commands: LongCommands::default(),
             nodes: process.cluster.as_ref().map(|shared| {
                 let value_bytes_max = config.value_bytes_max;
                 let mut nodes = RemoteNodes::new(
@@ -308,9 +313,10 @@ impl<'n> Dispatcher<'n> {
     pub(crate) fn has_work(&self) -> bool {
         !self.cleanups.is_empty()
             || self.has_unsent_writes
-            || self.long_scripts.have_work()
+            || self.long_commands.have_work()
             || self.scripts.priority.has_waiting()
             || self.memory.has_work()
+            || self.returned.need_turn
     }
 
     // --- single shards ---
@@ -399,6 +405,15 @@ impl<'n> Dispatcher<'n> {
         }
         let (index, mut shard) = (shard, tokens.shard(shard));
         if shard.has_consumers() {
+            if shard.has_locks() {
+                self.await_locks(
+                    call.spec,
+                    call.argv.args,
+                    &[index].into_iter().collect(),
+                    tokens,
+                )?;
+                shard = tokens.shard(index);
+            }
             if shard.has_waiters()
                 && (!call.spec.has_one_key
                     || shard.is_delivering(key, &self.own_waiter, self.now()))
@@ -411,8 +426,7 @@ impl<'n> Dispatcher<'n> {
             }
         }
         if let Some(id) = call.write_id().filter(|_| call.spec.is_write()) {
-            self.execute_with_receipt(call, id, (shard, key), out);
-            return Ok(());
+            return self.execute_with_receipt(call, id, (shard, key), out);
         }
         let decided;
         let form = match *call.form {
@@ -434,11 +448,13 @@ impl<'n> Dispatcher<'n> {
             _ => call.form,
         };
         let shards = &mut Single::new(shard, Some(key), &self.placement);
-        self.execute(Call { form, ..call }, &mut [], shards, out);
-        Ok(())
+        Ok(self.execute(Call { form, ..call }, &mut [], shards, out)?)
     }
 
     /// Executes a command on shards that are held and serve its keys, and counts it unless it is unfinished.
+    ///
+    /// # Errors
+    /// [`Event::Fiber`].
     #[inline(always)]
     pub(crate) fn execute(
         &self,
@@ -446,7 +462,7 @@ impl<'n> Dispatcher<'n> {
         chains: &mut [Option<StagedChain>],
         shards: &mut impl ShardSet,
         out: &mut Replies,
-    ) {
+    ) -> Result<(), Event> {
         debug_assert!(!self.is_control(), "the control thread executes no command");
         debug_assert_eq!(
             chains.len(),
@@ -467,15 +483,20 @@ impl<'n> Dispatcher<'n> {
             _ => self.execute_in_form(call, chains, shards, out),
         };
         if shards.is_unfinished() {
-            return;
+            return Ok(());
         }
         if timing.is_some()
-            || outcome == Outcome::Failed
+            || outcome != Outcome::Done
             || out.bytes.len() - start > SLOW_REPLY_BYTES
         {
+            if outcome == Outcome::TakesLong {
+                out.bytes.truncate(start);
+                return Err(Event::Fiber);
+            }
             self.record(call, timing, outcome, &out.bytes[start..]);
         }
         self.count(call.spec.id, outcome);
+        Ok(())
     }
 
     /// Lets the writes that Redis allows on a full server use the reserve, and keeps the others from filling it.
@@ -489,7 +510,7 @@ impl<'n> Dispatcher<'n> {
     ) -> Outcome {
         let (budget, flags) = (&self.process.budget, call.spec.flags);
         let stores = flags.contains(Flags::DENY_OOM);
-        let drains = !stores && flags.contains(Flags::WRITE) && !Bug::RefusesDrainWhenFull.is_on();
+        let drains = call.spec.only_drains() && !Bug::RefusesDrainWhenFull.is_on();
         let is_memcached = matches!(call.form, ReplyForm::Memcached(_));
         if stores && !is_memcached && chains.is_empty() && budget.is_reserve_low(shards) {
             with_sink(*call.form, out, |sink| {
@@ -624,6 +645,7 @@ impl<'n> Dispatcher<'n> {
             may_suspend: false,
             long_since_us: None,
             suspended: None,
+            is_at_once: false,
             permit: None,
             may_take_steps: false,
             waiter: None,

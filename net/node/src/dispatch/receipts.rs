@@ -73,17 +73,18 @@ impl Dispatcher<'_> {
         id: WriteId,
         (shard, key): (&mut Shard, &Key<'_>),
         out: &mut Replies,
-    ) {
+    ) -> Attempt {
         let (spec, args, start) = (call.spec, call.argv.args, out.bytes.len());
         if let Err(error) = require_unsettled(id, shard) {
-            return self.refuse(Some(spec.id), &error, *call.form, out);
+            self.refuse(Some(spec.id), &error, *call.form, out);
+            return Ok(());
         }
         self.execute(
             call,
             &mut [],
             &mut Single::new(shard, Some(key), &self.placement),
             out,
-        );
+        )?;
         let receipt = Receipt {
             id,
             reply: out.short_reply_at(start, *call.form),
@@ -99,6 +100,7 @@ impl Dispatcher<'_> {
                 .map(|key| self.placement.range_of.range(key))
                 .for_each(file),
         }
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use crate::wire::pending::Pending;
 const NEWS: &[u8] = b"NEWS";
 const OVERVIEW: &[u8] = b"SURVEY";
 const SCAN: &[u8] = b"SCAN-RANGES";
+const DUMP: &[u8] = b"LIST-ITEMS";
 const ACKS: &[u8] = b"WAIT";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,16 @@ pub(crate) enum NodeRequest<'a> {
     Overview,
     /// Answer with the next keys of some ranges.
     Scan(ScanRequest<'a>),
+    /// Answer with the next lines of a list of keys for a memcached client.
+    Dump(DumpRequest),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DumpRequest {
+    /// It is for `metadump`.
+    pub(crate) is_meta: bool,
+    pub(crate) shard: u16,
+    pub(crate) cursor: u64,
 }
 
 /// Another node's part of a SCAN.
@@ -98,6 +109,12 @@ impl<'a> NodeRequest<'a> {
                 ]
                 .concat(),
             ),
+            Self::Dump(one) => Pending::of(&[
+                DUMP,
+                digits(one.is_meta.into()),
+                digits(one.shard.into()),
+                digits(one.cursor),
+            ]),
             Self::Overview => Pending::of(&[OVERVIEW]),
         }
     }
@@ -130,6 +147,11 @@ impl<'a> NodeRequest<'a> {
                 cursor: number(cursor)?,
                 count: number(count)?,
                 options,
+            }),
+            [DUMP, is_meta, shard, cursor] => Self::Dump(DumpRequest {
+                is_meta: is_meta == b"1",
+                shard: number(shard)?,
+                cursor: number(cursor)?,
             }),
             [OVERVIEW] => Self::Overview,
             _ => Self::Command(args),

@@ -33,6 +33,11 @@ pub trait Host: Clocks + Files + SnapshotFiles + Addresses + Machine + Send + Sy
     /// A number that nobody can predict.
     fn random(&self) -> u64;
 
+    /// A command with more [work](fulmar_shard::Pace) than this is a long one. That is a millisecond or two.
+    fn brief_work_max(&self) -> usize {
+        2_048
+    }
+
     /// Runs a job that may block, away from the cores.
     ///
     /// # Errors

@@ -98,8 +98,8 @@ pub(crate) struct Client {
     /// It must stay on its core: another one's links could overtake its messages, and that core's hot copies may be
     /// older than its writes.
     pub(crate) has_used_links: bool,
-    /// Its last script was suspended. The next may be as long, even with another text.
-    pub(super) was_script_long: bool,
+    /// Its last script or transaction was suspended. The next may be as long, even with another text.
+    pub(super) was_long: bool,
     /// It has closed its sending side.
     pub(crate) is_input_over: bool,
 }
@@ -170,7 +170,7 @@ impl Client {
             waiter: None,
             resolved: Box::default(),
             has_used_links: false,
-            was_script_long: false,
+            was_long: false,
             is_input_over: false,
         }
     }

@@ -7,6 +7,7 @@ use fulmar_commands::{Route, SlicedCommand, route};
 use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::Shard;
 use fulmar_shard::{Bug, ShardMask, ShardSet, Steps, UNASKED_BYTES_MAX};
 
 use super::jobs::long_reply::LongReply;
@@ -15,12 +16,15 @@ use super::jobs::slices::Slices;
 use super::place::scan_part;
 use super::{Client, Context, Origin, Request};
 use crate::cluster::route::is_divisible;
+use crate::dispatch::fiber::Fiber;
 use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::long_commands::Rest;
 use crate::dispatch::receipts::DueReceipt;
 use crate::dispatch::{Call, Dispatcher, Sender};
 use crate::script::Permit;
 use crate::shards::token::Tokens;
 use crate::wire::form::ReplyForm;
+use crate::wire::pending::Pending;
 
 impl Client {
     #[inline(always)]
@@ -88,8 +92,8 @@ impl Client {
 
     #[inline(always)]
     fn execute_on_one(
-        &self,
-        request: &Request<'_, '_>,
+        &mut self,
+        request: &mut Request<'_, '_>,
         (shard, mut key): (ShardIndex, &Key<'_>),
         context: &mut Context<'_, '_>,
     ) -> Attempt {
@@ -108,13 +112,18 @@ impl Client {
             form: &request.form,
             sender: Sender::Client(&self.state),
         };
-        (context.dispatcher).run_on_one(
+        match context.dispatcher.run_on_one(
             call,
             (shard, key),
             context.id,
             context.tokens,
             context.output,
-        )
+        ) {
+            Err(Halt::Wait(Event::Fiber)) => {
+                self.execute_on_held(request, None, &Route::One(shard, *key), context)
+            }
+            attempt => attempt,
+        }
     }
 
     /// Executes a request that no other core can execute, since it needs several shards or its client's state.
@@ -166,13 +175,16 @@ impl Client {
             "it overtakes no earlier command"
         );
         self.check_held(request, &mask, context)?;
-        if self.waiter.is_none()
-            && mask
-                .iter()
-                .any(|shard| context.tokens.shard(shard).has_waiters())
-        {
-            self.await_waiters(request, context)?;
+        if is_exec && self.was_long {
+            context.dispatcher.admit_long(&mask, context.tokens)?;
         }
+        if mask
+            .iter()
+            .any(|shard| context.tokens.shard(shard).has_consumers())
+        {
+            self.await_keys(request, &mask, context)?;
+        }
+
         self.receipt = self.begin_receipt(request, &mask, context)?;
         let start = context.output.writer().len();
         let tracking = &context.dispatcher.process().tracking;
@@ -271,13 +283,12 @@ impl Client {
             .flatten();
         let (scripts, contender) = (&dispatcher.scripts, context.contender);
         // A transaction holds all shards, so it would have to wait for any long script anyway.
-        let may_be_long =
-            self.was_script_long || eval.as_ref().is_none_or(|eval| scripts.was_long(eval));
+        let may_be_long = self.was_long || eval.as_ref().is_none_or(|eval| scripts.was_long(eval));
         if may_be_long && scripts.priority.is_behind(contender, mask.iter()) {
             scripts.priority.wait(contender, mask.iter());
             return Err(Event::Turn.into());
         }
-        if !dispatcher.long_scripts.have_room() {
+        if !dispatcher.long_commands.have_room() {
             return Err(Event::Turn.into());
         }
         match eval.is_some_and(|eval| dispatcher.scripts.was_large(&eval)) {
@@ -286,15 +297,38 @@ impl Client {
         }
     }
 
-    /// Lets blocked clients have their elements first. The parts of a watched transaction must follow their reservations at once.
-    fn await_waiters(&self, request: &Request<'_, '_>, context: &mut Context<'_, '_>) -> Attempt {
-        let mut check = |spec: &CommandSpec, args: &[&[u8]]| {
-            context
-                .dispatcher
-                .await_waiters(spec, args, self.state.database, context.tokens)
+    /// Lets long commands end, and blocked clients have their elements first. The parts of a watched transaction don't wait for
+    /// the latter, since they must follow their reservations at once.
+    fn await_keys(
+        &self,
+        request: &Request<'_, '_>,
+        mask: &ShardMask,
+        context: &mut Context<'_, '_>,
+    ) -> Attempt {
+        let mut any =
+            |has: fn(&Shard) -> bool| mask.iter().any(|shard| has(context.tokens.shard(shard)));
+        let has_locks = any(Shard::has_locks);
+        let has_waiters = self.waiter.is_none()
+            && any(Shard::has_waiters)
+            && self.transaction.guard_owner().is_none();
+        let mut check = |spec, args: &[&[u8]]| {
+            if has_locks {
+                context
+                    .dispatcher
+                    .await_locks(spec, args, mask, context.tokens)?;
+            }
+            if has_waiters {
+                context.dispatcher.await_waiters(
+                    spec,
+                    args,
+                    self.state.database,
+                    context.tokens,
+                )?;
+            }
+            Ok(())
         };
         match request.spec.id {
-            CommandId::EXEC if self.transaction.guard_owner().is_none() => self
+            CommandId::EXEC if has_locks || has_waiters => self
                 .transaction
                 .commands()
                 .try_for_each(|(spec, args)| check(spec, &args)),
@@ -390,7 +424,20 @@ impl Client {
             shards.scan_part = scan_part(view);
         }
         let replied = context.output.writer().len();
-        dispatcher.execute(call, request.chains, &mut shards, context.output.replies());
+        if dispatcher
+            .execute(call, request.chains, &mut shards, context.output.replies())
+            .is_err()
+        {
+            leave_untouched(shards.tokens, false);
+            dispatcher.admit_long(mask, shards.tokens)?;
+            let args = Pending::new(argv, std::mem::take(request.chains));
+            shards.suspended = Some(Rest::Handler(Fiber::new(
+                call.spec,
+                args,
+                shards.database,
+                dispatcher.now(),
+            )));
+        }
         request.chains.clear();
         (dispatcher.process().tracking).track_read(dispatcher.core(), call.spec, call.argv.args);
         let (steps, suspended) = (shards.steps, shards.suspended);
@@ -404,15 +451,16 @@ impl Client {
             context.output.writer().truncate(replied);
         }
         if call.spec.scope == Scope::Script {
-            self.was_script_long = suspended.is_some() && self.origin.can_wait();
+            self.was_long = suspended.is_some() && self.origin.can_wait();
         }
-        if let Some(script) = suspended {
+        if let Some(rest) = suspended {
             let mask = if roams {
                 context.tokens.held().collect()
             } else {
                 *mask
             };
-            context.detach(script, &mask, self, (call.spec.id, argv.args, *form));
+            let long = context.detach(rest, &mask, self, (request.spec.id, argv.args, *form));
+            context.dispatcher.begin_long(long);
         } else if roams && context.dispatcher.nodes().is_some() {
             (context.tokens.held()).for_each(|shard| context.dispatcher.note_written(shard));
         }

@@ -3,8 +3,10 @@
 use fulmar_commands::Replay;
 use fulmar_commands::server::ConnectionCommand;
 use fulmar_commands::table::{CommandId, CommandSpec, Flags};
+use fulmar_protocol::command::Argv;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_shard::{Bug, Now, Outcome, ShardSet, UNASKED_BYTES_MAX, ValueSink};
+use fulmar_shard::{Shard, StagedChain};
 
 use super::admit::permit_queued;
 use super::answer::answer_on_node;
@@ -12,12 +14,14 @@ use super::jobs::news::News;
 use super::{Client, Context, Request};
 use crate::client::registry::Registration;
 use crate::client::state::ClientState;
+use crate::dispatch::fiber::Fiber;
 use crate::dispatch::halt::Attempt;
 use crate::dispatch::held_shards::HeldShards;
-use crate::dispatch::long_scripts::Rights;
+use crate::dispatch::long_commands::Rest;
+use crate::dispatch::long_commands::Rights;
 use crate::dispatch::{Dispatcher, RestOfQueue};
 use crate::wire::form::{ReplyForm, with_sink};
-use crate::wire::replies::Replies;
+use crate::wire::pending::Pending;
 
 impl Client {
     #[cold]
@@ -54,6 +58,10 @@ impl Client {
         context: &mut Context<'_, '_>,
     ) -> Outcome {
         let (now, limited) = (context.dispatcher.now(), self.limited().cloned());
+        let holds_writes = context.dispatcher.nodes().is_some() && self.may_queue_pause(context);
+        if holds_writes {
+            context.tokens.for_each(Shard::hold_writes);
+        }
         let mut shards = context.dispatcher.shards(context.tokens, limited.as_ref());
         shards.select(self.state.database);
         shards.allows_stale = self.queue_mode().reads_replicas;
@@ -73,42 +81,79 @@ impl Client {
             rights,
             counts_errors: matches!(form, ReplyForm::Resp(_)),
         };
-        let may_suspend = shards.may_suspend;
-        let mut execute = |sink: &mut dyn ValueSink| {
-            self.transaction
-                .execute(&mut shards, now, &mut replay, sink)
-        };
-        let outcome = if may_suspend {
-            // A reply that is incomplete must not be in the output.
-            let mut begun = Replies::default();
-            let outcome = with_sink(form.unframed(), &mut begun, execute);
-            if let Some(script) = shards.suspended.take() {
-                let rest = RestOfQueue {
-                    transaction: std::mem::take(&mut self.transaction),
-                    database: shards.database,
-                    state: (*self.state).clone(),
-                    registration: self.registration.clone(),
-                    rights,
-                };
-                let needed = rest.transaction.shards_needed(shards.count());
-                let long =
-                    context.detach(script, &needed, self, (CommandId::EXEC, &[b"EXEC"], form));
-                (long.reply, long.rest) = (begun, Some(Box::new(rest)));
-            } else {
-                context.output.replies().append_all(form.frame(begun));
-            }
-            outcome
-        } else {
-            with_sink(form, context.output.replies(), &mut execute)
-        };
+        // Another node's frames need the whole reply.
+        let is_unframed = matches!(form, ReplyForm::Node { .. })
+            && (shards.may_suspend || self.transaction.may_take_long());
+
+        let start = context.output.writer().len();
+        let outcome = with_sink(
+            if is_unframed { form.unframed() } else { form },
+            context.output.replies(),
+            |sink| {
+                self.transaction
+                    .execute(&mut shards, now, &mut replay, sink)
+            },
+        );
+        self.was_long = shards.suspended.is_some() && self.origin.can_wait();
+        if let Some(present) = shards.suspended.take() {
+            let rest = RestOfQueue {
+                transaction: std::mem::take(&mut self.transaction),
+                database: shards.database,
+                state: (*self.state).clone(),
+                registration: self.registration.clone(),
+                rights,
+            };
+            let (needed, begun) = (
+                rest.transaction.shards_needed(shards.count()),
+                context.output.replies().split_off(start),
+            );
+            let mut long =
+                context.detach(present, &needed, self, (CommandId::EXEC, &[b"EXEC"], form));
+            (long.reply, long.rest) = (begun, Some(Box::new(rest)));
+            context.dispatcher.begin_long(long);
+        } else if is_unframed {
+            let reply = form.frame(
+                context.output.replies().split_off(start),
+                &context.dispatcher.process().budget,
+            );
+            context.output.replies().append_all(reply);
+        }
+        if holds_writes {
+            context.tokens.for_each(|shard| shard.log_held_writes(now));
+        }
         if self.origin.is_resp() {
             self.restrict(context.dispatcher);
         }
         outcome
     }
+
+    /// Whether its queue is likely to give its shards back in the middle. The writes before that must not reach a replica alone.
+    fn may_queue_pause(&self, context: &mut Context<'_, '_>) -> bool {
+        let (dispatcher, queue) = (&*context.dispatcher, &self.transaction);
+        if !queue.writes() || queue.has_whole_shards() {
+            return false;
+        }
+        let mut count_of = |key| {
+            let (shard, key) = dispatcher.placement().place(key);
+            Some(
+                context
+                    .tokens
+                    .shard(shard)
+                    .cache()
+                    .peek(&key, dispatcher.now().time)?
+                    .collection()?
+                    .len(),
+            )
+        };
+        let count: usize = queue
+            .keys_that_may_take_long()
+            .filter_map(&mut count_of)
+            .sum();
+        count > dispatcher.host().brief_work_max() / 8
+    }
 }
 
-/// Executes the commands that are left of a queue behind a long script, up to the next such script.
+/// Executes the commands that are left of a queue behind a long one, up to the next.
 pub(super) fn continue_queue<'n>(
     rest: &mut RestOfQueue,
     shards: &mut HeldShards<'_, 'n>,
@@ -172,6 +217,24 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
         (self.dispatcher.process().tracking.executors)
             .set_keeps_values(self.dispatcher.core(), is_noted);
         outcome
+    }
+
+    fn execute_long(
+        &mut self,
+        command: (&'static CommandSpec, Argv<'_>, &mut [Option<StagedChain>]),
+        may_suspend: bool,
+        shards: &mut HeldShards<'_, 'n>,
+        now: Now,
+        reply: &mut dyn ValueSink,
+    ) -> Outcome {
+        if !may_suspend {
+            return shards.execute_at_once(command, now, reply);
+        }
+        let (spec, argv, chains) = command;
+        debug_assert!(spec.may_take_long());
+        let args = Pending::new(&argv, chains.iter_mut().map(Option::take).collect());
+        shards.suspended = Some(Rest::Handler(Fiber::new(spec, args, shards.database, now)));
+        Outcome::Done
     }
 
     fn note_executed(&mut self, spec: &CommandSpec, args: &[&[u8]]) {

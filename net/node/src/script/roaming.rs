@@ -43,7 +43,7 @@ pub(crate) fn take_shard(tokens: &mut Tokens<'_>, index: ShardIndex, now: Now) -
     }
     let shard = tokens.shard(index);
     shard.begin_command(now);
-    let is_free = shard.reservations.is_empty();
+    let is_free = shard.reservations.is_empty() && !shard.drain_locks(now);
     if !is_free {
         drop(tokens.split_off([index].into_iter()));
     }

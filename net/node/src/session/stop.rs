@@ -42,9 +42,9 @@ pub(super) fn stop_for(event: Event, context: &mut Context<'_, '_>) -> Stop {
     let (dispatcher, id) = (&mut *context.dispatcher, context.id);
     match event {
         Event::Cluster if dispatcher.nodes().is_some() => dispatcher.park(id),
-        Event::Turn | Event::Step | Event::Cluster => return Stop::Again,
+        Event::Turn | Event::Step | Event::Fiber | Event::Cluster => return Stop::Again,
         Event::Memory => dispatcher.wait(Wake::Memory, id),
-        Event::Key => dispatcher.wait(Wake::Keys, id),
+        Event::Key | Event::Lock => dispatcher.wait(Wake::Keys, id),
         Event::Tick => dispatcher.wait(Wake::Tick, id),
         Event::Replicas => dispatcher.wait_for_replicas(id),
         Event::Reply | Event::Element => {}

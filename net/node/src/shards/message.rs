@@ -14,6 +14,7 @@ use fulmar_shard::Access;
 use crate::host::ConnectionId;
 use crate::wire::form::ReplyForm;
 use crate::wire::output::ReplyId;
+use crate::wire::pending::Pending;
 use crate::wire::replies::Replies;
 use crate::wire::segment::Segment;
 
@@ -30,6 +31,7 @@ pub(crate) enum Message {
 }
 
 /// A command in a batch, and the destination of its reply.
+#[derive(Clone, Copy)]
 pub(crate) struct Request {
     pub(crate) id: CommandId,
     pub(crate) connection: ConnectionId,
@@ -60,6 +62,10 @@ pub(crate) struct Batch {
     pub(crate) is_slow: bool,
     /// Its next command waits for a blocked client.
     pub(crate) waits_for_key: bool,
+    /// Its next command is long, or waits for a long one. So its sender has to execute the rest.
+    pub(crate) is_returned: bool,
+    /// The batches of one sender with the same number are returned from the first that is.
+    pub(crate) series: u64,
     /// The replies that must be held until the replicas have their writes.
     pub(crate) large_writes: Vec<((ConnectionId, ReplyId), LargeWrites)>,
     requests: Vec<Request>,
@@ -83,6 +89,10 @@ pub(crate) enum Attempt {
     Paused,
     /// It was not executed: a blocked client comes first.
     WaitsForKey,
+    /// It was not executed: a long command has its key.
+    WaitsForLock,
+    /// It was not executed: it is a long command.
+    TakesLong,
 }
 
 /// The result of a command in a batch.
@@ -100,6 +110,8 @@ impl Batch {
             home: sender,
             is_slow: false,
             waits_for_key: false,
+            is_returned: false,
+            series: 0,
             large_writes: Vec::new(),
             requests: Vec::new(),
             bytes: Vec::new(),
@@ -150,6 +162,10 @@ impl Batch {
                 Attempt::Done => Some(self.replies.bytes.len()),
                 Attempt::NotOwned => None,
                 Attempt::Paused => return false,
+                Attempt::WaitsForLock | Attempt::TakesLong => {
+                    self.is_returned = true;
+                    return false;
+                }
                 Attempt::WaitsForKey => {
                     self.waits_for_key = true;
                     return false;
@@ -159,6 +175,15 @@ impl Batch {
             self.bytes_read = self.bytes.len() - rest.len();
         }
         true
+    }
+
+    /// Copies the commands that have not been executed.
+    pub(crate) fn copy_remaining(&self) -> impl Iterator<Item = (Request, Pending)> {
+        let (mut rest, mut args) = (&self.bytes[self.bytes_read..], Vec::new());
+        self.remaining().iter().map(move |request| {
+            split_args(&mut rest, request.args_count, &mut args);
+            (*request, Pending::of(&args))
+        })
     }
 
     /// Calls `take` with the result of each command, then empties the batch for its next use.
@@ -183,7 +208,7 @@ impl Batch {
             start = end;
             passed += request.args_count;
         }
-        self.is_slow = false;
+        (self.is_slow, self.is_returned) = (false, false);
         self.requests.clear();
         self.bytes.clear();
         self.bytes_read = 0;

@@ -39,6 +39,8 @@ pub(crate) enum Hold {
 #[repr(align(128))]
 pub(crate) struct TokenCell<T = Shard> {
     taken: AtomicBool,
+    /// Somebody has tried in vain to take it.
+    is_wanted: AtomicBool,
     /// A [`Hold`]. It is read often and rarely written.
     hold: Line<AtomicU8>,
     owned: Line<UnsafeCell<T>>,
@@ -55,6 +57,7 @@ impl<T> TokenCell<T> {
     pub(crate) fn new(owned: T) -> Self {
         Self {
             taken: AtomicBool::new(false),
+            is_wanted: AtomicBool::new(false),
             hold: Line(AtomicU8::new(Hold::Brief as u8)),
             owned: Line(UnsafeCell::new(owned)),
         }
@@ -68,6 +71,7 @@ impl<T> TokenCell<T> {
             }
             hint::spin_loop();
         }
+        self.is_wanted.store(true, Ordering::Relaxed);
         false
     }
 
@@ -205,6 +209,23 @@ impl<'n, T> Tokens<'n, T> {
             self.held[word] &= !bit;
         }
         moved
+    }
+
+    /// Moves all held tokens to a new set.
+    pub(crate) fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::new(self.cells))
+    }
+
+    /// Whether another core has tried to take one of the held tokens since the last call.
+    pub(crate) fn are_wanted(&self) -> bool {
+        self.held()
+            .filter(|shard| {
+                self.cells[shard.index()]
+                    .is_wanted
+                    .swap(false, Ordering::Relaxed)
+            })
+            .count()
+            > 0
     }
 
     /// The number of all shards of the process.

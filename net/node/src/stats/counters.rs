@@ -19,6 +19,8 @@ pub(crate) struct Counters {
     /// When its last turn began, and when commands last had to wait for it.
     pub(crate) turn_at: Counter,
     pub(crate) backlog_at: Counter,
+    /// Its long commands and scripts that have not ended.
+    pub(crate) long_commands: Counter,
     /// When writes last had to wait for replicas.
     pub(crate) held_back_at: Counter,
     /// A gauge: 1 while its replicas lack values for which there is no memory.

@@ -1,11 +1,16 @@
 //! The protocol in which a reply is encoded, and the encoder for each.
 
-use fulmar_protocol::node::{HEADER_BYTES, PART_BYTES_MAX};
+use std::sync::Arc;
+
+use fulmar_protocol::node::{self, HEADER_BYTES, PART_BYTES_MAX};
 use fulmar_protocol::resp::{Encoder, RespVersion};
 use fulmar_protocol::{ReplySink, http, memcached};
+use fulmar_shard::Budget;
 use fulmar_shard::ValueSink;
 
 use super::replies::Replies;
+use super::segment::{Body, Coding, Segment, Shared};
+use super::translate::LONG_REPLY_BYTES;
 
 /// The encoding of a reply.
 #[derive(Clone, Copy, Debug)]
@@ -54,12 +59,29 @@ impl ReplyForm {
         }
     }
 
-    /// Gives such a reply this form.
-    pub(crate) fn frame(self, mut reply: Replies) -> Replies {
-        if let Self::Node { request, .. } = self {
-            let payload = std::mem::take(&mut reply.bytes);
-            fulmar_protocol::node::Encoder::new(&mut reply.bytes).whole_reply(request, &payload);
+    /// Gives such a reply this form. A long one gets its frames while it is sent.
+    pub(crate) fn frame(self, mut reply: Replies, budget: &Arc<Budget>) -> Replies {
+        let Self::Node { request, .. } = self else {
+            return reply;
+        };
+        let payload = std::mem::take(&mut reply.bytes);
+        if payload.len() <= LONG_REPLY_BYTES {
+            node::Encoder::new(&mut reply.bytes).whole_reply(request, &payload);
+            return reply;
         }
+        let len = payload.len();
+        node::Encoder::new(&mut reply.bytes).reply(request, None, &[], false);
+        let (body, coding) = (
+            Body::Shared(Shared::new(payload, budget), 0..len),
+            Coding::Framed { request, offset: 0 },
+        );
+        reply.segments.push(Segment {
+            at: reply.bytes.len(),
+            body,
+            coding,
+        });
+        reply.values_bytes += len;
+        node::Encoder::new(&mut reply.bytes).part(request, len as u64, &[], true);
         reply
     }
 }

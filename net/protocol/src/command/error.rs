@@ -289,6 +289,12 @@ pub enum CommandError {
     /// A write of a transaction is left out, since it might remove what a refused read has not delivered.
     #[error("OOM command not executed, since an earlier one of the transaction had no memory")]
     SkippedForMemory,
+    /// The command has done nothing, and is to be executed as a long one. No client gets this.
+    #[error("ERR the command takes long")]
+    TakesLong,
+    /// A long command has lost one of its keys between two steps.
+    #[error("TRYAGAIN the command was interrupted")]
+    Interrupted,
     #[error("ERR Invalid slot")]
     InvalidSlot,
     #[error("ERR Invalid slot or number of keys")]

@@ -88,6 +88,10 @@ pub enum ServerCommand<'a> {
     Stats,
     /// `stats reset`.
     ResetStats,
+    /// `stats cachedump` of so many keys; 0 is all.
+    CacheDump(u64),
+    /// `lru_crawler metadump`.
+    MetaDump,
     /// `cache_memlimit`, in MiB.
     SetMemory(u64),
     /// With a user and a password.
@@ -100,6 +104,8 @@ impl ServerCommand<'_> {
         match self {
             Self::Flush(Ttl(delay)) => use_args(&[b"mcflush", delay.to_string().as_bytes()]),
             Self::Stats => use_args(&[b"INFO", b"default", b"memcached"]),
+            Self::CacheDump(count) => use_args(&[b"mcdump", count.to_string().as_bytes()]),
+            Self::MetaDump => use_args(&[b"mcdump"]),
             Self::ResetStats => use_args(&[b"CONFIG", b"RESETSTAT"]),
             Self::SetMemory(mib) => use_args(&[
                 b"CONFIG",

@@ -128,7 +128,10 @@ pub(super) fn encode(
     let is_get = matches!(request.action, Action::Get | Action::Describe);
     let is_number = matches!(request.action, Action::Increment | Action::Decrement);
     let is_done = matches!(outcome, Outcome::Done | Outcome::Created);
-    let has_value = is_done && request.wants_value && (is_get || is_number);
+    // A client that names the present version has the value already.
+    let is_known =
+        outcome == Outcome::Done && facts.version != 0 && request.version == Some(facts.version);
+    let has_value = is_done && request.wants_value && (is_get && !is_known || is_number);
     let is_usual = outcome
         == if is_get {
             Outcome::Missing

@@ -13,6 +13,7 @@ mod binary;
 mod command;
 mod decoder;
 mod encoder;
+mod listing;
 mod meta;
 mod reply;
 mod request;
@@ -22,6 +23,7 @@ mod text;
 pub use command::{Access, ItemCommand, ServerCommand};
 pub use decoder::{Decoded, Decoder, Limits};
 pub use encoder::{Answer, Encoder, ReplyForm};
+pub use listing::Listed;
 pub use reply::{Facts, Outcome};
 pub use request::{Action, Mode, Request, Ttl, counter_in};
 

@@ -9,6 +9,8 @@ pub(super) enum Group {
     General,
     Settings,
     Slabs,
+    /// One class with all keys, for the tools that go on to dump each class.
+    Items,
     /// About slab classes, which are not memcached's.
     Empty,
 }
@@ -51,7 +53,8 @@ impl Group {
             b"" => Self::General,
             b"settings" => Self::Settings,
             b"slabs" => Self::Slabs,
-            b"items" | b"sizes" => Self::Empty,
+            b"items" => Self::Items,
+            b"sizes" => Self::Empty,
             b"reset" => return Some((ServerCommand::ResetStats, Shape::Reset)),
             _ => return None,
         };
@@ -74,6 +77,7 @@ impl Group {
                 ],
             ),
             Self::Slabs => (SLABS, &[("active_slabs", "0")]),
+            Self::Items => (&[("items:1:number", "curr_items")], &[]),
             Self::Empty => (&[], &[]),
         };
         let renamed = names

@@ -116,6 +116,20 @@ pub(super) fn parse_server<'a>(verb: &[u8], rest: &[u8]) -> Option<Decoded<'a>> 
         (b"cache_memlimit", [mib] | [mib, _]) => {
             Decoded::Server(ServerCommand::SetMemory(number(mib)?), form)
         }
+        // All keys count as one slab class.
+        (b"stats", [b"cachedump", b"1", count]) => Decoded::Server(
+            ServerCommand::CacheDump(number(count)?),
+            ReplyForm::text(Shape::Plain),
+        ),
+        (b"lru_crawler", [b"metadump", classes])
+            if classes
+                .split(|&byte| byte == b',')
+                .any(|one| matches!(one, b"all" | b"hash" | b"1")) =>
+        {
+            Decoded::Server(ServerCommand::MetaDump, ReplyForm::text(Shape::Plain))
+        }
+        (b"stats", [b"cachedump", _, _]) | (b"lru_crawler", [b"metadump", _]) => always("END"),
+        (b"stats", [b"cachedump", ..]) => always("CLIENT_ERROR bad command line"),
         (b"stats", _) => {
             let (command, shape) = Group::command(words.first().copied().unwrap_or_default())?;
             Decoded::Server(command, ReplyForm::text(shape))

@@ -11,6 +11,7 @@ use fulmar_engine::{Collection, CollectionType, Editor, FieldDeadline, Key, Put,
 use fulmar_protocol::CommandError;
 
 use super::effect::{ChangesEncoder, ELEMENT_HEADER_BYTES, ElementChange, ElementChanges};
+use crate::keyspace::WORK_BYTES;
 use crate::keyspace::failure;
 use crate::transfer::EFFECTS_BYTES_MAX;
 use crate::{Cause, Effect, KeyEvent, Now, Shard, UndoLog};
@@ -24,6 +25,8 @@ pub struct CollectionEdit<'a, 'c> {
     undo_log: Option<&'a mut UndoLog>,
     has_changed: bool,
     is_annotation: bool,
+    /// The bytes of its changes, each of which counts [`WORK_BYTES`] more.
+    work_bytes: usize,
 }
 
 impl<'a, 'c> CollectionEdit<'a, 'c> {
@@ -36,6 +39,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
             undo_log: None,
             has_changed: false,
             is_annotation: false,
+            work_bytes: 0,
         }
     }
 
@@ -147,6 +151,31 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         self.is_annotation = true;
     }
 
+    /// Calls `step` until it returns false, or for `work_max` at most. True if there is more to do.
+    pub(crate) fn repeat_within(
+        &mut self,
+        work_max: usize,
+        mut step: impl FnMut(&mut CollectionEdit<'_, '_>) -> Result<bool, CommandError>,
+    ) -> Result<bool, CommandError> {
+        let (bytes_max, mut steps_left) = (work_max.saturating_mul(WORK_BYTES), work_max);
+        while step(self)? {
+            steps_left -= 1;
+            if steps_left == 0 || self.work_bytes >= bytes_max {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Counts work that has changed nothing towards the present step.
+    pub fn count_work(&mut self, work: usize) {
+        self.work_bytes += work * WORK_BYTES;
+    }
+
+    pub(crate) fn has_changed(&self) -> bool {
+        self.has_changed
+    }
+
     /// Makes changes from the undo log.
     pub(crate) fn apply(&mut self, encoded: &[u8]) -> Result<(), CommandError> {
         let kind = self.view().kind();
@@ -172,6 +201,7 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
 
     #[inline]
     fn note<'t>(&mut self, bytes: usize, change: impl FnOnce() -> ElementChange<Text<'t>>) {
+        self.work_bytes += WORK_BYTES + bytes;
         self.has_changed = true;
         if let Some(changes) = &mut self.changes {
             match changes.0.len() + ELEMENT_HEADER_BYTES + bytes <= self.changes_bytes_max {

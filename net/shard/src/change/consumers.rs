@@ -66,6 +66,7 @@ macro_rules! consumers {
 consumers! {
     saver: Option<Box<crate::snapshot::Saver>>,
     copy_sources: crate::transfer::CopySources,
+    locks: crate::locks::Locks,
     watches: crate::watch::Watches,
     waiters: crate::waiters::Waiters,
     listeners: super::listeners::Listeners,

@@ -308,6 +308,7 @@ impl Shard {
         if !self.gets_receipts() && !self.cache.is_empty() {
             self.receipts.forget_until(now.cluster_time());
         }
+        self.depose_locks(topology, now);
         let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();
         self.replicate(now, |replication, store| {
             replication.handle_topology(topology, store);

@@ -37,7 +37,16 @@ impl Keyspace<'_> {
         self.wait(keys, Interest::Elements(kind), String::new())
     }
 
-    /// The same for new entries of streams, as a reader of its own or of a group. From now on the words of `resolved`
+    /// To be called before that, if the command will move its element to this key.
+    pub fn wait_to_fill(&mut self, key: &[u8]) {
+        if let Some(waiter) = self.shards.waiter() {
+            let (shard, key) = self.shards.locate(key);
+            shard.consumers.waiters.add_destination(&waiter, &key);
+            shard.consumers.refresh();
+        }
+    }
+
+    /// Like [`wait_for`](Self::wait_for), for new entries of streams, as a reader of its own or of a group. From now on the words of `resolved`
     /// replace the command's last arguments.
     pub fn wait_for_entries(
         &mut self,

@@ -4,6 +4,7 @@
     reason = "a call fails on another type, without memory or beyond a limit"
 )]
 
+use fulmar_engine::Draft;
 use fulmar_engine::{Collection, CollectionType, Database, Expiry, Item};
 use fulmar_protocol::CommandError;
 
@@ -82,9 +83,8 @@ impl Entry<'_, '_> {
         })
     }
 
-    /// Replaces its value by the collection that `fill` makes, or deletes it if that is empty. Returns the number of
-    /// elements. Without an `event` the key counts as new, and the caller reports one.
-    pub fn store_collection(
+    /// Like [`Keyspace::store_collection`], at once.
+    pub(crate) fn store_collection(
         &mut self,
         (kind, expiry): (CollectionType, Expiry),
         event: Option<KeyEvent>,
@@ -94,7 +94,22 @@ impl Entry<'_, '_> {
         let mut draft = self.shard.cache.draft_begin(kind);
         let mut editor = (self.shard.cache.draft_editor(&mut draft)).expect("it is new");
         let filled = fill(&mut CollectionEdit::unlogged(&mut editor));
-        match filled.map(|()| editor.view().len()) {
+        self.store_filled((draft, filled), expiry, event)
+    }
+
+    /// Stores a draft, or frees it if it is empty or was not filled.
+    pub(super) fn store_filled(
+        &mut self,
+        (mut draft, filled): (Draft, Result<(), CommandError>),
+        expiry: Expiry,
+        event: Option<KeyEvent>,
+    ) -> Result<usize, CommandError> {
+        let count = self
+            .shard
+            .cache
+            .draft_editor(&mut draft)
+            .map(|editor| editor.view().len());
+        match filled.and(count.ok_or(CommandError::Interrupted)) {
             Ok(count @ 1..) => {
                 (self.shard).store_draft(&self.key, (draft, expiry), event, self.now)?;
                 Ok(count)
@@ -145,7 +160,7 @@ impl Keyspace<'_> {
         });
         let copied = match moves && is_huge {
             true => Copied::NoRoom,
-            false => copy(self.shards, keys, may_pause, now.time),
+            false => copy(self.shards, keys, may_pause, now.time)?,
         };
         match copied {
             Copied::NoRoom if moves => {

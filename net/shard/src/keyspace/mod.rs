@@ -9,6 +9,7 @@ pub(crate) mod failure;
 mod items;
 mod long_read;
 mod range_scan;
+mod steps;
 mod walk;
 
 use fulmar_engine::{Attributes, Database, Expiry, Item, Key};
@@ -24,6 +25,8 @@ pub use entry::{Entry, Value};
 pub use items::Head;
 pub use long_read::{ElementWriter, LongRead};
 pub use range_scan::RangeCursor;
+pub(crate) use steps::WORK_BYTES;
+pub use steps::{Builder, Target};
 pub use walk::{KeyList, SCAN_COUNT_MAX, ScanPart};
 
 /// The keys of the shards that are held, in their selected database and at one time.
@@ -114,6 +117,9 @@ impl<'s> Keyspace<'s> {
     /// # Errors
     /// There is no memory for the copy.
     pub fn unstage(&mut self, staged: StagedChain) -> Result<Vec<u8>, CommandError> {
+        if self.is_in_steps() {
+            return self.unstage_in_steps(staged);
+        }
         let reserved = self.reserve(staged.chain.len());
         let shard = self.shards.at(staged.shard.index());
         match reserved {
@@ -159,8 +165,13 @@ impl<'s> Keyspace<'s> {
         if bytes < LEASED_BYTES_MIN {
             return Ok(());
         }
-        self.keeping(key, |keys| keys.reserve_long(bytes, purpose))
+        self.reserve_in_steps(key, bytes, purpose)
             .inspect_err(|_| self.note_shortage())
+    }
+
+    /// The buffers for which it has reserved memory so far are freed.
+    pub fn release_reserved(&mut self) {
+        self.copies = None;
     }
 
     /// Keeps `key` from being evicted by `act`, which must not change it.

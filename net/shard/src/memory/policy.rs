@@ -98,6 +98,13 @@ pub enum Denial {
 }
 
 impl Charge {
+    /// Whether so much could be reserved, if room is made.
+    pub(crate) fn may_reserve(&self, bytes: usize, purpose: Purpose, held: &mut dyn Held) -> bool {
+        self.budget
+            .as_ref()
+            .is_none_or(|budget| budget.allows(bytes, purpose, held))
+    }
+
     /// Adds the memory of a buffer that is about to be allocated, and makes room for it.
     ///
     /// # Errors

@@ -3,16 +3,18 @@
 //! Nobody owns such a transfer: its command is attempted until it ends, and one that is no longer attempted is dropped.
 
 use fulmar_engine::{Cache, Database, Draft, Key, Time};
+use fulmar_protocol::CommandError;
 
 use super::{Assembler, ValueCursor};
 use crate::change::Consumer;
+use crate::keyspace::WORK_BYTES;
 use crate::{Cause, Change, Effect, KeyEvent, Shard, ShardIndex, ShardSet};
 
 /// A step copies about this much.
 pub(super) const PIECE_BYTES: usize = 64 << 10;
 /// With more edits between two steps, a transfer starts over.
 pub(crate) const EFFECTS_BYTES_MAX: usize = 1 << 20;
-/// After so many restarts, the collection is copied in one step.
+/// After so many restarts, the command becomes a long one, for which writers wait.
 const RESTARTS_MAX: u8 = 3;
 /// A transfer is dropped after this long without a step.
 const IDLE_MS_MAX: u64 = 2_000;
@@ -122,22 +124,31 @@ pub(crate) fn copy(
     (from, to): (&Placed<'_>, &Placed<'_>),
     may_pause: bool,
     now: Time,
-) -> Copied {
-    // The collection is not evicted for its own copy.
-    let lease = shards.at(from.0.index()).cache.hold(&from.1, now);
-    let mut target = resume(shards, (from, to), now);
+) -> Result<Copied, CommandError> {
+    let mut target = holding(shards, from, now, |shards| resume(shards, (from, to), now));
     let may_pause = may_pause && target.restarts_count < RESTARTS_MAX;
-    let is_whole = loop {
-        match copy_piece(shards, from, &mut target, now) {
-            Some(false) if !may_pause => {}
-            other => break other,
+    let mut copy_pieces = || {
+        if !may_pause {
+            let cache = &shards.at(from.0.index()).cache;
+            let count = cache
+                .peek(&from.1, now)
+                .and_then(|item| item.collection())
+                .map_or(0, |all| all.len());
+            let bytes = cache.footprint(&from.1, now).unwrap_or(0);
+            shards.pace().expect_work(count + bytes / WORK_BYTES)?;
+        }
+        loop {
+            match holding(shards, from, now, |shards| {
+                copy_piece(shards, from, &mut target, now)
+            }) {
+                Some(false) if !may_pause => shards.pause()?,
+                other => return Ok(other),
+            }
         }
     };
-    let source = shards.at(from.0.index());
-    lease
-        .into_iter()
-        .for_each(|lease| source.cache.release(lease));
-    if is_whole == Some(false) {
+    let is_whole = copy_pieces();
+    if is_whole == Ok(Some(false)) {
+        let source = shards.at(from.0.index());
         source.consumers.copy_sources.0.push(CopySource {
             names: [from, to].map(Name::of),
             edits: Vec::new(),
@@ -146,15 +157,32 @@ pub(crate) fn copy(
         });
         source.consumers.refresh();
         shards.at(to.0.index()).copy_targets.push(target);
-        return Copied::Partly;
+        return Ok(Copied::Partly);
     }
     match target.assembler {
-        Assembler::Collection(Some(draft)) if is_whole.is_some() => Copied::Whole(draft),
+        Assembler::Collection(Some(draft)) if is_whole == Ok(Some(true)) => {
+            Ok(Copied::Whole(draft))
+        }
         unfinished => {
             unfinished.free(&mut shards.at(to.0.index()).cache);
-            Copied::NoRoom
+            is_whole.map(|_| Copied::NoRoom)
         }
     }
+}
+
+/// The collection is not evicted for its own copy.
+fn holding<R>(
+    shards: &mut dyn ShardSet,
+    from: &Placed<'_>,
+    now: Time,
+    act: impl FnOnce(&mut dyn ShardSet) -> R,
+) -> R {
+    let lease = shards.at(from.0.index()).cache.hold(&from.1, now);
+    let result = act(shards);
+    lease
+        .into_iter()
+        .for_each(|lease| shards.at(from.0.index()).cache.release(lease));
+    result
 }
 
 /// Brings the target of an earlier step up to date, or begins one.
@@ -304,10 +332,10 @@ mod tests {
                 )
             };
             push(shard, 0..10_000, NOW);
-            assert!(matches!(step(shard, true, NOW), Copied::Partly));
+            assert!(matches!(step(shard, true, NOW), Ok(Copied::Partly)));
             disturb(shard);
             push(shard, 10_000..20_000, LATER);
-            let Copied::Whole(draft) = step(shard, false, LATER) else {
+            let Ok(Copied::Whole(draft)) = step(shard, false, LATER) else {
                 panic!("no room")
             };
             shard

@@ -914,7 +914,7 @@ fn a_range_is_not_read_once_its_successor_may_write() {
     let may = |shard: &Shard| {
         [Access::ReadStale, Access::Read].map(|access| shard.can_serve(range.index(), access))
     };
-    shard.reservations.add(range.index(), 7, now.time);
+    shard.reservations.add(range.index(), 7);
     shard.pause_writes([range].into_iter(), now);
     assert!(!shard.try_hand_over(range, NodeId(2)), "it is reserved");
     assert_eq!(may(shard), [true, true]);

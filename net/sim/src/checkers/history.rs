@@ -118,6 +118,7 @@ impl History {
         key: &str,
         number: u64,
         outcome: Outcome,
+        timeline: &Timeline,
         now: u64,
     ) -> Verdict {
         if outcome == Outcome::NotExecuted {
@@ -128,8 +129,13 @@ impl History {
         if outcome == Outcome::Done {
             write.known_at.get_or_insert(now);
         }
+        // Its receipt was lost together with it.
+        let is_lost = |at| {
+            let case = Case::of_key(key, at..now);
+            timeline.excuse(Excuse::Failover, &case, timeline.has_failed_over(&case))
+        };
         require(
-            outcome != Outcome::NotExecuted || write.known_at.is_none(),
+            outcome != Outcome::NotExecuted || write.known_at.is_none_or(is_lost),
             || format!("write {number} of {key} was read, and then reported as not executed"),
         )
     }

@@ -122,7 +122,7 @@ fn any_port(client: &mut Client) -> Port {
 
 /// Random choices, versions, dumps and the ids of entries differ from node to node. WATCH goes by versions.
 fn is_compared(spec: &CommandSpec) -> bool {
-    let differs = ["spop", "rand", "item", "guard", "dump", "watch"]
+    let differs = ["spop", "rand", "item", "guard", "dump", "watch", "idletime"]
         .iter()
         .any(|part| spec.name.contains(part));
     spec.scope == Scope::Keys && !matches!(spec.group, Group::Stream | Group::Cluster) && !differs

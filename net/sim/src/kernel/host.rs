@@ -28,21 +28,32 @@ pub(crate) struct SimHost {
     machine: usize,
     first_core: CoreId,
     boot_ms: u64,
+    brief_work_max: usize,
 }
 
 impl SimHost {
-    pub(crate) fn new(kernel: &Kernel, machine: usize, first_core: CoreId) -> Self {
+    pub(crate) fn new(
+        kernel: &Kernel,
+        machine: usize,
+        first_core: CoreId,
+        brief_work_max: usize,
+    ) -> Self {
         let boot_ms = kernel.lock().machines[machine].boot_ms;
         Self {
             kernel: kernel.clone(),
             machine,
             first_core,
             boot_ms,
+            brief_work_max,
         }
     }
 }
 
 impl Host for SimHost {
+    fn brief_work_max(&self) -> usize {
+        self.brief_work_max
+    }
+
     fn random(&self) -> u64 {
         self.kernel.lock().rng.u64(..)
     }

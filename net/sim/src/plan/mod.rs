@@ -80,6 +80,8 @@ pub(crate) struct Setup {
     pub(crate) is_memory_full: bool,
     /// What reading or writing an element costs. With a high cost, thousands of elements stand for millions.
     pub(crate) element_us: u64,
+    /// With little, even commands on small keys are long ones.
+    pub(crate) brief_work_max: usize,
     pub(crate) has_core_ports: bool,
     pub(crate) has_key_events: bool,
     /// The first nodes begin at format level 1, and are upgraded when they restart.
@@ -115,9 +117,17 @@ impl Plan {
         setup.loads_after_crash =
             setup.cores.len() > faults.len() && faults.iter().filter(is_kill).count() == 1;
         let last_ms = faults.iter().map(Fault::end_ms).max();
+        let (seed, clients) = (rng.u64(..), choose_clients(&setup, &faults, rng));
+        // Large keys in the shortest steps would take too many turns.
+        if clients
+            .iter()
+            .any(|client| client.workload == Workload::Heavy)
+        {
+            setup.brief_work_max = setup.brief_work_max.max(512);
+        }
         Self {
-            seed: rng.u64(..),
-            clients: choose_clients(&setup, &faults, rng),
+            seed,
+            clients,
             duration_ms: last_ms.map_or(3_000, |ms| ms + 1_500),
             setup,
             faults,
@@ -180,6 +190,7 @@ impl Setup {
             },
             is_memory_full: kind < 3 && nodes_count <= 3,
             element_us: pick(rng, &[1, 1, 10, 60]),
+            brief_work_max: pick(rng, &[0, 4, 256, 2_048, 1 << 20]),
             has_core_ports: is_cluster && rng.u8(..4) == 0,
             has_key_events: rng.u8(..3) == 0,
             is_upgraded: kind == 3 && is_cluster,

@@ -83,8 +83,10 @@ fn note_load(
     if let Some(Break::Work(us)) = why {
         timeline.busy.add(machine, now..now + us);
     }
-    if node.has_long_script() {
+    if node.has_long_script() || node.has_long_command() {
         timeline.busy.add(machine, now..now + 2 * MS);
+    }
+    if node.has_long_script() {
         timeline.scripting.add(machine, now..now + 2 * MS);
     }
     if node.free_bytes() < FULL_BYTES {
@@ -102,6 +104,7 @@ impl World<'_> {
             is_memory_full: false,
             has_core_ports: false,
             element_us: 0,
+            brief_work_max: usize::MAX / 2,
             busy_ms: 0,
             snapshot_ms: None,
             dispatch: Dispatch::Borrow,

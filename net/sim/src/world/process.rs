@@ -80,7 +80,7 @@ impl Process {
             ..Ports::default()
         };
         Bug::put_back(bug);
-        let host = Arc::new(SimHost::new(kernel, machine, ids[0]));
+        let host = Arc::new(SimHost::new(kernel, machine, ids[0], setup.brief_work_max));
         let member = setup.is_cluster.then(|| member(kernel, machine));
         let own = member.as_ref().map(|member| member.state.node);
         let boot = Boot::new(config, ports, own, host).expect("there are no certificates");

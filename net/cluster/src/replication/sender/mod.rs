@@ -169,6 +169,10 @@ impl FollowerSender {
         &self.followed
     }
 
+    pub(super) fn is_transferring(&mut self, key: &[u8]) -> bool {
+        self.transfers.get_mut(key).is_some()
+    }
+
     /// Whether a full sync of the range at `place` runs.
     pub(super) fn is_syncing(&self, place: usize) -> bool {
         let followed = self.of_place(place);

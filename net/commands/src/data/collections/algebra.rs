@@ -7,13 +7,15 @@ pub(crate) mod foreign;
 use std::ops::Range;
 
 use fulmar_shard::CollectionType::{Set, SortedSet};
-use fulmar_shard::{Keyspace, Purpose, Value, ValueSink};
+use fulmar_shard::{Keyspace, Purpose, ValueSink};
 
+use super::members::zero_if_nan;
 use super::members::{Members, SCORE_IN_SET};
 use super::reply::Shown;
 use super::score::score;
 use super::*;
 use crate::arguments::is;
+use crate::data::steps::Pause;
 
 const SOURCES: &[&str] = &["RO", "access"];
 const TARGET: KeySpec = KeySpec::at(1, &["OW", "update"]);
@@ -106,19 +108,30 @@ enum Output {
 }
 
 /// The operands of a command.
-trait Operands {
+trait Operands: Pause {
     /// The number of members of one.
     fn len(&mut self, index: usize) -> Parsed<usize>;
 
-    fn copy(&mut self, index: usize, ranks: Range<usize>) -> Parsed<Members>;
+    /// See [`Keyspace::expect_work`].
+    fn expect_work(&self, _work: usize) -> Replied {
+        Ok(())
+    }
 
-    /// Lets `update` change or remove each of `members`, given its score there and in this operand.
+    /// Adds its members with these ranks to `members`, with their scores times a weight.
+    fn copy(
+        &mut self,
+        index: usize,
+        weighted: (Range<usize>, f64),
+        members: &mut Members,
+    ) -> Replied;
+
+    /// Gives each of `members` the score that `update` makes of its own and of that in this operand.
     fn compare(
         &mut self,
         index: usize,
         members: &mut Members,
-        update: &dyn Fn(f64, Option<f64>) -> Option<f64>,
-    );
+        update: impl Fn(f64, Option<f64>) -> f64,
+    ) -> Replied;
 }
 
 /// One of the commands with its arguments.
@@ -130,10 +143,6 @@ struct Algebra<'a> {
     options: &'a [&'a [u8]],
     weights: Vec<f64>,
     aggregate: fn(f64, f64) -> f64,
-}
-
-fn zero_if_nan(score: f64) -> f64 {
-    if score.is_nan() { 0.0 } else { score }
 }
 
 fn sum(one: f64, other: f64) -> f64 {
@@ -223,7 +232,8 @@ impl<'a> Algebra<'a> {
         Ok(())
     }
 
-    fn compute(&mut self, operands: &mut dyn Operands) -> Parsed<Members> {
+    /// The size of the result, and its members unless they are only counted.
+    fn compute(&mut self, operands: &mut impl Operands) -> Parsed<(usize, Members)> {
         let sizes = (0..self.keys.len()).map(|index| Ok((index, operands.len(index)?)));
         let mut sizes = sizes.collect::<Parsed<Vec<_>>>()?;
         self.parse_options()?;
@@ -232,70 +242,80 @@ impl<'a> Algebra<'a> {
             sizes.sort_by_key(|&(_, len)| len);
         }
         let len = sizes[0].1;
-        let Output::Count(limit @ 1..) = self.output else {
-            return self.compute_part(operands, &sizes, 0..len);
+        let Output::Count(limit) = self.output else {
+            operands.expect_work(match self.operation {
+                Operation::Union => sizes.iter().map(|size| size.1).sum(),
+                _ => len * sizes.len(),
+            })?;
+            let result = self.compute_part(operands, &sizes, 0..len)?;
+            return Ok((result.len(), result));
         };
-        let mut result = Members::default();
+        let (limit, mut count) = (if limit == 0 { usize::MAX } else { limit }, 0);
         for start in (0..len).step_by(COUNTED_AT_ONCE) {
-            let part =
-                self.compute_part(operands, &sizes, start..len.min(start + COUNTED_AT_ONCE))?;
-            part.iter()
-                .for_each(|(name, score)| result.push(name, score));
-            if result.len() >= limit {
+            operands.expect_work(start * sizes.len())?;
+            count += self
+                .compute_part(operands, &sizes, start..len.min(start + COUNTED_AT_ONCE))?
+                .len();
+            if count >= limit {
                 break;
             }
         }
-        Ok(result)
+        Ok((count.min(limit), Members::default()))
     }
 
     /// The result if the first operand had only the members of these ranks. `sizes` has each operand's index and size.
     fn compute_part(
         &self,
-        operands: &mut dyn Operands,
+        operands: &mut impl Operands,
         sizes: &[(usize, usize)],
         ranks: Range<usize>,
     ) -> Parsed<Members> {
         let (weights, aggregate) = (&self.weights, self.aggregate);
-        let mut result = operands.copy(sizes[0].0, ranks)?;
-        result.update(|_, score| Some(zero_if_nan(score * weights[sizes[0].0])));
-        for &(index, len) in &sizes[1..] {
+        let mut result = Members::default();
+        operands.copy(sizes[0].0, (ranks, weights[sizes[0].0]), &mut result)?;
+        for &(index, len) in sizes[1..].iter().filter(|size| size.1 > 0) {
             match self.operation {
                 Operation::Union => {
-                    (operands.copy(index, 0..len)?.iter()).for_each(|(name, score)| {
-                        result.push(name, zero_if_nan(score * weights[index]));
-                    });
+                    operands.copy(index, (0..len, weights[index]), &mut result)?;
+                    continue;
                 }
-                Operation::Intersection => operands.compare(index, &mut result, &|score, other| {
-                    Some(aggregate(score, other? * weights[index]))
-                }),
-                Operation::Difference => {
-                    operands.compare(index, &mut result, &|score, other| {
-                        other.is_none().then_some(score)
-                    });
+                Operation::Intersection => {
+                    operands.compare(index, &mut result, |score, other| {
+                        other.map_or(f64::NAN, |other| aggregate(score, other * weights[index]))
+                    })?
                 }
+                Operation::Difference => operands.compare(index, &mut result, |score, other| {
+                    other.map_or(score, |_| f64::NAN)
+                })?,
             }
+            result.compact(operands)?;
         }
         if self.operation == Operation::Union {
-            result.sort_by_name(aggregate);
+            result.sort_by_name(aggregate, operands)?;
         }
         if self.kind == SortedSet && !matches!(self.output, Output::Count(_)) {
-            result.sort_by_score();
+            result.sort_by_score(operands)?;
         }
         Ok(result)
     }
 
-    fn reply(&self, result: &Members, reply: &mut dyn ValueSink) {
+    fn reply(
+        &self,
+        (count, result): (usize, Members),
+        reply: &mut dyn ValueSink,
+        steps: &mut impl Pause,
+    ) -> Replied {
         match self.output {
-            Output::Reply(shown) => result.reply(shown, reply),
-            Output::Count(limit @ 1..) => reply.integer(length(result.len().min(limit))),
-            Output::Count(0) | Output::Store(_) => reply.integer(length(result.len())),
+            Output::Reply(shown) => return result.reply(shown, reply, steps),
+            Output::Count(_) | Output::Store(_) => reply.integer(length(count)),
         }
+        Ok(())
     }
 }
 
 fn execute(call: &mut Call<'_>) -> Replied {
     let mut algebra = Algebra::new(call.name, call.args)?;
-    let result = algebra.compute(&mut Stored {
+    let (count, result) = algebra.compute(&mut Stored {
         purpose: Purpose::work_if(!matches!(algebra.output, Output::Reply(_))),
         keyspace: &mut call.keys,
         keys: algebra.keys,
@@ -304,12 +324,14 @@ fn execute(call: &mut Call<'_>) -> Replied {
     match algebra.output {
         Output::Store(event) => return result.store(call, algebra.kind, event),
         Output::Reply(_) => {
-            call.require_reader_room(result.iter().map(|(name, _)| name.len()).sum())?;
+            let mut bytes = 0;
+            call.keys
+                .for_each(result.iter(), |(name, _)| bytes += name.len())?;
+            call.require_reader_room(bytes)?;
         }
         Output::Count(_) => {}
     }
-    algebra.reply(&result, call.reply);
-    Ok(())
+    algebra.reply((count, result), call.reply, &mut call.keys)
 }
 
 /// Keys of this node. Commands on sorted sets take plain ones, too.
@@ -328,25 +350,60 @@ impl Operands for Stored<'_, '_> {
         Ok(len.unwrap_or(0))
     }
 
-    fn copy(&mut self, index: usize, ranks: Range<usize>) -> Parsed<Members> {
-        Members::copy(self.keyspace, self.keys[index], ranks, self.purpose)
+    fn expect_work(&self, work: usize) -> Replied {
+        self.keyspace.expect_work(work)
+    }
+
+    fn copy(
+        &mut self,
+        index: usize,
+        weighted: (Range<usize>, f64),
+        members: &mut Members,
+    ) -> Replied {
+        if members.len() == 0 {
+            self.keyspace.release_reserved();
+        }
+        members.copy(self.keyspace, self.keys[index], weighted, self.purpose)
     }
 
     fn compare(
         &mut self,
         index: usize,
         members: &mut Members,
-        update: &dyn Fn(f64, Option<f64>) -> Option<f64>,
-    ) {
-        let entry = self.keyspace.entry(self.keys[index]);
-        let score_of = |name: &[u8], value| match value {
-            Some(Value::Collection(set)) if set.kind() == Set => {
-                set.get(name).map(|_| SCORE_IN_SET)
-            }
-            Some(Value::Collection(set)) => set.get(name).map(|member| member.score()),
-            _ => None,
-        };
-        let value = entry.peek();
-        members.update(|name, score| update(score, score_of(name, value)));
+        update: impl Fn(f64, Option<f64>) -> f64,
+    ) -> Replied {
+        // The memory for the members may have evicted it.
+        if !self.keyspace.entry(self.keys[index]).exists() {
+            return self.for_each(members.scores_mut(), |(_, score)| {
+                *score = update(*score, None)
+            });
+        }
+        self.keyspace.peek_each(
+            self.keys[index],
+            members.scores_mut(),
+            |set, (name, score)| {
+                *score = update(
+                    *score,
+                    set.get(name).map(|one| {
+                        if one.value.is_empty() {
+                            SCORE_IN_SET
+                        } else {
+                            one.score()
+                        }
+                    }),
+                );
+                true
+            },
+        )
+    }
+}
+
+impl Pause for Stored<'_, '_> {
+    fn step_work(&self) -> usize {
+        self.keyspace.step_work()
+    }
+
+    fn pause(&mut self) -> Replied {
+        self.keyspace.pause()
     }
 }

@@ -126,6 +126,9 @@ fn take_or_wait(
             return ended.map(drop);
         }
     }
+    if matches!(call.name, "blmove" | "brpoplpush") {
+        call.keys.wait_to_fill(call.args[2]);
+    }
     if !call.keys.wait_for(keys, kind) {
         nothing(call.reply);
     }

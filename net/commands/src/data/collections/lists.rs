@@ -1,13 +1,16 @@
 //! Commands on lists.
 
-use fulmar_shard::{
-    Collection, CollectionEdit, CollectionType::List, Direction, Keyspace, ValueSink,
-};
+use std::ops::Range;
+
+use fulmar_shard::{Collection, CollectionEdit, CollectionType::List, Direction, Keyspace};
+use fulmar_shard::{Pace, Target};
 
 use super::pop::{End, pop_from_first};
 use super::reply::{Shown, reply_from, reply_one, with_room};
+use super::reply::{framed, reserve_reply};
 use super::*;
 use crate::arguments::is;
+use crate::data::steps::Pause;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -161,22 +164,68 @@ pub(super) fn move_element(call: &mut Call<'_>, (from, to): (End, End)) -> Parse
     Ok(true)
 }
 
-/// Visits the ranks of the elements that equal `wanted`, among the `count_max` nearest to an end, while `visit` says true.
-fn find(
-    list: &Collection<'_>,
-    wanted: &[u8],
-    (end, count_max): (End, usize),
-    mut visit: impl FnMut(usize) -> bool,
-) {
-    let ranks = end.ranks(count_max, list.len());
-    let mut left = ranks.clone();
-    list.visit(ranks, end.direction, |element| {
-        let rank = match end.direction {
-            Direction::Forward => left.next(),
-            Direction::Backward => left.next_back(),
+/// A search for the elements that equal a text.
+struct Search<'a> {
+    wanted: &'a [u8],
+    /// The ranks that it has yet to look at.
+    ranks: Range<usize>,
+    direction: Direction,
+    pace: Pace,
+}
+
+impl<'a> Search<'a> {
+    /// Looking at this many elements is one unit of work.
+    const ELEMENTS_PER_WORK: usize = 64;
+
+    /// Among the `count_max` nearest to an end.
+    fn new(
+        wanted: &'a [u8],
+        (end, count_max): (End, usize),
+        list: &Collection<'_>,
+        pace: Pace,
+    ) -> Self {
+        Self {
+            wanted,
+            ranks: end.ranks(count_max, list.len()),
+            direction: end.direction,
+            pace,
+        }
+    }
+
+    /// Visits the ranks of its next matches, while `visit` says true. Returns whether it must go on.
+    fn step(
+        &mut self,
+        list: &Collection<'_>,
+        mut visit: impl FnMut(usize) -> bool,
+    ) -> Parsed<bool> {
+        let work_max = match self.pace {
+            Pace::AtOnce => usize::MAX,
+            Pace::Brief(work) => work + 1,
+            Pace::InSteps(_) => 2,
         };
-        !element.name.is(wanted) || rank.is_some_and(&mut visit)
-    });
+        let (count, mut goes_on) = (
+            work_max
+                .saturating_mul(Self::ELEMENTS_PER_WORK)
+                .min(self.ranks.len()),
+            true,
+        );
+        let next = match self.direction {
+            Direction::Forward => self.ranks.start..self.ranks.start + count,
+            Direction::Backward => self.ranks.end - count..self.ranks.end,
+        };
+        list.visit(next, self.direction, |element| {
+            let rank = match self.direction {
+                Direction::Forward => self.ranks.next(),
+                Direction::Backward => self.ranks.next_back(),
+            };
+            goes_on = !element.name.is(self.wanted) || rank.is_some_and(&mut visit);
+            goes_on
+        });
+        goes_on &= !self.ranks.is_empty();
+        self.pace
+            .expect_work(if goes_on { work_max } else { 0 })
+            .map(|()| goes_on)
+    }
 }
 
 fn insert(call: &mut Call<'_>) -> Replied {
@@ -186,19 +235,25 @@ fn insert(call: &mut Call<'_>) -> Replied {
         _ => return Err(CommandError::Syntax),
     };
     let (pivot, element) = (call.args[3], call.args[4]);
-    let len = (call.keys.entry(call.args[1])).edit_collection(List, KeyEvent::LInsert, |edit| {
-        let mut found = None;
-        find(&edit.view(), pivot, (End::LEFT, usize::MAX), |rank| {
-            found = Some(rank);
-            false
-        });
-        match found {
-            Some(rank) => {
-                (edit.insert(rank + distance, element)).map(|()| length(edit.view().len()))
-            }
-            None => Ok(if edit.view().is_empty() { 0 } else { -1 }),
-        }
-    })?;
+    let (pace, mut search, mut len) = (call.keys.pace(), None, 0);
+    call.keys
+        .in_place(call.args[1], List, KeyEvent::LInsert)
+        .repeat(|edit| {
+            let (list, mut found) = (edit.view(), None);
+            let search = search
+                .get_or_insert_with(|| Search::new(pivot, (End::LEFT, usize::MAX), &list, pace));
+            let goes_on = search.step(&list, |rank| {
+                found = Some(rank);
+                false
+            })?;
+            len = match found {
+                Some(rank) => edit
+                    .insert(rank + distance, element)
+                    .map(|()| length(edit.view().len()))?,
+                None => -i64::from(!list.is_empty()),
+            };
+            Ok(goes_on)
+        })?;
     call.reply_integer(len)
 }
 
@@ -235,18 +290,28 @@ fn end_of(number: i64) -> End {
 
 fn remove(call: &mut Call<'_>) -> Replied {
     let (count, element) = (integer(call.args[2])?, call.args[3]);
-    let removed =
-        (call.keys.entry(call.args[1])).edit_collection(List, KeyEvent::LRem, |edit| {
-            let mut ranks = Vec::new();
-            find(&edit.view(), element, (end_of(count), usize::MAX), |rank| {
-                ranks.push(rank);
-                ranks.len() as u64 != count.unsigned_abs()
+    let (pace, mut search, mut removed) = (call.keys.pace(), None, 0);
+    call.keys
+        .in_place(call.args[1], List, KeyEvent::LRem)
+        .repeat(|edit| {
+            let (list, mut ranks) = (edit.view(), Vec::new());
+            let search = search.get_or_insert_with(|| {
+                Search::new(element, (end_of(count), usize::MAX), &list, pace)
             });
+            let goes_on = search.step(&list, |rank| {
+                ranks.push(rank);
+                (removed + ranks.len()) as u64 != count.unsigned_abs()
+            })?;
+            pace.expect_work(ranks.len())?;
             ranks.sort_unstable();
             for run in ranks.chunk_by(|one, next| one + 1 == *next).rev() {
                 edit.remove_range(run[0]..run[0] + run.len());
             }
-            Ok(ranks.len())
+            if search.direction == Direction::Forward {
+                search.ranks = search.ranks.start - ranks.len()..search.ranks.end - ranks.len();
+            }
+            removed += ranks.len();
+            Ok(goes_on)
         })?;
     call.reply_count(removed)
 }
@@ -310,33 +375,34 @@ fn position(call: &mut Call<'_>) -> Replied {
             ));
         }
     }
-    let write = |ranks: &[usize], reply: &mut dyn ValueSink| {
-        match (count, ranks) {
-            (None, []) => reply.null(),
-            (None, _) => {}
-            (Some(_), _) => reply.array(ranks.len()),
-        }
-        ranks.iter().for_each(|&rank| reply.integer(length(rank)));
-    };
-    let (element, within) = (
-        call.args[2],
+    let (key, within) = (
+        call.args[1],
         (end_of(rank), compared_max.wrapping_sub(1).saturating_add(1)),
     );
-    reply_from(
-        call,
-        List,
-        |reply| write(&[], reply),
-        |list, room, reply| {
-            let (mut ranks, mut matches_count) = (Vec::new(), 0);
-            find(list, element, within, |found| {
-                matches_count += 1;
-                ranks.extend((matches_count >= rank.abs()).then_some(found));
-                ranks.is_empty() || ranks.len() != count.unwrap_or(1)
-            });
-            if room.has(0, ranks.len()) {
-                write(&ranks, reply);
-            }
-            Ok(())
-        },
-    )
+    let (pace, mut ranks, mut matches_count) = (call.keys.pace(), Vec::new(), 0);
+    let mut add = |found| {
+        matches_count += 1;
+        ranks.extend((matches_count >= rank.abs()).then_some(found));
+        ranks.is_empty() || ranks.len() != count.unwrap_or(1)
+    };
+    let begun = call.keys.entry(key).read_collection(List, |list| {
+        let mut search = Search::new(call.args[2], within, list, pace);
+        search
+            .step(list, &mut add)
+            .map(|goes_on| goes_on.then_some(search))
+    })?;
+    if let Some(mut search) = begun.transpose()?.flatten() {
+        call.keys
+            .peek_each(key, std::iter::repeat(()), |list, ()| {
+                search.step(list, &mut add) == Ok(true)
+            })?;
+    }
+    reserve_reply(call, key, framed(0, ranks.len()))?;
+    match count {
+        None if ranks.is_empty() => call.reply.null(),
+        None => {}
+        Some(_) => call.reply.array(ranks.len()),
+    }
+    call.keys
+        .for_each(ranks, |rank| call.reply.integer(length(rank)))
 }

@@ -1,59 +1,68 @@
 //! Members with their scores outside of the shards: what is made of several keys, or stored under another.
 
+use fulmar_shard::Target;
 use fulmar_shard::{Direction, Element, Expiry, Keyspace, Purpose, Value, ValueSink};
 
 use super::reply::Shown;
 use super::*;
+use crate::data::steps::{Pause, TextId, Texts};
 
 /// The score of a member of a plain set.
 pub(super) const SCORE_IN_SET: f64 = 1.0;
 
 #[derive(Clone, Copy, Debug)]
 struct Member {
-    start: usize,
-    end: usize,
+    name: TextId,
     score: f64,
 }
 
 /// A list of members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Members {
-    names: Vec<u8>,
+    names: Texts,
     members: Vec<Member>,
 }
 
 impl Members {
-    /// The members with these ranks of a set or a sorted set. Memory is reserved for them and for a reply of them.
+    /// Adds the members with these ranks of a set or a sorted set, with their scores times `weight`. Memory is reserved for them
+    /// and for a reply of them.
     pub(super) fn copy(
+        &mut self,
         keys: &mut Keyspace<'_>,
         key: &[u8],
-        ranks: Range<usize>,
+        (ranks, weight): (Range<usize>, f64),
         purpose: Purpose,
-    ) -> Parsed<Self> {
-        let (mut copy, entry) = (Self::default(), keys.entry(key));
+    ) -> Replied {
+        let entry = keys.entry(key);
         let Some(Value::Collection(source)) = entry.peek() else {
-            return Ok(copy);
+            return Ok(());
         };
-        let bytes = source.bytes_of(ranks.clone()) + ranks.len() * size_of::<Member>();
-        keys.reserve_for(key, 3 * bytes, purpose)?;
-        if let Some(Value::Collection(source)) = keys.entry(key).peek() {
-            let is_set = source.kind() == CollectionType::Set;
-            source.visit(ranks, Direction::Forward, |one| {
-                copy.push(
-                    &one.name.bytes(),
-                    if is_set { SCORE_IN_SET } else { one.score() },
-                );
-                true
-            });
-        }
-        Ok(copy)
+        let (bytes, is_set) = (
+            source.bytes_of(ranks.clone()),
+            source.kind() == CollectionType::Set,
+        );
+        keys.expect_bytes(bytes)?;
+        keys.reserve_for(
+            key,
+            3 * (bytes + ranks.len() * size_of::<Member>()),
+            purpose,
+        )?;
+        self.members.reserve(ranks.len());
+        self.names.0.reserve(bytes);
+        keys.visit(key, (ranks, Direction::Forward), |one| {
+            self.push(
+                &one.name.bytes(),
+                zero_if_nan(weight * if is_set { SCORE_IN_SET } else { one.score() }),
+            );
+            true
+        })
     }
 
     pub(super) fn push(&mut self, name: &[u8], score: f64) {
-        let start = self.names.len();
-        self.names.extend_from_slice(name);
-        let end = self.names.len();
-        self.members.push(Member { start, end, score });
+        self.members.push(Member {
+            name: self.names.push(name),
+            score,
+        });
     }
 
     pub(super) fn len(&self) -> usize {
@@ -61,56 +70,88 @@ impl Members {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], f64)> {
-        (self.members.iter()).map(|one| (&self.names[one.start..one.end], one.score))
+        self.iter_from(0)
     }
 
-    /// Gives each member the score that `update` returns, or removes it.
-    pub(super) fn update(&mut self, mut update: impl FnMut(&[u8], f64) -> Option<f64>) {
-        self.members.retain_mut(|one| {
-            let score = update(&self.names[one.start..one.end], one.score);
-            score.map(|score| one.score = score).is_some()
-        });
+    pub(super) fn iter_from(&self, index: usize) -> impl Iterator<Item = (&[u8], f64)> {
+        self.members
+            .iter()
+            .skip(index)
+            .map(|one| (self.names.get(one.name), one.score))
+    }
+
+    /// Their names, and their scores to be changed. One that becomes NaN is dropped by [`compact`](Self::compact).
+    pub(super) fn scores_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut f64)> {
+        self.members
+            .iter_mut()
+            .map(|one| (self.names.get(one.name), &mut one.score))
+    }
+
+    pub(super) fn compact(&mut self, steps: &mut impl Pause) -> Replied {
+        let mut count = 0;
+        steps.for_each(0..self.len(), |index| {
+            self.members[count] = self.members[index];
+            count += usize::from(!self.members[index].score.is_nan());
+        })?;
+        self.members.truncate(count);
+        Ok(())
     }
 
     /// Sorts them by name, and lets `combine` make one score of those with the same, in their order so far.
-    pub(super) fn sort_by_name(&mut self, combine: impl Fn(f64, f64) -> f64) {
-        let name = |one: &Member| &self.names[one.start..one.end];
-        self.members.sort_by_key(name);
-        self.members.dedup_by(|next, kept| {
-            let is_same = name(next) == name(kept);
-            if is_same {
-                kept.score = combine(kept.score, next.score);
+    pub(super) fn sort_by_name(
+        &mut self,
+        combine: fn(f64, f64) -> f64,
+        steps: &mut impl Pause,
+    ) -> Replied {
+        let (names, members, mut last) = (&self.names, &mut self.members, 0);
+        steps.sort(members, |one, other| {
+            names.get(one.name).cmp(names.get(other.name))
+        })?;
+        steps.for_each(1..members.len(), |index| {
+            let (kept, next) = (members[last], members[index]);
+            if names.get(kept.name) == names.get(next.name) {
+                members[last].score = combine(kept.score, next.score);
+            } else {
+                last += 1;
+                members[last] = next;
             }
-            is_same
-        });
+        })?;
+        members.truncate(last + 1);
+        Ok(())
     }
 
     /// The score of a name, once they are sorted by name.
     pub(super) fn score_of(&self, name: &[u8]) -> Option<f64> {
-        let found =
-            (self.members).binary_search_by_key(&name, |one| &self.names[one.start..one.end]);
+        let found = self
+            .members
+            .binary_search_by_key(&name, |one| self.names.get(one.name));
         Some(self.members[found.ok()?].score)
     }
 
     /// Gives them the order of a sorted set.
-    pub(super) fn sort_by_score(&mut self) {
-        let name = |one: &Member| &self.names[one.start..one.end];
-        self.members.sort_unstable_by(|one, other| {
+    pub(super) fn sort_by_score(&mut self, steps: &mut impl Pause) -> Replied {
+        steps.sort(&mut self.members, |one, other| {
             let by_score = (one.score + 0.0).total_cmp(&(other.score + 0.0));
-            by_score.then_with(|| name(one).cmp(name(other)))
-        });
+            by_score.then_with(|| self.names.get(one.name).cmp(self.names.get(other.name)))
+        })
     }
 
-    pub(super) fn reply(&self, shown: Shown, reply: &mut dyn ValueSink) {
+    pub(super) fn reply(
+        self,
+        shown: Shown,
+        reply: &mut dyn ValueSink,
+        steps: &mut impl Pause,
+    ) -> Replied {
         let writer = shown.begin(self.len(), reply);
-        for (name, score) in self.iter() {
-            writer.write(Element::new(name, &score.to_le_bytes()), reply);
-        }
+        steps.for_each(self.iter(), |(name, score)| {
+            writer.write(Element::new(name, &score.to_le_bytes()), reply)
+        })?;
+        self.free(steps)
     }
 
     /// Makes them the value of the first key, and replies with their number.
     pub(super) fn store(
-        &self,
+        self,
         call: &mut Call<'_>,
         kind: CollectionType,
         event: KeyEvent,
@@ -120,13 +161,28 @@ impl Members {
         } else {
             size_of::<f64>()
         };
-        let mut target = call.keys.entry(call.args[1]);
-        let count = target.store_collection((kind, Expiry::Never), Some(event), |edit| {
-            (self.iter()).try_for_each(|(name, score)| {
-                edit.put(name, &score.to_le_bytes()[..score_bytes])
-                    .map(drop)
-            })
-        })?;
+        let count = call.keys.store_collection(
+            call.args[1],
+            (kind, Expiry::Never),
+            Some(event),
+            |new| {
+                new.for_each(self.iter(), |edit, (name, score)| {
+                    edit.put(name, &score.to_le_bytes()[..score_bytes])
+                        .map(drop)
+                })?;
+                self.free(new.keys)
+            },
+        )?;
         call.reply_count(count)
     }
+
+    pub(super) fn free(self, steps: &mut impl Pause) -> Replied {
+        steps
+            .free(self.names.0)
+            .and_then(|()| steps.free(self.members))
+    }
+}
+
+pub(super) fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
 }

@@ -4,8 +4,10 @@ use std::ops::Range;
 
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Collection, CollectionType, Direction, KeyEvent, ValueSink};
+use fulmar_shard::{CollectionEdit, Target};
 
 use super::reply::{Shown, with_room};
+use super::reply::{reply_size, reserve_reply};
 use super::{at_least, keys_count};
 use crate::arguments::is;
 use crate::table::declare::*;
@@ -63,7 +65,7 @@ impl End {
         }
     }
 
-    /// Pops up to `count` elements, whose ranks `write` gets first. False, and there is no reply, if the key is missing.
+    /// Pops up to `count` elements at once, whose ranks `write` gets first. False, and there is no reply, if the key is missing.
     pub(super) fn pop_with(
         self,
         call: &mut Call<'_>,
@@ -93,10 +95,58 @@ impl End {
         key: &[u8],
         (count, shown): (usize, Shown),
     ) -> Parsed<bool> {
-        self.pop_with(call, key, count, |all, ranks, reply| {
-            shown.write(all, (ranks, self.direction), reply);
-        })
+        self.pop_behind(call, key, (count, shown), |_| ())
     }
+
+    /// The same behind what `begin` writes.
+    fn pop_behind(
+        self,
+        call: &mut Call<'_>,
+        key: &[u8],
+        (count, shown): (usize, Shown),
+        begin: impl Fn(&mut dyn ValueSink),
+    ) -> Parsed<bool> {
+        if count <= 1 || !call.keys.is_in_steps() && call.keys.expect_work(count).is_ok() {
+            return self.pop_with(call, key, count, |all, ranks, reply| {
+                begin(reply);
+                shown.write(all, (ranks, self.direction), reply);
+            });
+        }
+        let chosen = |all: Collection<'_>| {
+            let ranks = self.ranks(count, all.len());
+            (reply_size(&all, ranks.clone()), ranks)
+        };
+        let Some((size, mut ranks)) = call.keys.entry(key).peek_collection(self.kind)?.map(chosen)
+        else {
+            return Ok(false);
+        };
+        call.keys.expect_work(ranks.len())?;
+        reserve_reply(call, key, size)?;
+        begin(call.reply);
+        let writer = shown.begin(ranks.len(), call.reply);
+        call.keys
+            .visit(key, (ranks.clone(), self.direction), |element| {
+                writer.write(element, call.reply);
+                true
+            })?;
+        call.keys
+            .in_place(key, self.kind, self.event)
+            .repeat(|edit| Ok(remove_some(edit, &mut ranks)))?;
+        Ok(true)
+    }
+}
+
+/// Removes the first few elements with these ranks, or all of a list. True if some are left.
+pub(super) fn remove_some(edit: &mut CollectionEdit<'_, '_>, ranks: &mut Range<usize>) -> bool {
+    const FEW: usize = 32;
+    let count = if ranks.len() <= FEW || edit.view().kind().is_list() {
+        ranks.len()
+    } else {
+        FEW
+    };
+    edit.remove_range(ranks.start..ranks.start + count);
+    ranks.end -= count;
+    ranks.start < ranks.end
 }
 
 /// The arguments of LMPOP and its kin.
@@ -133,10 +183,9 @@ impl<'a> ManyPop<'a> {
             _ => Shown::ScoresPaired,
         };
         self.end
-            .pop_with(call, key, self.count, |all, ranks, reply| {
+            .pop_behind(call, key, (self.count, shown), |reply| {
                 reply.array(2);
                 reply.bulk(key);
-                shown.write(all, (ranks, self.end.direction), reply);
             })
     }
 }

@@ -1,47 +1,60 @@
 //! Random elements. Each is exactly as likely as any other.
 
-use std::collections::BTreeSet;
-
 use fulmar_protocol::CommandError;
-use fulmar_shard::{
-    Collection, CollectionType, Direction, Element, FieldDeadline, Random, ValueSink,
-};
+use fulmar_shard::Keyspace;
+use fulmar_shard::{Collection, CollectionType, Direction, Element, FieldDeadline, Random};
 
 use super::reply::{Shown, reply_from, reply_one, texts_count};
+use super::reply::{framed, reserve_reply};
 use super::signed_count;
+use crate::arguments::Parsed;
+use crate::data::steps::Pause;
 use crate::table::declare::*;
 
-/// `count` different ranks below `len`, by Floyd's algorithm.
-pub(super) fn distinct_ranks(mut random: Random, count: usize, len: usize) -> BTreeSet<usize> {
-    let mut ranks = BTreeSet::new();
-    for last in len - count..len {
-        if !ranks.insert(random.below(last + 1)) {
-            ranks.insert(last);
-        }
+/// `count` different ranks below `len`, lowest first.
+pub(super) fn distinct_ranks(
+    mut random: Random,
+    count: usize,
+    len: usize,
+    keys: &mut Keyspace<'_>,
+) -> Parsed<Vec<usize>> {
+    let mut ranks = Vec::with_capacity(count);
+    if count > len / 8 {
+        // Selection sampling: Knuth's algorithm S.
+        keys.for_each(0..len, |rank| {
+            if random.below(len - rank) < count - ranks.len() {
+                ranks.push(rank);
+            }
+        })?;
     }
-    ranks
+    // Few draws collide, and those are made again.
+    while ranks.len() < count {
+        keys.for_each(ranks.len()..count, |_| ranks.push(random.below(len)))?;
+        keys.sort(&mut ranks, usize::cmp)?;
+        ranks.dedup();
+    }
+    Ok(ranks)
 }
 
 /// The elements of a collection that have not expired.
-struct Live<'a> {
-    all: Collection<'a>,
+struct Live {
+    len: usize,
     /// For each expired one, the number of live ones before it.
     gaps: Vec<usize>,
 }
 
-impl<'a> Live<'a> {
-    fn of(all: &Collection<'a>, now: FieldDeadline) -> Self {
+impl Live {
+    fn of(all: &Collection<'_>, now: FieldDeadline) -> Self {
         let mut gaps = all.expired_ranks(now);
         (gaps.iter_mut().enumerate()).for_each(|(index, rank)| *rank -= index);
-        Self { all: *all, gaps }
+        Self {
+            len: all.len() - gaps.len(),
+            gaps,
+        }
     }
 
-    fn len(&self) -> usize {
-        self.all.len() - self.gaps.len()
-    }
-
-    fn at(&self, index: usize) -> Element<'a> {
-        (self.all).at(index + self.gaps.partition_point(|&before| before <= index))
+    fn at<'a>(&self, all: &Collection<'a>, index: usize) -> Element<'a> {
+        all.at(index + self.gaps.partition_point(|&before| before <= index))
     }
 }
 
@@ -61,7 +74,7 @@ pub(super) fn reply_random(
                 |reply| reply.null(),
                 |all, room, reply| {
                     let live = Live::of(all, now);
-                    let one = (live.len() > 0).then(|| live.at({ random }.below(live.len())));
+                    let one = (live.len > 0).then(|| live.at(all, { random }.below(live.len)));
                     reply_one(one.map(|one| one.name), room, reply);
                     Ok(())
                 },
@@ -81,32 +94,49 @@ pub(super) fn reply_random(
         count < 0,
         usize::try_from(count.abs()).unwrap_or(usize::MAX),
     );
-    let missing = |reply: &mut dyn ValueSink| reply.array(0);
-    reply_from(call, kind, missing, |all, room, reply| {
+    let key = call.args[1];
+    let found = call.keys.entry(key).read_collection(kind, |all| {
         let live = Live::of(all, now);
-        let len = live.len();
-        let count = if repeats && len > 0 {
+        let count = if repeats && live.len > 0 {
             count
         } else {
-            count.min(len)
+            count.min(live.len)
         };
-        if !repeats && count == all.len() {
-            shown.reply(all, (0..len, Direction::Forward), room, reply);
-        } else if room.has(
-            all.bytes_of(0..all.len())
-                .div_ceil(all.len())
-                .saturating_mul(count),
-            texts_count(all, count),
-        ) {
-            let (writer, mut random) = (shown.begin(count, reply), random);
-            let write = |index| writer.write(live.at(index), reply);
-            match repeats {
-                true => (0..count).map(|_| random.below(len)).for_each(write),
-                false => distinct_ranks(random, count, len)
-                    .into_iter()
-                    .for_each(write),
-            }
-        }
-        Ok(())
-    })
+        (live, count, sample_size(all, count))
+    })?;
+    let Some((live, count, size)) = found else {
+        call.reply.array(0);
+        return Ok(());
+    };
+    call.keys.expect_work(count / 2)?;
+    reserve_reply(call, key, size)?;
+    let writer = shown.begin(count, call.reply);
+    if !repeats && count == live.len && live.gaps.is_empty() {
+        return call.keys.visit(key, (0..count, Direction::Forward), |one| {
+            writer.write(one, call.reply);
+            true
+        });
+    }
+    let write = |all: &Collection<'_>, index| {
+        writer.write(live.at(all, index), call.reply);
+        true
+    };
+    if repeats {
+        let mut random = random;
+        return call
+            .keys
+            .peek_each(key, (0..count).map(|_| random.below(live.len)), write);
+    }
+    let indexes = distinct_ranks(random, count, live.len, &mut call.keys)?;
+    call.keys.peek_each(key, indexes.into_iter(), write)
+}
+
+/// About the size of a reply with `count` random elements.
+fn sample_size(all: &Collection<'_>, count: usize) -> (usize, usize) {
+    framed(
+        all.bytes_of(0..all.len())
+            .div_ceil(all.len())
+            .saturating_mul(count),
+        texts_count(all, count),
+    )
 }

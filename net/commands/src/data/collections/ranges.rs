@@ -1,9 +1,11 @@
 //! Commands on ranges of a sorted set: by rank, by score, or by name where all scores are equal.
 
+use fulmar_shard::Target;
 use fulmar_shard::{Collection, CollectionType::SortedSet, Direction, Purpose};
 
 use self::By::{Name, Rank, Score};
 use super::members::Members;
+use super::pop::remove_some;
 use super::reply::Shown;
 use super::score::bound;
 use super::*;
@@ -222,7 +224,9 @@ fn store(call: &mut Call<'_>) -> Replied {
         call.args[2],
     );
     let ranks = (call.keys.entry(source)).read_collection(SortedSet, |set| query.ranks_in(set))?;
-    let members = Members::copy(&mut call.keys, source, ranks.unwrap_or(0..0), Purpose::Work)?;
+    let (ranks, mut members) = (ranks.unwrap_or(0..0), Members::default());
+    call.keys.expect_work(ranks.len())?;
+    members.copy(&mut call.keys, source, (ranks, 1.0), Purpose::Work)?;
     members.store(call, SortedSet, KeyEvent::ZRangeStore)
 }
 
@@ -235,10 +239,13 @@ fn count(call: &mut Call<'_>, by: By) -> Replied {
 
 fn remove(call: &mut Call<'_>, by: By, event: KeyEvent) -> Replied {
     let ends = Ends::parse([call.args[2], call.args[3]], by)?;
-    let count = (call.keys.entry(call.args[1])).edit_collection(SortedSet, event, |edit| {
-        let ranks = ends.ranks_in(&edit.view());
-        edit.remove_range(ranks.clone());
-        Ok(ranks.len())
-    })?;
+    let (pace, mut left, mut count) = (call.keys.pace(), None, 0);
+    call.keys
+        .in_place(call.args[1], SortedSet, event)
+        .repeat(|edit| {
+            let ranks = left.get_or_insert_with(|| ends.ranks_in(&edit.view()));
+            count = count.max(ranks.len());
+            pace.expect_work(count).map(|()| remove_some(edit, ranks))
+        })?;
     call.reply_count(count)
 }

@@ -11,6 +11,9 @@ use crate::table::declare::*;
 
 /// About what RESP adds to a text.
 const FRAMING_BYTES: usize = 8;
+/// Encoding a text takes as long as copying this many bytes.
+const TEXT_WORK_BYTES: usize = 16;
+
 /// A longer reply is written in steps, where that is possible.
 pub(crate) const AT_ONCE_BYTES_MAX: usize = 1 << 20;
 
@@ -26,8 +29,7 @@ impl Room {
     /// nothing: it is called again with room.
     #[inline]
     pub(super) fn has(&mut self, bytes: usize, count: usize) -> bool {
-        let bytes = bytes.saturating_add(count.saturating_mul(FRAMING_BYTES));
-        self.lacking = (bytes > self.bytes_max).then_some((bytes, count));
+        self.lacking = Some(framed(bytes, count)).filter(|size| size.0 > self.bytes_max);
         self.lacking.is_none()
     }
 
@@ -41,6 +43,37 @@ impl Room {
                 texts_count(collection, ranks.len()),
             )
     }
+}
+
+/// The length of a reply with texts of this size and number, and that number.
+pub(super) fn framed(bytes: usize, count: usize) -> (usize, usize) {
+    (
+        bytes.saturating_add(count.saturating_mul(FRAMING_BYTES)),
+        count,
+    )
+}
+
+/// The same for the elements with these ranks.
+pub(super) fn reply_size(collection: &Collection<'_>, ranks: Range<usize>) -> (usize, usize) {
+    framed(
+        collection.bytes_of(ranks.clone()),
+        texts_count(collection, ranks.len()),
+    )
+}
+
+/// Reserves the memory for a reply of that size from `key`, which is then written in steps.
+pub(super) fn reserve_reply(
+    call: &mut Call<'_>,
+    key: &[u8],
+    (bytes, count): (usize, usize),
+) -> Replied {
+    if bytes <= LEASED_BYTES_MIN {
+        return Ok(());
+    }
+    call.keys
+        .expect_bytes(bytes.saturating_add(count.saturating_mul(TEXT_WORK_BYTES)))?;
+    call.keys
+        .reserve_for(key, call.reply.memory_for(bytes, count), Purpose::Reply)
 }
 
 /// The most texts that a reply has for `count` elements. A score counts twice, since it is longer as a text.
@@ -135,23 +168,7 @@ impl Shown {
         }
     }
 
-    /// Replies with the elements that have these ranks; false if there is no room for that yet.
-    #[inline]
-    pub(super) fn reply(
-        self,
-        collection: &Collection<'_>,
-        (ranks, direction): (Range<usize>, Direction),
-        room: &mut Room,
-        reply: &mut dyn ValueSink,
-    ) -> bool {
-        let has_room = room.has_ranks(collection, ranks.clone());
-        if has_room {
-            self.write(collection, (ranks, direction), reply);
-        }
-        has_room
-    }
-
-    /// The same, once there is room.
+    /// Replies with the elements that have these ranks, for which there must be room.
     #[inline]
     pub(super) fn write(
         self,
@@ -175,19 +192,15 @@ impl Shown {
         choose: impl Fn(&Collection<'_>) -> (Range<usize>, Direction),
     ) -> Replied {
         let missing = |reply: &mut dyn ValueSink| _ = self.begin(0, reply);
-        let (may_wait, now, mut later) = (
-            call.keys.may_take_steps(),
-            call.keys.now().for_fields(),
-            None,
-        );
+        let (now, mut later) = (call.keys.now().for_fields(), None);
         reply_from(call, kind, missing, |collection, room, reply| {
             let (ranks, direction) = choose(collection);
             let count = ranks.len() - collection.expired_ranks(now).len();
             if !room.has_ranks(collection, ranks.clone()) {
-                let long = room
+                later = room
                     .lacking
-                    .take_if(|(bytes, _)| may_wait && *bytes > AT_ONCE_BYTES_MAX && count > 0);
-                later = long.map(|(bytes, _)| (count, (ranks, direction), bytes));
+                    .take()
+                    .map(|size| (count, (ranks, direction), size));
                 return Ok(());
             }
             let writer = self.begin(count, reply);
@@ -199,7 +212,10 @@ impl Shown {
             });
             Ok(())
         })?;
-        if let Some((count, chosen, bytes)) = later {
+        let Some((count, chosen, size)) = later else {
+            return Ok(());
+        };
+        if size.0 > AT_ONCE_BYTES_MAX && count > 0 && call.keys.may_take_steps() {
             let mut writer = None;
             let write = move |element: Element<'_>, reply: &mut dyn ValueSink| {
                 if element.deadline > now {
@@ -207,9 +223,17 @@ impl Shown {
                 }
             };
             call.keys
-                .read_later(call.args[1], chosen, bytes, Box::new(write));
+                .read_later(call.args[1], chosen, size.0, Box::new(write));
+            return Ok(());
         }
-        Ok(())
+        reserve_reply(call, call.args[1], size)?;
+        let writer = self.begin(count, call.reply);
+        call.keys.visit(call.args[1], chosen, |element| {
+            if element.deadline > now {
+                writer.write(element, call.reply);
+            }
+            true
+        })
     }
 
     /// Replies with all elements of the first key.

@@ -2,7 +2,7 @@
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_cursor;
-use fulmar_shard::{CollectionType, SCAN_COUNT_MAX, ValueSink};
+use fulmar_shard::{CollectionType, ValueSink};
 
 use super::reply::{reply_from, reply_text};
 use super::score::with_text;
@@ -55,6 +55,9 @@ impl Cursor {
     }
 }
 
+/// The most elements that one call examines, whatever its COUNT is.
+const COUNT_MAX: usize = 4_000;
+
 pub(super) fn scan(call: &mut Call<'_>, kind: CollectionType) -> Replied {
     let cursor = parse_cursor(call.args[2]).ok_or(CommandError::InvalidCursor)?;
     let begin = |next: u64, count, reply: &mut dyn ValueSink| {
@@ -77,8 +80,7 @@ pub(super) fn scan(call: &mut Call<'_>, kind: CollectionType) -> Replied {
             if options.type_name.is_some() {
                 return Err(CommandError::Syntax);
             }
-            let (mut found, mut bytes, mut left) =
-                (Vec::new(), 0, options.count.min(SCAN_COUNT_MAX));
+            let (mut found, mut bytes, mut left) = (Vec::new(), 0, options.count.min(COUNT_MAX));
             let cursor = Cursor::decode(if all.is_packed() { 0 } else { cursor }, order_id)?;
             let next = all.scan(cursor.place, &mut |element| {
                 if element.deadline > now && options.matches(&element.name.bytes()) {

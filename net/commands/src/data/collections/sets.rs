@@ -1,9 +1,11 @@
 //! Commands on one set, and SMOVE.
 
+use fulmar_shard::Target;
 use fulmar_shard::{Collection, CollectionType::Set, Put, ValueSink};
 
 use super::random::{distinct_ranks, reply_random};
 use super::reply::{Shown, reply_text, with_room};
+use super::reply::{framed, reply_one, reserve_reply};
 use super::scan::scan;
 use super::*;
 
@@ -57,30 +59,60 @@ fn add(call: &mut Call<'_>) -> Replied {
 }
 
 fn pop(call: &mut Call<'_>) -> Replied {
-    let count = match call.args[2..] {
-        [] => None,
-        [count] => Some(pop_count(count)?),
-        _ => return Err(CommandError::Syntax),
-    };
+    match call.args[2..] {
+        [] => pop_one(call),
+        [count] => pop_many(call, pop_count(count)?),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+fn pop_one(call: &mut Call<'_>) -> Replied {
+    let random = call.keys.entry(call.args[1]).random();
     with_room(call, call.args[1], |call, room| {
-        let mut entry = call.keys.entry(call.args[1]);
-        let random = entry.random();
-        entry.edit_collection(Set, KeyEvent::SPop, |edit| {
-            let (set, reply) = (edit.view(), &mut *call.reply);
-            let ranks = distinct_ranks(random, count.unwrap_or(1).min(set.len()), set.len());
-            let members = ranks.iter().map(|&rank| set.at(rank).name);
-            if !room.has(members.clone().map(|one| one.len()).sum(), ranks.len()) {
-                return Ok(());
-            }
-            match count {
-                Some(_) => reply.set(ranks.len()),
-                None if ranks.is_empty() => reply.null(),
-                None => {}
-            }
-            members.for_each(|member| reply_text(member, reply));
-            (ranks.into_iter().rev()).for_each(|rank| edit.remove_range(rank..rank + 1));
-            Ok(())
-        })
+        call.keys
+            .entry(call.args[1])
+            .edit_collection(Set, KeyEvent::SPop, |edit| {
+                let set = edit.view();
+                let rank = (!set.is_empty()).then(|| { random }.below(set.len()));
+                if let (true, Some(rank)) = (
+                    reply_one(rank.map(|rank| set.at(rank).name), room, call.reply),
+                    rank,
+                ) {
+                    edit.remove_range(rank..rank + 1);
+                }
+                Ok(())
+            })
+    })
+}
+
+fn pop_many(call: &mut Call<'_>, count: usize) -> Replied {
+    let (key, mut bytes) = (call.args[1], 0);
+    let mut entry = call.keys.entry(key);
+    let (random, len) = (
+        entry.random(),
+        entry.peek_collection(Set)?.map_or(0, |set| set.len()),
+    );
+    call.keys.expect_work(count.min(len))?;
+    let ranks = distinct_ranks(random, count.min(len), len, &mut call.keys)?;
+    call.keys.peek_each(key, ranks.iter(), |set, &rank| {
+        bytes += set.at(rank).name.len();
+        true
+    })?;
+    reserve_reply(call, key, framed(bytes, ranks.len()))?;
+    let mut head = Some(ranks.len());
+    let mut left = ranks
+        .into_iter()
+        .enumerate()
+        .map(|(removed_count, rank)| rank - removed_count);
+    call.keys.in_place(key, Set, KeyEvent::SPop).repeat(|edit| {
+        head.take()
+            .into_iter()
+            .for_each(|count| call.reply.set(count));
+        if let Some(rank) = left.next() {
+            reply_text(edit.view().at(rank).name, call.reply);
+            edit.remove_range(rank..rank + 1);
+        }
+        Ok(left.len() > 0)
     })
 }
 

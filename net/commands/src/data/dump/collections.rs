@@ -4,9 +4,12 @@
 //! packed forms: ziplists up to version 6, listpacks since, and sets of integers.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
+use fulmar_engine::Direction;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::{parse_float, parse_i64};
+use fulmar_shard::Target;
 use fulmar_shard::{
     Collection, CollectionEdit, CollectionType, Element, ElementWriter, FieldDeadline, Put, Text,
 };
@@ -31,13 +34,73 @@ pub(super) const END: u8 = 0xff;
 const WRONG: CommandError = CommandError::DumpFormat;
 
 pub(super) fn encode(collection: &Collection<'_>) -> Vec<u8> {
-    let (mut out, write) = begin(collection);
-    match collection.kind() {
-        CollectionType::Stream => streams::encode(collection, &mut out),
-        _ => collection.for_each(|element| write(element, &mut out)),
+    let mut encoder = Encoder::new(collection);
+    while encoder.step(collection, usize::MAX) {}
+    encoder.out.extend(seal([&encoder.out[..]].into_iter()));
+    encoder.out
+}
+
+/// Writes a payload up to its version, some elements at a time.
+pub(super) struct Encoder {
+    pub(super) out: Vec<u8>,
+    rest: Rest,
+}
+
+enum Rest {
+    /// A hash's earliest deadline is being looked for, from this rank on.
+    Deadlines(usize, FieldDeadline),
+    Elements(Range<usize>, FieldDeadline),
+    Stream(streams::Rest),
+}
+
+impl Encoder {
+    pub(super) fn new(all: &Collection<'_>) -> Self {
+        let rest = match all.kind() {
+            CollectionType::Stream => Rest::Stream(streams::Rest::of(all)),
+            _ => Rest::Deadlines(
+                if all.earliest().is_set() {
+                    0
+                } else {
+                    all.len()
+                },
+                FieldDeadline::NEVER,
+            ),
+        };
+        Self {
+            out: Vec::new(),
+            rest,
+        }
     }
-    out.extend(seal([&out[..]].into_iter()));
-    out
+
+    /// Looks at about `count` elements; true if more are left.
+    pub(super) fn step(&mut self, all: &Collection<'_>, count: usize) -> bool {
+        let next = |start: usize| start..start.saturating_add(count).min(all.len());
+        match &mut self.rest {
+            Rest::Deadlines(start, earliest) => {
+                all.visit(next(*start), Direction::Forward, |field| {
+                    *earliest = field.deadline.min(*earliest);
+                    true
+                });
+                *start = next(*start).end;
+                if *start < all.len() {
+                    return true;
+                }
+                self.out = head_of(all, *earliest);
+                self.rest = Rest::Elements(0..all.len(), *earliest);
+                self.step(all, count)
+            }
+            Rest::Elements(ranks, earliest) => {
+                let kind = all.kind();
+                all.visit(next(ranks.start), Direction::Forward, |one| {
+                    write_element(one, kind, *earliest, &mut self.out);
+                    true
+                });
+                ranks.start = next(ranks.start).end;
+                ranks.start < ranks.end
+            }
+            Rest::Stream(rest) => rest.step(all, &mut self.out),
+        }
+    }
 }
 
 /// The length of the payload of any collection but a stream, and what writes it as a reply, element by element.
@@ -74,7 +137,13 @@ fn begin(collection: &Collection<'_>) -> (Vec<u8>, impl Fn(Element<'_>, &mut Vec
     if collection.earliest().is_set() {
         collection.for_each(|field| earliest = earliest.min(field.deadline));
     }
-    let mut out = vec![match kind {
+    (head_of(collection, earliest), move |element, out| {
+        write_element(element, kind, earliest, out)
+    })
+}
+
+fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> Vec<u8> {
+    let mut out = vec![match collection.kind() {
         CollectionType::Hash if earliest.is_set() => TIMED_HASH,
         CollectionType::Hash => HASH,
         CollectionType::Set => SET,
@@ -82,26 +151,30 @@ fn begin(collection: &Collection<'_>) -> (Vec<u8>, impl Fn(Element<'_>, &mut Vec
         CollectionType::List => LIST,
         CollectionType::Stream => STREAMS[1],
     }];
+    out.extend(earliest.unix_ms().into_iter().flat_map(i64::to_le_bytes));
+    write_length(collection.len(), &mut out);
+    out
+}
+
+fn write_element(
+    element: Element<'_>,
+    kind: CollectionType,
+    earliest: FieldDeadline,
+    out: &mut Vec<u8>,
+) {
     let write = |text: Text<'_>, out: &mut Vec<u8>| {
         write_length(text.len(), out);
         text.parts().for_each(|part| out.extend_from_slice(part));
     };
-    if kind != CollectionType::Stream {
-        out.extend(earliest.unix_ms().into_iter().flat_map(i64::to_le_bytes));
-        write_length(collection.len(), &mut out);
+    if let Some(earliest_ms) = earliest.unix_ms() {
+        let after = (element.deadline.unix_ms()).map_or(0, |ms| ms - earliest_ms + 1);
+        write_number(after.cast_unsigned(), out);
     }
-    let write_element = move |element: Element<'_>, out: &mut Vec<u8>| {
-        if let Some(earliest_ms) = earliest.unix_ms() {
-            let after = (element.deadline.unix_ms()).map_or(0, |ms| ms - earliest_ms + 1);
-            write_number(after.cast_unsigned(), out);
-        }
-        write(element.name, out);
-        match kind {
-            CollectionType::Hash => write(element.value, out),
-            _ => out.extend_from_slice(&element.value.bytes()),
-        }
-    };
-    (out, write_element)
+    write(element.name, out);
+    match kind {
+        CollectionType::Hash => write(element.value, out),
+        _ => out.extend_from_slice(&element.value.bytes()),
+    }
 }
 
 /// The type of collection that a payload's first byte stands for.
@@ -123,46 +196,54 @@ pub(super) fn decode(
     form: u8,
     mut input: &[u8],
     allow: Allow<'_>,
-    edit: &mut CollectionEdit<'_, '_>,
+    target: &mut impl Target,
 ) -> Parsed<()> {
     let input = &mut input;
     if STREAMS.contains(&form) {
-        return streams::decode(form, input, allow, edit);
+        return streams::decode(form, input, allow, target);
     }
     if form >= VALKEY_TIMED_HASH {
-        return decode_timed_hash(form, input, allow, edit);
+        return decode_timed_hash(form, input, allow, target);
     }
-    let mut filler = Filler { edit, name: None };
+
     let is_sequence = matches!(
         form,
         LIST..=SORTED_SET | LIST_OF_ZIPLISTS | LIST_OF_LISTPACKS
     );
-    for _ in 0..if is_sequence { read_length(input)? } else { 1 } {
-        let is_plain =
-            form <= SORTED_SET || form == LIST_OF_LISTPACKS && read_length(input)? == PLAIN_PART;
-        let text = read_string(input, allow)?;
-        match form {
-            _ if is_plain => filler.take(&text)?,
-            SET_OF_INTEGERS => read_integers(&text, &mut filler)?,
-            ..=LIST_OF_ZIPLISTS => read_packed(&text, 10, next_in_ziplist, &mut filler)?,
-            _ => read_packed(&text, 6, next_in_listpack, &mut filler)?,
-        }
-        match form {
-            HASH => filler.take(&read_string(input, allow)?)?,
-            SORTED_SET => filler.take_score(f64::from_le_bytes(array(input).ok_or(WRONG)?))?,
-            SORTED_SET_OF_TEXTS => filler.take(score_text(input).ok_or(WRONG)?)?,
-            _ => {}
-        }
-    }
-    let is_whole = filler.name.is_none() && !edit.view().is_empty();
-    is_whole.then_some(()).ok_or(WRONG)
+    target.for_each(
+        0..if is_sequence { read_length(input)? } else { 1 },
+        |edit, _| {
+            let mut filler = Filler { edit, name: None };
+            let is_plain = form <= SORTED_SET
+                || form == LIST_OF_LISTPACKS && read_length(input)? == PLAIN_PART;
+            let text = read_string(input, allow)?;
+            match form {
+                _ if is_plain => filler.take(&text)?,
+                SET_OF_INTEGERS => read_integers(&text, &mut filler)?,
+                ..=LIST_OF_ZIPLISTS => read_packed(&text, 10, next_in_ziplist, &mut filler)?,
+                _ => read_packed(&text, 6, next_in_listpack, &mut filler)?,
+            }
+            match form {
+                HASH => filler.take(&read_string(input, allow)?)?,
+                SORTED_SET => filler.take_score(f64::from_le_bytes(array(input).ok_or(WRONG)?))?,
+                SORTED_SET_OF_TEXTS => filler.take(score_text(input).ok_or(WRONG)?)?,
+                _ => {}
+            }
+            filler.name.is_none().then_some(()).ok_or(WRONG)
+        },
+    )?;
+    require_elements(target)
+}
+
+fn require_elements(target: &mut impl Target) -> Parsed<()> {
+    target.edit(|edit| (!edit.view().is_empty()).then_some(()).ok_or(WRONG))
 }
 
 fn decode_timed_hash(
     form: u8,
     input: &mut &[u8],
     allow: Allow<'_>,
-    edit: &mut CollectionEdit<'_, '_>,
+    target: &mut impl Target,
 ) -> Parsed<()> {
     for_each_timed_field(form, input, allow, |name, value, unix_ms| {
         let deadline = if unix_ms > 0 {
@@ -170,11 +251,11 @@ fn decode_timed_hash(
         } else {
             FieldDeadline::NEVER
         };
-        (edit.put_until(name, value, deadline)? == Put::Added)
+        (target.edit(|edit| edit.put_until(name, value, deadline))? == Put::Added)
             .then_some(())
             .ok_or(WRONG)
     })?;
-    (!edit.view().is_empty()).then_some(()).ok_or(WRONG)
+    require_elements(target)
 }
 
 /// Calls `add` with each field's name, value and deadline. That is not positive if it has none.

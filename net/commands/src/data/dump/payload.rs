@@ -18,12 +18,16 @@ use fulmar_shard::StringValue;
 
 use super::forms::STRING;
 use crate::arguments::Parsed;
+use crate::data::steps::{AtOnce, Pause};
 
 pub(super) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The version that Redis 7.0 writes. The format of strings never changed, so any version is accepted.
 const VERSION: u16 = 10;
 const VERSION_BYTES: usize = 2;
+
+/// A long command checks or copies this much of a payload between two pauses.
+pub(super) const STEP_BYTES: usize = 128 << 10;
 
 /// Longer texts are not stored as integers.
 const NUMBER_BYTES_MAX: usize = 11;
@@ -93,9 +97,24 @@ pub(super) fn seal_digest(mut checksum: Digest<'static, u64, Table<16>>) -> Vec<
     .concat()
 }
 
+/// Appends them to a payload.
+pub(super) fn seal_in_steps(mut payload: Vec<u8>, steps: &mut impl Pause) -> Parsed<Vec<u8>> {
+    payload.extend(seal_digest(digest_of(&payload, steps)?));
+    Ok(payload)
+}
+
+fn digest_of(bytes: &[u8], steps: &mut impl Pause) -> Parsed<Digest<'static, u64, Table<16>>> {
+    let mut digest = CHECKSUM.digest();
+    for part in bytes.chunks(STEP_BYTES) {
+        digest.update(part);
+        steps.pause()?;
+    }
+    Ok(digest)
+}
+
 /// Checks a payload, and returns its type and what follows that.
-pub(super) fn open(payload: &[u8]) -> Parsed<(u8, &[u8])> {
-    let (&form, content) = unseal(payload)?
+pub(super) fn open<'a>(payload: &'a [u8], steps: &mut impl Pause) -> Parsed<(u8, &'a [u8])> {
+    let (&form, content) = unseal_in_steps(payload, steps)?
         .split_first()
         .ok_or(CommandError::DumpFormat)?;
     Ok((form, content))
@@ -103,11 +122,15 @@ pub(super) fn open(payload: &[u8]) -> Parsed<(u8, &[u8])> {
 
 /// Checks a payload, and returns it without its version and checksum.
 pub(super) fn unseal(payload: &[u8]) -> Parsed<&[u8]> {
+    unseal_in_steps(payload, &mut AtOnce)
+}
+
+fn unseal_in_steps<'a>(payload: &'a [u8], steps: &mut impl Pause) -> Parsed<&'a [u8]> {
     let (checked, checksum) = { payload.split_last_chunk() }.ok_or(CommandError::DumpDamaged)?;
     let object = { checked.split_last_chunk::<VERSION_BYTES>() }
         .ok_or(CommandError::DumpDamaged)?
         .0;
-    if CHECKSUM.checksum(checked) != u64::from_le_bytes(*checksum) {
+    if digest_of(checked, steps)?.finalize() != u64::from_le_bytes(*checksum) {
         return Err(CommandError::DumpDamaged);
     }
     Ok(object)
@@ -216,7 +239,7 @@ mod tests {
                 .then_some(())
                 .ok_or(CommandError::ValueTooLong)
         };
-        match super::open(payload)? {
+        match super::open(payload, &mut super::AtOnce)? {
             (super::STRING, mut content) => {
                 super::read_string(&mut content, &mut allow).map(Vec::from)
             }

@@ -11,9 +11,12 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::collections::VecDeque;
+use std::ops::Range;
 
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::Target;
 use fulmar_shard::{Collection, CollectionEdit, Direction};
 
 use super::collections::{END, array, next_in_listpack};
@@ -87,79 +90,137 @@ impl Listpack {
     }
 }
 
-pub(super) fn encode(collection: &Collection<'_>, out: &mut Vec<u8>) {
-    let stream = Stream::new(*collection);
-    let (header, ranks, templates) = (stream.header(), stream.entries(), stream.templates());
-    write_number(ranks.len().div_ceil(ENTRIES_PER_NODE) as u64, out);
-    for start in ranks.clone().step_by(ENTRIES_PER_NODE) {
-        let (ranks, mut pack, mut base) = (
-            start..ranks.end.min(start + ENTRIES_PER_NODE),
-            Listpack::default(),
-            None,
-        );
-        // No entry is deleted, and the node has no names of its own.
-        [crate::call::length(ranks.len()), 0, 0, 0]
-            .into_iter()
-            .for_each(|number| pack.integer(number));
-        stream.visit(ranks, Direction::Forward, |record| {
-            let entry = Entry::decode(record);
-            let (base, count) = (
-                *base.get_or_insert(entry.id),
-                crate::call::length(entry.fields(&templates).count()),
-            );
-            let [ms, sequence] = [Id::ms, Id::sequence]
-                .map(|part| part(entry.id).wrapping_sub(part(base)).cast_signed());
-            [0, ms, sequence, count / 2]
-                .into_iter()
-                .for_each(|number| pack.integer(number));
-            entry.fields(&templates).for_each(|text| pack.text(text));
-            pack.integer(count + 4);
-        });
-        write_text(&base.unwrap_or_default().0.to_be_bytes(), out);
-        write_text(&pack.finish(), out);
-    }
-    write_number(ranks.len() as u64, out);
-    [header.last_id, stream.first_id(), header.max_deleted_id]
-        .into_iter()
-        .for_each(|id| write_id(id, out));
-    write_number(stream.added_count(), out);
-    let groups = books::groups(&stream);
-    write_number(groups.len() as u64, out);
-    groups
-        .iter()
-        .for_each(|(name, group)| encode_group(&stream, (name, group), out));
+/// What is left to write of a payload.
+pub(super) struct Rest(VecDeque<Piece>);
+
+enum Piece {
+    Bytes(Vec<u8>),
+    Entries(Range<usize>),
+    /// Those of a group, with their times and counts.
+    Pending(u32, Range<usize>),
+    /// The ids of a consumer's.
+    Owned(Range<usize>),
 }
 
-fn encode_group(stream: &Stream<'_>, (name, group): (&[u8], &Group), out: &mut Vec<u8>) {
-    let pending_of = |consumer: Option<u32>| -> Vec<_> {
-        let ranks = books::all_pending(stream, (group.number, consumer));
-        ranks
-            .filter_map(|rank| books::pending_at(stream, group.number, rank))
-            .collect()
-    };
-    write_text(name, out);
-    write_id(group.last_id, out);
-    write_number(group.read_count.unwrap_or(u64::MAX), out);
-    let (pending, consumers) = (pending_of(None), books::consumers(stream, group.number));
-    write_number(pending.len() as u64, out);
-    for one in pending {
-        out.extend(
-            one.id
-                .0
-                .to_be_bytes()
-                .into_iter()
-                .chain(one.delivered_ms.to_le_bytes()),
+impl Rest {
+    pub(super) fn of(collection: &Collection<'_>) -> Self {
+        let (stream, mut rest, out) = (
+            Stream::new(*collection),
+            Self(VecDeque::new()),
+            &mut vec![STREAMS[1]],
         );
-        write_number(one.deliveries_count, out);
+        let (header, groups) = (stream.header(), books::groups(&stream));
+        write_number(stream.len().div_ceil(ENTRIES_PER_NODE) as u64, out);
+        rest.push(out, Piece::Entries(stream.entries()));
+        write_number(stream.len() as u64, out);
+        [header.last_id, stream.first_id(), header.max_deleted_id]
+            .into_iter()
+            .for_each(|id| write_id(id, out));
+        write_number(stream.added_count(), out);
+        write_number(groups.len() as u64, out);
+        groups
+            .iter()
+            .for_each(|(name, group)| rest.push_group(&stream, (name, group), out));
+        rest.0.push_back(Piece::Bytes(std::mem::take(out)));
+        rest
     }
-    write_number(consumers.len() as u64, out);
-    for consumer in consumers {
-        write_text(&consumer.name, out);
-        out.extend(consumer.seen_ms.to_le_bytes());
-        let owned = pending_of(Some(consumer.number));
-        write_number(owned.len() as u64, out);
-        out.extend(owned.iter().flat_map(|one| one.id.0.to_be_bytes()));
+
+    /// Writes up to a node's worth of records; true if more are left.
+    pub(super) fn step(&mut self, collection: &Collection<'_>, out: &mut Vec<u8>) -> bool {
+        let stream = Stream::new(*collection);
+        let next = |ranks: &mut Range<usize>| {
+            let end = ranks.end.min(ranks.start + ENTRIES_PER_NODE);
+            std::mem::replace(&mut ranks.start, end)..end
+        };
+        while let Some(piece) = self.0.front_mut() {
+            match piece {
+                Piece::Bytes(bytes) => out.append(bytes),
+                Piece::Entries(ranks) | Piece::Pending(_, ranks) | Piece::Owned(ranks)
+                    if ranks.start == ranks.end => {}
+                Piece::Entries(ranks) => {
+                    encode_node(&stream, next(ranks), out);
+                    return true;
+                }
+                Piece::Pending(group, ranks) => {
+                    for one in
+                        next(ranks).filter_map(|rank| books::pending_at(&stream, *group, rank))
+                    {
+                        out.extend(
+                            one.id
+                                .0
+                                .to_be_bytes()
+                                .into_iter()
+                                .chain(one.delivered_ms.to_le_bytes()),
+                        );
+                        write_number(one.deliveries_count, out);
+                    }
+                    return true;
+                }
+                Piece::Owned(ranks) => {
+                    out.extend(
+                        next(ranks)
+                            .flat_map(|rank| books::pending_id(&stream, rank).0.to_be_bytes()),
+                    );
+                    return true;
+                }
+            }
+            self.0.pop_front();
+        }
+        false
     }
+
+    fn push(&mut self, before: &mut Vec<u8>, piece: Piece) {
+        self.0.extend([Piece::Bytes(std::mem::take(before)), piece]);
+    }
+
+    fn push_group(
+        &mut self,
+        stream: &Stream<'_>,
+        (name, group): (&[u8], &Group),
+        out: &mut Vec<u8>,
+    ) {
+        write_text(name, out);
+        write_id(group.last_id, out);
+        write_number(group.read_count.unwrap_or(u64::MAX), out);
+        let (pending, consumers) = (
+            books::all_pending(stream, (group.number, None)),
+            books::consumers(stream, group.number),
+        );
+        write_number(pending.len() as u64, out);
+        self.push(out, Piece::Pending(group.number, pending));
+        write_number(consumers.len() as u64, out);
+        for consumer in consumers {
+            write_text(&consumer.name, out);
+            out.extend(consumer.seen_ms.to_le_bytes());
+            let owned = books::all_pending(stream, (group.number, Some(consumer.number)));
+            write_number(owned.len() as u64, out);
+            self.push(out, Piece::Owned(owned));
+        }
+    }
+}
+
+fn encode_node(stream: &Stream<'_>, ranks: Range<usize>, out: &mut Vec<u8>) {
+    let (templates, mut pack, mut base) = (stream.templates(), Listpack::default(), None);
+    // No entry is deleted, and the node has no names of its own.
+    [crate::call::length(ranks.len()), 0, 0, 0]
+        .into_iter()
+        .for_each(|number| pack.integer(number));
+    stream.visit(ranks, Direction::Forward, |record| {
+        let entry = Entry::decode(record);
+        let (base, count) = (
+            *base.get_or_insert(entry.id),
+            crate::call::length(entry.fields(&templates).count()),
+        );
+        let [ms, sequence] = [Id::ms, Id::sequence]
+            .map(|part| part(entry.id).wrapping_sub(part(base)).cast_signed());
+        [0, ms, sequence, count / 2]
+            .into_iter()
+            .for_each(|number| pack.integer(number));
+        entry.fields(&templates).for_each(|text| pack.text(text));
+        pack.integer(count + 4);
+    });
+    write_text(&base.unwrap_or_default().0.to_be_bytes(), out);
+    write_text(&pack.finish(), out);
 }
 
 fn read_id(input: &mut &[u8]) -> Parsed<Id> {
@@ -179,18 +240,18 @@ pub(super) fn decode(
     form: u8,
     input: &mut &[u8],
     allow: Allow<'_>,
-    edit: &mut CollectionEdit<'_, '_>,
+    target: &mut impl Target,
 ) -> Parsed<()> {
-    let is_continued = !edit.view().is_empty();
-    stream::begin(edit)?;
-    for _ in 0..read_number(input)? {
+    let is_continued = target.edit(|edit| Ok(!edit.view().is_empty()))?;
+    target.edit(stream::begin)?;
+    target.for_each(0..read_number(input)?, |edit, _| {
         let base = read_raw_id(&mut &*read_string(input, allow)?)?;
         let pack = read_string(input, allow)?;
         let Some([items @ .., END]) = pack.get(LISTPACK_HEADER_BYTES..) else {
             return Err(WRONG);
         };
-        decode_node(base, Items(items), edit)?;
-    }
+        decode_node(base, Items(items), edit)
+    })?;
     // Only the last part of a stream that is restored in parts has the rest.
     if is_continued && input.is_empty() {
         return Ok(());
@@ -201,11 +262,11 @@ pub(super) fn decode(
         header.max_deleted_id = read_id(input)?;
         header.removed_count = read_number(input)?.saturating_sub(len);
     }
-    if Stream::new(edit.view()).len() as u64 != len {
-        return Err(WRONG);
-    }
-    Header { last_id, ..header }.store(edit)?;
-    (0..read_number(input)?).try_for_each(|_| decode_group(form, input, allow, edit))
+    target.edit(|edit| match Stream::new(edit.view()).len() as u64 == len {
+        true => Header { last_id, ..header }.store(edit),
+        false => Err(WRONG),
+    })?;
+    (0..read_number(input)?).try_for_each(|_| decode_group(form, input, allow, target))
 }
 
 /// The rest of a listpack.
@@ -262,22 +323,23 @@ fn decode_group(
     form: u8,
     input: &mut &[u8],
     allow: Allow<'_>,
-    edit: &mut CollectionEdit<'_, '_>,
+    target: &mut impl Target,
 ) -> Parsed<()> {
     let (name, last_id) = (read_string(input, allow)?, read_id(input)?);
     let read_count = match form > STREAMS[0] {
         true => Some(read_number(input)?).filter(|&count| count != u64::MAX),
-        false => books::count_up_to(&Stream::new(edit.view()), last_id),
+        false => target.edit(|edit| Ok(books::count_up_to(&Stream::new(edit.view()), last_id)))?,
     };
-    let group = books::put_group(edit, &name, (last_id, read_count))?;
-    let count = read_number(input)?;
-    let read_pending = |_| Ok((read_raw_id(input)?, (read_ms(input)?, read_number(input)?)));
-    let mut unowned = (0..count)
-        .map(read_pending)
-        .collect::<Parsed<BTreeMap<_, _>>>()?;
+    let group = target.edit(|edit| books::put_group(edit, &name, (last_id, read_count)))?;
+    let mut unowned = BTreeMap::new();
+    target.for_each(0..read_number(input)?, |_, _| {
+        unowned.insert(read_raw_id(input)?, (read_ms(input)?, read_number(input)?));
+        Ok(())
+    })?;
     let mut give = |name: &[u8], seen_ms, active_ms, count: u64, input: &mut &[u8]| {
-        let (consumer, _) = books::put_consumer(edit, (group, name), seen_ms, active_ms)?;
-        (0..count).try_for_each(|_| {
+        let (consumer, _) =
+            target.edit(|edit| books::put_consumer(edit, (group, name), seen_ms, active_ms))?;
+        target.for_each(0..count, |edit, _| {
             let (id, (delivered_ms, deliveries_count)) =
                 unowned.remove_entry(&read_raw_id(input)?).ok_or(WRONG)?;
             let pending = Pending {

@@ -1,11 +1,13 @@
 //! Finds the places in a circle or a box.
 
 use fulmar_shard::{Collection, Direction, Expiry, Purpose};
+use fulmar_shard::{Keyspace, Target};
 
 use super::point::Shape;
 use super::*;
 use crate::arguments::integer;
 use crate::data::has_word;
+use crate::data::steps::{Pause, TextId, Texts};
 
 /// About what a place takes in a list of them and in the reply, beside its name.
 const PLACE_BYTES: usize = 200;
@@ -84,8 +86,9 @@ struct Search<'a> {
     stores_distance: bool,
 }
 
+#[derive(Clone, Copy)]
 struct Found {
-    name: Vec<u8>,
+    name: TextId,
     score: f64,
     distance: f64,
 }
@@ -244,52 +247,62 @@ impl<'a> Search<'a> {
         cells.iter().flatten().map(ranks).collect()
     }
 
-    fn find(&self, set: &Collection<'_>) -> Vec<Found> {
+    fn find(
+        &self,
+        keys: &mut Keyspace<'_>,
+        key: &[u8],
+        candidates: Vec<std::ops::Range<usize>>,
+        names: &mut Texts,
+    ) -> Parsed<Vec<Found>> {
         let (Some((shape, unit)), Some((centre, _))) = (self.shape, self.centre) else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
         let (mut all, enough) = (
             Vec::new(),
             self.count.filter(|_| self.takes_any).unwrap_or(usize::MAX),
         );
-        for ranks in self.candidates(set) {
-            set.visit(ranks, Direction::Forward, |member| {
+        for ranks in candidates {
+            keys.visit(key, (ranks, Direction::Forward), |member| {
                 let score = member.score();
                 if let Some(metres) = shape
                     .distance_within(centre, Point::of(score))
                     .filter(|_| all.len() < enough)
                 {
                     all.push(Found {
-                        name: member.name.bytes().into(),
+                        name: names.push(&member.name.bytes()),
                         score,
                         distance: metres / unit,
                     });
                 }
                 all.len() < enough
-            });
+            })?;
         }
         match self
             .order
             .or_else(|| (self.count.is_some() && !self.takes_any).then_some(Direction::Forward))
         {
             Some(Direction::Forward) => {
-                all.sort_by(|one, other| one.distance.total_cmp(&other.distance));
+                keys.sort(&mut all, |one, other| {
+                    one.distance.total_cmp(&other.distance)
+                })?;
             }
             Some(Direction::Backward) => {
-                all.sort_by(|one, other| other.distance.total_cmp(&one.distance));
+                keys.sort(&mut all, |one, other| {
+                    other.distance.total_cmp(&one.distance)
+                })?;
             }
             None => {}
         }
         all.truncate(self.count.unwrap_or(usize::MAX));
-        all
+        Ok(all)
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
-    fn reply(&self, found: &Found, reply: &mut dyn ValueSink) {
+    fn reply(&self, found: &Found, name: &[u8], reply: &mut dyn ValueSink) {
         if let more @ 1.. = self.shown.iter().filter(|&&is_shown| is_shown).count() {
             reply.array(1 + more);
         }
-        reply.bulk(&found.name);
+        reply.bulk(name);
         if self.shown[0] {
             reply_distance(found.distance, reply);
         }
@@ -314,50 +327,52 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
     let bytes_of = |set: &Collection<'_>, ranks: std::ops::Range<usize>| {
         ranks.len() * PLACE_BYTES + 2 * set.bytes_of(ranks)
     };
+    let candidates = set.map_or_else(Vec::new, |set| search.candidates(&set));
     let bytes = set.map_or(0, |set| {
-        search
-            .candidates(&set)
-            .into_iter()
-            .map(|ranks| bytes_of(&set, ranks))
+        candidates
+            .iter()
+            .map(|ranks| bytes_of(&set, ranks.clone()))
             .sum()
     });
+    call.keys.expect_bytes(bytes)?;
     search
         .target
         .map(|target| call.require_key(target))
         .transpose()?;
     call.keys
         .reserve_for(source, bytes, Purpose::work_if(search.target.is_some()))?;
-    let all = call
-        .keys
-        .entry(source)
-        .read_collection(SortedSet, |set| search.find(set))?
-        .unwrap_or_default();
+    call.keys.entry(source).read_collection(SortedSet, |_| ())?;
+    let mut names = Texts::default();
+    let all = search.find(&mut call.keys, source, candidates, &mut names)?;
     let Some(target) = search.target else {
         call.require_reader_room(all.len() * PLACE_BYTES)?;
         call.reply.array(all.len());
-        all.iter().for_each(|found| search.reply(found, call.reply));
-        return Ok(());
+        call.keys.for_each(&all, |found| {
+            search.reply(found, names.get(found.name), call.reply)
+        })?;
+        return call.keys.free(all);
     };
     let event = if form == Form::Search {
         KeyEvent::GeoSearchStore
     } else {
         KeyEvent::GeoRadiusStore
     };
-    let count = call.keys.entry(target).store_collection(
-        (SortedSet, Expiry::Never),
-        Some(event),
-        |edit| {
-            let score_of = |one: &Found| {
-                if search.stores_distance {
-                    one.distance
-                } else {
-                    one.score
-                }
-            };
-            all.iter()
-                .try_for_each(|one| edit.put(&one.name, &score_of(one).to_le_bytes()).map(drop))
-        },
-    )?;
+    let count =
+        call.keys
+            .store_collection(target, (SortedSet, Expiry::Never), Some(event), |new| {
+                let score_of = |one: &Found| {
+                    if search.stores_distance {
+                        one.distance
+                    } else {
+                        one.score
+                    }
+                };
+                new.for_each(all.iter(), |edit, one| {
+                    edit.put(names.get(one.name), &score_of(one).to_le_bytes())
+                        .map(drop)
+                })?;
+                new.keys.free(all)
+            })?;
     call.reply_count(count)
 }
 

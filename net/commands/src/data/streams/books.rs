@@ -353,23 +353,22 @@ pub(crate) fn put_consumer(
     Ok((number, is_new))
 }
 
-/// Returns the number of its pending entries, which go with it.
-pub(super) fn remove_consumer(edit: Edit<'_, '_, '_>, (group, name): (u32, &[u8])) -> usize {
-    let Some(value) = Key::new(group, CONSUMER).text(name).remove(edit) else {
-        return 0;
+/// Removes a consumer's last pending entry, or else the consumer. True if it was an entry.
+pub(super) fn shrink_consumer(
+    edit: Edit<'_, '_, '_>,
+    (group, name): (u32, &[u8]),
+    number: u32,
+) -> bool {
+    let stream = Stream::new(edit.view());
+    let Some(rank) = all_pending(&stream, (group, Some(number))).next_back() else {
+        Key::new(group, CONSUMER).text(name).remove(edit);
+        Key::new(group, NAME).number(number).remove(edit);
+        return false;
     };
-    let (stream, number) = (Stream::new(edit.view()), take_u32(&mut &value[..]));
-    let ranks = all_pending(&stream, (group, Some(number)));
-    let ids: Vec<_> = ranks
-        .clone()
-        .map(|rank| pending_id(&stream, rank))
-        .collect();
-    edit.remove_range(ranks);
-    for &id in &ids {
-        Key::new(group, PENDING).id(id).remove(edit);
-    }
-    Key::new(group, NAME).number(number).remove(edit);
-    ids.len()
+    let id = pending_id(&stream, rank);
+    edit.remove_range(rank..rank + 1);
+    Key::new(group, PENDING).id(id).remove(edit);
+    true
 }
 
 // --- pending entries ---
@@ -391,13 +390,13 @@ pub(super) fn pending_ranks(
             .max(start)
 }
 
-/// Visits all pending entries of a group.
-pub(super) fn visit_pending(stream: &Stream<'_>, group: u32, mut visit: impl FnMut(Pending)) {
-    let key = Key::new(group, PENDING).0;
-    stream.visit(stream.records(&key), Direction::Forward, |record| {
-        let input = &mut record.get(key.len()..).unwrap_or_default();
-        visit(Pending::decode(take_id(input), input));
-    });
+/// The pending entry in one of the records that [`all_pending`] names for a whole group.
+pub(super) fn decode_pending(group: u32) -> impl Fn(&[u8]) -> Pending {
+    let key_len = Key::new(group, PENDING).0.len();
+    move |record| {
+        let input = &mut record.get(key_len..).unwrap_or_default();
+        Pending::decode(take_id(input), input)
+    }
 }
 
 /// The id of the record with one of these ranks.

@@ -2,10 +2,13 @@
 
 use std::ops::Range;
 
+use fulmar_shard::Target;
 use fulmar_shard::{Bug, Direction, Element};
 
+use super::books;
 use super::entry::Entry;
 use super::references::{References, Removal};
+use super::steps::{self, LOOKUP_WORK};
 use super::*;
 use crate::data::collections::reply::AT_ONCE_BYTES_MAX;
 
@@ -127,37 +130,73 @@ impl Options {
 
     /// Trims a stream, and returns the number of entries that have gone.
     fn trim(&self, edit: Edit<'_, '_, '_>) -> Parsed<usize> {
-        let Some(kept) = self.kept else { return Ok(0) };
-        let (stream, references) = (
-            Stream::new(edit.view()),
-            self.references.unwrap_or(References::Keep),
-        );
-        let (ranks, groups) = (self.trimmed(&stream), references.groups(&stream));
-        let (wanted_count, mut count, mut needed_count) = (ranks.len(), 0, 0);
-        if groups.is_empty() && wanted_count > 0 {
-            return stream::remove(edit, ranks, false).map(|()| wanted_count);
+        if self.kept.is_none() || self.minds_groups() {
+            return Ok(0);
         }
+        let ranks = self.trimmed(&Stream::new(edit.view()));
+        let count = ranks.len();
+        if count > 0 {
+            stream::remove(edit, ranks, false)?;
+        }
+        Ok(count)
+    }
+
+    fn minds_groups(&self) -> bool {
+        self.references.is_some_and(|one| one != References::Keep)
+    }
+
+    /// To be called before the first write.
+    fn expect_work(&self, call: &mut Call<'_>) -> Replied {
+        if !self.minds_groups() {
+            return Ok(());
+        }
+        let work_of = |stream: &Stream<'_>| {
+            let pending_count: usize = books::groups(stream)
+                .iter()
+                .map(|(_, group)| books::all_pending(stream, (group.number, None)).len())
+                .sum();
+            LOOKUP_WORK * (self.trimmed(stream).len() + pending_count)
+        };
+        let work = peek(call, call.args[1], work_of)?;
+        call.keys.expect_work(work.unwrap_or(0))
+    }
+
+    /// The same as [`trim`](Self::trim) for the options that mind the groups, entry by entry.
+    fn trim_with_groups(&self, call: &mut Call<'_>) -> Parsed<usize> {
+        let (Some(kept), Some(references), true) =
+            (self.kept, self.references, self.minds_groups())
+        else {
+            return Ok(0);
+        };
+        let found = peek(call, call.args[1], |stream| {
+            (self.trimmed(stream).len(), references.groups(stream))
+        })?;
+        let ((wanted_count, groups), mut count, mut needed_count) =
+            (found.unwrap_or_default(), 0, 0);
         // Later entries go in place of those that a group needs.
         let may_go = |&id: &Id| {
             !matches!(kept, Kept::From(first) if id >= first)
                 && (references == References::Delete
                     || groups.iter().all(|group| id <= group.last_id))
         };
-        while count < wanted_count {
-            let stream = Stream::new(edit.view());
-            let Some(id) = stream
-                .entries()
-                .nth(needed_count)
-                .map(|rank| stream.id_at(rank))
-                .filter(may_go)
-            else {
-                break;
-            };
-            match references.remove(edit, &groups, id, false)? {
-                Removal::Removed => count += 1,
-                _ => needed_count += 1,
-            }
-        }
+        call.keys
+            .in_place(call.args[1], KIND, KeyEvent::XTrim)
+            .repeat(|edit| {
+                let stream = Stream::new(edit.view());
+                let Some(id) = stream
+                    .entries()
+                    .nth(needed_count)
+                    .map(|rank| stream.id_at(rank))
+                    .filter(|id| count < wanted_count && may_go(id))
+                else {
+                    return Ok(false);
+                };
+                match references.remove(edit, &groups, id, false)? {
+                    Removal::Removed => count += 1,
+                    _ => needed_count += 1,
+                }
+                Ok(true)
+            })?;
         Ok(count)
     }
 
@@ -235,6 +274,7 @@ fn add(call: &mut Call<'_>) -> Replied {
         call.reply.null();
         return Ok(());
     }
+    options.expect_work(call)?;
     let (id, is_trimmed) = edit(call, key, KeyEvent::XAdd, |edit| {
         let is_new = edit.view().is_empty();
         let last = if is_new {
@@ -250,6 +290,7 @@ fn add(call: &mut Call<'_>) -> Replied {
     if is_trimmed {
         call.keys.entry(key).report(KeyEvent::XTrim);
     }
+    options.trim_with_groups(call)?;
     id.reply(call.reply);
     Ok(())
 }
@@ -262,6 +303,9 @@ fn trim(call: &mut Call<'_>) -> Replied {
     }
     options.check(false)?;
     let count = match peek(call, key, |_| ())? {
+        Some(()) if options.minds_groups() => options
+            .expect_work(call)
+            .and_then(|()| options.trim_with_groups(call))?,
         Some(()) => edit(call, key, KeyEvent::XTrim, |edit| options.trim(edit))?,
         None => 0,
     };
@@ -362,15 +406,12 @@ fn range(call: &mut Call<'_>, [start, end]: [usize; 2], direction: Direction) ->
     if bytes > AT_ONCE_BYTES_MAX && call.keys.may_take_steps() {
         return range_in_steps(call, (ranks, direction), bytes);
     }
-    call.reserve_reply(key, bytes)?;
-    let write = |stream: &Stream<'_>, reply: &mut dyn ValueSink| match count {
-        0 => reply.null_array(),
-        _ => stream.reply_entries(ranks, direction, reply),
-    };
-    if !reply_from(call, key, write)? {
-        call.reply.array(0);
+    if count == 0 && reply_from(call, key, |_, reply| reply.null_array())? {
+        return Ok(());
     }
-    Ok(())
+    call.keys.expect_bytes(bytes)?;
+    call.reserve_reply(key, bytes)?;
+    steps::reply_entries(call, key, direction, |_| ranks)
 }
 
 fn range_in_steps(call: &mut Call<'_>, chosen: (Range<usize>, Direction), bytes: usize) -> Replied {

@@ -1,5 +1,9 @@
 //! XGROUP: a stream's consumer groups, and their consumers.
 
+use fulmar_shard::Target;
+
+use super::KIND;
+use super::steps::LOOKUP_WORK;
 use super::*;
 use crate::server::help;
 
@@ -133,8 +137,19 @@ fn create_consumer(call: &mut Call<'_>) -> Replied {
 
 fn delete_consumer(call: &mut Call<'_>) -> Replied {
     let reader = (find_consumer(call)?.0, call.args[4]);
-    let count = edit(call, call.args[2], KeyEvent::XGroupDelConsumer, |edit| {
-        Ok(books::remove_consumer(edit, reader))
+    let found = peek(call, call.args[2], |stream| {
+        let number = books::consumer_number(stream, reader.0, reader.1)?;
+        Some((
+            number,
+            books::all_pending(stream, (reader.0, Some(number))).len(),
+        ))
     })?;
+    let Some((number, count)) = found.flatten() else {
+        return call.reply_count(0);
+    };
+    call.keys.expect_work(count * LOOKUP_WORK)?;
+    call.keys
+        .in_place(call.args[2], KIND, KeyEvent::XGroupDelConsumer)
+        .repeat(|edit| Ok(books::shrink_consumer(edit, reader, number)))?;
     call.reply_count(count)
 }

@@ -3,6 +3,7 @@
 use fulmar_shard::Direction;
 
 use super::entry::Entry;
+use super::steps::{self, LOOKUP_WORK};
 use super::*;
 use crate::server::help;
 
@@ -73,6 +74,11 @@ fn describe_stream(call: &mut Call<'_>) -> Replied {
         None => Ok(stream.reply_bytes(stream.entries().take(1))
             + stream.reply_bytes(stream.entries().rev().take(1))),
     };
+    if let Some(count) = count {
+        let records_count = peek(call, call.args[2], |stream| stream.entries().end)?;
+        call.keys
+            .expect_work(LOOKUP_WORK * count.min(records_count.unwrap_or(0)))?;
+    }
     describe(call, bytes, |stream, reply| {
         let (header, nodes_count) = (
             stream.header(),
@@ -90,11 +96,11 @@ fn describe_stream(call: &mut Call<'_>) -> Replied {
         stream
             .first_id()
             .reply(field(reply, "recorded-first-entry-id"));
-        match count {
-            Some(count) => reply_content(stream, count, reply),
-            None => reply_ends(stream, reply),
+        if count.is_none() {
+            reply_ends(stream, reply);
         }
-    })
+    })?;
+    count.map_or(Ok(()), |count| reply_content(call, count))
 }
 
 fn reply_ends(stream: &Stream<'_>, reply: &mut dyn ValueSink) {
@@ -111,29 +117,34 @@ fn reply_ends(stream: &Stream<'_>, reply: &mut dyn ValueSink) {
     }
 }
 
-fn reply_content(stream: &Stream<'_>, count: usize, reply: &mut dyn ValueSink) {
-    stream.reply_entries(
-        stream.ranks_behind(Id::ZERO, count),
-        Direction::Forward,
-        field(reply, "entries"),
-    );
-    let groups = books::groups(stream);
-    field(reply, "groups").array(groups.len());
+fn reply_content(call: &mut Call<'_>, count: usize) -> Replied {
+    let key = call.args[2];
+    field(call.reply, "entries");
+    steps::reply_entries(call, key, Direction::Forward, |stream| {
+        stream.ranks_behind(Id::ZERO, count)
+    })?;
+    let groups = peek(call, key, books::groups)?.unwrap_or_default();
+    field(call.reply, "groups").array(groups.len());
     for (name, group) in &groups {
-        reply.map(7);
-        field(reply, "name").bulk(name);
-        reply_progress(stream, group, reply);
-        reply_pending(stream, (group.number, None), count, reply);
-        let consumers = books::consumers(stream, group.number);
-        field(reply, "consumers").array(consumers.len());
+        call.reply.map(7);
+        field(call.reply, "name").bulk(name);
+        call.keys.peek_again(key, |all| {
+            reply_progress(&Stream::new(*all), group, call.reply)
+        })?;
+        reply_pending(call, (group.number, None), count)?;
+        let consumers =
+            peek(call, key, |stream| books::consumers(stream, group.number))?.unwrap_or_default();
+        field(call.reply, "consumers").array(consumers.len());
         for consumer in &consumers {
-            reply.map(5);
-            field(reply, "name").bulk(&consumer.name);
-            reply_number(consumer.seen_ms, field(reply, "seen-time"));
-            field(reply, "active-time").integer(consumer.active_ms.map_or(-1, u64::cast_signed));
-            reply_pending(stream, (group.number, Some(consumer.number)), count, reply);
+            call.reply.map(5);
+            field(call.reply, "name").bulk(&consumer.name);
+            reply_number(consumer.seen_ms, field(call.reply, "seen-time"));
+            field(call.reply, "active-time")
+                .integer(consumer.active_ms.map_or(-1, u64::cast_signed));
+            reply_pending(call, (group.number, Some(consumer.number)), count)?;
         }
     }
+    Ok(())
 }
 
 fn reply_progress(stream: &Stream<'_>, group: &ConsumerGroup, reply: &mut dyn ValueSink) {
@@ -149,28 +160,32 @@ fn reply_progress(stream: &Stream<'_>, group: &ConsumerGroup, reply: &mut dyn Va
     }
 }
 
-fn reply_pending(
-    stream: &Stream<'_>,
-    owner: books::Owner,
-    count: usize,
-    reply: &mut dyn ValueSink,
-) {
-    let ranks = books::all_pending(stream, owner);
-    field(reply, "pel-count").integer(length(ranks.len()));
-    let shown: Vec<_> = ranks
-        .take(count)
-        .filter_map(|rank| books::pending_at(stream, owner.0, rank))
-        .collect();
-    field(reply, "pending").array(shown.len());
-    for one in shown {
-        reply.array(if owner.1.is_some() { 3 } else { 4 });
-        one.id.reply(reply);
-        if owner.1.is_none() {
-            reply.bulk(&books::consumer_name(stream, owner.0, one.consumer));
-        }
-        reply_number(one.delivered_ms, reply);
-        reply_number(one.deliveries_count, reply);
-    }
+fn reply_pending(call: &mut Call<'_>, owner: books::Owner, count: usize) -> Replied {
+    let ranks = peek(call, call.args[2], |stream| {
+        books::all_pending(stream, owner)
+    })?
+    .unwrap_or_default();
+    field(call.reply, "pel-count").integer(length(ranks.len()));
+    field(call.reply, "pending").array(ranks.len().min(count));
+    steps::for_each(
+        call,
+        call.args[2],
+        ranks.take(count),
+        |stream, rank, reply| {
+            let Some(one) = books::pending_at(stream, owner.0, rank) else {
+                reply.null_array();
+                return true;
+            };
+            reply.array(if owner.1.is_some() { 3 } else { 4 });
+            one.id.reply(reply);
+            if owner.1.is_none() {
+                reply.bulk(&books::consumer_name(stream, owner.0, one.consumer));
+            }
+            reply_number(one.delivered_ms, reply);
+            reply_number(one.deliveries_count, reply);
+            true
+        },
+    )
 }
 
 fn describe_groups(call: &mut Call<'_>) -> Replied {

@@ -17,6 +17,7 @@ pub(crate) mod info;
 pub(crate) mod pending;
 pub(crate) mod read;
 pub(crate) mod references;
+mod steps;
 pub(super) mod stream;
 
 use fulmar_protocol::CommandError;

@@ -1,9 +1,13 @@
 //! Commands on the entries that a group's consumers have got and not acknowledged.
 
 use fulmar_protocol::command::number::parse_i64;
+use fulmar_shard::Target;
 
+use super::KIND;
 use super::books::Pending;
+use super::steps::{self, LOOKUP_WORK};
 use super::*;
+use crate::data::steps::Pause;
 
 /// XAUTOCLAIM's count by default, and how many entries it looks at for each.
 const CLAIMED_COUNT: usize = 100;
@@ -71,27 +75,40 @@ fn list(call: &mut Call<'_>) -> Replied {
     let group = require_group(call, key, group, "")?.number;
     let bytes = peek(call, key, |stream| books::reply_bytes(stream, group, count))?;
     call.reserve_reply(key, bytes.unwrap_or(0))?;
-    reply_from(call, key, |stream, reply| {
+    let ranks = call.keys.entry(key).read_collection(KIND, |all| {
+        let stream = &Stream::new(*all);
         // No consumer has the number 0.
         let consumer = consumer
             .first()
             .map(|name| books::consumer_number(stream, group, name).unwrap_or(0));
-        let ranks = books::pending_ranks(stream, (group, consumer), ids);
-        let all = ranks.filter_map(|rank| books::pending_at(stream, group, rank));
-        let chosen: Vec<_> = all
-            .filter(|one| one.is_idle(idle_ms, now_ms))
-            .take(count)
-            .collect();
-        reply.array(chosen.len());
-        for one in chosen {
-            reply.array(4);
-            one.id.reply(reply);
-            reply.bulk(&books::consumer_name(stream, group, one.consumer));
-            reply_number(now_ms.saturating_sub(one.delivered_ms), reply);
-            reply_number(one.deliveries_count, reply);
-        }
-    })
-    .map(drop)
+        books::pending_ranks(stream, (group, consumer), ids)
+    })?;
+    let ranks = ranks.filter(|_| count > 0).unwrap_or_default();
+    call.keys.expect_work(
+        LOOKUP_WORK
+            * if idle_ms > 0 {
+                ranks.len()
+            } else {
+                ranks.len().min(count)
+            },
+    )?;
+    let mut chosen = Vec::new();
+    steps::for_each(call, key, ranks, |stream, rank, _| {
+        chosen.extend(
+            books::pending_at(stream, group, rank).filter(|one| one.is_idle(idle_ms, now_ms)),
+        );
+        chosen.len() < count
+    })?;
+    call.reply.array(chosen.len());
+    steps::for_each(call, key, &chosen, |stream, one, reply| {
+        reply.array(4);
+        one.id.reply(reply);
+        reply.bulk(&books::consumer_name(stream, group, one.consumer));
+        reply_number(now_ms.saturating_sub(one.delivered_ms), reply);
+        reply_number(one.deliveries_count, reply);
+        true
+    })?;
+    call.keys.free(chosen)
 }
 
 fn summarize(call: &mut Call<'_>) -> Replied {
@@ -189,11 +206,14 @@ impl<'a> Claim<'a> {
     /// Makes room for a reply with these entries, and claims them. Returns those that were due.
     fn apply(&self, call: &mut Call<'_>, ids: &[Id]) -> Parsed<Vec<Id>> {
         let (key, group) = (self.key, self.reader.0);
-        let bytes = peek(call, key, |stream| stream.reply_bytes_of_named(ids))?;
+        let bytes = peek(call, key, |stream| {
+            stream.reply_bytes_of_named(ids.iter().copied())
+        })?;
         call.reserve_reply(key, bytes.unwrap_or(0))?;
         let (mut claimed, mut consumer, mut is_new) = (Vec::new(), 0, false);
-        edit(call, key, None, |edit| {
-            for &id in ids {
+        call.keys
+            .in_place(key, KIND, None)
+            .for_each(ids.iter(), |edit, &id| {
                 match self.find(&Stream::new(edit.view()), id) {
                     Found::Due if claimed.is_empty() => {
                         (consumer, is_new) =
@@ -202,7 +222,7 @@ impl<'a> Claim<'a> {
                     Found::Due => {}
                     found => {
                         _ = found == Found::Deleted && books::acknowledge(edit, group, id);
-                        continue;
+                        return Ok(());
                     }
                 }
                 let before = books::pending(&Stream::new(edit.view()), group, id)
@@ -218,9 +238,8 @@ impl<'a> Claim<'a> {
                 }
                 .store(edit, group)?;
                 claimed.push(id);
-            }
-            Ok(())
-        })?;
+                Ok(())
+            })?;
         if is_new {
             call.keys.entry(key).report(KeyEvent::XGroupCreateConsumer);
         } else if claimed.is_empty() {
@@ -230,20 +249,16 @@ impl<'a> Claim<'a> {
     }
 
     fn reply(&self, call: &mut Call<'_>, ids: &[Id]) -> Replied {
-        if self.has_only_ids
-            || !reply_from(call, self.key, |stream, reply| {
-                stream.reply_named(ids, reply);
-            })?
-        {
-            reply_ids(ids, call.reply);
+        if self.has_only_ids || !steps::reply_named(call, self.key, ids)? {
+            reply_ids(call, ids)?;
         }
         Ok(())
     }
 }
 
-fn reply_ids(ids: &[Id], reply: &mut dyn ValueSink) {
-    reply.array(ids.len());
-    ids.iter().for_each(|id| id.reply(reply));
+fn reply_ids(call: &mut Call<'_>, ids: &[Id]) -> Replied {
+    call.reply.array(ids.len());
+    call.keys.for_each(ids, |id| id.reply(call.reply))
 }
 
 fn claim_named(call: &mut Call<'_>) -> Replied {
@@ -322,25 +337,31 @@ fn claim_idle(call: &mut Call<'_>) -> Replied {
     }
     claim.reader.0 = require_group(call, claim.key, call.args[2], "")?.number;
     let (mut chosen, mut deleted) = (Vec::new(), Vec::new());
-    let next = peek(call, claim.key, |stream| {
-        let ranks = books::pending_ranks(stream, (claim.reader.0, None), start..=Id::MAX);
-        let (mut ids, mut attempts) = (
-            ranks.map(|rank| books::pending_id(stream, rank)),
-            0..count * ATTEMPTS_PER_CLAIM,
-        );
-        while chosen.len() < count
-            && let Some(id) = attempts.next().and_then(|_| ids.next())
-        {
+    let ranks = peek(call, claim.key, |stream| {
+        books::pending_ranks(stream, (claim.reader.0, None), start..=Id::MAX)
+    })?
+    .unwrap_or_default();
+    let (attempts_max, mut next) = (count * ATTEMPTS_PER_CLAIM, Id::ZERO);
+    call.keys.expect_work(2 * ranks.len().min(attempts_max))?;
+    steps::for_each(
+        call,
+        claim.key,
+        ranks.enumerate(),
+        |stream, (attempt, rank), _| {
+            let id = books::pending_id(stream, rank);
+            if chosen.len() == count || attempt == attempts_max {
+                next = id;
+                return false;
+            }
             let found = claim.find(stream, id);
             deleted.extend((found == Found::Deleted).then_some(id));
             chosen.extend((found != Found::NotDue).then_some(id));
-        }
-        ids.next()
-    })?;
+            true
+        },
+    )?;
     let claimed = claim.apply(call, &chosen)?;
     call.reply.array(3);
-    next.flatten().unwrap_or_default().reply(call.reply);
+    next.reply(call.reply);
     claim.reply(call, &claimed)?;
-    reply_ids(&deleted, call.reply);
-    Ok(())
+    reply_ids(call, &deleted)
 }

@@ -2,11 +2,14 @@
 
 use fulmar_protocol::command::number::parse_i64;
 use fulmar_shard::Direction;
+use fulmar_shard::Target;
 use fulmar_shard::Time;
 
 use super::books::Pending;
 use super::entry::Entry;
+use super::steps::{self, LOOKUP_WORK};
 use super::*;
+use crate::data::steps::Pause;
 use crate::table::{Blocking, Division};
 
 /// Where the search for the word STREAMS begins, without a group and with one.
@@ -167,55 +170,151 @@ impl<'a> Read<'a> {
     }
 
     /// What a stream has for it, and about the size of that in a reply.
-    fn choose(&self, stream: &Stream<'_>, start: Option<Id>, now_ms: u64) -> Option<(Part, usize)> {
-        let behind = match (self.reader, start) {
-            (Some((group, consumer)), Some(start)) => {
-                let group = books::group(stream, group)?.number;
-                let owner = books::consumer_number(stream, group, consumer)
-                    .map(|consumer| (group, Some(consumer)));
-                let ranks = owner
-                    .zip(start.next())
-                    .map(|(owner, first)| books::pending_ranks(stream, owner, first..=Id::MAX));
-                let ids: Vec<_> = ranks
-                    .unwrap_or_default()
-                    .take(self.count)
-                    .map(|rank| books::pending_id(stream, rank))
-                    .collect();
-                let bytes = stream.reply_bytes_of_named(&ids);
-                return Some((Part::Again(ids), bytes));
-            }
-            (Some((group, _)), None) => books::group(stream, group)?.last_id,
-            (None, start) => start?,
-        };
+    fn choose(
+        &self,
+        call: &mut Call<'_>,
+        key: &[u8],
+        start: Option<Id>,
+    ) -> Parsed<Option<(Part, usize)>> {
+        if let (Some(reader), Some(start)) = (self.reader, start) {
+            return self.choose_again(call, key, reader, start);
+        }
         let claimed = self
             .claim_ms
-            .map_or_else(Vec::new, |ms| self.oldest_pending(stream, ms, now_ms));
-        let ranks = stream.ranks_behind(behind, self.count - claimed.len());
-        if ranks.is_empty() && claimed.is_empty() {
-            return None;
-        }
-        let claimed_bytes = self.claim_ms.map_or(0, |_| {
-            stream.reply_bytes_of_named(&Vec::from_iter(claimed.iter().map(|one| one.id)))
+            .map_or(Ok(Vec::new()), |ms| self.oldest_pending(call, key, ms))?;
+        let chosen = peek(call, key, |stream| {
+            let behind = match self.reader {
+                Some((group, _)) => books::group(stream, group)?.last_id,
+                None => start?,
+            };
+            let ranks = stream.ranks_behind(behind, self.count - claimed.len());
+            if ranks.is_empty() && claimed.is_empty() {
+                return None;
+            }
+            let claimed_bytes = self.claim_ms.map_or(0, |_| {
+                stream.reply_bytes_of_named(claimed.iter().map(|one| one.id))
+            });
+            Some((
+                Part::New(behind, ranks.len(), claimed),
+                claimed_bytes + stream.reply_bytes(ranks),
+            ))
         });
-        Some((
-            Part::New(behind, ranks.len(), claimed),
-            claimed_bytes + stream.reply_bytes(ranks),
-        ))
+        Ok(chosen.ok().flatten().flatten())
+    }
+
+    fn choose_again(
+        &self,
+        call: &mut Call<'_>,
+        key: &[u8],
+        (group, consumer): (&[u8], &[u8]),
+        start: Id,
+    ) -> Parsed<Option<(Part, usize)>> {
+        let ranks = peek(call, key, |stream| {
+            let group = books::group(stream, group)?.number;
+            let owner = (
+                group,
+                Some(books::consumer_number(stream, group, consumer)?),
+            );
+            Some(books::pending_ranks(stream, owner, start.next()?..=Id::MAX))
+        })?;
+        let mut ids = Vec::new();
+        steps::for_each(
+            call,
+            key,
+            ranks.flatten().unwrap_or_default().take(self.count),
+            |stream, rank, _| {
+                ids.push(books::pending_id(stream, rank));
+                true
+            },
+        )?;
+        let bytes = peek(call, key, |stream| {
+            stream.reply_bytes_of_named(ids.iter().copied())
+        })?;
+        Ok(bytes.map(|bytes| (Part::Again(ids), bytes)))
+    }
+
+    /// To be called before the first write.
+    fn expect_work(&self, call: &mut Call<'_>, starts: &[Option<Id>]) -> Replied {
+        // A long command can't wait, and whether this one has to is not known yet.
+        for key in self
+            .keys
+            .iter()
+            .filter(|_| self.claim_ms.is_some() && self.blocking.is_none())
+        {
+            let count = peek(call, key, |stream| self.pending_in(stream))?
+                .flatten()
+                .map_or(0, |(_, ranks)| ranks.len());
+            call.keys
+                .expect_work(count / 8 + count.min(self.count) * 2 * LOOKUP_WORK)?;
+        }
+        let work_of = |count: usize| {
+            if self.reader.is_some() {
+                count.saturating_mul(2 * LOOKUP_WORK)
+            } else {
+                count / 4
+            }
+        };
+        if call
+            .keys
+            .expect_work(work_of(self.count.saturating_mul(self.keys.len())))
+            .is_ok()
+        {
+            return Ok(());
+        }
+        let count_in = |stream: &Stream<'_>, start: Option<Id>| {
+            let Some((name, _)) = self.reader else {
+                return Some(stream.ranks_behind(start?, self.count).len());
+            };
+            let group = books::group(stream, name)?;
+            Some(match start {
+                Some(_) => books::all_pending(stream, (group.number, None))
+                    .len()
+                    .min(self.count),
+                None => stream.ranks_behind(group.last_id, self.count).len(),
+            })
+        };
+        let counts = self.keys.iter().zip(starts).filter_map(|(key, &start)| {
+            peek(call, key, |stream| count_in(stream, start)).ok()??
+        });
+        let work = work_of(counts.sum());
+        call.keys.expect_work(work)
     }
 
     /// The group's entries that have been idle for the longest, and for at least `idle_ms`. Deleted ones are left out.
-    fn oldest_pending(&self, stream: &Stream<'_>, idle_ms: u64, now_ms: u64) -> Vec<Pending> {
-        let mut all = Vec::new();
-        if let Some(group) = self.reader.and_then(|(name, _)| books::group(stream, name)) {
-            books::visit_pending(stream, group.number, |one| {
-                all.extend(one.is_idle(idle_ms.cast_signed(), now_ms).then_some(one));
-            });
-        }
-        all.sort_by_key(|one| one.delivered_ms);
-        all.into_iter()
-            .filter(|one| stream.rank_of(one.id).is_some())
-            .take(self.count)
-            .collect()
+    fn oldest_pending(
+        &self,
+        call: &mut Call<'_>,
+        key: &[u8],
+        idle_ms: u64,
+    ) -> Parsed<Vec<Pending>> {
+        let (now_ms, mut idle, mut oldest) = (now_ms(call), Vec::new(), Vec::new());
+        let Some((group, ranks)) = peek(call, key, |stream| self.pending_in(stream))?.flatten()
+        else {
+            return Ok(oldest);
+        };
+        let decode = books::decode_pending(group);
+        call.keys
+            .visit(key, (ranks, Direction::Forward), |record| {
+                idle.extend(
+                    Some(decode(&record.name.bytes()))
+                        .filter(|one| one.is_idle(idle_ms.cast_signed(), now_ms)),
+                );
+                true
+            })?;
+        call.keys.sort(&mut idle, |one, other| {
+            one.delivered_ms.cmp(&other.delivered_ms)
+        })?;
+        steps::for_each(call, key, &idle, |stream, &one, _| {
+            oldest.extend(stream.rank_of(one.id).map(|_| one));
+            oldest.len() < self.count
+        })?;
+        call.keys.free(idle).map(|()| oldest)
+    }
+
+    /// The number of its group, and the ranks of that group's pending entries.
+    fn pending_in(&self, stream: &Stream<'_>) -> Option<(u32, std::ops::Range<usize>)> {
+        let group = books::group(stream, self.reader?.0)?.number;
+        Some((group, books::all_pending(stream, (group, None))))
     }
 
     /// Waits for entries; false if that is not possible.
@@ -229,11 +328,10 @@ impl<'a> Read<'a> {
             );
         };
         let first = Self { count: 1, ..self };
-        let oldest = first.keys.iter().filter_map(|key| {
-            peek(call, key, |stream| first.oldest_pending(stream, 0, now_ms))
-                .ok()??
-                .pop()
-        });
+        let oldest = first
+            .keys
+            .iter()
+            .filter_map(|key| first.oldest_pending(call, key, 0).ok()?.pop());
         let idle_ms = oldest
             .map(|one| now_ms.saturating_sub(one.delivered_ms))
             .max()
@@ -249,63 +347,102 @@ impl<'a> Read<'a> {
         };
         // Reserving memory may have evicted it.
         let mut group = require_group(call, key, name, IN_XREADGROUP)?;
-        let is_new = edit(call, key, None, |edit| {
-            let is_active = matches!(part, Part::New(.., claimed) if self.needs_acknowledgements || !claimed.is_empty());
-            let (consumer, is_new) = books::put_consumer(
-                edit,
-                (group.number, consumer),
-                now_ms,
-                is_active.then_some(now_ms),
-            )?;
-            let (count, claimed) = match part {
-                Part::Again(ids) => {
-                    return deliver_again(edit, group.number, ids, now_ms).map(|()| is_new);
-                }
-                Part::New(behind, count, claimed) => {
-                    *behind = group.last_id;
-                    (count, claimed)
-                }
-            };
-            claimed.retain(|one| {
-                let deliveries_count = one.deliveries_count.saturating_add(1);
-                Pending {
-                    id: one.id,
-                    delivered_ms: now_ms,
-                    deliveries_count,
-                    consumer,
-                }
-                .store(edit, group.number)
-                .is_ok()
-            });
-            let stream = Stream::new(edit.view());
-            let ids: Vec<_> = stream
-                .ranks_behind(group.last_id, *count)
-                .map(|rank| stream.id_at(rank))
-                .collect();
-            *count = 0;
-            for id in ids {
-                let pending = Pending {
-                    id,
-                    delivered_ms: now_ms,
-                    deliveries_count: 1,
-                    consumer,
-                };
-                match self
-                    .needs_acknowledgements
-                    .then(|| pending.store(edit, group.number))
-                {
-                    Some(Err(error)) if *count == 0 && claimed.is_empty() => return Err(error),
-                    Some(Err(_)) => break,
-                    _ => *count += 1,
-                }
-                group.deliver(id, &Stream::new(edit.view()));
+        let is_active = matches!(part, Part::New(.., claimed) if self.needs_acknowledgements || !claimed.is_empty());
+        let (mut known, mut done_count, mut is_new) = (None, 0, false);
+        if let Part::New(behind, ..) = part {
+            *behind = group.last_id;
+        }
+        call.keys.in_place(key, KIND, None).repeat(|edit| {
+            if known.is_none() {
+                let put = books::put_consumer(
+                    edit,
+                    (group.number, consumer),
+                    now_ms,
+                    is_active.then_some(now_ms),
+                )?;
+                (known, is_new) = (Some(put.0), put.1);
             }
-            books::put_group(edit, name, (group.last_id, group.read_count)).map(|_| is_new)
+            let delivery = Pending {
+                id: Id::ZERO,
+                delivered_ms: now_ms,
+                deliveries_count: 1,
+                consumer: known.unwrap_or_default(),
+            };
+            let goes_on = self.deliver_some(edit, (part, &mut done_count), &mut group, delivery)?;
+            if !goes_on && matches!(part, Part::New(..)) {
+                books::put_group(edit, name, (group.last_id, group.read_count))?;
+            }
+            Ok(goes_on)
         })?;
         if is_new {
             call.keys.entry(key).report(KeyEvent::XGroupCreateConsumer);
         }
         Ok(())
+    }
+
+    /// Records the next few entries of a part, behind the first `done_count`; true if more are left. Without memory the part ends there.
+    fn deliver_some(
+        &self,
+        edit: Edit<'_, '_, '_>,
+        (part, done_count): (&mut Part, &mut usize),
+        group: &mut books::Group,
+        delivery: Pending,
+    ) -> Parsed<bool> {
+        const FEW: usize = 16;
+        let (count, claimed) = match part {
+            Part::New(_, count, claimed) => (count, claimed),
+            Part::Again(ids) => {
+                let end = ids.len().min(*done_count + 1);
+                deliver_again(
+                    edit,
+                    group.number,
+                    &ids[std::mem::replace(done_count, end)..end],
+                    delivery.delivered_ms,
+                )?;
+                return Ok(end < ids.len());
+            }
+        };
+        if let Some(one) = claimed.get(*done_count) {
+            match (Pending {
+                id: one.id,
+                deliveries_count: one.deliveries_count.saturating_add(1),
+                ..delivery
+            })
+            .store(edit, group.number)
+            {
+                Ok(()) => *done_count += 1,
+                Err(_) => claimed.truncate(*done_count),
+            }
+            return Ok(true);
+        }
+        let (stream, left_count) = (
+            Stream::new(edit.view()),
+            claimed.len() + *count - *done_count,
+        );
+        let ids: Vec<_> = stream
+            .ranks_behind(group.last_id, left_count.min(FEW))
+            .map(|rank| stream.id_at(rank))
+            .collect();
+        let mut goes_on = ids.len() == FEW;
+        for id in ids {
+            match self
+                .needs_acknowledgements
+                .then(|| Pending { id, ..delivery }.store(edit, group.number))
+            {
+                Some(Err(error)) if *done_count == 0 => return Err(error),
+                Some(Err(_)) => {
+                    goes_on = false;
+                    break;
+                }
+                _ => *done_count += 1,
+            }
+            group.deliver(id, &Stream::new(edit.view()));
+        }
+        edit.count_work(FEW * LOOKUP_WORK);
+        if !goes_on {
+            *count = *done_count - claimed.len();
+        }
+        Ok(goes_on)
     }
 
     /// Replies if a stream has something. Otherwise returns the ids that its next attempt must use.
@@ -315,13 +452,9 @@ impl<'a> Read<'a> {
             (self.keys.iter().zip(self.ids)).map(|(key, text)| self.start(call, key, text));
         let (starts, mut parts, mut failure) =
             (starts.collect::<Parsed<Vec<_>>>()?, Vec::new(), None);
+        self.expect_work(call, &starts)?;
         for (&key, &start) in self.keys.iter().zip(&starts) {
-            let Some((mut part, bytes)) =
-                peek(call, key, |stream| self.choose(stream, start, now_ms))
-                    .ok()
-                    .flatten()
-                    .flatten()
-            else {
+            let Some((mut part, bytes)) = self.choose(call, key, start)? else {
                 failure = self
                     .reader
                     .and_then(|(group, name)| mark_seen(call, key, group, name).err())
@@ -333,6 +466,7 @@ impl<'a> Read<'a> {
             {
                 Ok(()) if matches!(&part, Part::New(_, 0, claimed) if claimed.is_empty()) => {}
                 Ok(()) => parts.push((key, part)),
+                Err(error @ CommandError::Interrupted) => return Err(error),
                 Err(error) => failure = Some(error),
             }
         }
@@ -350,11 +484,7 @@ impl<'a> Read<'a> {
                 call.reply.array(2);
             }
             call.reply.bulk(key);
-            if !reply_from(call, key, |stream, reply| {
-                part.reply(stream, self.claim_ms.map(|_| now_ms), reply);
-            })? {
-                call.reply.array(0);
-            }
+            part.reply(call, key, self.claim_ms.map(|_| now_ms))?;
         }
         Ok(None)
     }
@@ -399,39 +529,51 @@ fn deliver_again(edit: Edit<'_, '_, '_>, group: u32, ids: &[Id], now_ms: u64) ->
 
 impl Part {
     /// With the time of a claim, each entry comes with its idle time and its earlier deliveries.
-    fn reply(&self, stream: &Stream<'_>, claimed_ms: Option<u64>, reply: &mut dyn ValueSink) {
-        match (self, claimed_ms) {
-            (Self::New(behind, count, claimed), Some(now_ms)) => {
-                let old = claimed.iter().filter_map(|one| {
-                    Some((
-                        stream.rank_of(one.id)?,
-                        now_ms.saturating_sub(one.delivered_ms),
-                        one.deliveries_count,
-                    ))
+    fn reply(&self, call: &mut Call<'_>, key: &[u8], claimed_ms: Option<u64>) -> Replied {
+        let (behind, count, claimed, now_ms) = match (self, claimed_ms) {
+            (Self::New(behind, count, claimed), Some(now_ms)) => (*behind, *count, claimed, now_ms),
+            (&Self::New(behind, count, _), None) => {
+                return steps::reply_entries(call, key, Direction::Forward, |stream| {
+                    stream.ranks_behind(behind, count)
                 });
-                let all: Vec<_> = old
-                    .chain(
-                        stream
-                            .ranks_behind(*behind, *count)
-                            .map(|rank| (rank, 0, 0)),
-                    )
-                    .collect();
-                let templates = stream.templates();
-                reply.array(all.len());
-                for (rank, idle_ms, deliveries_count) in all {
-                    reply.array(4);
-                    Entry::decode(&stream.record_at(rank)).reply_content(&templates, reply);
-                    reply_number(idle_ms, reply);
-                    reply_number(deliveries_count, reply);
-                }
             }
-            (&Self::New(behind, count, _), None) => stream.reply_entries(
-                stream.ranks_behind(behind, count),
-                Direction::Forward,
+            (Self::Again(ids), _) => {
+                if !steps::reply_named(call, key, ids)? {
+                    call.reply.array(0);
+                }
+                return Ok(());
+            }
+        };
+        let Some((ranks, templates)) = peek(call, key, |stream| {
+            (stream.ranks_behind(behind, count), stream.templates())
+        })?
+        else {
+            call.reply.array(0);
+            return Ok(());
+        };
+        let write = |stream: &Stream<'_>, rank, numbers: [u64; 2], reply: &mut dyn ValueSink| {
+            reply.array(4);
+            Entry::decode(&stream.record_at(rank)).reply_content(&templates, reply);
+            numbers
+                .into_iter()
+                .for_each(|number| reply_number(number, reply));
+            true
+        };
+        call.reply.array(claimed.len() + ranks.len());
+        steps::for_each(call, key, claimed, |stream, one, reply| {
+            write(
+                stream,
+                stream.rank_from(one.id),
+                [
+                    now_ms.saturating_sub(one.delivered_ms),
+                    one.deliveries_count,
+                ],
                 reply,
-            ),
-            (Self::Again(ids), _) => stream.reply_named(ids, reply),
-        }
+            )
+        })?;
+        steps::for_each(call, key, ranks, |stream, rank, reply| {
+            write(stream, rank, [0, 0], reply)
+        })
     }
 }
 

@@ -254,25 +254,13 @@ impl<'a> Stream<'a> {
         });
     }
 
-    /// Replies with the entries that have these ids. One that is gone has no fields.
-    pub(super) fn reply_named(&self, ids: &[Id], reply: &mut dyn ValueSink) {
-        let templates = self.templates();
-        reply.array(ids.len());
-        for &id in ids {
-            match self.rank_of(id) {
-                Some(rank) => Entry::decode(&self.record_at(rank)).reply(&templates, reply),
-                None => {
-                    reply.array(2);
-                    id.reply(reply);
-                    reply.null_array();
-                }
-            }
-        }
-    }
-
-    pub(super) fn reply_bytes_of_named(&self, ids: &[Id]) -> usize {
-        let ranks: Vec<_> = ids.iter().filter_map(|&id| self.rank_of(id)).collect();
-        self.reply_bytes(ranks.into_iter()) + ids.len() * PENDING_BYTES
+    pub(super) fn reply_bytes_of_named(&self, ids: impl ExactSizeIterator<Item = Id>) -> usize {
+        let (count, step) = (ids.len(), ids.len().div_ceil(MEASURED_MAX).max(1));
+        let ranks: Vec<_> = ids
+            .step_by(step)
+            .filter_map(|id| self.rank_of(id))
+            .collect();
+        self.reply_bytes(ranks.into_iter()) * step + count * PENDING_BYTES
     }
 }
 

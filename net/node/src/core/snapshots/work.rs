@@ -56,11 +56,16 @@ impl SnapshotWork {
     }
 }
 
-/// The tokens of all shards, if they are free.
+/// The tokens of all shards, if they are free and no long command is half done.
 pub(super) fn take_all<'n>(dispatcher: &Dispatcher<'n>) -> Option<Tokens<'n>> {
     let mut tokens = Tokens::new(&dispatcher.process().shards);
     let all = ShardMask::first(tokens.shards_count());
     dispatcher
         .try_take_all(&mut tokens, &all, Contender::Snapshot)
-        .then_some(tokens)
+        .then_some(())?;
+    let locked_count = all
+        .iter()
+        .filter(|&shard| tokens.shard(shard).drain_locks(dispatcher.now()))
+        .count();
+    (locked_count == 0).then_some(tokens)
 }

@@ -12,11 +12,14 @@ use fulmar_protocol::command::Argv;
 use fulmar_protocol::resp::ARGUMENT_BYTES_MAX;
 use fulmar_protocol::{CommandError, ReplySink};
 use fulmar_script::Host;
+use fulmar_shard::Outcome;
 use fulmar_shard::{Bug, Now, ShardMask, ShardSet, Single, ValueSink};
 
+use super::long_call::{self, LongCall};
 use super::memory::ScriptMemory;
 use crate::client::state::refusal;
 use crate::cluster::view::Owner;
+use crate::dispatch::fiber::Fiber;
 use crate::dispatch::held_shards::{HeldShards, serves};
 use crate::host::Clocks;
 use crate::report::collect::report;
@@ -25,6 +28,7 @@ use crate::script::Contender;
 use crate::script::roaming::take_shard;
 use crate::script::watchdog::{KILLED, KillSwitch};
 use crate::users::acl_log::{Refusal, RefusedIn};
+use crate::wire::pending::Pending;
 
 /// The shortest time slice: less than a sleeping core needs to wake up.
 pub(crate) const SLICE_US_MIN: u64 = 10;
@@ -42,12 +46,13 @@ pub(super) struct Caller<'a, 't, 'n> {
     pub(super) memory: &'a mut ScriptMemory,
     pub(super) switch: &'a KillSwitch,
     pub(super) slice: TimeSlice,
+    pub(super) long_call: Option<LongCall<'n>>,
 }
 
 /// Why a script's command is not executed.
 enum Stop {
     Refuse(CommandError),
-    /// For a shard.
+    /// For a shard, or for its own end.
     Wait,
 }
 
@@ -72,6 +77,10 @@ impl TimeSlice {
 
 impl Host for Caller<'_, '_, '_> {
     fn call(&mut self, args: &[&[u8]], may_write: bool, reply: &mut dyn ValueSink) -> bool {
+        if let Some(LongCall::Replied(bytes)) = self.long_call.take() {
+            long_call::replay(&bytes, reply);
+            return true;
+        }
         match self.try_call(args, may_write, reply) {
             Ok(()) => {}
             Err(Stop::Refuse(error)) => reply.error(&error),
@@ -110,6 +119,9 @@ impl Host for Caller<'_, '_, '_> {
     }
 
     fn end(&mut self, is_out_of_memory: bool) {
+        if let Some(LongCall::Running(_, Some(only))) = self.long_call.take() {
+            self.memory.undo.end_write(only, self.shards);
+        }
         if is_out_of_memory && !Bug::SkipsUndo.is_on() {
             self.memory.release();
             self.memory.undo.roll_back(self.shards, self.now);
@@ -210,7 +222,7 @@ impl Caller<'_, '_, '_> {
             process
                 .tracking
                 .track_read(self.shards.publisher.core, spec, args);
-            return Ok(());
+            return self.long_call.as_ref().map_or(Ok(()), |_| Err(Stop::Wait));
         };
         match parse(args)? {
             ConnectionCommand::Select { index } => {
@@ -243,7 +255,7 @@ impl Caller<'_, '_, '_> {
     /// Executes a command on data. False if this node may not serve its keys.
     fn execute(
         &mut self,
-        spec: &CommandSpec,
+        spec: &'static CommandSpec,
         args: &[&[u8]],
         only: Option<(ShardIndex, Key<'_>)>,
         reply: &mut dyn ValueSink,
@@ -272,14 +284,19 @@ impl Caller<'_, '_, '_> {
             }
             None => self.shards,
         };
-        execute(
-            spec,
-            Argv { args, staged: &[] },
-            &mut [],
-            shards,
-            self.now,
-            reply,
-        );
+        let argv = Argv { args, staged: &[] };
+        if execute(spec, argv, &mut [], shards, self.now, reply) == Outcome::TakesLong {
+            // Most of the time of these goes into making Lua's values, and a pop must know that the script has room for them.
+            let only_copies =
+                spec.returns_data(args) && (spec.may_take_steps || spec.only_drains());
+            if !only_copies && !reply.nests_pairs() {
+                let fiber = Fiber::new(spec, Pending::of(args), self.shards.database, self.now);
+                self.long_call = Some(LongCall::Running(fiber, is_recorded.then_some(shard)));
+                return true;
+            }
+            self.shards
+                .execute_at_once((spec, argv, &mut []), self.now, reply);
+        }
         if is_recorded {
             self.memory.undo.end_write(shard, self.shards);
         }

@@ -12,10 +12,10 @@ use crate::script::CoreScripts;
 use crate::script::watchdog::KillSwitch;
 
 /// How the first time slice of a script ended.
-pub(crate) enum Started {
+pub(crate) enum Started<'n> {
     /// The reply is written.
     Ended(Outcome),
-    Suspended(Box<Suspended>),
+    Suspended(Box<Suspended<'n>>),
 }
 
 impl CoreScripts<'_> {
@@ -29,13 +29,13 @@ impl CoreScripts<'_> {
     }
 
     /// Runs the first time slice of a script, on the shards that it needs.
-    pub(crate) fn start(
+    pub(crate) fn start<'n>(
         &self,
         eval: &Eval<'_>,
-        shards: &mut HeldShards<'_, '_>,
+        shards: &mut HeldShards<'_, 'n>,
         now: Now,
         reply: &mut dyn ValueSink,
-    ) -> Started {
+    ) -> Started<'n> {
         let (digest, mut interpreter) = match self.prepare(eval) {
             Ok(compiled) => compiled,
             Err(error) => {
@@ -61,6 +61,7 @@ impl CoreScripts<'_> {
             now,
             switch: &switch,
             slice: TimeSlice::new(slice_us),
+            long_call: None,
         };
         if let Some(outcome) = interpreter.run(&script, &mut caller, reply) {
             self.interpreters.give_back(interpreter);
@@ -71,16 +72,14 @@ impl CoreScripts<'_> {
             return Started::Ended(outcome);
         }
         let since_us = caller.slice.since_us.unwrap_or_default();
-        let publisher = &shards.publisher;
-        let tracking = publisher.process.tracking.executors.client(publisher.core);
+        let long_call = caller.long_call;
 
         Started::Suspended(Box::new(Suspended {
             interpreter,
             memory,
             digest,
             run_us: slice_us,
-            tracking,
-
+            long_call,
             since_us,
             switch: self.shared.watchdog.register(
                 switch,

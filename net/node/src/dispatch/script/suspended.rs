@@ -8,10 +8,10 @@ use fulmar_script::Digest;
 use fulmar_shard::{Now, Outcome, ValueSink};
 
 use super::caller::{Caller, SLICE_US_MAX, TimeSlice};
+use super::long_call::LongCall;
 use super::memory::ScriptMemory;
 use crate::dispatch::held_shards::HeldShards;
 use crate::process::Process;
-use crate::push::tracking::TrackingClient;
 use crate::script::interpreters::Pooled;
 use crate::script::watchdog::{KILLED, KillSwitch};
 use crate::script::{CoreScripts, Permit};
@@ -21,7 +21,7 @@ use crate::shards::token::Hold;
 const URGENT_US_MAX: u64 = 1_000_000;
 
 /// A script between two time slices. Its shards must stay held until it has ended.
-pub(crate) struct Suspended {
+pub(crate) struct Suspended<'n> {
     pub(super) interpreter: Pooled,
     pub(super) digest: Digest,
     pub(super) memory: ScriptMemory,
@@ -36,11 +36,10 @@ pub(crate) struct Suspended {
     pub(super) database: Database,
     pub(super) allows_stale: bool,
     pub(super) permit: Option<Permit>,
-    /// Its client, if that uses tracking.
-    pub(crate) tracking: Option<TrackingClient>,
+    pub(super) long_call: Option<LongCall<'n>>,
 }
 
-impl Suspended {
+impl<'n> Suspended<'n> {
     pub(crate) fn elapsed_us(&self, process: &Process) -> u64 {
         process.host.clock_us().saturating_sub(self.since_us)
     }
@@ -68,10 +67,20 @@ impl Suspended {
     pub(crate) fn resume(
         &mut self,
         slice_us: u64,
-        shards: &mut HeldShards<'_, '_>,
+        shards: &mut HeldShards<'_, 'n>,
         reply: &mut dyn ValueSink,
     ) -> Option<Outcome> {
         let process = shards.publisher.process;
+        // A command that has begun is finished, whatever becomes of its script.
+        if self
+            .long_call
+            .as_mut()
+            .is_some_and(|call| !call.resume(slice_us, shards, &mut self.memory))
+        {
+            self.run_us += slice_us;
+            shards.tokens.set_hold(Hold::Long);
+            return None;
+        }
         if let Some(error) = self.ending(process) {
             self.interpreter.abort(error);
         }
@@ -85,8 +94,10 @@ impl Suspended {
             now: self.now,
             switch: &self.switch,
             slice: TimeSlice::new(slice_us),
+            long_call: self.long_call.take(),
         };
         let outcome = self.interpreter.resume(&mut caller, reply);
+        self.long_call = caller.long_call;
         (self.database, self.permit) = (shards.database, shards.permit.take());
         self.run_us += slice_us;
         shards.tokens.set_hold(match outcome {
@@ -101,7 +112,7 @@ impl Suspended {
     /// `BUSY` would be due.
     pub(crate) fn run_to_end(
         mut self,
-        shards: &mut HeldShards<'_, '_>,
+        shards: &mut HeldShards<'_, 'n>,
         reply: &mut dyn ValueSink,
     ) -> Outcome {
         let process = shards.publisher.process;

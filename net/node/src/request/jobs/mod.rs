@@ -4,6 +4,7 @@ pub(crate) mod acks;
 pub(crate) mod blocking;
 pub(crate) mod delmatch;
 mod gather;
+pub(crate) mod key_dump;
 pub(crate) mod long_reply;
 pub(crate) mod news;
 pub(crate) mod overview;
@@ -26,6 +27,7 @@ type Begin = fn(&[&[u8]], &Client, &mut Context<'_, '_>) -> Attempt<Box<dyn Job>
 /// The commands whose row in the table is a `job`.
 const COMMANDS: &[(CommandId, Begin)] = &[
     (CommandId::named("delmatch"), delmatch::begin),
+    (key_dump::ID, key_dump::begin),
     (CommandId::named("overview"), overview::begin_overview),
     (CommandId::named("prefixes"), overview::begin_prefixes),
 ];

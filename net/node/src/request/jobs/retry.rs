@@ -51,7 +51,7 @@ impl Job for Retry {
         };
         self.event = event;
         self.deadline
-            .take_if(|_| matches!(event, Event::Step | Event::Replicas));
+            .take_if(|_| matches!(event, Event::Step | Event::Replicas | Event::Lock));
         let deadline = || context.waits_since().plus_ms(FORWARD_MS_MAX);
         if event == Event::Cluster && context.now() >= *self.deadline.get_or_insert_with(deadline) {
             return Err(CommandError::TryAgain.into());

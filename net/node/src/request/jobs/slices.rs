@@ -37,6 +37,12 @@ impl Job for Slices {
             return Err(Event::Memory.into());
         }
         let (spec, dispatcher) = (sliced.spec(), &mut *context.dispatcher);
+        if mask
+            .iter()
+            .any(|shard| context.tokens.shard(shard).has_locks())
+        {
+            dispatcher.await_locks(spec, &sliced.next_args(), &mask, context.tokens)?;
+        }
         // Keys that have moved since the last slice are not deleted here, since that would only remove a copy.
         if let (true, Some(nodes)) = (spec.is_write(), dispatcher.nodes()) {
             let is_here = nodes.shared().serving().executes(true)

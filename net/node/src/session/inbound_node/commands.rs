@@ -28,6 +28,7 @@ use crate::forward::remote_nodes::TURN_GAP_MS_MAX;
 use crate::forward::transaction_codec::decode_transaction;
 use crate::link::connection_generations::ConnectionGeneration;
 use crate::report::overview::Overview;
+use crate::request::jobs::key_dump;
 use crate::request::jobs::{acks, news, scan};
 use crate::request::{Client, Context, Origin, Request, Stage};
 use crate::session::stop::{Stop, stop_for};
@@ -360,7 +361,7 @@ impl InboundNodeSession {
             Err(Halt::Wait(Event::Reply)) if context.tokens.scripted_count() == 0 => {
                 return Err(Stop::Wait);
             }
-            Err(Halt::Wait(Event::Key)) => {
+            Err(Halt::Wait(Event::Key | Event::Lock)) => {
                 context.dispatcher.wait(Wake::Keys, context.id);
                 return Ok(Some(State::Waiting));
             }
@@ -420,6 +421,11 @@ impl InboundNodeSession {
             NodeRequest::Scan(request) => {
                 require_serving(context)?;
                 scan::execute(request, context)
+                    .map(|reply| append_reply(&reply, forwarded.form(), context.output.replies()))
+            }
+            NodeRequest::Dump(request) => {
+                require_serving(context)?;
+                key_dump::execute(request, context)
                     .map(|reply| append_reply(&reply, forwarded.form(), context.output.replies()))
             }
             NodeRequest::Await { ticket, ms } => {
@@ -497,6 +503,13 @@ impl InboundNodeSession {
         // An earlier script of the same client may yet come to this command's keys.
         if context.output.has_delayed() && context.dispatcher.process().scripts.roaming.is_on() {
             return Err(Event::Cluster.into());
+        }
+        if context.output.has_delayed()
+            && context
+                .dispatcher
+                .has_returned(context.id, || ranges_of(args, context.dispatcher))
+        {
+            return Err(Event::Lock.into());
         }
         let (user, args) = match *args {
             [AS_USER, name, ref args @ ..] if !args.is_empty() => {

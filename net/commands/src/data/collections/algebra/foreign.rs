@@ -11,6 +11,9 @@ use fulmar_shard::ValueSink;
 
 use super::{Algebra, Members, Operands, Operation, SCORE_IN_SET, score, sum};
 use crate::arguments::Parsed;
+use crate::call::Replied;
+use crate::data::collections::members::zero_if_nan;
+use crate::data::steps::{AtOnce, Pause};
 use crate::table::{CommandSpec, Group};
 
 /// An operand up to this size is not worth another round.
@@ -170,8 +173,7 @@ impl Combination {
         let args: Vec<_> = self.args.iter().map(Vec::as_slice).collect();
         let replied = Algebra::new(self.spec.name, &args).and_then(|mut algebra| {
             let result = algebra.compute(&mut self.operands)?;
-            algebra.reply(&result, reply);
-            Ok(())
+            algebra.reply(result, reply, &mut AtOnce)
         });
         replied.unwrap_or_else(|error| reply.error(&error));
     }
@@ -197,7 +199,7 @@ impl Combination {
                 },
             );
         }
-        members.sort_by_name(sum);
+        members.sort_by_name(sum, &mut AtOnce).ok()?;
         reply.is_empty().then_some(members)
     }
 
@@ -224,22 +226,33 @@ impl Operands for Vec<Operand> {
         }
     }
 
-    /// The first call takes all members, since they have been copied already.
-    fn copy(&mut self, index: usize, _: Range<usize>) -> Parsed<Members> {
-        match &mut self[index] {
-            Operand::Known(_, members) => Ok(std::mem::take(members)),
-            _ => Err(CommandError::TryAgain),
+    fn copy(
+        &mut self,
+        index: usize,
+        (ranks, weight): (Range<usize>, f64),
+        members: &mut Members,
+    ) -> Replied {
+        if let Operand::Known(_, own) = &self[index] {
+            own.iter_from(ranks.start)
+                .take(ranks.len())
+                .for_each(|(name, score)| members.push(name, zero_if_nan(score * weight)));
         }
+        Ok(())
     }
 
     fn compare(
         &mut self,
         index: usize,
         members: &mut Members,
-        update: &dyn Fn(f64, Option<f64>) -> Option<f64>,
-    ) {
+        update: impl Fn(f64, Option<f64>) -> f64,
+    ) -> Replied {
         if let Operand::Known(_, own) = &self[index] {
-            members.update(|name, score| update(score, own.score_of(name)));
+            members
+                .scores_mut()
+                .for_each(|(name, score)| *score = update(*score, own.score_of(name)));
         }
+        Ok(())
     }
 }
+
+impl Pause for Vec<Operand> {}

@@ -80,7 +80,7 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Of the output, or the payload is not valid.
     pub fn add(&mut self, entry: &Entry, payload: &[u8]) -> io::Result<Written> {
-        let (form, content) = open(payload).map_err(invalid)?;
+        let (form, content) = open(payload, &mut crate::data::steps::AtOnce).map_err(invalid)?;
         if !self
             .written
             .insert(xxh3_128(&entry.key) ^ u128::from(entry.database))

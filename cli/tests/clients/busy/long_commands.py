@@ -1,0 +1,111 @@
+"""Commands on large keys run in steps. Their own keys wait, all others go on, and their results are those of Redis."""
+
+import contextlib
+import select
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from checks import check
+from cluster import Cluster
+from cluster_data import is_error, pipeline
+from harness import require
+from resp import Connection, encode
+
+COMMANDS = """
+SUNIONSTORE @d @s @t; SORT @d; SINTERSTORE @d @s @t; SORT @d DESC; SDIFFSTORE @d @s @t; SORT @d ALPHA; SINTERCARD 2 @s @t
+ZUNIONSTORE @d 2 @z @t WEIGHTS 2 3; ZRANGE @d 0 -1 WITHSCORES; ZINTER 2 @z @t AGGREGATE MAX WITHSCORES; ZDIFF 2 @z @t
+ZRANGESTORE @d @z 5 -5; ZREMRANGEBYRANK @d 7 2500; ZPOPMAX @d 2100; ZRANGE @d 0 -1; ZREMRANGEBYSCORE @d -inf +inf; EXISTS @d
+COPY @l @d; LREM @d -2500 1; LPOS @d 1 COUNT 0; RPOP @d 2200; LRANGE @d 0 -1; SORT @l LIMIT 9 3000 STORE @d; LRANGE @d 0 -1
+XREADGROUP GROUP g c COUNT 3000 STREAMS @x >; XREADGROUP GROUP g c STREAMS @x 0; XAUTOCLAIM @x g e 0 0 COUNT 1500; XPENDING @x g
+XGROUP DELCONSUMER @x g e; XREAD STREAMS @x 0
+"""
+
+
+def fill(link, count, prefix=""):
+    for start in range(0, count, 1000):
+        numbers = range(start, start + 1000)
+        link.ok("SADD", prefix + "s", *numbers)
+        link.ok("SADD", prefix + "t", *(n + count // 2 for n in numbers))
+        link.ok("ZADD", prefix + "z", *(word for n in numbers for word in (n % 97, n)))
+        link.ok("RPUSH", prefix + "l", *(n if n % 2 else 1 for n in numbers))
+
+
+def has_reply(link):
+    return bool(select.select([link.socket], [], [], 0)[0])
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar")
+def same_as_redis(context):
+    """Alone, in MULTI and in a script, through each node. The replicas end up the same."""
+    forms = {"alone": lambda words: [words], "multi": lambda words: [["MULTI"], ["INCR", tag], words, ["INCR", tag], ["EXEC"]],
+             "script": lambda words: [["EVAL", "return redis.call(unpack(ARGV))", 1, tag, *words]]}
+    with context.serve_referee() as server, Connection(server.port) as referee, Cluster(context, 3) as cluster, contextlib.ExitStack() as stack:
+        links = [stack.enter_context(node.connect(30)) for node in cluster.nodes]
+        for name, form in forms.items():
+            tag = f"{{{name}}}"
+            for link in (referee, links[0]):
+                fill(link, 6000, tag)
+                pipeline(link, [("XADD", tag + "x", n, "f", n) for n in range(1, 9001)] + [("XGROUP", "CREATE", tag + "x", "g", 0)])
+            for number, text in enumerate(COMMANDS.strip().replace("\n", "; ").replace("@", tag).split("; ")):
+                got, wanted = (pipeline(link, form(text.split())) for link in (links[number % 3], referee))
+                require(got == wanted, f"{text}: {str(got)[:200]}, in Redis {str(wanted)[:200]}")
+            for key, read in (("z", ("ZRANGE", 0, -1)), ("x", ("XPENDING", "g")), ("x", ("XRANGE", "-", "+"))):
+                for source, target in ((links[1], referee), (referee, links[2])):
+                    target.ok("RESTORE", tag + "d", 0, source.ok("DUMP", tag + key), "REPLACE")
+                    require(target.ok(read[0], tag + "d", *read[1:]) == source.ok(read[0], tag + key, *read[1:]), f"a restored {key} differs")
+        cluster.verify()
+
+
+@check(timeout=120, only="fulmar")
+def only_their_own_keys_wait(context):
+    with context.serve(max_memory="512MiB") as server, contextlib.ExitStack() as stack:
+        long, waiting, other = (stack.enter_context(Connection(server.port, 60)) for _ in range(3))
+        fill(long, 300_000)
+        long.send(b"".join(encode(*one) for one in [["MULTI"], ["SET", "a", 1], ["ZUNIONSTORE", "d", 2, "z", "t"], ["SET", "a", 2], ["EXEC"]]))
+        time.sleep(0.05)
+        waiting.send(encode("GET", "a") + encode("ZCARD", "d"))
+        for number in range(20):
+            require(pipeline(other, [("SET", number, 1), ("GET", number)])[1] == b"1", "another key is wrong")
+        require(not has_reply(waiting), "other keys have waited as long as those of the transaction")
+        require([waiting.reply(), waiting.reply()] == [b"2", 450_000], "the transaction was seen in part")
+
+
+@check(timeout=120, only="fulmar")
+def writers_get_their_turn_between_them(context):
+    """A pipeline of long commands starves neither the writers of its keys nor a script that may use any key."""
+    with context.serve() as server, Connection(server.port, 60) as long, Connection(server.port, 60) as other, ThreadPoolExecutor() as pool:
+        fill(long, 10_000)
+        sizes = pool.submit(pipeline, long, [("SUNIONSTORE", "d", "s")] * 150)
+        while not other.ok("EXISTS", "d"):
+            pass
+        for number in range(3):
+            other.ok("SADD", "s", f"new{number}")
+            other.ok("EVAL", "return redis.call('SADD', 's', ARGV[1])", 0, f"newer{number}")
+        require(sizes.result() == sorted(sizes.result()) and sizes.result()[-1] == 10_006, f"the sizes were {set(sizes.result())}")
+
+
+@check(timeout=120, only="fulmar")
+def keys_expire_and_clients_leave_meanwhile(context):
+    with context.serve(max_memory="512MiB") as server, Connection(server.port, 60) as link:
+        fill(link, 200_000)
+        replies = pipeline(link, [("PEXPIRE", "z", 20), ("ZUNIONSTORE", "d", 2, "z", "t"), ("ZCARD", "d")])
+        require(replies[1:] in ([200_000] * 2, [300_000] * 2), f"a source has counted in part: {replies}")
+        with Connection(server.port) as gone:
+            gone.send(encode("ZREMRANGEBYRANK", "d", 1, -1))
+            time.sleep(0.02)
+        require(link.ok("ZCARD", "d") in (1, replies[2]), "a command has ended halfway with its client")
+
+
+@check(timeout=120, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_replica_has_all_or_nothing(context):
+    """The primary dies in the middle of a removal, which then happens once at its successor."""
+    with Cluster(context, 3, max_memory="512MiB") as cluster:
+        victim = cluster.owner_of("z")
+        with next(node for node in cluster.nodes if node is not victim).connect(60) as link:
+            fill(link, 300_000)
+            link.ok("WAIT", 1, 30_000)
+            link.send(encode("ZREMRANGEBYRANK", "z", 0, 249_999))
+            time.sleep(0.06)
+            victim.kill()
+            reply = link.reply()
+            require(not is_error(reply) and (reply, link.ok("ZCARD", "z")) == (250_000, 50_000), f"{reply}, and {link.ok('ZCARD', 'z')} are left")

@@ -1,0 +1,145 @@
+//! The keys that a long command has locked in its shards, and how other commands wait for them.
+
+use fulmar_cluster::Range;
+use fulmar_commands::table::{CommandId, CommandSpec, Scope};
+use fulmar_shard::{KeyLock, Now, Resumption, ShardMask};
+
+use super::Dispatcher;
+use super::fiber::Fiber;
+use super::halt::{Attempt, Event};
+use crate::shards::token::Tokens;
+
+/// The locks of one command or transaction.
+#[derive(Clone, Copy)]
+pub(crate) struct Locked {
+    owner: u64,
+    pub(crate) shards: ShardMask,
+}
+
+impl Locked {
+    /// Gives the tokens back until the next time slice.
+    pub(crate) fn suspend(&self, fiber: &Fiber<'_>, tokens: &mut Tokens<'_>) {
+        let keys = fiber.used_keys();
+        tokens.for_each(|shard| {
+            shard.suspend(
+                self.owner,
+                (fiber.database, keys.iter().copied()),
+                fiber.now,
+            )
+        });
+        tokens.release_all();
+    }
+
+    /// `None` if one of the tokens is taken.
+    pub(crate) fn resume(&self, tokens: &mut Tokens<'_>, now: Now) -> Option<Resumption> {
+        tokens.try_take_all(self.shards.iter()).then_some(())?;
+        self.shards
+            .iter()
+            .map(|shard| tokens.shard(shard).resume(self.owner, now))
+            .max()
+    }
+
+    pub(crate) fn end(self, tokens: &mut Tokens<'_>, now: Now) {
+        tokens.for_each(|shard| shard.unlock(self.owner, now));
+    }
+}
+
+impl Dispatcher<'_> {
+    /// Locks the keys of these commands in all held shards. `None` if they must keep the shards instead: they may use any key, or
+    /// read a replica, whose primary waits for no lock.
+    pub(crate) fn lock<'a>(
+        &self,
+        commands: impl Iterator<Item = (&'static CommandSpec, Vec<&'a [u8]>)>,
+        tokens: &mut Tokens<'_>,
+    ) -> Option<Locked> {
+        let (mut locks, mut prefixes) = (Vec::new(), Vec::new());
+        locks.resize_with(tokens.shards_count(), KeyLock::default);
+        for (spec, args) in commands.filter(|(spec, _)| spec.scope != Scope::Connection) {
+            (spec.scope == Scope::Keys).then_some(())?;
+            for key in spec.keys_in(&args) {
+                let shard = self.placement.shard_of(key);
+                tokens
+                    .shard(shard)
+                    .replication()
+                    .is_none_or(|one| one.is_primary(Range::of(key)))
+                    .then_some(())?;
+                locks[shard.index()].keys.insert(key.into());
+            }
+            if spec.has_other_keys(&args) {
+                prefixes.extend(args[2..].iter().filter_map(|arg| {
+                    Some(arg[..arg.iter().position(|&byte| byte == b'*')?].into())
+                }));
+            }
+        }
+        let locked = Locked {
+            owner: self.next_ticket(),
+            shards: tokens.held().collect(),
+        };
+        tokens.for_each(|shard| {
+            let keys = std::mem::take(&mut locks[shard.index().index()].keys);
+            shard.lock(
+                locked.owner,
+                KeyLock {
+                    keys,
+                    prefixes: prefixes.clone(),
+                },
+            );
+        });
+        Some(locked)
+    }
+
+    /// Waits while a long command has a key that this command may use in one of the held `shards`.
+    #[inline(never)]
+    pub(crate) fn await_locks(
+        &self,
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+        shards: &ShardMask,
+        tokens: &mut Tokens<'_>,
+    ) -> Attempt {
+        let may_use_any = match spec.scope {
+            Scope::Connection => return Ok(()),
+            Scope::Keys => {
+                spec.has_other_keys(args)
+                    || spec.id == const { CommandId::named("cluster|delstep") }
+            }
+            Scope::AllShards => spec.is_write(),
+            Scope::Script => !self.scripts.uses_only_declared_keys(spec, args),
+        };
+        let mut is_locked = |shard, key| {
+            tokens.holds(shard)
+                && tokens
+                    .shard(shard)
+                    .is_locked(key, &self.own_waiter, self.now())
+        };
+        let must_wait = match may_use_any {
+            true => {
+                shards
+                    .iter()
+                    .filter(|&shard| is_locked(shard, None))
+                    .count()
+                    > 0
+            }
+            false => spec
+                .keys_in(args)
+                .any(|key| is_locked(self.placement.shard_of(key), Some(key))),
+        };
+        if must_wait {
+            Err(Event::Lock.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Waits until another long command may begin on the held `shards`.
+    pub(crate) fn admit_long(&self, shards: &ShardMask, tokens: &mut Tokens<'_>) -> Attempt {
+        match self.long_commands.have_room_for_fiber()
+            && shards
+                .iter()
+                .all(|shard| tokens.shard(shard).takes_locks(self.now()))
+        {
+            true => Ok(()),
+            false => Err(Event::Lock.into()),
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The commands and scripts of a core that run over several turns, and how they share it with its clients.
+//!
+//! Each stays atomic: a command locks its keys, and a script keeps the tokens of its shards. They belong to the core, since they must
+//! end even if their client goes.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use fulmar_commands::Transaction;
+use fulmar_commands::table::CommandId;
+use fulmar_engine::Database;
+use fulmar_shard::{Account, Charge};
+
+use super::Dispatcher;
+use super::fiber::Fiber;
+use super::locks::Locked;
+use super::receipts::DueReceipt;
+use super::script::caller::{SLICE_US_MAX, SLICE_US_MIN};
+use super::script::suspended::Suspended;
+use crate::client::state::ClientState;
+use crate::cluster::map::endpoint::Endpoint;
+use crate::host::Clocks;
+use crate::process::Process;
+use crate::push::tracking::TrackingClient;
+use crate::shards::token::Hold;
+use crate::shards::token::Tokens;
+use crate::wire::pending::Pending;
+use crate::wire::replies::Replies;
+
+/// The most long scripts of a core. Further scripts wait.
+const LONG_SCRIPTS_MAX: usize = 4;
+/// The same for all long commands.
+const LONG_COMMANDS_MAX: usize = 16;
+
+/// How long other work takes priority over scripts.
+const WAIT_US_MAX: u64 = 500;
+/// A core counts as loaded for this long after a reply.
+const LOADED_US: u64 = 2_000;
+/// Older scripts don't rest, so that rests use little of their time limit.
+const RESTING_US_MAX: u64 = 5_000_000;
+
+/// What is left of a command that was suspended.
+pub(crate) enum Rest<'n> {
+    Script(Box<Suspended<'n>>),
+    Handler(Box<Fiber<'n>>),
+}
+
+pub(crate) struct LongCommand<'n> {
+    pub(crate) present: Rest<'n>,
+    /// With locks it has these only during a time slice.
+    pub(crate) tokens: Tokens<'n>,
+    pub(crate) locked: Option<Locked>,
+    pub(crate) since_us: u64,
+    /// Its client, if that uses tracking.
+    pub(crate) tracking: Option<TrackingClient>,
+    /// The memory of its arguments, and of the replies that its transaction has so far.
+    pub(crate) charge: Charge,
+    /// The client, if its user may not do everything.
+    pub(crate) client: Option<ClientState>,
+    /// Its commands on all keys mean those of this endpoint.
+    pub(crate) endpoint: Endpoint,
+    pub(crate) is_plain: bool,
+    pub(crate) origin: CommandOrigin,
+    /// The part of the reply in RESP that is there so far.
+    pub(crate) reply: Replies,
+    pub(crate) rest: Option<Box<RestOfQueue>>,
+    pub(crate) receipt: Option<Box<DueReceipt>>,
+    /// Until then a script runs only if its core is not loaded, and a command leaves its shards to other cores.
+    pub(crate) rests_until_us: u64,
+}
+
+impl<'n> LongCommand<'n> {
+    /// One of a client without limits, which is not in a transaction.
+    pub(crate) fn new(
+        present: Rest<'n>,
+        tokens: Tokens<'n>,
+        origin: CommandOrigin,
+        dispatcher: &Dispatcher<'n>,
+    ) -> Self {
+        Self {
+            since_us: match &present {
+                Rest::Script(script) => script.since_us,
+                Rest::Handler(_) => dispatcher.host().clock_us(),
+            },
+            present,
+            tokens,
+            locked: None,
+            tracking: dispatcher
+                .process()
+                .tracking
+                .executors
+                .client(dispatcher.core()),
+            charge: Charge::new(Account::Commands, Some(&dispatcher.process().budget)),
+            client: None,
+            endpoint: Endpoint::Primary,
+            is_plain: false,
+            origin,
+            reply: Replies::default(),
+            rest: None,
+            receipt: None,
+            rests_until_us: 0,
+        }
+    }
+
+    pub(crate) fn update_charge(&mut self) {
+        let queue_bytes = self
+            .rest
+            .as_ref()
+            .map_or(0, |rest| rest.transaction.heap_bytes());
+        self.charge
+            .set(self.origin.args.heap_bytes() + queue_bytes + self.reply.bytes.len());
+    }
+}
+
+impl<'n> Dispatcher<'n> {
+    /// Lets a command that has just been suspended go on in later turns.
+    pub(crate) fn begin_long(&mut self, mut long: LongCommand<'n>) {
+        if let Rest::Handler(fiber) = &long.present {
+            long.locked = match &long.rest {
+                Some(rest) => self.lock(rest.transaction.commands(), &mut long.tokens),
+                None => self.lock(
+                    [(fiber.spec, fiber.args.args())].into_iter(),
+                    &mut long.tokens,
+                ),
+            };
+        }
+        long.update_charge();
+        self.suspend_long(long);
+    }
+
+    /// Keeps it until its next time slice.
+    pub(crate) fn suspend_long(&mut self, mut long: LongCommand<'n>) {
+        match (&long.present, &long.locked) {
+            (Rest::Handler(fiber), Some(locked)) => {
+                long.tokens.for_each(|shard| shard.leave_untouched(false));
+                locked.suspend(fiber, &mut long.tokens);
+            }
+            (Rest::Handler(_), None) => long.tokens.set_hold(Hold::Long),
+            (Rest::Script(_), _) => {}
+        }
+        self.long_commands.push(long, &*self.process.host);
+        self.count_long_commands();
+    }
+
+    pub(crate) fn count_long_commands(&self) {
+        self.counters()
+            .long_commands
+            .set(self.long_commands.queue.len() as u64);
+    }
+}
+
+/// The client's command, and the destination of its reply.
+pub(crate) struct CommandOrigin {
+    pub(crate) id: CommandId,
+    pub(crate) args: Rc<Pending>,
+    pub(crate) destination: crate::forward::forwards::Destination,
+}
+
+/// The transaction of which a long command is a part.
+pub(crate) struct RestOfQueue {
+    pub(crate) transaction: Transaction,
+    pub(crate) database: Database,
+    pub(crate) state: ClientState,
+    pub(crate) registration: crate::client::registry::Registration,
+    pub(crate) rights: Rights,
+}
+
+#[derive(Default)]
+pub(crate) struct LongCommands<'n> {
+    queue: VecDeque<LongCommand<'n>>,
+    /// When the last time slice ended.
+    suspended_us: u64,
+    /// When the core last had replies to send.
+    replied_us: u64,
+    are_resting: bool,
+}
+
+impl<'n> LongCommands<'n> {
+    pub(crate) fn have_room(&self) -> bool {
+        self.queue
+            .iter()
+            .filter(|long| long.locked.is_none())
+            .count()
+            < LONG_SCRIPTS_MAX
+    }
+
+    pub(crate) fn have_room_for_fiber(&self) -> bool {
+        self.queue.len() < LONG_COMMANDS_MAX
+    }
+
+    pub(crate) fn have_work(&self) -> bool {
+        !self.queue.is_empty() && !self.are_resting
+    }
+
+    /// Adds one whose time slice has just ended.
+    fn push(&mut self, long: LongCommand<'n>, clocks: &dyn Clocks) {
+        self.put_back(long);
+        self.suspended_us = clocks.clock_us();
+        self.are_resting = false;
+    }
+
+    /// Adds one that could not use its time slice.
+    pub(crate) fn put_back(&mut self, long: LongCommand<'n>) {
+        self.queue.push_back(long);
+    }
+
+    /// The one that is to run now, and for how many microseconds.
+    ///
+    /// A core without other work gives the shortest slices, so that new requests hardly wait. A busy one gives
+    /// them half of its time.
+    #[inline]
+    pub(crate) fn next(
+        &mut self,
+        (has_replies, has_waiters): (bool, bool),
+        process: &Process,
+    ) -> Option<(LongCommand<'n>, u64)> {
+        if self.queue.is_empty() {
+            return None;
+        }
+        let now_us = process.host.clock_us();
+        if has_replies {
+            self.replied_us = now_us;
+        }
+        let may_rest = now_us < self.replied_us + LOADED_US && self.have_room();
+        let rests = |long: &LongCommand<'_>| {
+            let Rest::Script(script) = &long.present else {
+                return false;
+            };
+            now_us < long.rests_until_us
+                && script.elapsed_us(process) < RESTING_US_MAX
+                && script.ending(process).is_none()
+        };
+        let place = (self.queue.iter()).position(|long| !(may_rest && rests(long)));
+        if std::mem::replace(&mut self.are_resting, place.is_none()) {
+            // A rest earns no longer slice.
+            self.suspended_us = now_us;
+        }
+        let place = place?;
+        let slice_us = match now_us.saturating_sub(self.suspended_us) {
+            waited_us @ WAIT_US_MAX.. => SLICE_US_MAX.min(waited_us),
+            _ if has_replies => return None,
+            waited_us if has_waiters => SLICE_US_MIN.max(waited_us),
+            _ => SLICE_US_MIN,
+        };
+        Some((self.queue.remove(place)?, slice_us))
+    }
+}
+
+/// Whether it is known that the client may still execute the commands of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rights {
+    Unchecked,
+    /// It is this node's part of a queue that was divided.
+    CheckedOnData,
+    /// By another node.
+    Checked,
+}

@@ -1,0 +1,239 @@
+//! The keys of long commands. Such a command gives its shards back between two steps, and commands on its keys wait.
+//!
+//! ```text
+//! lock --> suspend --> resume --> suspend --> resume --> unlock
+//!            others run ^           others run ^
+//! ```
+//! A command takes all its locks at once, under the tokens of all its shards, so there are no deadlocks. A lock holds for a name in
+//! all databases.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use fulmar_cluster::{Range, RangeSet, Topology};
+use fulmar_engine::{Cache, Database, Lease, Time};
+
+use crate::change::{Change, Consumer};
+use crate::replica::HeldWrites;
+use crate::{Now, Shard, Waiter};
+
+/// After a lock that others have waited for, no long command begins for this long.
+const GRACE_MS: u64 = 2;
+
+/// Nor for this long after something has waited for all locks to end.
+const DRAIN_MS: u64 = 20;
+
+/// What one long command, or its transaction, has of one shard.
+#[derive(Default)]
+pub struct KeyLock {
+    /// The names of its keys.
+    pub keys: BTreeSet<Box<[u8]>>,
+    /// It also has all keys that begin with one of these.
+    pub prefixes: Vec<Box<[u8]>>,
+}
+
+/// What has happened to a command's keys while it was suspended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resumption {
+    /// Nothing.
+    Intact,
+    /// One has expired.
+    Expired,
+    /// This node is no longer the primary of one.
+    Deposed,
+}
+
+struct Taken {
+    owner: u64,
+    lock: KeyLock,
+    ranges: RangeSet,
+    /// While it is suspended, these keep its values from being evicted.
+    leases: Vec<(Database, Box<[u8]>, Lease)>,
+    writes: Option<Box<HeldWrites>>,
+    is_deposed: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Locks {
+    taken: Vec<Taken>,
+    /// One for each core with commands that wait.
+    waiting_cores: Vec<Arc<Waiter>>,
+    closed_until_ms: u64,
+}
+
+impl Locks {
+    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
+        self.taken.iter().any(|Taken { lock, .. }| {
+            lock.keys.contains(key) || lock.prefixes.iter().any(|prefix| key.starts_with(prefix))
+        })
+    }
+
+    pub(crate) fn has_range(&self, range: Range) -> bool {
+        self.taken.iter().any(|one| one.ranges.contains(range))
+    }
+
+    fn index_of(&self, owner: u64) -> usize {
+        self.taken
+            .iter()
+            .position(|one| one.owner == owner)
+            .expect("it has locked this shard")
+    }
+}
+
+/// It needs no changes. But so commands test one flag for locks, waiters and all else.
+impl Consumer for Locks {
+    fn is_active(&self) -> bool {
+        !self.taken.is_empty()
+    }
+
+    fn consume(&mut self, change: &Change<'_>, _: &mut Cache, _: Time) {
+        let is_leased = |key: &[u8]| {
+            self.taken
+                .iter()
+                .flat_map(|one| &one.leases)
+                .any(|lease| *lease.1 == *key)
+        };
+        debug_assert!(
+            change
+                .outdated_key()
+                .is_none_or(|(key, _)| !is_leased(key.bytes())),
+            "a write waits for a lock"
+        );
+    }
+}
+
+impl Shard {
+    /// Whether long commands have some of its keys.
+    #[inline]
+    pub fn has_locks(&self) -> bool {
+        self.consumers.locks.is_active()
+    }
+
+    /// Whether a command on this key must wait; without a key, one that may use any. If so, `core` is rung when a lock ends.
+    pub fn is_locked(&mut self, key: Option<&[u8]>, core: &Arc<Waiter>, now: Now) -> bool {
+        let is_locked = match key {
+            Some(key) => self.consumers.locks.has_key(key),
+            None => self.drain_locks(now),
+        };
+        let cores = &mut self.consumers.locks.waiting_cores;
+        if is_locked && !cores.iter().any(|one| Arc::ptr_eq(one, core)) {
+            cores.push(Arc::clone(core));
+        }
+        is_locked
+    }
+
+    /// Whether it has locks. If so, it takes no more for a while.
+    pub fn drain_locks(&mut self, now: Now) -> bool {
+        if self.has_locks() {
+            self.consumers.locks.closed_until_ms = now.time.0 + DRAIN_MS;
+        }
+        self.has_locks()
+    }
+
+    /// False while a long command should let those go first who have waited for others.
+    pub fn takes_locks(&self, now: Now) -> bool {
+        now.time.0 >= self.consumers.locks.closed_until_ms
+    }
+
+    /// Gives `owner` keys that nobody has locked.
+    pub fn lock(&mut self, owner: u64, lock: KeyLock) {
+        debug_assert!(
+            !lock
+                .keys
+                .iter()
+                .any(|key| self.consumers.locks.has_key(key))
+        );
+        let ranges = lock.keys.iter().map(|key| Range::of(key)).collect();
+        self.consumers.locks.taken.push(Taken {
+            owner,
+            lock,
+            ranges,
+            leases: Vec::new(),
+            writes: None,
+            is_deposed: false,
+        });
+        self.consumers.refresh();
+    }
+
+    /// The owner is about to give the token back. Its next step needs the values of `keys`.
+    pub fn suspend<'k>(
+        &mut self,
+        owner: u64,
+        (database, keys): (Database, impl Iterator<Item = &'k [u8]>),
+        now: Now,
+    ) {
+        let index = self.consumers.locks.index_of(owner);
+        let taken = &mut self.consumers.locks.taken[index];
+        taken.writes = self
+            .replica
+            .as_mut()
+            .and_then(|replica| replica.held.take());
+        for name in keys.filter(|&name| taken.lock.keys.contains(name)) {
+            let key = self.cache.key(name).in_database(database);
+            if self.cache.peek(&key, now.time).is_some() {
+                taken.leases.extend(
+                    self.cache
+                        .hold(&key, now.time)
+                        .map(|lease| (database, name.into(), lease)),
+                );
+            }
+        }
+    }
+
+    /// The owner has the token again.
+    pub fn resume(&mut self, owner: u64, now: Now) -> Resumption {
+        self.begin_command(now);
+        let index = self.consumers.locks.index_of(owner);
+        let taken = &mut self.consumers.locks.taken[index];
+        self.replica
+            .iter_mut()
+            .for_each(|replica| replica.held = taken.writes.take());
+        let mut resumption = Resumption::Intact;
+        for (database, name, lease) in taken.leases.drain(..) {
+            self.cache.release(lease);
+            if self
+                .cache
+                .peek(&self.cache.key(&name).in_database(database), now.time)
+                .is_none()
+            {
+                resumption = Resumption::Expired;
+            }
+        }
+        if taken.is_deposed {
+            Resumption::Deposed
+        } else {
+            resumption
+        }
+    }
+
+    /// Ends the lock of an owner that has resumed.
+    pub fn unlock(&mut self, owner: u64, now: Now) {
+        let locks = &mut self.consumers.locks;
+        locks.taken.swap_remove(locks.index_of(owner));
+        for core in locks.waiting_cores.drain(..) {
+            locks.closed_until_ms = locks.closed_until_ms.max(now.time.0 + GRACE_MS);
+            core.ring();
+        }
+        self.consumers.refresh();
+    }
+
+    /// Ends the hold of commands that lose a range by a new topology. Their writes are logged, so that a rewind undoes them.
+    pub(crate) fn depose_locks(&mut self, topology: &Topology, now: Now) {
+        let stays = |range| {
+            self.replication()
+                .is_some_and(|one| one.stays_primary(range, topology))
+        };
+        let deposed = self
+            .consumers
+            .locks
+            .taken
+            .iter()
+            .filter(|one| !one.ranges.iter().all(stays));
+        for owner in Vec::from_iter(deposed.map(|one| one.owner)) {
+            self.resume(owner, now);
+            self.log_held_writes(now);
+            let index = self.consumers.locks.index_of(owner);
+            self.consumers.locks.taken[index].is_deposed = true;
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The writes of a long command, which enter the log together at its end. So a replica has all of them or none.
+//!
+//! A value that is sent meanwhile has a stamp that no effect fits, so its follower asks for it again.
+
+use fulmar_cluster::replication::Stamp;
+use fulmar_cluster::{Epoch, Seq};
+use fulmar_engine::{Cache, Key};
+
+use super::set_stamp;
+use crate::change::Effect;
+use crate::change::effect::ElementChanges;
+use crate::{Now, Shard};
+
+const UNLOGGED: Stamp = Stamp {
+    term: Epoch(u64::MAX),
+    seq: Seq(0),
+};
+
+/// A follower applies an effect in one step. A longer one than this is sent only if its value is this many times as large.
+const BRIEF_EFFECT_BYTES: usize = 128 << 10;
+const VALUE_FACTOR: usize = 32;
+
+#[derive(Default)]
+pub(crate) struct HeldWrites(Vec<(Box<[u8]>, Held)>);
+
+enum Held {
+    Edited(Stamp, Vec<u8>),
+    Other(Effect<'static>),
+}
+
+impl HeldWrites {
+    /// Edits of one collection that follow each other become one effect of at most `bytes_max`.
+    pub(super) fn push(
+        &mut self,
+        key: &Key<'_>,
+        effect: Effect<'_>,
+        bytes_max: usize,
+        cache: &mut Cache,
+    ) {
+        let last = self
+            .0
+            .last_mut()
+            .filter(|(name, _)| **name == *key.bytes())
+            .map(|(_, held)| held);
+        let held = match (last, effect) {
+            (Some(Held::Other(Effect::Whole)), Effect::Edited(..) | Effect::Whole) => None,
+            (Some(Held::Edited(_, all)), Effect::Edited(Some(UNLOGGED), edits))
+                if ElementChanges::new(all)
+                    .and(ElementChanges::new(edits))
+                    .is_some() =>
+            {
+                all.extend_from_slice(ElementChanges::new(edits).map_or(&[], |more| more.encoded));
+                (all.len() > bytes_max).then_some(Held::Other(Effect::Whole))
+            }
+            (_, Effect::Edited(Some(before), edits)) => Some(Held::Edited(before, edits.to_vec())),
+            (_, Effect::Edited(None, _) | Effect::Whole) => Some(Held::Other(Effect::Whole)),
+            (_, Effect::Short) => Some(Held::Other(Effect::Short)),
+            (_, Effect::Deleted) => Some(Held::Other(Effect::Deleted)),
+            (_, Effect::Missing) => Some(Held::Other(Effect::Missing)),
+        };
+        if let Some(held) = held {
+            self.0.pop_if(|(name, last)| {
+                **name == *key.bytes()
+                    && matches!((last, &held), (Held::Edited(..), Held::Other(_)))
+            });
+            self.0.push((key.bytes().into(), held));
+        }
+        set_stamp(cache, key, Some(UNLOGGED));
+    }
+}
+
+impl Shard {
+    /// Keeps the writes that follow out of the replication log, until [`log_held_writes`](Self::log_held_writes).
+    pub fn hold_writes(&mut self) {
+        self.replica
+            .iter_mut()
+            .for_each(|replica| _ = replica.held.get_or_insert_default());
+    }
+
+    /// Logs those writes, if there are any.
+    pub fn log_held_writes(&mut self, now: Now) {
+        let Some(replica) = &mut self.replica else {
+            return;
+        };
+        for (name, held) in replica.held.take().map_or_else(Vec::new, |all| all.0) {
+            let key = self.cache.key(&name);
+            let effect = match &held {
+                Held::Other(effect) => *effect,
+                Held::Edited(before, edits) => {
+                    let present = || {
+                        self.cache
+                            .peek_any(&key, now.time)?
+                            .stamp()
+                            .map(Stamp::from_bits)
+                    };
+                    let before = if *before == UNLOGGED {
+                        present()
+                    } else {
+                        Some(*before)
+                    };
+                    let value_bytes = self.cache.footprint(&key, now.time).unwrap_or(0);
+                    let pays = edits.len() <= BRIEF_EFFECT_BYTES.max(value_bytes / VALUE_FACTOR);
+                    // Pieces that are on their way may have some of the edits already.
+                    let fits =
+                        before != Some(UNLOGGED) && !replica.replication.is_transferring(&name);
+                    Effect::Edited(before.filter(|_| pays && fits), edits)
+                }
+            };
+            replica.log_write(&mut self.cache, &key, effect, now);
+        }
+        replica.last_logged = None;
+    }
+}
