@@ -317,7 +317,7 @@ pub(crate) struct Settings {
     /// What to do when this node cannot reach a quorum [default: serve]
     #[arg(long, value_name = "MODE", env = "FULMAR_MINORITY")]
     minority: Option<MinorityMode>,
-    /// What to do with a forwarded write whose node was lost before it answered [default: error]
+    /// Below format level 3, what to do with a forwarded write whose node was lost before it answered [default: error]
     #[arg(long, value_name = "MODE", env = "FULMAR_UNANSWERED_WRITES")]
     unanswered_writes: Option<UnansweredWrites>,
     /// Delay before lost copies are rebuilt on other nodes [default: 60]
