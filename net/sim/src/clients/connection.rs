@@ -9,6 +9,7 @@ use std::task::Poll;
 use fulmar_commands::table::CommandId;
 use fulmar_node::Port;
 
+use super::reply::Framing;
 use super::reply::shorten;
 use super::sent::{Mode, Sent};
 use super::{Command, Reply, Scene, command, http, memcached};
@@ -29,6 +30,7 @@ pub(crate) struct Connection {
     opened_at: u64,
     hang_up_at: u64,
     input: Vec<u8>,
+    framing: Framing,
     unanswered: VecDeque<Sent>,
     mode: Mode,
     /// A command has failed since the last EXEC.
@@ -63,6 +65,7 @@ impl Connection {
             opened_at: state.now(),
             hang_up_at: u64::MAX,
             input: Vec::new(),
+            framing: Framing::default(),
             unanswered: VecDeque::new(),
             waited_us: 0,
             mode: Mode::default(),
@@ -257,12 +260,15 @@ impl Connection {
             .lock()
             .read(self.stream, usize::MAX, &mut self.input);
         let mut rest = &self.input[..];
-        let decode = match self.port {
-            Port::Http => http::decode,
-            Port::Memcached => memcached::decode,
-            _ => Reply::decode,
+        let reply = match self.port {
+            Port::Http => http::decode(&mut rest),
+            Port::Memcached => memcached::decode(&mut rest),
+            _ => self
+                .framing
+                .find_end(rest)
+                .and_then(|()| Reply::decode(&mut rest)),
         };
-        if let Some(reply) = decode(&mut rest) {
+        if let Some(reply) = reply {
             tracing::debug!("{} -> {reply:?}", self.machine);
             self.input.drain(..self.input.len() - rest.len());
             // Another client may have redirected its invalidations here.

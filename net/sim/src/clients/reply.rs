@@ -166,3 +166,37 @@ pub(super) fn shorten(bytes: &[u8]) -> String {
         None => bytes.escape_ascii().to_string(),
     }
 }
+
+/// How much of a reply has arrived. Decoding a long one again for each piece would take most of a run's time.
+#[derive(Default)]
+pub(super) struct Framing {
+    offset: usize,
+    /// The elements that are still to come behind the one at `offset`.
+    left_count: usize,
+}
+
+impl Framing {
+    /// `None` until `bytes` has a whole reply. Then it is ready for the next.
+    pub(super) fn find_end(&mut self, bytes: &[u8]) -> Option<()> {
+        loop {
+            let rest = &bytes[self.offset..];
+            let end = rest.windows(2).position(|pair| pair == b"\r\n")?;
+            let length = str::from_utf8(&rest[1.min(end)..end])
+                .ok()
+                .and_then(|text| text.parse::<usize>().ok());
+            match (rest[0], length) {
+                (b'$' | b'=', Some(length)) => {
+                    self.offset += rest[end + 2..].get(..length + 2)?.len()
+                }
+                (b'*' | b'~' | b'>', Some(length)) => self.left_count += length,
+                (b'%', Some(length)) => self.left_count += 2 * length,
+                _ => {}
+            }
+            if self.left_count == 0 {
+                self.offset = 0;
+                return Some(());
+            }
+            (self.offset, self.left_count) = (self.offset + end + 2, self.left_count - 1);
+        }
+    }
+}
