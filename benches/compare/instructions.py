@@ -2,7 +2,7 @@
 """Counts the server's user-space instructions for a GET and a SET, with valgrind's callgrind.
 
     instructions.py target/release/fulmar            the counts; the profiles stay in the printed folder
-    instructions.py --cluster BINARY                 of two nodes: a forwarded GET, and a SET with a replica
+    instructions.py --cluster BINARY                 of two nodes: forwarded, and a SET with a replica
     instructions.py --check BINARY                   fails if a count is 3 % above that in instructions.json
     instructions.py --record BINARY                  writes that file
 
@@ -160,9 +160,9 @@ def measure_cluster(binary: str, folder: Path) -> dict[str, int]:
         asked.fill()
         own = {key for key in asked.keys if binascii.crc_hqx(key, 0) % 16_384 in slots}
         asked.keys = sorted(set(asked.keys) - own)
-        forwarded = asked.count(b"GET", 16, 200, other)
+        forwarded = {f"forwarded {name.decode()}, P=16": asked.count(name, 16, 200, other) for name in REPLIES}
         asked.keys = sorted(own)
-        return {"forwarded GET, P=16": forwarded, "replicated SET, P=16": asked.count(b"SET", 16, 200, other)}
+        return {**forwarded, "replicated SET, P=16": asked.count(b"SET", 16, 200, other)}
 
 
 def main() -> int:

@@ -121,7 +121,7 @@ def main() -> int:
     options = parser.parse_args()
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    flags = "serve --shards 1 --max-memory 6GiB --max-value-size 512MiB --http-port 0".split() if "fulmar" in options.server else ["--save", ""]
+    flags = ["serve", "--shards", "1", "--max-memory", "6GiB", "--max-value-size", "512MiB", "--http-port", "0"] if "fulmar" in options.server else ["--save", ""]
     server = subprocess.Popen([options.server, *flags, "--port", str(port)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         time.sleep(1)

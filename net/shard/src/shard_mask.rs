@@ -7,13 +7,20 @@ pub const SHARDS_COUNT_MAX: usize = 1_024;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// A set of shards, with one bit each, which iterates by rising index. 128 bytes.
+/// A set of shards, with one bit each, which iterates by rising index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShardMask([u64; SHARDS_COUNT_MAX / WORD_BITS]);
+pub struct ShardMask {
+    words: [u64; SHARDS_COUNT_MAX / WORD_BITS],
+    /// The words from here on are 0. Most machines use only the first.
+    words_count: usize,
+}
 
 impl ShardMask {
     /// No shard.
-    pub const EMPTY: Self = Self([0; SHARDS_COUNT_MAX / WORD_BITS]);
+    pub const EMPTY: Self = Self {
+        words: [0; SHARDS_COUNT_MAX / WORD_BITS],
+        words_count: 0,
+    };
 
     /// The first `count` shards.
     ///
@@ -23,9 +30,10 @@ impl ShardMask {
         assert!(count <= SHARDS_COUNT_MAX);
         let mut mask = Self::EMPTY;
         let (whole, rest) = (count / WORD_BITS, count % WORD_BITS);
-        mask.0[..whole].fill(u64::MAX);
+        mask.words_count = count.div_ceil(WORD_BITS);
+        mask.words[..whole].fill(u64::MAX);
         if rest > 0 {
-            mask.0[whole] = (1 << rest) - 1;
+            mask.words[whole] = (1 << rest) - 1;
         }
         mask
     }
@@ -35,38 +43,44 @@ impl ShardMask {
     /// # Panics
     /// If its index is not below [`SHARDS_COUNT_MAX`].
     pub fn insert(&mut self, shard: ShardIndex) {
-        self.0[shard.index() / WORD_BITS] |= 1 << (shard.index() % WORD_BITS);
+        self.words_count = self.words_count.max(shard.index() / WORD_BITS + 1);
+        self.words[shard.index() / WORD_BITS] |= 1 << (shard.index() % WORD_BITS);
     }
 
     /// Adds all shards of `other`.
     pub fn extend(&mut self, other: &Self) {
-        for (word, more) in self.0.iter_mut().zip(&other.0) {
+        self.words_count = self.words_count.max(other.words_count);
+        for (word, more) in self.words.iter_mut().zip(&other.words) {
             *word |= more;
         }
     }
 
     /// Whether `shard` is in the set.
     pub fn contains(&self, shard: ShardIndex) -> bool {
-        let word = self.0.get(shard.index() / WORD_BITS);
+        let word = self.words.get(shard.index() / WORD_BITS);
         word.is_some_and(|word| word & (1 << (shard.index() % WORD_BITS)) != 0)
     }
 
     /// Whether no shard is in the set.
     pub fn is_empty(&self) -> bool {
-        self.0.iter().all(|&word| word == 0)
+        self.words_count == 0
     }
 
     /// The shards by rising index, in which order tokens are taken.
     pub fn iter(&self) -> impl Iterator<Item = ShardIndex> + use<'_> {
-        self.0.iter().enumerate().flat_map(|(position, &word)| {
-            let mut rest = word;
-            std::iter::from_fn(move || {
-                let bit = (rest != 0).then(|| rest.trailing_zeros() as usize)?;
-                rest &= rest - 1;
-                let index = u16::try_from(position * WORD_BITS + bit).expect("below the maximum");
-                Some(ShardIndex(index))
+        self.words[..self.words_count]
+            .iter()
+            .enumerate()
+            .flat_map(|(position, &word)| {
+                let mut rest = word;
+                std::iter::from_fn(move || {
+                    let bit = (rest != 0).then(|| rest.trailing_zeros() as usize)?;
+                    rest &= rest - 1;
+                    let index =
+                        u16::try_from(position * WORD_BITS + bit).expect("below the maximum");
+                    Some(ShardIndex(index))
+                })
             })
-        })
     }
 }
 

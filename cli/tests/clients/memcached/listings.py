@@ -16,10 +16,10 @@ def lists_all(server):
     with Link(server.memcached_port) as link, Connection(server.port) as resp:
         link.text(b"".join(b"set %s 0 0 2 noreply\r\nab\r\n" % key for key in keys))
         resp.ok("HSET", "hash", "a", "b")
-        listed = re.findall(rb"^key=(\S+) exp=-1 ", link.text(b"lru_crawler metadump all\r\n"), re.M)
+        listed = re.findall(rb"^key=(\S+) exp=-1 ", link.text(b"lru_crawler metadump all\r\n"), re.MULTILINE)
         equal(sorted(map(unquote_to_bytes, listed)), keys, "metadump")
         resp.ok("SET", "two\r\nITEM lines", "ab")
-        equal(sorted(re.findall(rb"^ITEM (\S+) \[2 b; 0 s\]", link.text(b"stats cachedump 1 0\r\n"), re.M)), keys, "cachedump")
+        equal(sorted(re.findall(rb"^ITEM (\S+) \[2 b; 0 s\]", link.text(b"stats cachedump 1 0\r\n"), re.MULTILINE)), keys, "cachedump")
         equal(link.text(b"stats cachedump 1 5\r\n").count(b"ITEM"), 5, "its limit")
         link.expect(b"stats cachedump 2 0\r\n", b"END\r\n")
         for key in keys[:9]:

@@ -107,6 +107,14 @@ fn dump_collection(call: &mut Call<'_>, kind: CollectionType, len: usize, bytes:
     )?;
     call.keys.release_reserved();
     call.reserve_reply(key, 2 * bytes)?;
+    if !call.keys.is_in_steps() {
+        let payload = call
+            .keys
+            .entry(key)
+            .read_collection(kind, collections::encode)?;
+        call.reply.bulk(&payload.ok_or(CommandError::OutOfMemory)?);
+        return Ok(());
+    }
     call.keys.entry(key).read_collection(kind, |_| ())?;
     let (mut encoder, count) = (
         call.keys.peek_again(key, collections::Encoder::new)?,
@@ -116,10 +124,7 @@ fn dump_collection(call: &mut Call<'_>, kind: CollectionType, len: usize, bytes:
         call.keys.pause()?;
     }
     let payload = seal_in_steps(encoder.out, &mut call.keys)?;
-    if !call.keys.is_in_steps() {
-        call.reply.bulk(&payload);
-        return Ok(());
-    }
+
     call.reply
         .append_resp(format!("${}\r\n", payload.len()).as_bytes());
     for part in payload.chunks(STEP_BYTES).chain([&b"\r\n"[..]]) {

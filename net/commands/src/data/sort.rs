@@ -307,7 +307,7 @@ fn deliver(
     }
     let mut bytes = 0;
     call.keys.for_each(&values, |value| {
-        bytes += texts.get(value.unwrap_or_default()).len()
+        bytes += texts.get(value.unwrap_or_default()).len();
     })?;
     call.require_reader_room(bytes)?;
     call.reply.array(values.len());

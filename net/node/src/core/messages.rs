@@ -67,7 +67,7 @@ impl<B: Backend> Core<'_, B> {
         for settled in self.dispatcher.execute_returned() {
             match settled {
                 Settled::Replied(held) if held.writes.is_empty() => {
-                    self.fill_late(held.destination, held.reply)
+                    self.fill_late(held.destination, held.reply);
                 }
                 Settled::Replied(held) => self.dispatcher.held_replies.push(held),
                 Settled::NotOwned(request, args) => self.follow_keys(&request, &args.args()),

@@ -34,7 +34,7 @@ impl<B: Backend> Core<'_, B> {
             self.dispatcher.nodes_mut(),
         ) {
             (Returned::Done(reply), Some(nodes)) => {
-                nodes.answer_inquiry(&inquiry, Reply::Bytes(reply.bytes))
+                nodes.answer_inquiry(&inquiry, Reply::Bytes(reply.bytes));
             }
             (_, Some(nodes)) => nodes.keep(inquiry),
             (_, None) => {}

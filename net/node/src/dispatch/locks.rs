@@ -25,7 +25,7 @@ impl Locked {
                 self.owner,
                 (fiber.database, keys.iter().copied()),
                 fiber.now,
-            )
+            );
         });
         tokens.release_all();
     }

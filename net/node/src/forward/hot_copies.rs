@@ -223,10 +223,12 @@ impl HotCopies {
     /// Handles a command that is sent to another node. Copies of the keys that it writes are spent, and
     /// replies to reads that were sent before it are not kept.
     pub(crate) fn handle_command(&mut self, args: &[&[u8]], now: Time) {
-        let commands = decode_transaction(args).unwrap_or_else(|| vec![args]);
-        commands
-            .into_iter()
-            .for_each(|args| self.record_writes(args, now));
+        match decode_transaction(args) {
+            Some(commands) => commands
+                .into_iter()
+                .for_each(|args| self.record_writes(args, now)),
+            None => self.record_writes(args, now),
+        }
     }
 
     fn record_writes(&mut self, args: &[&[u8]], now: Time) {

@@ -203,7 +203,7 @@ fn run_slice<'n>(
     }
     if let Some(rest) = &mut long.rest {
         with_sink(form.unframed(), &mut long.reply, |sink| {
-            continue_queue(rest, &mut shards, (now, form), dispatcher, sink)
+            continue_queue(rest, &mut shards, (now, form), dispatcher, sink);
         });
     }
     let Some(next) = shards.suspended.take() else {

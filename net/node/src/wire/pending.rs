@@ -63,10 +63,15 @@ impl Pending {
 
     /// Calls `use_argv` with the arguments.
     pub(crate) fn with_argv<R>(&self, use_argv: impl FnOnce(&Argv<'_>) -> R) -> R {
-        let mut args = SmallVec::<[_; INLINE_ARGS_MAX]>::with_capacity(self.count());
-        self.iter().for_each(|arg| args.push(arg));
+        let (mut few, many) = (
+            [&[][..]; INLINE_ARGS_MAX],
+            (self.count() > INLINE_ARGS_MAX).then(|| self.args()),
+        );
+        few.iter_mut()
+            .zip(self.iter())
+            .for_each(|(place, arg)| *place = arg);
         use_argv(&Argv {
-            args: &args,
+            args: many.as_deref().unwrap_or_else(|| &few[..self.count()]),
             staged: &self.staged,
         })
     }

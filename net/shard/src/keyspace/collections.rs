@@ -109,7 +109,7 @@ impl Entry<'_, '_> {
             .cache
             .draft_editor(&mut draft)
             .map(|editor| editor.view().len());
-        match filled.and(count.ok_or(CommandError::Interrupted)) {
+        match filled.and_then(|()| count.ok_or(CommandError::Interrupted)) {
             Ok(count @ 1..) => {
                 (self.shard).store_draft(&self.key, (draft, expiry), event, self.now)?;
                 Ok(count)

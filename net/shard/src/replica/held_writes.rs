@@ -46,7 +46,7 @@ impl HeldWrites {
             (Some(Held::Other(Effect::Whole)), Effect::Edited(..) | Effect::Whole) => None,
             (Some(Held::Edited(_, all)), Effect::Edited(Some(UNLOGGED), edits))
                 if ElementChanges::new(all)
-                    .and(ElementChanges::new(edits))
+                    .and_then(|_| ElementChanges::new(edits))
                     .is_some() =>
             {
                 all.extend_from_slice(ElementChanges::new(edits).map_or(&[], |more| more.encoded));

@@ -186,7 +186,7 @@ impl Framing {
                 .and_then(|text| text.parse::<usize>().ok());
             match (rest[0], length) {
                 (b'$' | b'=', Some(length)) => {
-                    self.offset += rest[end + 2..].get(..length + 2)?.len()
+                    self.offset += rest[end + 2..].get(..length + 2)?.len();
                 }
                 (b'*' | b'~' | b'>', Some(length)) => self.left_count += length,
                 (b'%', Some(length)) => self.left_count += 2 * length,

@@ -282,7 +282,7 @@ impl<'a> Algebra<'a> {
                 Operation::Intersection => {
                     operands.compare(index, &mut result, |score, other| {
                         other.map_or(f64::NAN, |other| aggregate(score, other * weights[index]))
-                    })?
+                    })?;
                 }
                 Operation::Difference => operands.compare(index, &mut result, |score, other| {
                     other.map_or(score, |_| f64::NAN)
@@ -375,7 +375,7 @@ impl Operands for Stored<'_, '_> {
         // The memory for the members may have evicted it.
         if !self.keyspace.entry(self.keys[index]).exists() {
             return self.for_each(members.scores_mut(), |(_, score)| {
-                *score = update(*score, None)
+                *score = update(*score, None);
             });
         }
         self.keyspace.peek_each(

@@ -213,14 +213,27 @@ impl<'a> Search<'a> {
             Direction::Forward => self.ranks.start..self.ranks.start + count,
             Direction::Backward => self.ranks.end - count..self.ranks.end,
         };
-        list.visit(next, self.direction, |element| {
-            let rank = match self.direction {
-                Direction::Forward => self.ranks.next(),
-                Direction::Backward => self.ranks.next_back(),
-            };
-            goes_on = !element.name.is(self.wanted) || rank.is_some_and(&mut visit);
+        let (wanted, direction, mut seen_count) = (self.wanted, self.direction, 0);
+        let visit: &mut dyn FnMut(usize) -> bool = &mut |count| {
+            goes_on = visit(match direction {
+                Direction::Forward => next.start + count - 1,
+                Direction::Backward => next.end - count,
+            });
             goes_on
-        });
+        };
+        list.visit(
+            next.clone(),
+            direction,
+            #[inline(always)]
+            |element| {
+                seen_count += 1;
+                !element.name.is(wanted) || visit(seen_count)
+            },
+        );
+        match direction {
+            Direction::Forward => self.ranks.start += seen_count,
+            Direction::Backward => self.ranks.end -= seen_count,
+        }
         goes_on &= !self.ranks.is_empty();
         self.pace
             .expect_work(if goes_on { work_max } else { 0 })

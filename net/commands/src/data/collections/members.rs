@@ -144,7 +144,7 @@ impl Members {
     ) -> Replied {
         let writer = shown.begin(self.len(), reply);
         steps.for_each(self.iter(), |(name, score)| {
-            writer.write(Element::new(name, &score.to_le_bytes()), reply)
+            writer.write(Element::new(name, &score.to_le_bytes()), reply);
         })?;
         self.free(steps)
     }

@@ -18,8 +18,18 @@ pub(super) fn distinct_ranks(
     len: usize,
     keys: &mut Keyspace<'_>,
 ) -> Parsed<Vec<usize>> {
+    const FEW: usize = 64;
     let mut ranks = Vec::with_capacity(count);
-    if count > len / 8 {
+    if count <= FEW {
+        // Floyd's algorithm.
+        for last in len - count..len {
+            let rank = random.below(last + 1);
+            match ranks.binary_search(&rank) {
+                Ok(_) => ranks.push(last),
+                Err(place) => ranks.insert(place, rank),
+            }
+        }
+    } else if count > len / 8 {
         // Selection sampling: Knuth's algorithm S.
         keys.for_each(0..len, |rank| {
             if random.below(len - rank) < count - ranks.len() {

@@ -138,7 +138,7 @@ fn begin(collection: &Collection<'_>) -> (Vec<u8>, impl Fn(Element<'_>, &mut Vec
         collection.for_each(|field| earliest = earliest.min(field.deadline));
     }
     (head_of(collection, earliest), move |element, out| {
-        write_element(element, kind, earliest, out)
+        write_element(element, kind, earliest, out);
     })
 }
 

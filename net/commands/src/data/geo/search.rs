@@ -348,7 +348,7 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
         call.require_reader_room(all.len() * PLACE_BYTES)?;
         call.reply.array(all.len());
         call.keys.for_each(&all, |found| {
-            search.reply(found, names.get(found.name), call.reply)
+            search.reply(found, names.get(found.name), call.reply);
         })?;
         return call.keys.free(all);
     };

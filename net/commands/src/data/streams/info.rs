@@ -129,7 +129,7 @@ fn reply_content(call: &mut Call<'_>, count: usize) -> Replied {
         call.reply.map(7);
         field(call.reply, "name").bulk(name);
         call.keys.peek_again(key, |all| {
-            reply_progress(&Stream::new(*all), group, call.reply)
+            reply_progress(&Stream::new(*all), group, call.reply);
         })?;
         reply_pending(call, (group.number, None), count)?;
         let consumers =

@@ -254,11 +254,14 @@ impl<'a> Read<'a> {
                 count / 4
             }
         };
-        if call
-            .keys
-            .expect_work(work_of(self.count.saturating_mul(self.keys.len())))
-            .is_ok()
-        {
+        // The number of all records is a bound that needs no search.
+        let bounds = self.keys.iter().map(|key| {
+            call.keys
+                .peek_again(key, |all| all.len().min(self.count))
+                .unwrap_or(0)
+        });
+        let work_max = work_of(bounds.sum());
+        if call.keys.expect_work(work_max).is_ok() {
             return Ok(());
         }
         let count_in = |stream: &Stream<'_>, start: Option<Id>| {

@@ -86,7 +86,7 @@ impl Forward {
     fn keys(&self, is_meant: fn(&CommandSpec) -> bool) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         self.for_each_command(|spec, args| {
-            keys.extend(spec.keys_in(args).filter(|_| is_meant(spec)).map(Vec::from))
+            keys.extend(spec.keys_in(args).filter(|_| is_meant(spec)).map(Vec::from));
         });
         keys.sort_unstable();
         keys
