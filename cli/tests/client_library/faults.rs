@@ -209,7 +209,10 @@ fn paths_that_lose_replies_or_are_cut_lose_no_write_and_apply_none_twice() {
         proxies[1].set(Path::Open);
         crowd.wait_until_all_are_served("a cut path").await;
         let workers = crowd.stop().await;
-        assert!(Summary::of(&workers).doubtful > 0, "the faults were felt");
+        assert!(
+            proxies.iter().any(Proxy::has_lost_replies),
+            "the faults were felt"
+        );
         // An overloaded machine can cause spurious failovers.
         let is_kept = epochs(&cluster) == epochs_before;
         eprintln!("nothing can be lost: {is_kept}");

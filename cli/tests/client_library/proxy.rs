@@ -67,6 +67,10 @@ impl Proxy {
         self.state.node_port.store(node_port, Ordering::SeqCst);
     }
 
+    pub(crate) fn has_lost_replies(&self) -> bool {
+        self.state.pieces.load(Ordering::Relaxed) > 0
+    }
+
     pub(crate) fn set(&self, path: Path) {
         self.state.path.store(path as u8, Ordering::SeqCst);
     }

@@ -282,7 +282,7 @@ impl Cache {
         };
         let Unneeded { pages_count, since } = self.unneeded;
         let pages_count = pages_count.min(self.slab.spare_count());
-        let is_time = self.latest.0 - since.0 >= after_ms;
+        let is_time = self.latest.0.saturating_sub(since.0) >= after_ms;
         self.unneeded = match is_time {
             false => Unneeded { pages_count, since },
             true if pages_count > 0 => {

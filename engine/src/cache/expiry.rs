@@ -57,7 +57,7 @@ impl Cache {
         self.long_reads.drop_idle(now);
         let has_more = self.return_unneeded() | self.remove_flushed(work_max) | self.sort(work_max);
         for _ in 0..work_max {
-            match self.wheel.step(&mut self.slab, now) {
+            match self.wheel.step(&mut self.slab, self.held_at.unwrap_or(now)) {
                 Step::Moved => {}
                 Step::Idle => return has_more || self.has_dead_trees(),
                 Step::Expired(handle) => self.reclaim(handle),
@@ -71,8 +71,31 @@ impl Cache {
     pub fn next_deadline(&self) -> Option<Time> {
         match self.has_dead_trees() {
             true => Some(self.latest),
-            false => self.wheel.next_due(),
+            false => self
+                .wheel
+                .next_due()
+                .filter(|&due| self.held_at.is_none_or(|held| due <= held)),
         }
+    }
+
+    /// The latest time that any call has given.
+    pub fn time(&self) -> Time {
+        self.latest
+    }
+
+    /// Keeps leased items that expire after `time`, for a command that goes on as of then. To other calls they are missing.
+    /// Meanwhile `advance` reclaims nothing that expires later.
+    pub fn hold_expiry(&mut self, time: Option<Time>) {
+        debug_assert!(
+            time.is_none_or(|time| (self.wheel.time_ms()..=self.latest.0).contains(&time.0))
+        );
+        self.held_at = time;
+    }
+
+    /// Sets the clock back for such a command, or forward again. Returns what it showed.
+    pub fn replace_time(&mut self, time: Time) -> Time {
+        debug_assert!(self.held_at.is_some_and(|held| held <= time));
+        std::mem::replace(&mut self.latest, time)
     }
 
     /// Removes an item that the wheel found expired.

@@ -106,6 +106,8 @@ pub struct Cache {
     leases: LeaseTable,
     /// The latest `now` of any call, so that time never goes back.
     latest: Time,
+    /// See [`Cache::hold_expiry`].
+    held_at: Option<Time>,
     /// Counts items that have left or moved: tells whether a handle that was found before an allocation is
     /// still valid.
     handle_generation: u64,
@@ -180,6 +182,7 @@ impl Cache {
             field_timers: FieldTimers::default(),
             leases: LeaseTable::new(),
             latest: Time(0),
+            held_at: None,
             handle_generation: 0,
             uncommitted_count: 0,
             trees: Trees::default(),

@@ -272,14 +272,21 @@ impl Cache {
 
     #[cold]
     pub(super) fn expire_if_due(&mut self, key: &Key<'_>, handle: Handle) {
-        if self.deadline(handle).is_some_and(|at| at <= self.latest) {
+        let held_at = self
+            .held_at
+            .filter(|_| self.slab.meta(handle).has(Meta::LEASED));
+        self.expire_by(key, handle, held_at.unwrap_or(self.latest));
+    }
+
+    fn expire_by(&mut self, key: &Key<'_>, handle: Handle, time: Time) {
+        if self.deadline(handle).is_some_and(|at| at <= time) {
             self.expire(key.range(), key.hash(), handle);
         }
     }
 
     #[cold]
     fn reclaim_found(&mut self, key: &Key<'_>, handle: Handle) {
-        self.expire_if_due(key, handle);
+        self.expire_by(key, handle, self.latest);
         if let Some(hidden) = self.find(key) {
             self.remove(key, hidden);
         }

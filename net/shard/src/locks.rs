@@ -5,7 +5,7 @@
 //!            others run ^           others run ^
 //! ```
 //! A command takes all its locks at once, under the tokens of all its shards, so there are no deadlocks. A lock holds for a name in
-//! all databases.
+//! all databases. Time stands still for its keys, and they are not evicted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,8 +37,7 @@ pub struct KeyLock {
 pub enum Resumption {
     /// Nothing.
     Intact,
-    /// One has expired.
-    Expired,
+
     /// This node is no longer the primary of one.
     Deposed,
 }
@@ -47,8 +46,12 @@ struct Taken {
     owner: u64,
     lock: KeyLock,
     ranges: RangeSet,
-    /// While it is suspended, these keep its values from being evicted.
-    leases: Vec<(Database, Box<[u8]>, Lease)>,
+    /// The engine's time when it began.
+    time: Time,
+    /// While it is suspended, these keep the values of its present command.
+    leases: Vec<Lease>,
+    /// These keep the other values of its transaction, until that command ends.
+    other_leases: Option<Vec<Lease>>,
     writes: Option<Box<HeldWrites>>,
     is_deposed: bool,
 }
@@ -59,6 +62,8 @@ pub(crate) struct Locks {
     /// One for each core with commands that wait.
     waiting_cores: Vec<Arc<Waiter>>,
     closed_until_ms: u64,
+    /// The engine's time before the last owner has set it back.
+    true_time_ms: u64,
 }
 
 impl Locks {
@@ -90,8 +95,7 @@ impl Consumer for Locks {
         let is_leased = |key: &[u8]| {
             self.taken
                 .iter()
-                .flat_map(|one| &one.leases)
-                .any(|lease| *lease.1 == *key)
+                .any(|one| !one.leases.is_empty() && one.lock.keys.contains(key))
         };
         debug_assert!(
             change
@@ -148,19 +152,21 @@ impl Shard {
             owner,
             lock,
             ranges,
+            time: self.cache.time(),
             leases: Vec::new(),
+            other_leases: None,
             writes: None,
             is_deposed: false,
         });
-        self.consumers.refresh();
+        self.note_locks();
     }
 
-    /// The owner is about to give the token back. Its next step needs the values of `keys`.
-    pub fn suspend<'k>(
+    /// The owner is about to give the token back. Its present command is on `keys`, and `needs_values` of them or not.
+    pub fn suspend(
         &mut self,
         owner: u64,
-        (database, keys): (Database, impl Iterator<Item = &'k [u8]>),
-        now: Now,
+        (database, keys): (Database, &BTreeSet<&[u8]>),
+        needs_values: bool,
     ) {
         let index = self.consumers.locks.index_of(owner);
         let taken = &mut self.consumers.locks.taken[index];
@@ -168,19 +174,26 @@ impl Shard {
             .replica
             .as_mut()
             .and_then(|replica| replica.held.take());
-        for name in keys.filter(|&name| taken.lock.keys.contains(name)) {
-            let key = self.cache.key(name).in_database(database);
-            if self.cache.peek(&key, now.time).is_some() {
-                taken.leases.extend(
-                    self.cache
-                        .hold(&key, now.time)
-                        .map(|lease| (database, name.into(), lease)),
-                );
-            }
-        }
+        let mut hold = |name: &[u8]| {
+            self.cache
+                .hold(&self.cache.key(name).in_database(database), taken.time)
+        };
+        let own = keys
+            .iter()
+            .filter(|&&name| needs_values && taken.lock.keys.contains(name));
+        taken.leases.extend(own.filter_map(|name| hold(name)));
+        let others = taken
+            .lock
+            .keys
+            .iter()
+            .filter(|&name| !keys.contains(&**name));
+        taken
+            .other_leases
+            .get_or_insert_with(|| others.filter_map(|name| hold(name)).collect());
+        self.restore_time();
     }
 
-    /// The owner has the token again.
+    /// The owner has the token again. Until it suspends or unlocks, it must give no later time than that of its beginning.
     pub fn resume(&mut self, owner: u64, now: Now) -> Resumption {
         self.begin_command(now);
         let index = self.consumers.locks.index_of(owner);
@@ -188,33 +201,56 @@ impl Shard {
         self.replica
             .iter_mut()
             .for_each(|replica| replica.held = taken.writes.take());
-        let mut resumption = Resumption::Intact;
-        for (database, name, lease) in taken.leases.drain(..) {
-            self.cache.release(lease);
-            if self
-                .cache
-                .peek(&self.cache.key(&name).in_database(database), now.time)
-                .is_none()
-            {
-                resumption = Resumption::Expired;
-            }
-        }
+        taken
+            .leases
+            .drain(..)
+            .for_each(|lease| self.cache.release(lease));
+        self.consumers.locks.true_time_ms = self.cache.replace_time(taken.time).0;
         if taken.is_deposed {
             Resumption::Deposed
         } else {
-            resumption
+            Resumption::Intact
         }
+    }
+
+    /// The owner's present command has ended, and the rest of its transaction may follow.
+    pub fn end_locked_command(&mut self, owner: u64) {
+        let index = self.consumers.locks.index_of(owner);
+        for lease in self.consumers.locks.taken[index]
+            .other_leases
+            .take()
+            .into_iter()
+            .flatten()
+        {
+            self.cache.release(lease);
+        }
+    }
+
+    fn restore_time(&mut self) {
+        self.cache.replace_time(
+            self.cache
+                .time()
+                .max(Time(self.consumers.locks.true_time_ms)),
+        );
+    }
+
+    fn note_locks(&mut self) {
+        self.cache
+            .hold_expiry(self.consumers.locks.taken.iter().map(|one| one.time).min());
+        self.consumers.refresh();
     }
 
     /// Ends the lock of an owner that has resumed.
     pub fn unlock(&mut self, owner: u64, now: Now) {
+        self.end_locked_command(owner);
+        self.restore_time();
         let locks = &mut self.consumers.locks;
         locks.taken.swap_remove(locks.index_of(owner));
         for core in locks.waiting_cores.drain(..) {
             locks.closed_until_ms = locks.closed_until_ms.max(now.time.0 + GRACE_MS);
             core.ring();
         }
-        self.consumers.refresh();
+        self.note_locks();
     }
 
     /// Ends the hold of commands that lose a range by a new topology. Their writes are logged, so that a rewind undoes them.
@@ -231,6 +267,8 @@ impl Shard {
             .filter(|one| !one.ranges.iter().all(stays));
         for owner in Vec::from_iter(deposed.map(|one| one.owner)) {
             self.resume(owner, now);
+            self.end_locked_command(owner);
+            self.restore_time();
             self.log_held_writes(now);
             let index = self.consumers.locks.index_of(owner);
             self.consumers.locks.taken[index].is_deposed = true;

@@ -66,7 +66,7 @@ def blocked_clients_come_first(context):
             writer.ok("RPUSH", queue, "job")
         equal([waiter.ok("BLPOP", *queues, 1)[0] for _ in queues[5::3]], queues[5::3], "the order")
 
-        for source in ("{%s}" % name.decode() for name in NAMES[:9]):
+        for source in (f"{{{number}}}" for number in range(9)):
             waiter.send(encode("BLMOVE", source, source + "taken", "LEFT", "LEFT", 3))
             wait_until(is_blocked, 5, "it waits")
             writer.send(encode("RPUSH", source, "job") + encode("LLEN", source + "taken"))

@@ -1,5 +1,6 @@
 """Commands on large keys run in steps. Their own keys wait, all others go on, and their results are those of Redis."""
 
+import itertools
 import contextlib
 import select
 import time
@@ -109,3 +110,17 @@ def a_replica_has_all_or_nothing(context):
             victim.kill()
             reply = link.reply()
             require(not is_error(reply) and (reply, link.ok("ZCARD", "z")) == (250_000, 50_000), f"{reply}, and {link.ok('ZCARD', 'z')} are left")
+
+
+@check(timeout=120, only="fulmar")
+def a_transaction_keeps_its_keys(context):
+    """They neither expire nor are evicted in its middle."""
+    with context.serve(max_memory="48MiB") as server, Connection(server.port, 60) as link, Connection(server.port, 60) as other:
+        fill(link, 40_000)
+        queue = [("SET", "n", 10, "PX", 2), ("SET", "m", 20), ("PEXPIRE", "z", 2), *[("ZINTERCARD", 2, "z", "s")] * 20, ("INCR", "n"), ("INCR", "m")]
+        pipeline(link, [("MULTI",), *queue])
+        link.send(encode("EXEC"))
+        for number in itertools.takewhile(lambda _: not has_reply(link), itertools.count()):
+            other.call("SET", number, "x" * 100_000)
+        require((replies := link.reply())[3:] == [40_000] * 20 + [11, 21], f"EXEC has answered {replies}")
+        require(link.ok("EXISTS", "n", "z") == 0, "they have not expired afterwards")

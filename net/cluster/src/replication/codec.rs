@@ -935,7 +935,7 @@ mod tests {
         let mut bytes = Vec::new();
         EntryEncoder(&mut bytes).entry(&entry(EntryKind::Flush));
         let mut nothing = |_: &Entry<'_>| panic!("no entry");
-        for (at, value) in [(0, 0), (0, super::LANE_END_WITH_ATTRIBUTES + 1), (2, 8)] {
+        for (at, value) in [(0, 0), (0, super::RECEIPTS_DROPPED + 1), (2, 8)] {
             let mut damaged = bytes.clone();
             damaged[at] = value;
             let result = decode_entry(&mut damaged.as_slice(), &mut nothing);

@@ -141,6 +141,7 @@ impl CommandSpec {
     /// Whether its work may grow with a key, so that it [takes long](fulmar_shard::Outcome::TakesLong).
     pub fn may_take_long(&self) -> bool {
         let is_fast = self.flags.contains(Flags::FAST)
+            && self.has_one_key
             && self.replies_with_data.is_none()
             && self.group != Group::Stream;
         self.scope == Scope::Keys

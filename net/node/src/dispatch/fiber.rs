@@ -37,7 +37,7 @@ pub(crate) struct Fiber<'n> {
     chains: Vec<Option<StagedChain>>,
     pub(crate) database: Database,
     pub(crate) now: Now,
-    /// `None` before its first time slice, and after an interruption.
+    /// `None` before its first time slice, and after its end.
     coroutine: Option<Coroutine<Slice<'n>, Tokens<'n>, End<'n>>>,
     /// Where its reply begins among those of its transaction.
     reply_start: usize,
@@ -99,7 +99,7 @@ impl<'n> Fiber<'n> {
         )
     }
 
-    /// Ends it without a reply. Unless it had streamed values, it can be resumed from its beginning.
+    /// Ends it without a reply.
     pub(crate) fn interrupt(&mut self, shards: &mut HeldShards<'_, 'n>, reply: &mut Replies) {
         for staged in self.chains.drain(..).flatten() {
             shards.tokens.shard(staged.shard).free_staged(staged);
@@ -111,13 +111,9 @@ impl<'n> Fiber<'n> {
         }
     }
 
-    /// The keys whose values it works on. One with a streamed value only replaces its key, and OBJECT must not count as a use.
-    pub(crate) fn used_keys(&self) -> Vec<&[u8]> {
-        let has_streamed = self.args.with_argv(|argv| !argv.staged.is_empty());
-        self.spec
-            .keys_in(&self.args.args())
-            .filter(|_| !has_streamed && !self.spec.name.starts_with("object"))
-            .collect()
+    /// Whether it works on the values of its keys. One with a streamed value only replaces its key, and OBJECT must not count as a use.
+    pub(crate) fn needs_values(&self) -> bool {
+        self.args.with_argv(|argv| argv.staged.is_empty()) && !self.spec.name.starts_with("object")
     }
 
     fn begin(

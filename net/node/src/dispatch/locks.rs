@@ -19,15 +19,15 @@ pub(crate) struct Locked {
 impl Locked {
     /// Gives the tokens back until the next time slice.
     pub(crate) fn suspend(&self, fiber: &Fiber<'_>, tokens: &mut Tokens<'_>) {
-        let keys = fiber.used_keys();
+        let keys = fiber.spec.keys_in(&fiber.args.args()).collect();
         tokens.for_each(|shard| {
-            shard.suspend(
-                self.owner,
-                (fiber.database, keys.iter().copied()),
-                fiber.now,
-            );
+            shard.suspend(self.owner, (fiber.database, &keys), fiber.needs_values())
         });
         tokens.release_all();
+    }
+
+    pub(crate) fn end_command(&self, tokens: &mut Tokens<'_>) {
+        tokens.for_each(|shard| shard.end_locked_command(self.owner));
     }
 
     /// `None` if one of the tokens is taken.

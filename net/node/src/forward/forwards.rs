@@ -291,6 +291,11 @@ impl Forward {
         (self.lasts_ms, self.deadline) = (ms, self.deadline.plus_ms(ms));
     }
 
+    /// When it is given up, unless its node is busy for longer.
+    pub(crate) fn deadline(&self) -> Time {
+        self.deadline.max(self.busy_until)
+    }
+
     /// Makes its deadline earlier.
     pub(crate) fn due_by(&mut self, deadline: Time) {
         self.deadline = self.deadline.min(deadline.plus_ms(self.lasts_ms));
@@ -350,7 +355,7 @@ impl Forward {
     }
 
     fn is_expired(&self, now: Time) -> bool {
-        self.deadline.max(self.busy_until) <= now
+        self.deadline() <= now
     }
 
     /// Whether to send it again at `now`, with the topology of this epoch.

@@ -398,6 +398,8 @@ impl Gather {
             }
             Reply::Bytes(reply) => reply,
             Reply::Returned(forward) => {
+                // The time that its node has worked on it does not count.
+                self.deadline = self.deadline.max(forward.deadline());
                 return self.take_back(part, forward.may_be_executed(), forward.args);
             }
         };

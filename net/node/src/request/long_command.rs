@@ -92,15 +92,13 @@ pub(crate) fn resume_long_command(
             .executors
             .begin(client, dispatcher.core(), long.tokens.held().collect())
     });
-    if resumption != Resumption::Intact {
-        interrupt(&mut long, dispatcher);
-    }
+
     let has_ended = match resumption {
         Resumption::Deposed => {
             give_up(&mut long, dispatcher);
             true
         }
-        _ => run_slice(&mut long, slice_us, dispatcher),
+        Resumption::Intact => run_slice(&mut long, slice_us, dispatcher),
     };
     drop(executing);
     if has_ended {
@@ -113,19 +111,14 @@ pub(crate) fn resume_long_command(
     None
 }
 
-/// Takes a command back to its beginning. Whatever it has written was to a key that is gone.
-fn interrupt<'n>(long: &mut LongCommand<'n>, dispatcher: &Dispatcher<'n>) {
+/// One of its keys has a new primary. What it has written to the others stays.
+fn give_up<'n>(long: &mut LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) {
     if let Rest::Handler(fiber) = &mut long.present {
         fiber.interrupt(
             &mut dispatcher.shards(&mut long.tokens, None),
             &mut long.reply,
         );
-        fiber.now = dispatcher.now();
     }
-}
-
-/// One of its keys has a new primary. What it has written to the others stays.
-fn give_up<'n>(long: &mut LongCommand<'n>, dispatcher: &mut Dispatcher<'n>) {
     let writes = long.rest.as_ref().map_or_else(
         || long.origin.id.spec().is_write(),
         |rest| rest.transaction.writes(),
@@ -197,7 +190,9 @@ fn run_slice<'n>(
     if let (Outcome::Failed, ReplyForm::Resp(_)) = (outcome, form) {
         dispatcher.count_error(&long.reply.bytes);
     }
-    if long.locked.is_none() {
+    if let Some(locked) = &long.locked {
+        locked.end_command(shards.tokens);
+    } else {
         // Nothing is replicated while it holds its shards, and a flush may follow.
         shards.tokens.for_each(|shard| shard.log_held_writes(now));
     }

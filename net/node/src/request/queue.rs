@@ -227,11 +227,11 @@ impl<'n> Replay<HeldShards<'_, 'n>> for Replayer<'_, 'n> {
         now: Now,
         reply: &mut dyn ValueSink,
     ) -> Outcome {
-        if !may_suspend {
+        if !may_suspend || !command.0.may_take_long() {
             return shards.execute_at_once(command, now, reply);
         }
         let (spec, argv, chains) = command;
-        debug_assert!(spec.may_take_long());
+
         let args = Pending::new(&argv, chains.iter_mut().map(Option::take).collect());
         shards.suspended = Some(Rest::Handler(Fiber::new(spec, args, shards.database, now)));
         Outcome::Done
