@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::Unsaved;
 use fulmar_commands::table::CommandId;
+use fulmar_shard::Account;
 use fulmar_shard::Shard;
 
 use crate::cluster::map::view::ClusterView;
@@ -115,6 +116,13 @@ impl Node {
     /// The memory of its connections and links.
     pub fn connection_bytes(&self) -> u64 {
         self.process.total(|counters| &counters.connection_bytes)
+    }
+
+    /// What takes memory beside the items.
+    pub fn buffer_bytes(&self) -> Vec<(&'static str, usize)> {
+        Account::ALL
+            .map(|(account, name)| (name, self.process.budget.bytes_of(account)))
+            .to_vec()
     }
 
     /// The cluster as this node sees it, once it has one.

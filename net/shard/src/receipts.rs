@@ -9,6 +9,9 @@ use crate::{Now, Shard};
 /// The most memory for the receipts of one shard.
 pub(crate) const RECEIPTS_BYTES_MAX: usize = 8 << 20;
 
+/// Nor do they take more than this fraction of its even share of the memory.
+const SHARE_DIVISOR: usize = 16;
+
 /// The budget is told of their memory in steps of this size.
 const CHARGED_BYTES: usize = 16 << 10;
 
@@ -53,6 +56,11 @@ impl Shard {
     pub(crate) fn charge_receipts(&mut self) {
         let bytes = self.receipts.heap_bytes() / CHARGED_BYTES * CHARGED_BYTES;
         if bytes != self.receipts_charge.as_ref().map_or(0, Charge::bytes) {
+            if let Some(budget) = &self.budget {
+                self.receipts.set_bytes_max(
+                    RECEIPTS_BYTES_MAX.min(budget.limit() / budget.shards_count() / SHARE_DIVISOR),
+                );
+            }
             self.receipts_charge
                 .get_or_insert_with(|| Charge::new(Account::Replication, &self.budget))
                 .set(bytes);

@@ -109,6 +109,11 @@ impl Receipts {
         }
     }
 
+    /// Changes that bound, from the next receipt on.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
     /// About the memory that it takes.
     pub fn heap_bytes(&self) -> usize {
         self.bytes

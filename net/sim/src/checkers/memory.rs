@@ -80,7 +80,8 @@ pub(crate) fn check_limit(process: &Process, published: &NodeStats) -> Verdict {
             <= limit + fulmar_shard::OVERDRAFT_BYTES_MAX as u64,
         || {
             format!(
-                "a node's items take {items_bytes} B and its buffers {buffers_bytes} B of {limit}"
+                "a node's items take {items_bytes} B and its buffers {buffers_bytes} B of {limit}: {:?}",
+                process.node.buffer_bytes()
             )
         },
     )
