@@ -11,7 +11,7 @@ const WAIT_MS: u64 = 1_000;
 /// Each write has one keyspace event.
 pub(super) async fn hear_key_events(client: &mut Client) -> Option<()> {
     let (mut writer, mut listener) = (client.connect(Port::Resp)?, client.connect(Port::Resp)?);
-    let key = client.fresh_name("heard");
+    let (key, first_at) = (client.fresh_name("heard"), client.now());
     listener
         .call(command!["SUBSCRIBE", format!("__keyspace@0__:{key}")])
         .await?
@@ -38,9 +38,15 @@ pub(super) async fn hear_key_events(client: &mut Client) -> Option<()> {
                     timeline.was_struck(case) || timeline.was_changing(case),
                 ) || timeline.excuses_delay(case, WAIT_MS * MS, WAIT_MS * MS / 2)
             };
-            require(is_heard || events.is_empty() && is_excused(), || {
+            let verdict = require(is_heard || events.is_empty() && is_excused(), || {
                 format!("one INCR has the events {events:?}: {case:?}")
-            })
+            });
+            // A deposed primary may have executed a write that its successor then did again.
+            if events.len() == 2 {
+                timeline.unless_lost(verdict, &Case::of_key(&key, first_at..now))
+            } else {
+                verdict
+            }
         });
         is_heard.then_some(())?;
     }
