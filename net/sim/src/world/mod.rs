@@ -338,8 +338,9 @@ impl World<'_> {
             .as_mut()
             .filter(|process| others_count > 1 && !is_last(process))
         {
-            process.is_draining = true;
-            self.scene.checkers().timeline.drained_at[machine] = Some(self.scene.kernel.now());
+            if !std::mem::replace(&mut process.is_draining, true) {
+                self.scene.checkers().timeline.drained_at[machine] = Some(self.scene.kernel.now());
+            }
             // Beside other faults the command might not arrive.
             match self.plan.faults.len() {
                 1 => self.order(Order::Drain(machine)),
