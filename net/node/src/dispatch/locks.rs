@@ -21,7 +21,7 @@ impl Locked {
     pub(crate) fn suspend(&self, fiber: &Fiber<'_>, tokens: &mut Tokens<'_>) {
         let keys = fiber.spec.keys_in(&fiber.args.args()).collect();
         tokens.for_each(|shard| {
-            shard.suspend(self.owner, (fiber.database, &keys), fiber.needs_values())
+            shard.suspend(self.owner, (fiber.database, &keys), fiber.needs_values());
         });
         tokens.release_all();
     }

@@ -1,6 +1,7 @@
 //! Writes the messages of a core's replication to the links at the end of a turn: for copies on other nodes,
 //! and for the primaries that it follows.
 
+use fulmar_cluster::replication::limits::BATCH_BYTES_MAX;
 use fulmar_cluster::replication::{
     Address, ControlEncoder, EntryEncoder, HEADER_BYTES, Header, Replication,
 };
@@ -8,6 +9,7 @@ use fulmar_cluster::{NodeId, Time};
 use fulmar_protocol::node::{Encoder, PayloadEncoder, Purpose};
 use fulmar_shard::{Now, Shard, ShardStore};
 
+use super::links::LINK_BYTES_MAX;
 use super::links::{Links, Remote};
 
 /// The most batches to one core per turn; the others follow in the next.
@@ -45,13 +47,19 @@ pub(crate) fn replicate(
     broken: &mut Broken,
     now: Now,
 ) -> Remaining {
+    // No item would make room for a long buffer, so the writes wait in their logs.
+    let bytes_max = if shard.budget.as_ref().is_some_and(|budget| budget.is_full()) {
+        BATCH_BYTES_MAX
+    } else {
+        LINK_BYTES_MAX
+    };
     let replicated = shard.replicate(now, |replication, store| {
         end_sessions(replication, store, broken);
         let time = now.cluster_time();
         let mut is_more = replication.advance(store, time);
         let followers: Vec<Address> = replication.followers().collect();
         for to in followers {
-            is_more |= send_batches(to, replication, store, links, time);
+            is_more |= send_batches(to, replication, store, (links, bytes_max), time);
         }
         let sources: Vec<Address> = replication.sources().collect();
         for from in sources {
@@ -85,7 +93,7 @@ fn send_batches(
     to: Address,
     replication: &mut Replication,
     store: &ShardStore<'_>,
-    links: &mut Links,
+    (links, bytes_max): (&mut Links, usize),
     now: Time,
 ) -> bool {
     let link = Remote::Node(to.core.node).link_for(Purpose::Replicate);
@@ -96,7 +104,7 @@ fn send_batches(
         return false;
     }
     for _ in 0..BATCHES_PER_TURN {
-        let Some(out) = links.writer(link, now) else {
+        let Some(out) = links.writer(link, now).filter(|out| out.len() < bytes_max) else {
             // The bytes in the buffer must be sent first. Then the core gets another turn.
             return false;
         };
