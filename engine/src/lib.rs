@@ -56,6 +56,7 @@ pub mod probe;
 mod slab;
 mod stats;
 mod time;
+mod vector;
 mod wheel;
 
 pub use attributes::{Attributes, Freshness, Version};
@@ -74,3 +75,4 @@ pub use limits::{DATABASES_COUNT_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use slab::{Populate, Span};
 pub use stats::Stats;
 pub use time::{Expiry, Time};
+pub use vector::vectorized;

@@ -375,14 +375,15 @@ impl Cache {
     }
 
     /// About the bytes of the nodes and blobs of a collection.
-    pub(super) fn tree_bytes(collection: &Collection<'_>) -> usize {
+    pub(super) fn tree_bytes(collection: &Collection<'_>, samples_max: usize) -> usize {
         let overhead_bytes = match collection.kind() {
             _ if collection.is_packed() => return 0,
             CollectionType::List | CollectionType::Stream => 1,
             CollectionType::Hash | CollectionType::Set => 3,
             CollectionType::SortedSet => 11,
         };
-        let bytes = collection.bytes_of(0..collection.len()) + collection.len() * overhead_bytes;
+        let bytes = collection.sampled_bytes_of(0..collection.len(), samples_max)
+            + collection.len() * overhead_bytes;
         bytes + bytes / 6 + ClassId::NODE.chunk_bytes()
     }
 }

@@ -12,6 +12,7 @@ use crate::collection::tree::{Format, NewEntry, NodesNeeded, Tree, TreeMut};
 use crate::collection::{Collection, CollectionType, FieldDeadline, Found, PackedBuffer, score_of};
 use crate::error::StoreError;
 use crate::item::Meta;
+use crate::limits::PACKED_ELEMENTS_MAX;
 use crate::probe;
 use crate::slab::{ClassId, Handle};
 
@@ -68,6 +69,14 @@ impl<'c> Editor<'c> {
     #[inline]
     pub fn view(&self) -> Collection<'_> {
         self.cache.view(self.content)
+    }
+
+    /// Prepares a draft for this many elements, so that they don't go through the packed form in vain.
+    pub fn reserve(&mut self, count: usize) -> Result<(), StoreError> {
+        if count > PACKED_ELEMENTS_MAX {
+            self.tree()?;
+        }
+        Ok(())
     }
 
     /// Gives a name a value that does not expire, in anything but a list. O(log n).
@@ -223,9 +232,13 @@ impl<'c> Editor<'c> {
         self.check_lengths(element, &[])?;
         match self.content {
             Content::Packed(buffer) if buffer.has_bytes(element, &[]) => {
-                let old = buffer.view().at(buffer.offset_of(rank)).bytes;
-                buffer.remove(old.clone(), 1);
-                buffer.insert(old.start, (element, &[]), FieldDeadline::NEVER);
+                let Found { bytes, name, .. } = buffer.view().at(buffer.offset_of(rank));
+                if name.len() == element.len() {
+                    buffer.overwrite_before(bytes.end, element);
+                } else {
+                    buffer.remove(bytes.clone(), 1);
+                    buffer.insert(bytes.start, (element, &[]), FieldDeadline::NEVER);
+                }
             }
             _ => {
                 let (item, entry) = (self.tree()?, self.new_entry(element, &[]));

@@ -292,6 +292,11 @@ impl Cache {
         self.stats.reset_events();
     }
 
+    /// What hashes its keys, and the names in its large collections.
+    pub fn hasher(&self) -> KeyHasher {
+        self.config.hasher
+    }
+
     /// Notes the time, and returns the latest that was noted.
     #[inline]
     fn observe(&mut self, now: Time) -> Time {

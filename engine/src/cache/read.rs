@@ -38,7 +38,8 @@ impl Cache {
         let handle = self.find(key).filter(|&handle| self.is_live(handle, now))?;
         let chunk_bytes = |handle| self.slab.class_of(handle).chunk_bytes();
         let segments = self.segments(handle, self.slab.meta(handle));
-        let tree_bytes = (self.item(handle).collection()).map_or(0, |one| Self::tree_bytes(&one));
+        let tree_bytes =
+            (self.item(handle).collection()).map_or(0, |one| Self::tree_bytes(&one, usize::MAX));
         Some(chunk_bytes(handle) + tree_bytes + segments.map(chunk_bytes).sum::<usize>())
     }
 

@@ -21,7 +21,8 @@ impl Cache {
     /// The bytes that an item of this cache takes; estimated for long values. O(1).
     pub fn bytes_of(&self, item: &Item<'_>) -> usize {
         let outside = match item.collection() {
-            Some(collection) => Self::tree_bytes(&collection),
+            // This is asked at each write of a sampled key.
+            Some(collection) => Self::tree_bytes(&collection, 8),
             None if item.value().as_slice().is_none() => item.value().len(),
             None => 0,
         };

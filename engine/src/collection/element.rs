@@ -38,6 +38,12 @@ impl<'a> Element<'a> {
         score_of(self.value.head)
     }
 
+    /// The length of its name and its value.
+    #[inline]
+    pub fn bytes_count(&self) -> usize {
+        self.name.len() + self.value.len()
+    }
+
     /// Whether it comes before this member in a sorted set.
     #[inline]
     pub fn is_before(&self, score: f64, name: &[u8]) -> bool {
@@ -99,6 +105,12 @@ impl<'a> Text<'a> {
     /// Whether it has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// Its first piece.
+    #[inline]
+    pub fn head(&self) -> &'a [u8] {
+        self.head
     }
 
     /// All of it, if it lies in one piece.

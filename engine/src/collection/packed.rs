@@ -141,7 +141,10 @@ impl<'a> Packed<'a> {
 
     /// Where the element with this rank begins, or the last one ends.
     pub(crate) fn offset_of(self, rank: usize) -> usize {
-        (0..rank).fold(self.start(), |start, _| self.at(start).bytes.end)
+        match self.kind().is_list() {
+            true => (0..rank).fold(self.start(), |start, _| self.text_at(start).1),
+            false => (0..rank).fold(self.start(), |start, _| self.at(start).bytes.end),
+        }
     }
 }
 

@@ -211,19 +211,58 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// The bytes of the names and values with these ranks: exact for up to a thousand, else estimated.
-    pub fn bytes_of(&self, ranks: Range<usize>) -> usize {
-        let bytes_of = |element: Element<'_>| element.name.len() + element.value.len();
-        let (count, mut sum) = (ranks.len(), 0);
-        if count > COUNTED_ELEMENTS_MAX {
-            let samples = ranks.step_by(count / SAMPLES_COUNT).take(SAMPLES_COUNT);
-            let sum: usize = samples.map(|rank| bytes_of(self.at(rank))).sum();
-            return sum.saturating_mul(count) / SAMPLES_COUNT;
+    /// The first of these ranks for which `holds` is false, as it must be for all behind it. It is found sooner if it comes early
+    /// in `direction`.
+    #[inline]
+    pub fn partition_point(
+        &self,
+        ranks: Range<usize>,
+        direction: Direction,
+        holds: impl Fn(Element<'_>) -> bool,
+    ) -> usize {
+        assert!(ranks.end <= self.len());
+        match self.0 {
+            Form::Tree(tree) => tree.partition_point(ranks, direction, holds),
+            Form::Packed(packed) => {
+                let (mut rank, mut offset) =
+                    (ranks.start, packed.offset_of(ranks.start.min(ranks.end)));
+                while rank < ranks.end
+                    && let found = packed.at(offset)
+                    && holds(found.element())
+                {
+                    (rank, offset) = (rank + 1, found.bytes.end);
+                }
+                rank
+            }
         }
-        self.visit(ranks, Direction::Forward, |element| {
-            sum += bytes_of(element);
-            true
-        });
-        sum
+    }
+
+    /// The bytes of the names and values with these ranks: counted for up to a thousand, else estimated.
+    pub fn bytes_of(&self, ranks: Range<usize>) -> usize {
+        self.sampled_bytes_of(ranks, SAMPLES_COUNT)
+    }
+
+    /// The same with at most this many samples for an estimate.
+    pub fn sampled_bytes_of(&self, ranks: Range<usize>, samples_max: usize) -> usize {
+        assert!(ranks.end <= self.len());
+        let (count, samples_count) = (ranks.len(), samples_max.clamp(1, SAMPLES_COUNT));
+        match self.0 {
+            _ if count == 0 => 0,
+            Form::Packed(packed) => packed
+                .iter()
+                .take(ranks.end)
+                .skip(ranks.start)
+                .map(|one| one.name.len() + one.value.len())
+                .sum(),
+            Form::Tree(tree) if count <= COUNTED_ELEMENTS_MAX => tree.bytes_of(ranks),
+            Form::Tree(_) => {
+                let samples = ranks.step_by(count / samples_count).take(samples_count);
+                samples
+                    .map(|rank| self.at(rank).bytes_count())
+                    .sum::<usize>()
+                    .saturating_mul(count)
+                    / samples_count
+            }
+        }
     }
 }

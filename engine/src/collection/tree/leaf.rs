@@ -43,6 +43,22 @@ fn length_in(slot: &[u8]) -> usize {
     }
 }
 
+/// With 16 bits, one instruction adds many.
+#[inline(always)]
+#[expect(clippy::cast_possible_truncation, reason = "a stub is short")]
+fn sum_lengths(slots: impl Iterator<Item = u16>) -> usize {
+    slots
+        .map(|length| {
+            if length == STUB.into() {
+                STUB_BYTES as u16
+            } else {
+                length
+            }
+        })
+        .sum::<u16>()
+        .into()
+}
+
 impl Leaf {
     pub(super) fn begin(&mut self, format: Format, parent: Handle) {
         (self.meta, self.parent) = (Meta::node(format as u8, 0).0, parent.0);
@@ -92,15 +108,35 @@ impl Leaf {
         match self.format() {
             Format::Index => (end - start) * INDEX_ENTRY_BYTES,
             Format::Positions | Format::Records => {
-                self.body[start..end].chunks_exact(1).map(length_in).sum()
+                sum_lengths(self.body[start..end].iter().map(|&slot| slot.into()))
             }
-            _ => (self.body[2 * start..2 * end].chunks_exact(2).map(length_in)).sum(),
+            _ => sum_lengths(
+                self.body[2 * start..2 * end]
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .map(|&slot| u16::from_le_bytes(slot) & 0xff),
+            ),
         }
     }
 
     /// The same with them.
     pub(super) fn bytes_of(&self, indexes: Range<usize>) -> usize {
         indexes.len() * self.slot_bytes() + self.data_bytes_of(indexes)
+    }
+
+    /// The bytes of the names and values of these entries, with their deadlines; `None` if one is a stub.
+    pub(super) fn text_bytes_of(&self, indexes: Range<usize>) -> Option<usize> {
+        let step = self.slot_bytes();
+        let has_stub =
+            memchr::memchr_iter(STUB, &self.body[indexes.start * step..indexes.end * step])
+                .any(|at| at % step == 0);
+        let heads_bytes = if self.format() == Format::Fields {
+            indexes.len()
+        } else {
+            0
+        };
+        (!has_stub).then(|| self.data_bytes_of(indexes) - heads_bytes)
     }
 
     /// Where in the body the entry with this index ends.
@@ -171,18 +207,39 @@ impl Leaf {
     #[inline]
     pub(super) fn tagged(&self, hash: u64) -> impl Iterator<Item = usize> {
         debug_assert!(self.format().has_tags());
-        let (slots, _) = self.body[..2 * self.count()].as_chunks::<2>();
-        let mut from = 0;
-        std::iter::from_fn(move || {
-            from += 1 + (slots[from..].iter()).position(|slot| slot[1] == tag_of(hash))?;
-            Some(from - 1)
-        })
+        memchr::memchr_iter(tag_of(hash), &self.body[..2 * self.count()])
+            .filter(|at| at % 2 == 1)
+            .map(|at| at / 2)
+    }
+
+    /// The number of an index's entries with a lower key.
+    #[inline]
+    pub(super) fn count_indexed_below(&self, key: u64) -> usize {
+        let (entries, _) = self.body[self.data_start()..].as_chunks::<INDEX_ENTRY_BYTES>();
+        entries.len()
+            - entries
+                .partition_point(|&entry| u64::from_le_bytes(entry) & u64::from(u32::MAX) >= key)
     }
 
     /// The number of the first entries for which `holds`, which must be false for all others.
     #[inline]
     pub(super) fn count_while(&self, holds: impl Fn(Entry<'_>) -> bool) -> usize {
-        let (mut low, mut high, mut low_end) = (0, self.count(), BODY_BYTES);
+        self.partition_point(0..self.count(), holds)
+    }
+
+    /// The first of these indexes for which `holds` is false.
+    #[inline]
+    pub(super) fn partition_point(
+        &self,
+        indexes: Range<usize>,
+        holds: impl Fn(Entry<'_>) -> bool,
+    ) -> usize {
+        let (mut low, mut high) = (indexes.start, indexes.end);
+        let mut low_end = if low == 0 {
+            BODY_BYTES
+        } else {
+            self.end_of(low)
+        };
         while low < high {
             let middle = low.midpoint(high);
             let end = low_end - self.data_bytes_of(low..middle);

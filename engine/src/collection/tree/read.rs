@@ -170,18 +170,26 @@ impl<'a> Tree<'a> {
 
     #[inline]
     fn place_in(self, leaf: Handle, key: u64) -> Place {
-        let index = (self.leaf(leaf)).count_while(|entry| entry.key(self.hasher) < key);
+        let index = match self.leaf(leaf) {
+            index if index.format() == Format::Index => index.count_indexed_below(key),
+            other => other.count_while(|entry| entry.key(self.hasher) < key),
+        };
         Place { leaf, index }
     }
 
     /// The end of a hash or a set, if `entry` belongs behind all its elements. Its name is new then.
     #[inline]
     pub(crate) fn end_before(self, entry: &NewEntry<'_>) -> Option<Place> {
+        self.index.is_none().then(|| self.end_for(entry.key()))?
+    }
+
+    /// The end, if all elements have a lower key.
+    #[inline]
+    pub(super) fn end_for(self, key: u64) -> Option<Place> {
         let leaf = self.end_leaf(self.root, Direction::Forward);
         let index = self.leaf(leaf).count();
         let last = self.leaf(leaf).entry(index.checked_sub(1)?);
-        (self.index.is_none() && last.key(self.hasher) < entry.key())
-            .then_some(Place { leaf, index })
+        (last.key(self.hasher) < key).then_some(Place { leaf, index })
     }
 
     /// The place behind the members with a lower score, or also with this one.
@@ -211,7 +219,10 @@ impl<'a> Tree<'a> {
             node = inner.child(low);
             self.slab.prefetch_node(node);
         }
-        let index = (self.leaf(node)).count_while(|entry| holds(entry.element(self.slab)));
+        let index = (self.leaf(node)).count_while(|entry| match key {
+            Some(key) if entry.key(self.hasher) != key => entry.key(self.hasher) < key,
+            _ => holds(entry.element(self.slab)),
+        });
         Place { leaf: node, index }
     }
 
@@ -236,6 +247,75 @@ impl<'a> Tree<'a> {
             (leaf, total) = (inner.child(slot), inner.entries_count(slot..slot + 1));
         }
         Place { leaf, index }
+    }
+
+    /// See [`Collection::partition_point`](crate::Collection::partition_point). Each step rules out a whole leaf.
+    #[inline]
+    pub(crate) fn partition_point(
+        self,
+        ranks: Range<usize>,
+        direction: Direction,
+        holds: impl Fn(Element<'_>) -> bool,
+    ) -> usize {
+        const GROWTH: usize = 4;
+        let (Range { mut start, mut end }, holds) = (ranks.clone(), |entry: Entry<'_>| {
+            holds(entry.element(self.slab))
+        });
+        while start < end {
+            let rank = match direction {
+                Direction::Forward => start
+                    .midpoint(end)
+                    .min(ranks.start + GROWTH * (start - ranks.start)),
+                Direction::Backward => start
+                    .midpoint(end)
+                    .max((ranks.end - 1).saturating_sub(GROWTH * (ranks.end - end))),
+            };
+            let place = self.place_of(rank);
+            let (leaf, base) = (self.leaf(place.leaf), rank - place.index);
+            let (first, last) = (
+                start.saturating_sub(base),
+                (end - base).min(leaf.count()) - 1,
+            );
+            if holds(leaf.entry(last)) {
+                start = base + last + 1;
+            } else if start < base && !holds(leaf.entry(0)) {
+                end = base;
+            } else {
+                return base + leaf.partition_point(first..last, holds);
+            }
+        }
+        start
+    }
+
+    /// The bytes of the names and values with these ranks. Deadlines may count too.
+    pub(crate) fn bytes_of(self, ranks: Range<usize>) -> usize {
+        let (
+            Place {
+                mut leaf,
+                mut index,
+            },
+            mut left,
+            mut sum,
+        ) = (self.place_of(ranks.start), ranks.len(), 0);
+        loop {
+            let entries = self.leaf(leaf);
+            let indexes = index..entries.count().min(index + left);
+            left -= indexes.len();
+            sum += entries.text_bytes_of(indexes.clone()).unwrap_or_else(|| {
+                entries
+                    .entries(indexes)
+                    .map(|entry| entry.element(self.slab).bytes_count())
+                    .sum()
+            });
+            if left == 0 {
+                return sum;
+            }
+            (leaf, index) = (
+                self.neighbour(leaf, Direction::Forward)
+                    .expect("it has the ranks"),
+                0,
+            );
+        }
     }
 
     // --- from leaf to leaf ---

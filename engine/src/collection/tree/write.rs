@@ -112,7 +112,11 @@ impl TreeMut<'_> {
 
     fn room_for_member(&mut self, entry: &NewEntry<'_>) -> Result<Place, NodesNeeded> {
         let score = score_of(entry.value);
-        let place = (self.read()).seek(Some(entry.key()), &|one| one.is_before(score, entry.name));
+        // Times as scores, and copies, come in their order.
+        let tree = self.read();
+        let place = tree.end_for(entry.key()).unwrap_or_else(|| {
+            tree.seek(Some(entry.key()), &|one| one.is_before(score, entry.name))
+        });
         self.make_room(place, entry.len(), entry.key())
     }
 
