@@ -4,6 +4,7 @@ mod fields;
 
 use std::ops::Range;
 
+use fulmar_engine::vectorized;
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::number;
 use fulmar_protocol::resp::BULK_BYTES_MAX;
@@ -173,11 +174,14 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
     let (last, first) = keys.split_at(usize::from(unites_others));
     for (number, key) in first.iter().chain(last).enumerate() {
         let operation = match operation {
-            BitOperation::And if number == 0 => BitOperation::Or,
             _ if unites_others && number < first.len() => BitOperation::Or,
             operation => operation,
         };
         let bytes_count = call.keys.entry(key).read_string(|value| {
+            if number == 0 && operation != BitOperation::Not {
+                value.copy_to(&mut result);
+                return value.len();
+            }
             result.resize(result.len().max(value.len()), 0);
             let mut at = 0;
             for part in value.parts() {
@@ -290,12 +294,20 @@ fn bits_in(
 fn count_ones(value: &StringValue<'_>, bits: &Range<usize>) -> usize {
     let parts = value.parts_in(bits.start / 8..bits.end.div_ceil(8));
     let ones = parts.map(|part| {
-        let (words, rest) = part.as_chunks::<8>();
-        let words = words
-            .iter()
-            .map(|word| u64::from_le_bytes(*word).count_ones());
-        let rest = rest.iter().map(|byte| byte.count_ones());
-        words.chain(rest).map(|count| count as usize).sum::<usize>()
+        vectorized(
+            #[inline(always)]
+            || {
+                let ((words, rest), mut count) = (part.as_chunks(), 0);
+                for &word in words {
+                    count += u64::from_le_bytes(word).count_ones() as usize;
+                }
+                count
+                    + rest
+                        .iter()
+                        .map(|byte| byte.count_ones() as usize)
+                        .sum::<usize>()
+            },
+        )
     });
     // The bits of the first and the last byte that are outside the range.
     let outside = |at: usize, mask: u8| {
@@ -325,8 +337,13 @@ fn find_bit(value: &StringValue<'_>, bits: &Range<usize>, is_set: bool) -> Optio
                 return (found < bits.end).then_some(found);
             }
             mask = 0xff;
-            let words = behind.as_chunks::<8>().0.iter();
-            let skipped = words.take_while(|word| **word == [flip; 8]).count() * 8;
+            let skipped = vectorized(
+                #[inline(always)]
+                || {
+                    let blocks_bytes = equal_bytes::<256>(behind, flip);
+                    blocks_bytes + equal_bytes::<8>(&behind[blocks_bytes..], flip)
+                },
+            );
             at += 8 + skipped * 8;
             rest = &behind[skipped..];
         }
@@ -334,14 +351,40 @@ fn find_bit(value: &StringValue<'_>, bits: &Range<usize>, is_set: bool) -> Optio
     None
 }
 
+/// The length of the first blocks of `N` bytes that are all `wanted`.
+#[inline(always)]
+fn equal_bytes<const N: usize>(bytes: &[u8], wanted: u8) -> usize {
+    let mut count = 0;
+    for block in bytes.as_chunks::<N>().0 {
+        if block
+            .iter()
+            .fold(0, |others, byte| others | (byte ^ wanted))
+            != 0
+        {
+            break;
+        }
+        count += N;
+    }
+    count
+}
+
 fn merge(operation: BitOperation, into: &mut [u8], from: &[u8]) {
-    let pairs = into.iter_mut().zip(from);
+    fn each(into: &mut [u8], from: &[u8], merged: impl Fn(u8, u8) -> u8) {
+        vectorized(
+            #[inline(always)]
+            move || {
+                for (into, &from) in into.iter_mut().zip(from) {
+                    *into = merged(*into, from);
+                }
+            },
+        );
+    }
     match operation {
-        BitOperation::Diff => pairs.for_each(|(into, from)| *into = from & !*into),
-        BitOperation::Diff1 => pairs.for_each(|(into, from)| *into &= !from),
-        BitOperation::And | BitOperation::AndOr => pairs.for_each(|(into, from)| *into &= from),
-        BitOperation::Or | BitOperation::One => pairs.for_each(|(into, from)| *into |= from),
-        BitOperation::Xor => pairs.for_each(|(into, from)| *into ^= from),
-        BitOperation::Not => pairs.for_each(|(into, from)| *into = !from),
+        BitOperation::Diff => each(into, from, |into, from| from & !into),
+        BitOperation::Diff1 => each(into, from, |into, from| into & !from),
+        BitOperation::And | BitOperation::AndOr => each(into, from, |into, from| into & from),
+        BitOperation::Or | BitOperation::One => each(into, from, |into, from| into | from),
+        BitOperation::Xor => each(into, from, |into, from| into ^ from),
+        BitOperation::Not => each(into, from, |_, from| !from),
     }
 }

@@ -7,13 +7,20 @@
 //! ```
 //! The estimator is from Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
 
+mod registers;
+
+use std::borrow::Cow;
+use std::ops::Range;
+
 use fulmar_protocol::CommandError;
 use fulmar_shard::{Content, Expiry, Extent, KeyEvent, StringValue};
 
+use self::registers::Registers;
 use crate::table::declare::*;
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS_COUNT: usize = 1 << INDEX_BITS;
+const ALL: f64 = (1 << INDEX_BITS) as f64;
 /// The bits of a hash in which zeros are counted.
 const COUNTED_BITS: usize = 64 - INDEX_BITS as usize;
 
@@ -72,12 +79,22 @@ fn register_of(element: &[u8]) -> Register {
 
 /// Checks a value's header. True if it is dense.
 fn is_dense(value: &StringValue<'_>) -> Parsed<bool> {
-    let head = || {
-        value
-            .parts_in(0..value.len().min(MAGIC.len() + 1))
-            .flatten()
-    };
-    let has_form = |form| head().eq(MAGIC.iter().chain(&[form]));
+    let head = value
+        .parts()
+        .next()
+        .filter(|head| head.len() > MAGIC.len())
+        .map_or_else(
+            || {
+                value
+                    .parts()
+                    .flatten()
+                    .take(MAGIC.len() + 1)
+                    .copied()
+                    .collect()
+            },
+            Cow::Borrowed,
+        );
+    let has_form = |form| head.starts_with(MAGIC) && head[MAGIC.len()] == form;
     match value.len() {
         DENSE_BYTES if has_form(DENSE) => Ok(true),
         HEADER_BYTES.. if has_form(SPARSE) => Ok(false),
@@ -87,35 +104,28 @@ fn is_dense(value: &StringValue<'_>) -> Parsed<bool> {
     }
 }
 
-/// Visits the registers of a value that are not 0, in their order.
-fn decode(value: &StringValue<'_>, mut visit: impl FnMut(Register)) -> Replied {
-    if is_dense(value)? {
-        for (group, &[a, b, c]) in value.to_vec()[HEADER_BYTES..]
-            .as_chunks()
-            .0
-            .iter()
-            .enumerate()
-        {
-            let values = [
-                a & 63,
-                (a >> 6 | b << 2) & 63,
-                (b >> 4 | c << 4) & 63,
-                c >> 2,
-            ];
-            (4 * group..)
-                .zip(values)
-                .filter(|&(_, value)| value > 0)
-                .for_each(&mut visit);
-        }
-        return Ok(());
+/// What follows the header. A sparse value with more than two bytes for a register is corrupted, whatever they are.
+fn body<'a>(value: &StringValue<'a>) -> Cow<'a, [u8]> {
+    let range = HEADER_BYTES..value.len().min(HEADER_BYTES + 2 * REGISTERS_COUNT + 2);
+    match value.parts_in(range.clone()).next() {
+        Some(all) if all.len() == range.len() => all.into(),
+        _ => Vec::from_iter(value.parts_in(range)).concat().into(),
     }
-    let (mut bytes, mut index) = (value.parts_in(HEADER_BYTES..value.len()).flatten(), 0);
+}
+
+/// Visits the registers of a sparse value that are not 0, in their order.
+fn decode_sparse(body: &[u8], mut visit: impl FnMut(Register)) -> Replied {
+    let (mut bytes, mut index) = (body.iter(), 0);
     while let Some(&first) = bytes.next().filter(|_| index <= REGISTERS_COUNT) {
         index += 1 + match first {
             ..0x40 => usize::from(first),
             0x40..0x80 => {
                 usize::from(first & 0x3f) << 8
                     | bytes.next().map_or(REGISTERS_COUNT, |&low| low.into())
+            }
+            _ if first & 3 == 0 && index < REGISTERS_COUNT => {
+                visit((index, (first >> 2 & 31) + 1));
+                0
             }
             _ => {
                 let run = index..REGISTERS_COUNT.min(index + 1 + usize::from(first & 3));
@@ -130,6 +140,41 @@ fn decode(value: &StringValue<'_>, mut visit: impl FnMut(Register)) -> Replied {
         .ok_or_else(corrupted)
 }
 
+/// The run of a sparse value that has a register: its bytes, its registers and their value.
+fn find_run(body: &[u8], index: usize) -> Option<(Range<usize>, Range<usize>, u8)> {
+    let (mut at, mut start) = (0, 0);
+    loop {
+        let first = *body.get(at)?;
+        let (bytes_count, count) = match first {
+            0x40..0x80 => (
+                2,
+                usize::from(first & 0x3f) << 8 | usize::from(*body.get(at + 1)?),
+            ),
+            _ => (1, usize::from(first & if first < 0x40 { 0x3f } else { 3 })),
+        };
+        if index <= start + count {
+            return Some((
+                at..at + bytes_count,
+                start..start + count + 1,
+                if first < 0x80 {
+                    0
+                } else {
+                    (first >> 2 & 31) + 1
+                },
+            ));
+        }
+        (at, start) = (at + bytes_count, start + count + 1);
+    }
+}
+
+fn write_zeros(count: usize, out: &mut Vec<u8>) {
+    match count.wrapping_sub(1).to_le_bytes() {
+        _ if count == 0 => {}
+        [low @ ..0x40, 0, ..] => out.push(low),
+        [low, high, ..] => out.extend([0x40 | high, low]),
+    }
+}
+
 fn header(form: u8) -> Vec<u8> {
     [&MAGIC[..], &[form], &[0; 10], &[OUTDATED]].concat()
 }
@@ -137,11 +182,7 @@ fn header(form: u8) -> Vec<u8> {
 /// The sparse form of sorted registers, if they fit that.
 fn encode_sparse(registers: &[Register]) -> Option<Vec<u8>> {
     let (mut out, mut next) = (header(SPARSE), 0);
-    let write_zeros = |count: usize, out: &mut Vec<u8>| match count.wrapping_sub(1).to_le_bytes() {
-        _ if count == 0 => {}
-        [low @ ..0x40, 0, ..] => out.push(low),
-        [low, high, ..] => out.extend([0x40 | high, low]),
-    };
+
     let runs = registers.chunk_by(|one, next| (one.0 + 1, one.1) == *next);
     for run in runs.flat_map(|run| run.chunks(4)) {
         let (index, value) = Some(run[0])
@@ -161,32 +202,74 @@ fn place_of(index: usize) -> (usize, usize) {
     (offset, bit - 8 * (offset - HEADER_BYTES))
 }
 
-fn store(call: &mut Call<'_>, registers: &[Register]) -> Replied {
-    let bytes = encode_sparse(registers).unwrap_or_else(|| {
-        let mut out = header(DENSE);
-        out.resize(DENSE_BYTES, 0);
-        for &(index, value) in registers {
-            let (offset, shift) = place_of(index);
-            let [low, high] = (u16::from(value) << shift).to_le_bytes();
-            (out[offset], out[offset + 1]) = (out[offset] | low, out[offset + 1] | high);
-        }
-        out
-    });
+fn encode_dense(registers: &Registers) -> Vec<u8> {
+    let mut out = header(DENSE);
+    out.resize(DENSE_BYTES, 0);
+    registers.write_dense(&mut out[HEADER_BYTES..]);
+    out
+}
+
+fn encode(registers: &[Register]) -> Vec<u8> {
+    encode_sparse(registers).unwrap_or_else(|| {
+        let mut all = Registers::EMPTY;
+        registers.iter().for_each(|&one| all.raise(one));
+        encode_dense(&all)
+    })
+}
+
+fn store(call: &mut Call<'_>, bytes: &[u8]) -> Replied {
     (call.keys.entry(call.args[1])).store_string(
-        Content::Bytes(&bytes),
+        Content::Bytes(bytes),
         Expiry::Keep,
         Some(KeyEvent::PfAdd),
     )
 }
 
 fn add(call: &mut Call<'_>) -> Replied {
-    let (entry, mut registers) = (call.keys.entry(call.args[1]), Vec::new());
-    let mut has_changed = match entry.peek_string()? {
+    let (mut entry, elements) = (call.keys.entry(call.args[1]), &call.args[2..]);
+    let changed = match entry.use_string()? {
         Some(value) if is_dense(&value)? => return add_to_dense(call),
-        Some(value) => decode(&value, |register| registers.push(register)).map(|()| false)?,
-        None => true,
+        Some(value) => add_to_sparse(&body(&value), elements)?,
+        None => Some(add_to_sorted(Vec::new(), elements).unwrap_or_else(|| encode(&[]))),
     };
-    for (index, value) in call.args[2..].iter().map(|element| register_of(element)) {
+    if let Some(bytes) = &changed {
+        store(call, bytes)?;
+    }
+    call.reply_integer(changed.is_some())
+}
+
+/// The new value, if it changes. One element mostly changes nothing, or splits a run of zeros.
+fn add_to_sparse(body: &[u8], elements: &[&[u8]]) -> Parsed<Option<Vec<u8>>> {
+    if let [element] = elements
+        && let (index, value) = register_of(element)
+        && let Some((bytes, run, old)) = find_run(body, index)
+    {
+        if old >= value {
+            return Ok(None);
+        }
+        let is_amid_zeros = old == 0 && (run.start + 1..run.end - 1).contains(&index);
+        if is_amid_zeros
+            && value <= SPARSE_VALUE_MAX
+            && HEADER_BYTES + body.len() + 3 <= SPARSE_BYTES_MAX
+        {
+            let mut out = header(SPARSE);
+            out.reserve(body.len() + 3);
+            out.extend_from_slice(&body[..bytes.start]);
+            write_zeros(index - run.start, &mut out);
+            out.push(0x80 | (value - 1) << 2);
+            write_zeros(run.end - index - 1, &mut out);
+            out.extend_from_slice(&body[bytes.end..]);
+            return Ok(Some(out));
+        }
+    }
+    let mut registers = Vec::with_capacity(body.len());
+    decode_sparse(body, |register| registers.push(register))?;
+    Ok(add_to_sorted(registers, elements))
+}
+
+fn add_to_sorted(mut registers: Vec<Register>, elements: &[&[u8]]) -> Option<Vec<u8>> {
+    let mut has_changed = false;
+    for (index, value) in elements.iter().map(|element| register_of(element)) {
         match registers.binary_search_by_key(&index, |one| one.0) {
             Ok(at) if registers[at].1 >= value => continue,
             Ok(at) => registers[at].1 = value,
@@ -194,11 +277,7 @@ fn add(call: &mut Call<'_>) -> Replied {
         }
         has_changed = true;
     }
-    match has_changed {
-        true => store(call, &registers)?,
-        false => _ = call.keys.entry(call.args[1]).touch(),
-    }
-    call.reply_integer(has_changed)
+    has_changed.then(|| encode(&registers))
 }
 
 /// Only the bytes that change are written, and sent to replicas.
@@ -209,7 +288,6 @@ fn add_to_dense(call: &mut Call<'_>) -> Replied {
         writes_count: elements.len() + 1,
         bytes_count: 2 * elements.len() + 1,
     };
-    entry.touch();
     entry.edit(KeyEvent::PfAdd, extent, |edit| -> Replied {
         for (index, value) in elements.iter().map(|element| register_of(element)) {
             let ((offset, shift), string) = (
@@ -234,43 +312,79 @@ fn add_to_dense(call: &mut Call<'_>) -> Replied {
     call.reply_integer(has_changed)
 }
 
-/// The highest value of each register in all keys.
-fn union(call: &mut Call<'_>) -> Parsed<Vec<Register>> {
-    let mut values = vec![0; REGISTERS_COUNT];
+/// Raises `registers` to the highest values in all keys. True if one of these is dense.
+fn unite(call: &mut Call<'_>, registers: &mut Registers) -> Parsed<bool> {
+    let mut has_dense = false;
     for key in &call.args[1..] {
-        let mut raise = |(index, value): Register| values[index] = value.max(values[index]);
-        call.keys
-            .entry(key)
-            .read_string(|value| decode(value, &mut raise))?
-            .transpose()?;
+        let raise = |value: &StringValue<'_>| {
+            if !is_dense(value)? {
+                return decode_sparse(&body(value), |one| registers.raise(one));
+            }
+            has_dense = true;
+            registers.raise_by_dense(&body(value));
+            Ok(())
+        };
+        call.keys.entry(key).read_string(raise)?.transpose()?;
     }
-    Ok(values
-        .into_iter()
-        .enumerate()
-        .filter(|&(_, value)| value > 0)
-        .collect())
+    Ok(has_dense)
 }
 
 fn merge(call: &mut Call<'_>) -> Replied {
-    let registers = union(call)?;
-    store(call, &registers)?;
+    let (mut registers, mut used) = (Registers::EMPTY, Vec::new());
+    let bytes = if unite(call, &mut registers)? {
+        encode_dense(&registers)
+    } else {
+        registers.for_each(|one| used.push(one));
+        encode(&used)
+    };
+    store(call, &bytes)?;
     call.reply_ok()
 }
 
 fn count(call: &mut Call<'_>) -> Replied {
-    let mut histogram = [0_u32; 64];
-    let mut note = |(_, value): Register| histogram[usize::from(value)] += 1;
-    match call.args[1..] {
-        [key] => {
-            _ = call
-                .keys
-                .entry(key)
-                .read_string(|value| decode(value, note))?
-                .transpose()?;
-        }
-        _ => union(call)?.into_iter().for_each(&mut note),
+    let (mut entry, mut histogram) = (call.keys.entry(call.args[1]), Histogram::EMPTY);
+    if call.args.len() == 2
+        && !entry
+            .peek_string()?
+            .map_or(Ok(false), |value| is_dense(&value))?
+    {
+        entry
+            .read_string(|value| decode_sparse(&body(value), |one| histogram.note(one)))?
+            .transpose()?;
+        return call.reply_integer(estimate(histogram.sum()));
     }
-    call.reply_integer(estimate(&histogram))
+    let mut registers = Registers::EMPTY;
+    unite(call, &mut registers)?;
+    call.reply_integer(estimate(registers.sum().unwrap_or_else(|| {
+        registers.for_each(|one| histogram.note(one));
+        histogram.sum()
+    })))
+}
+
+/// The number of registers with each value but 0.
+struct Histogram([u32; 64]);
+
+impl Histogram {
+    const EMPTY: Self = Self([0; 64]);
+
+    fn note(&mut self, (_, value): Register) {
+        self.0[usize::from(value)] += 1;
+    }
+
+    /// As [`Registers::sum`], with a correction for the registers that can't rise any more.
+    fn sum(&self) -> (u32, f64) {
+        let (mut rest, mut weight) = (1.0 - f64::from(self.0[COUNTED_BITS + 1]) / ALL, 1.0);
+        let tau = series(1.0 - rest, || {
+            (rest, weight) = (rest.sqrt(), weight / 2.0);
+            -(1.0 - rest).powi(2) * weight
+        }) / 3.0;
+        (
+            self.0.iter().sum(),
+            self.0[1..=COUNTED_BITS]
+                .iter()
+                .rfold(ALL * tau, |sum, &count| f64::midpoint(sum, count.into())),
+        )
+    }
 }
 
 /// Adds the terms that `next` makes, until the sum no longer changes.
@@ -284,11 +398,10 @@ fn series(mut sum: f64, mut next: impl FnMut() -> f64) -> f64 {
     }
 }
 
-/// `histogram` has the number of registers with each value but 0.
+/// The estimate for the result of [`Registers::sum`].
 #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
-fn estimate(histogram: &[u32; 64]) -> i64 {
-    let all = f64::from(1_u32 << INDEX_BITS);
-    let (mut zeros, mut weight) = (1.0 - f64::from(histogram.iter().sum::<u32>()) / all, 0.5);
+fn estimate((used_count, sum): (u32, f64)) -> i64 {
+    let (mut zeros, mut weight) = (1.0 - f64::from(used_count) / ALL, 0.5);
     if zeros == 1.0 {
         return 0;
     }
@@ -296,12 +409,5 @@ fn estimate(histogram: &[u32; 64]) -> i64 {
         (zeros, weight) = (zeros * zeros, 2.0 * weight);
         zeros * weight
     });
-    let (mut rest, mut weight) = (1.0 - f64::from(histogram[COUNTED_BITS + 1]) / all, 1.0);
-    let tau = series(1.0 - rest, || {
-        (rest, weight) = (rest.sqrt(), weight / 2.0);
-        -(1.0 - rest).powi(2) * weight
-    }) / 3.0;
-    let middle = (histogram[1..=COUNTED_BITS].iter())
-        .rfold(all * tau, |sum, &count| f64::midpoint(sum, count.into()));
-    (0.5 / std::f64::consts::LN_2 * all * all / (middle + all * sigma)).round() as i64
+    (0.5 / std::f64::consts::LN_2 * ALL * ALL / (sum + ALL * sigma)).round() as i64
 }
