@@ -10,6 +10,7 @@
 //! owned      3 | group | 4 | consumer | id 16
 //! ```
 
+use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 
 use fulmar_shard::Direction;
@@ -116,22 +117,35 @@ impl Key {
         });
     }
 
-    fn get(&self, stream: &Stream<'_>) -> Option<Vec<u8>> {
+    fn get<'a>(&self, stream: &Stream<'a>) -> Option<Cow<'a, [u8]>> {
         Some(stream.find_record(&self.0).ok()?.1)
     }
 
     /// True if it is new.
-    fn put(mut self, value: &[&[u8]], edit: Edit<'_, '_, '_>) -> Parsed<bool> {
-        let found = Stream::new(edit.view()).find_record(&self.0);
+    fn put(self, value: &[&[u8]], edit: Edit<'_, '_, '_>) -> Parsed<bool> {
+        let found = Stream::new(edit.view())
+            .find_record(&self.0)
+            .map(|(rank, _)| rank);
+        self.put_at(found, value, edit)
+    }
+
+    /// The same where it was found, or where it belongs.
+    fn put_at(
+        mut self,
+        found: Result<usize, usize>,
+        value: &[&[u8]],
+        edit: Edit<'_, '_, '_>,
+    ) -> Parsed<bool> {
         value.iter().for_each(|part| self.0.extend_from_slice(part));
         match found {
-            Ok((rank, _)) => edit.replace(rank, &self.0).map(|()| false),
+            Ok(rank) => edit.replace(rank, &self.0).map(|()| false),
             Err(rank) => edit.insert(rank, &self.0).map(|()| true),
         }
     }
 
     fn remove(&self, edit: Edit<'_, '_, '_>) -> Option<Vec<u8>> {
         let (rank, value) = Stream::new(edit.view()).find_record(&self.0).ok()?;
+        let value = value.into_owned();
         edit.remove_range(rank..rank + 1);
         Some(value)
     }
@@ -319,6 +333,7 @@ pub(super) fn consumer_name(stream: &Stream<'_>, group: u32, number: u32) -> Vec
         .number(number)
         .get(stream)
         .unwrap_or_default()
+        .into_owned()
 }
 
 /// Returns the consumer's number, and whether it is new. Without `active_ms`, that time stays.
@@ -411,7 +426,13 @@ pub(crate) fn pending_id(stream: &Stream<'_>, rank: usize) -> Id {
 
 /// All about the same.
 pub(crate) fn pending_at(stream: &Stream<'_>, group: u32, rank: usize) -> Option<Pending> {
-    pending(stream, group, pending_id(stream, rank))
+    match *stream.record_at(rank) {
+        [BOOKS, _, _, _, _, PENDING, ref rest @ ..] => {
+            let input = &mut &*rest;
+            Some(Pending::decode(take_id(input), input))
+        }
+        _ => pending(stream, group, pending_id(stream, rank)),
+    }
 }
 
 pub(super) fn pending(stream: &Stream<'_>, group: u32, id: Id) -> Option<Pending> {
@@ -434,8 +455,14 @@ impl Pending {
     /// Adds it, or takes it from the consumer that had it. On error nothing has changed.
     pub(crate) fn store(&self, edit: Edit<'_, '_, '_>, group: u32) -> Replied {
         let owned_by = |consumer| Key::of_pending((group, Some(consumer))).id(self.id);
-        let before =
-            pending(&Stream::new(edit.view()), group, self.id).map(|before| before.consumer);
+        let key = Key::new(group, PENDING).id(self.id);
+        let found = Stream::new(edit.view()).find_record(&key.0);
+        let before = found
+            .as_ref()
+            .ok()
+            .map(|(_, value)| Self::decode(self.id, value).consumer);
+        // The records of owners come later, so this rank stays.
+        let found = found.map(|(rank, _)| rank);
         let is_moved = before != Some(self.consumer);
         if is_moved {
             owned_by(self.consumer).put(&[], edit)?;
@@ -445,7 +472,7 @@ impl Pending {
             &self.deliveries_count.to_be_bytes(),
             &self.consumer.to_be_bytes(),
         ];
-        let stored = Key::new(group, PENDING).id(self.id).put(&value, edit);
+        let stored = key.put_at(found, &value, edit);
         let loser = if stored.is_ok() {
             before
         } else {

@@ -8,6 +8,7 @@
 use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 
+use fulmar_shard::Text;
 use fulmar_shard::{Collection, Direction};
 
 use super::entry::{self, ENTRY, Entry, TEMPLATE, Templates};
@@ -58,38 +59,22 @@ pub(crate) struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     pub(crate) fn new(all: Collection<'a>) -> Self {
-        let mut stream = Self { all, first: 0 };
-        // Most have few other records.
-        let is_before = |record: &[u8]| record.first().is_none_or(|&first| first < ENTRY);
-        let mut end = 2;
-        while end < all.len() && is_before(stream.head_at(end)) {
-            end *= 4;
-        }
-        stream.first = stream.search(1.max(end / 4)..end.min(all.len()), |rank| {
-            is_before(stream.head_at(rank))
+        let first = all.partition_point(0..all.len(), Direction::Forward, |record| {
+            record
+                .name
+                .head()
+                .first()
+                .is_none_or(|&first| first < ENTRY)
         });
-        stream
-    }
-
-    /// The first of these ranks that is not `is_before`.
-    fn search(
-        &self,
-        Range { mut start, mut end }: Range<usize>,
-        is_before: impl Fn(usize) -> bool,
-    ) -> usize {
-        while start < end {
-            let middle = start.midpoint(end);
-            match is_before(middle) {
-                true => start = middle + 1,
-                false => end = middle,
-            }
+        Self {
+            all,
+            first: first.max(1).min(all.len()),
         }
-        start.min(self.all.len())
     }
 
     /// A record, or the first thousands of bytes of a long one.
     fn head_at(&self, rank: usize) -> &'a [u8] {
-        self.all.at(rank).name.parts().next().unwrap_or_default()
+        self.all.at(rank).name.head()
     }
 
     pub(super) fn record_at(&self, rank: usize) -> Cow<'a, [u8]> {
@@ -98,26 +83,35 @@ impl<'a> Stream<'a> {
 
     /// The rank of the first record before the entries that is not less than `prefix`.
     pub(super) fn rank_of_record(&self, prefix: &[u8]) -> usize {
-        self.search(1..self.first, |rank| {
-            self.all.at(rank).name.compare(prefix).is_lt()
-        })
+        self.all.partition_point(
+            self.first.min(1)..self.first,
+            Direction::Forward,
+            |record| is_less(record.name, prefix),
+        )
     }
 
     /// The ranks of the records before the entries that begin with `prefix`.
     pub(super) fn records(&self, prefix: &[u8]) -> Range<usize> {
         let start = self.rank_of_record(prefix);
-        start..self.search(start..self.first, |rank| {
-            self.record_at(rank).starts_with(prefix)
-        })
+        start
+            ..self
+                .all
+                .partition_point(start..self.first, Direction::Forward, |record| {
+                    record.name.bytes().starts_with(prefix)
+                })
     }
 
     /// The rank and the rest of the only such record, or else the rank that it would have.
-    pub(super) fn find_record(&self, prefix: &[u8]) -> Result<(usize, Vec<u8>), usize> {
+    pub(super) fn find_record(&self, prefix: &[u8]) -> Result<(usize, Cow<'a, [u8]>), usize> {
         let rank = self.rank_of_record(prefix);
-        let record = (rank < self.first)
+        let rest = match (rank < self.first)
             .then(|| self.record_at(rank))
-            .ok_or(rank)?;
-        Ok((rank, record.strip_prefix(prefix).ok_or(rank)?.to_vec()))
+            .ok_or(rank)?
+        {
+            Cow::Borrowed(record) => record.strip_prefix(prefix).map(Cow::Borrowed),
+            Cow::Owned(record) => record.strip_prefix(prefix).map(|rest| rest.to_vec().into()),
+        };
+        Ok((rank, rest.ok_or(rank)?))
     }
 
     pub(crate) fn visit(
@@ -186,12 +180,10 @@ impl<'a> Stream<'a> {
 
     /// The rank of the first entry whose id is at least this. The newest ones are found fastest.
     pub(super) fn rank_from(&self, id: Id) -> usize {
-        let (end, mut distance) = (self.all.len(), 1);
-        while distance <= self.len() && self.id_at(end - distance) >= id {
-            distance *= 8;
-        }
-        let start = (end + 1).saturating_sub(distance).max(self.first);
-        self.search(start..end - distance / 8, |rank| self.id_at(rank) < id)
+        self.all
+            .partition_point(self.entries(), Direction::Backward, |record| {
+                Entry::decode(record.name.head()).id < id
+            })
     }
 
     pub(super) fn rank_of(&self, id: Id) -> Option<usize> {
@@ -261,6 +253,17 @@ impl<'a> Stream<'a> {
             .filter_map(|id| self.rank_of(id))
             .collect();
         self.reply_bytes(ranks.into_iter()) * step + count * PENDING_BYTES
+    }
+}
+
+/// Most records differ in their first bytes, which saves a call.
+#[inline(always)]
+fn is_less(record: Text<'_>, prefix: &[u8]) -> bool {
+    match (record.head().first_chunk(), prefix.first_chunk()) {
+        (Some(&one), Some(&other)) if one != other => {
+            u64::from_be_bytes(one) < u64::from_be_bytes(other)
+        }
+        _ => record.compare(prefix).is_lt(),
     }
 }
 
