@@ -42,6 +42,13 @@ impl F80 {
         if unsigned.eq_ignore_ascii_case(b"inf") || unsigned.eq_ignore_ascii_case(b"infinity") {
             return Err(NotFinite::Infinite);
         }
+        if let Some(number) = Self::parse_plain(unsigned) {
+            return Ok(if text[0] == b'-' {
+                number.negated()
+            } else {
+                number
+            });
+        }
         // The crate accepts more, such as hexadecimal numbers and exponents without digits.
         let is_decimal = text.len() <= TEXT_BYTES_MAX
             && text.iter().all(|byte| b"0123456789.eE+-".contains(byte))
@@ -74,6 +81,33 @@ impl F80 {
             return Err(NotFinite::Infinite);
         }
         Ok(Self(sum))
+    }
+
+    /// Reads a short number without sign and exponent, with one division.
+    fn parse_plain(text: &[u8]) -> Option<Self> {
+        // The quotient then has two bits more than a mantissa.
+        const LENGTH_MAX: usize = 27;
+        let point = text
+            .iter()
+            .position(|&byte| byte == b'.')
+            .unwrap_or(text.len());
+        let (whole, decimals) = (text.len() <= LENGTH_MAX)
+            .then(|| (&text[..point], text.get(point + 1..).unwrap_or_default()))?;
+        let digits = whole
+            .iter()
+            .chain(decimals)
+            .try_fold(0_u128, |sum, &byte| {
+                byte.is_ascii_digit()
+                    .then(|| 10 * sum + u128::from(byte - b'0'))
+            })?;
+        let (shift, decimals_count) = (digits.leading_zeros(), u32::try_from(decimals.len()).ok()?);
+        let (dividend, divisor) = (digits.checked_shl(shift)?, 5_u128.pow(decimals_count));
+        let quotient = (dividend / divisor) | u128::from(dividend % divisor != 0);
+        Some(Self(
+            X87DoubleExtended::from_u128(quotient)
+                .value
+                .scalbn(-(shift + decimals_count).cast_signed()),
+        ))
     }
 
     /// Writes the number as Redis does: up to 17 decimals, no trailing zeros.
@@ -142,6 +176,27 @@ fn shift_right_rounded(bits: u128, count: u32) -> u128 {
     floor + u128::from(round_up)
 }
 
+/// A number with up to 17 decimals, as `format!` writes it in several times as long.
+pub(super) fn fixed(number: f64, decimals_count: u32) -> String {
+    const MANTISSA_BITS: u32 = f64::MANTISSA_DIGITS - 1;
+    let (bits, width) = (number.abs().to_bits(), decimals_count as usize);
+    let Ok(exponent @ ..1_075) = u32::try_from(bits >> MANTISSA_BITS) else {
+        return format!("{number:.width$}");
+    };
+    let mantissa = (bits % (1 << MANTISSA_BITS)) | (1 << MANTISSA_BITS);
+    let scaled = shift_right_rounded(
+        u128::from(mantissa) * 10_u128.pow(decimals_count),
+        1_075 - exponent,
+    );
+    let (mut text, mut digits) = (String::with_capacity(40), itoa::Buffer::new());
+    let digits = digits.format(scaled);
+    text.extend(number.is_sign_negative().then_some('-'));
+    text.extend((digits.len()..=width).map(|_| '0'));
+    text.push_str(digits);
+    text.insert(text.len() - width, '.');
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::{F80, NotFinite};
@@ -172,6 +227,22 @@ mod tests {
             ("-1e-30", "0", "0"),
         ] {
             assert_eq!(sum(a, b), expected, "{a} + {b}");
+        }
+    }
+
+    #[test]
+    fn short_cuts_agree_with_the_libraries() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..20_000 {
+            let mut text: String = (0..rng.usize(1..30)).map(|_| rng.digit(10)).collect();
+            text.insert(rng.usize(..=text.len()), '.');
+            let [plain, general] = [text.clone(), format!("{text}e0")]
+                .map(|text| F80::parse(text.as_bytes()).unwrap().0);
+            assert_eq!(plain, general, "{text}");
+            let number =
+                f64::from(rng.i32(..)) / f64::from(rng.u32(1..) >> rng.u32(..32) | 1) / 32.0;
+            assert_eq!(super::fixed(number, 4), format!("{number:.4}"));
+            assert_eq!(super::fixed(number, 17), format!("{number:.17}"));
         }
     }
 

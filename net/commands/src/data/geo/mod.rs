@@ -9,6 +9,7 @@ use fulmar_shard::{KeyEvent, Put, ValueSink};
 
 use self::point::Point;
 use super::collections::score::score;
+use super::f80::fixed;
 use crate::arguments::is;
 use crate::table::declare::*;
 
@@ -64,7 +65,7 @@ fn parse_unit(word: &[u8]) -> Parsed<f64> {
 }
 
 fn reply_distance(distance: f64, reply: &mut dyn ValueSink) {
-    reply.bulk(format!("{distance:.4}").as_bytes());
+    reply.bulk(fixed(distance, 4).as_bytes());
 }
 
 fn reply_position(point: Option<Point>, reply: &mut dyn ValueSink) {
@@ -74,7 +75,7 @@ fn reply_position(point: Option<Point>, reply: &mut dyn ValueSink) {
     reply.array(2);
     for degrees in [point.longitude, point.latitude] {
         reply.double(
-            format!("{degrees:.17}")
+            fixed(degrees, 17)
                 .trim_end_matches('0')
                 .trim_end_matches('.'),
         );
