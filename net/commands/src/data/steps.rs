@@ -46,6 +46,17 @@ pub(super) trait Pause {
             merged.reserve_exact(items.len());
             for pair in items.chunks(2 * width) {
                 let (mut left, mut right) = pair.split_at(width.min(pair.len()));
+                if left
+                    .last()
+                    .zip(right.first())
+                    .is_none_or(|(last, next)| order(last, next).is_le())
+                {
+                    self.for_each(pair.chunks(16 * ITEMS_PER_WORK), |some| {
+                        merged.extend_from_slice(some);
+                    })?;
+                    self.pause()?;
+                    continue;
+                }
                 self.for_each(0..pair.len(), |_| {
                     let is_right = right.first().is_some_and(|next| {
                         left.first().is_none_or(|other| order(next, other).is_lt())

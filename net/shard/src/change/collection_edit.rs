@@ -146,6 +146,11 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         self.has_changed = true;
     }
 
+    /// See [`Editor::reserve`].
+    pub fn reserve(&mut self, count: usize) -> Result<(), CommandError> {
+        self.editor.reserve(count).map_err(failure::store)
+    }
+
     /// Keeps the change from clients that watch or track the key.
     pub fn count_as_annotation(&mut self) {
         self.is_annotation = true;

@@ -9,6 +9,7 @@
 use std::ops::Range;
 
 use fulmar_engine::Idleness;
+use fulmar_engine::KeyHasher;
 use fulmar_engine::{Collection, CollectionType, Direction, Draft, Element, Expiry};
 use fulmar_protocol::CommandError;
 
@@ -247,6 +248,11 @@ impl<'s> Keyspace<'s> {
         };
         let (filled, draft) = (fill(&mut builder), builder.draft);
         self.entry(key).store_filled((draft, filled), expiry, event)
+    }
+
+    /// What orders the members of the large sets in a key's shard.
+    pub fn hasher(&mut self, key: &[u8]) -> KeyHasher {
+        self.shards.locate(key).0.cache.hasher()
     }
 
     /// For how long a key has not been used, at least.

@@ -9,6 +9,10 @@ use crate::change::effect::{ChangesEncoder, ElementChange, ElementChanges};
 const END: u64 = u64::MAX;
 /// A string is copied this many times faster than elements are encoded.
 const STRING_FACTOR: usize = 4;
+/// A sorted set that fits a piece is not divided if it has at most this many members, whose size is then known exactly.
+const SORTED_ELEMENTS_MAX: usize = 1_024;
+/// What a change adds to a member and its score.
+const CHANGE_BYTES_MAX: usize = 16;
 
 /// Where the next piece of a value begins.
 #[derive(Default)]
@@ -84,6 +88,19 @@ impl ValueCursor {
         let (mut changes, kind) = (ChangesEncoder(out), collection.kind());
         let (first, mut count) = (usize::try_from(self.position).expect("64 bits"), 0);
         changes.collection(kind);
+        // A sorted set is built much faster in the order of its scores, but a cursor can't keep a place in that.
+        if first == 0
+            && kind == CollectionType::SortedSet
+            && collection.len() <= SORTED_ELEMENTS_MAX
+            && changes.0.len()
+                + collection.bytes_of(0..collection.len())
+                + collection.len() * CHANGE_BYTES_MAX
+                < bytes_max
+        {
+            collection.for_each(|element| changes.element(ElementChange::adding(kind, 0, element)));
+            self.position = END;
+            return collection.len();
+        }
         let next = collection.scan(self.position, &mut |element| {
             changes.element(ElementChange::adding(kind, first + count, element));
             count += 1;

@@ -6,6 +6,8 @@ pub(crate) mod foreign;
 
 use std::ops::Range;
 
+use fulmar_engine::KeyHasher;
+use fulmar_engine::limits::PACKED_ELEMENTS_MAX;
 use fulmar_shard::CollectionType::{Set, SortedSet};
 use fulmar_shard::{Keyspace, Purpose, ValueSink};
 
@@ -115,6 +117,11 @@ trait Operands: Pause {
     /// See [`Keyspace::expect_work`].
     fn expect_work(&self, _work: usize) -> Replied {
         Ok(())
+    }
+
+    /// What orders the members of large ones, if they are of this node.
+    fn hasher(&mut self) -> Option<KeyHasher> {
+        None
     }
 
     /// Adds its members with these ranks to `members`, with their scores times a weight.
@@ -291,6 +298,11 @@ impl<'a> Algebra<'a> {
             result.compact(operands)?;
         }
         if self.operation == Operation::Union {
+            if result.len() > PACKED_ELEMENTS_MAX
+                && let Some(hasher) = operands.hasher()
+            {
+                result.hash_names(&hasher, operands)?;
+            }
             result.sort_by_name(aggregate, operands)?;
         }
         if self.kind == SortedSet && !matches!(self.output, Output::Count(_)) {
@@ -343,6 +355,10 @@ struct Stored<'a, 's> {
 }
 
 impl Operands for Stored<'_, '_> {
+    fn hasher(&mut self) -> Option<KeyHasher> {
+        Some(self.keyspace.hasher(self.keys[0]))
+    }
+
     fn len(&mut self, index: usize) -> Parsed<usize> {
         let mut entry = self.keyspace.entry(self.keys[index]);
         let is_set = matches!(entry.peek_collection(Set), Ok(Some(_)));

@@ -1,5 +1,6 @@
 //! Members with their scores outside of the shards: what is made of several keys, or stored under another.
 
+use fulmar_engine::KeyHasher;
 use fulmar_shard::Target;
 use fulmar_shard::{Direction, Element, Expiry, Keyspace, Purpose, Value, ValueSink};
 
@@ -12,6 +13,8 @@ pub(super) const SCORE_IN_SET: f64 = 1.0;
 
 #[derive(Clone, Copy, Debug)]
 struct Member {
+    /// Of the name, if the members are to have the order of a large set.
+    hash: u64,
     name: TextId,
     score: f64,
 }
@@ -60,6 +63,7 @@ impl Members {
 
     pub(super) fn push(&mut self, name: &[u8], score: f64) {
         self.members.push(Member {
+            hash: 0,
             name: self.names.push(name),
             score,
         });
@@ -97,6 +101,13 @@ impl Members {
         Ok(())
     }
 
+    /// Makes [`sort_by_name`](Self::sort_by_name) give them the order of a large set. Those from such sets need only be merged then.
+    pub(super) fn hash_names(&mut self, hasher: &KeyHasher, steps: &mut impl Pause) -> Replied {
+        steps.for_each(&mut self.members, |one| {
+            one.hash = hasher.hash(self.names.get(one.name));
+        })
+    }
+
     /// Sorts them by name, and lets `combine` make one score of those with the same, in their order so far.
     pub(super) fn sort_by_name(
         &mut self,
@@ -105,11 +116,13 @@ impl Members {
     ) -> Replied {
         let (names, members, mut last) = (&self.names, &mut self.members, 0);
         steps.sort(members, |one, other| {
-            names.get(one.name).cmp(names.get(other.name))
+            one.hash
+                .cmp(&other.hash)
+                .then_with(|| names.get(one.name).cmp(names.get(other.name)))
         })?;
         steps.for_each(1..members.len(), |index| {
             let (kept, next) = (members[last], members[index]);
-            if names.get(kept.name) == names.get(next.name) {
+            if kept.hash == next.hash && names.get(kept.name) == names.get(next.name) {
                 members[last].score = combine(kept.score, next.score);
             } else {
                 last += 1;
@@ -166,6 +179,7 @@ impl Members {
             (kind, Expiry::Never),
             Some(event),
             |new| {
+                new.edit(|edit| edit.reserve(self.len()))?;
                 new.for_each(self.iter(), |edit, (name, score)| {
                     edit.put(name, &score.to_le_bytes()[..score_bytes])
                         .map(drop)

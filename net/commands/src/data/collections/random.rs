@@ -144,7 +144,7 @@ pub(super) fn reply_random(
 /// About the size of a reply with `count` random elements.
 fn sample_size(all: &Collection<'_>, count: usize) -> (usize, usize) {
     framed(
-        all.bytes_of(0..all.len())
+        all.sampled_bytes_of(0..all.len(), count)
             .div_ceil(all.len())
             .saturating_mul(count),
         texts_count(all, count),
