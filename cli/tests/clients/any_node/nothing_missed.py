@@ -71,3 +71,14 @@ def blocked_clients_come_first(context):
             wait_until(is_blocked, 5, "it waits")
             writer.send(encode("RPUSH", source, "job") + encode("LLEN", source + "taken"))
             equal([writer.reply(), writer.reply(), waiter.reply()], [1, 1, b"job"], "BLMOVE's destination")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_large_operand_is_asked_for_members(context):
+    with Cluster(context, 2) as cluster, cluster.nodes[0].connect() as link:
+        small, large = map(cluster.key_of, cluster.nodes)
+        link.ok("ZADD", small, 1, 7, 1, "other")
+        link.ok("ZADD", large, *(number // 2 for number in range(1_000)))
+        for version in (2, 3):
+            link.ok("HELLO", version)
+            equal([link.call(name, 2, small, large) for name in ("ZINTER", "ZDIFF")], [[b"7"], [b"other"]], f"RESP{version}")

@@ -13,7 +13,7 @@ pub enum Token<'a> {
     Integer(i64),
     /// `$length`, then the bytes.
     Bulk(&'a [u8]),
-    /// `$-1`, `*-1`
+    /// `$-1`, `*-1`, `_`
     Null,
     /// `*count`
     Array(usize),
@@ -50,6 +50,7 @@ pub fn next_token<'a>(bytes: &mut &'a [u8]) -> Option<Token<'a>> {
             let behind = behind[length..].strip_prefix(b"\r\n")?;
             (Token::Bulk(bulk), behind)
         }
+        b'_' => (Token::Null, behind),
         b',' => (Token::Bulk(line), behind),
         b'*' | b'~' => (Token::Array(usize::try_from(number()?).ok()?), behind),
         _ => return None,
