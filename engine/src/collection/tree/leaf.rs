@@ -7,9 +7,11 @@
 
 use std::ops::Range;
 
+use super::entry::key_of_score;
 use super::entry::{
     Entry, Format, INDEX_ENTRY_BYTES, INLINE_BYTES_MAX, NewEntry, STUB_BYTES, tag_of,
 };
+use crate::collection::element::score_of;
 use crate::item::Meta;
 use crate::limits::NODE_BYTES;
 use crate::slab::{Handle, Plain};
@@ -210,6 +212,30 @@ impl Leaf {
         memchr::memchr_iter(tag_of(hash), &self.body[..2 * self.count()])
             .filter(|at| at % 2 == 1)
             .map(|at| at / 2)
+    }
+
+    /// The number of a sorted set's members with a lower key. Their lengths differ, so a walk is faster than a binary search.
+    #[inline]
+    pub(super) fn count_scored_below(&self, key: u64) -> usize {
+        let (slots, mut start) = (self.body[..2 * self.count()].as_chunks::<2>().0, BODY_BYTES);
+        let is_below = |start: usize| key_of_score(score_of(&self.body[start..])) < key;
+        let mut count = 0;
+        for group in slots.as_chunks::<8>().0 {
+            let last =
+                start - sum_lengths(group.iter().map(|&slot| u16::from_le_bytes(slot) & 0xff));
+            if !is_below(last) {
+                break;
+            }
+            (start, count) = (last, count + group.len());
+        }
+        count
+            + slots[count..]
+                .iter()
+                .take_while(|&slot| {
+                    start -= length_in(slot);
+                    is_below(start)
+                })
+                .count()
     }
 
     /// The number of an index's entries with a lower key.

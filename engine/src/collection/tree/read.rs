@@ -172,6 +172,7 @@ impl<'a> Tree<'a> {
     fn place_in(self, leaf: Handle, key: u64) -> Place {
         let index = match self.leaf(leaf) {
             index if index.format() == Format::Index => index.count_indexed_below(key),
+            scores if scores.format() == Format::Scores => scores.count_scored_below(key),
             other => other.count_while(|entry| entry.key(self.hasher) < key),
         };
         Place { leaf, index }
@@ -219,10 +220,16 @@ impl<'a> Tree<'a> {
             node = inner.child(low);
             self.slab.prefetch_node(node);
         }
-        let index = (self.leaf(node)).count_while(|entry| match key {
-            Some(key) if entry.key(self.hasher) != key => entry.key(self.hasher) < key,
-            _ => holds(entry.element(self.slab)),
-        });
+        let leaf = self.leaf(node);
+        let tied = key.map_or_else(
+            || 0..leaf.count(),
+            |key| leaf.count_scored_below(key)..leaf.count_scored_below(key + 1),
+        );
+        let index = if tied.is_empty() {
+            tied.start
+        } else {
+            leaf.partition_point(tied, |entry| holds(entry.element(self.slab)))
+        };
         Place { leaf: node, index }
     }
 
