@@ -17,11 +17,11 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import peers
 import sweep_rows
-from collections_cost import ROOT, Connection, Server, Words, cpu_ns, encode, send, serving
+from collections_cost import ROOT, Connection, Server, cpu_ns, encode, send, serving
 
 CATEGORIES = ("string", "bitmap", "hyperloglog", "keyspace", "hash", "set", "sortedset", "list", "stream", "geo")
 DEPTH_MAX, PIPELINES_COUNT, KEYS_COUNT, END = 64, 8, 1_000, b"the end"
@@ -33,7 +33,7 @@ class Result(NamedTuple):
     ratio: float
 
 
-def contents(size: int) -> Iterator[Words]:
+def contents(size: int) -> Iterator[Any]:
     """The commands that make the keys of sweep_rows.py."""
     chance = random.Random(size)
     yield from (["FLUSHALL"], ["FUNCTION", "LOAD", "REPLACE", sweep_rows.LIBRARY], ["SET", "o", bytes(10 * size)])
@@ -66,7 +66,7 @@ class Subject(NamedTuple):
         if None in self.link.ok("COMMAND", "INFO", *(words[0][0] for words in commands)):
             return []
         numbers = random.Random(row).choices(range(size), k=DEPTH_MAX * PIPELINES_COUNT if "#" in row else 1)
-        rows = [[[word.replace(b"#", b"%d" % number) if varies else word for word, varies in words] for words in commands] for number in numbers]
+        rows: list[Any] = [[[word.replace(b"#", b"%d" % number) if varies else word for word, varies in words] for words in commands] for number in numbers]
         send(self.link, [["DEL", "d"], *rows[0]], DEPTH_MAX)
         return [b"".join(encode(*words) for words in one) for one in rows]
 
