@@ -1,7 +1,7 @@
 """Commands on large keys run in steps. Their own keys wait, all others go on, and their results are those of Redis."""
 
-import itertools
 import contextlib
+import itertools
 import select
 import time
 from concurrent.futures import ThreadPoolExecutor
