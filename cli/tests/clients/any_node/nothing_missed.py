@@ -82,3 +82,14 @@ def a_large_operand_is_asked_for_members(context):
         for version in (2, 3):
             link.ok("HELLO", version)
             equal([link.call(name, 2, small, large) for name in ("ZINTER", "ZDIFF")], [[b"7"], [b"other"]], f"RESP{version}")
+
+
+@check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
+def a_job_is_stored_before_its_push(context):
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as link, cluster.nodes[2].connect() as worker:
+        own, job, queue = map(cluster.key_of, cluster.nodes)
+        cluster.nodes[1].pause()
+        link.send(b"".join(encode(*words) for words in (["MULTI"], ["INCR", own], ["INCR", job], ["RPUSH", queue, "id"], ["EXEC"])))
+        early = worker.ok("BLPOP", queue, 0.1)
+        cluster.nodes[1].resume()
+        equal([early, [link.reply() for _ in range(5)][-1]], [None, [1, 1, 1]], "the worker's pop, and EXEC")

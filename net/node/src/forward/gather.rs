@@ -26,6 +26,11 @@ const RETRY_MS: u64 = 20;
 /// With less time left than this, nothing is sent.
 const LAST_TRY_MS: u64 = 200;
 
+/// A part that was held back has at least this much time.
+const HELD_BACK_MS: u64 = LAST_TRY_MS + 100;
+/// The commands that give a job to a worker.
+const PUSHES: [&str; 6] = ["lpush", "rpush", "lpushx", "rpushx", "zadd", "xadd"];
+
 /// Which share of which command a piece is.
 #[derive(Debug)]
 struct Label {
@@ -77,6 +82,8 @@ pub(crate) struct Gather {
     pub(crate) ignores_failures: bool,
     /// In the order of their commands.
     unsent: Vec<Piece>,
+    /// See [`hold_back_push`](Self::hold_back_push).
+    held_back: Vec<Piece>,
     in_flight: BTreeMap<usize, Vec<Label>>,
     /// A part has been executed; and one by this node.
     has_run: bool,
@@ -100,6 +107,7 @@ impl Gather {
             is_for_one_node: false,
             ignores_failures: false,
             unsent: Vec::new(),
+            held_back: Vec::new(),
             in_flight: BTreeMap::new(),
             has_run: false,
             has_run_here: false,
@@ -154,6 +162,7 @@ impl Gather {
     pub(crate) fn writes(&self) -> bool {
         self.unsent
             .iter()
+            .chain(&self.held_back)
             .any(|piece| self.commands[piece.label.command].spec.is_write())
     }
 
@@ -174,7 +183,7 @@ impl Gather {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.unsent.is_empty() && self.in_flight.is_empty()
+        self.unsent.is_empty() && self.in_flight.is_empty() && self.held_back.is_empty()
     }
 
     pub(crate) fn has_run_here(&self) -> bool {
@@ -187,7 +196,11 @@ impl Gather {
 
     /// The memory that it takes, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let unsent = (self.unsent.iter()).map(|piece| size_of::<Piece>() + piece.args.heap_bytes());
+        let unsent = self
+            .unsent
+            .iter()
+            .chain(&self.held_back)
+            .map(|piece| size_of::<Piece>() + piece.args.heap_bytes());
         unsent
             .chain(self.commands.iter().map(Whole::heap_bytes))
             .sum()
@@ -197,6 +210,8 @@ impl Gather {
 
     /// Divides what is left by the present topology.
     pub(crate) fn next(&mut self, view: &View, now: Time) -> Next {
+        let was_holding = !self.held_back.is_empty();
+        self.unsent.append(&mut self.held_back);
         if let Some(failure) = self
             .failure
             .clone()
@@ -217,6 +232,13 @@ impl Gather {
         if self.is_for_one_node && self.owners_of_keys().len() > 1 {
             self.give_up(&CommandError::WatchedKeyChanged);
         }
+        self.hold_back_push();
+        if was_holding && self.held_back.is_empty() {
+            self.sent = self.sent.map(|(epoch, _)| (epoch, now));
+            if self.failure.is_none() {
+                self.deadline = self.deadline.max(now.plus_ms(HELD_BACK_MS));
+            }
+        }
         let is_foreign = |piece: &Piece| piece.label.owner != Owner::Own;
         let is_due = self
             .sent
@@ -232,6 +254,39 @@ impl Gather {
             true => Next::Later,
             false if self.unsent.is_empty() => Next::Nothing,
             false => Next::Own,
+        }
+    }
+
+    /// Lets the part with a queue's last push wait for earlier writes at other nodes. Otherwise a worker could pop a job's id before
+    /// the job is stored. A queue with reservations has no time for that.
+    fn hold_back_push(&mut self) {
+        if !self.is_queue || self.hidden_count > 0 {
+            return;
+        }
+        let spec = |piece: &Piece| self.commands[piece.label.command].spec;
+        let Some(push) = self
+            .unsent
+            .iter()
+            .rposition(|piece| PUSHES.contains(&spec(piece).name))
+        else {
+            return;
+        };
+        let owner = self.unsent[push].label.owner;
+        // Messages, and commands on the connection, must stay last.
+        let own_may_go = self
+            .unsent
+            .iter()
+            .all(|piece| piece.label.owner != Owner::Own || spec(piece).scope == Scope::Keys);
+        let goes_first = |piece: &Piece| {
+            spec(piece).is_write()
+                && piece.label.owner != owner
+                && (own_may_go || piece.label.owner != Owner::Own)
+        };
+        if owner != Owner::Own && self.unsent[..push].iter().any(goes_first) {
+            self.held_back.extend(
+                self.unsent
+                    .extract_if(.., |piece| piece.label.owner == owner),
+            );
         }
     }
 
@@ -463,6 +518,7 @@ impl Gather {
 
     /// Ends all pieces that are left with an error.
     pub(crate) fn give_up(&mut self, error: &CommandError) {
+        self.unsent.append(&mut self.held_back);
         let error = encode(error);
         self.end_unsent(|_| true, &error);
         self.failure.get_or_insert(error);

@@ -1,6 +1,6 @@
 //! Executes a command or a queue whose keys are on several nodes.
 //!
-//! The other nodes' parts come first. So a message follows the writes of its transaction, and nothing has happened
+//! The other nodes' parts come first, except one with a push. So a message follows the writes of its transaction, and nothing has happened
 //! here if they are all refused.
 
 use fulmar_commands::Transaction;
