@@ -141,14 +141,14 @@ impl Coordinator {
         // After a stop such a process is still writing its snapshot. If it goes on instead, it proposes by itself.
         let is_still_stopping = || self.were_all_stopped() && self.hears_earlier_process();
         // However long this node has waited, one that has just started may have the snapshots that count.
-        let is_greeting_due = || {
-            let is_new = |id| self.liveness.known_ms(id, self.now) < STOPPED_WAIT_MS;
+        let is_greeting_due = |wait_ms| {
+            let is_new = |id| self.liveness.known_ms(id, self.now) < wait_ms;
             let is_due = |one: &Member| self.is_heard(one.id) && !is_back(one) && is_new(one.id);
             topology.members().iter().any(is_due)
         };
         self.is_current()
-            || self.has_waited_for_restarts() && !is_greeting_due()
-            || are_enough_back() && !is_still_stopping()
+            || self.has_waited_for_restarts() && !is_greeting_due(STOPPED_WAIT_MS)
+            || are_enough_back() && !is_still_stopping() && !is_greeting_due(RESTART_WAIT_MS)
     }
 
     /// What these members have said that they have restored.

@@ -166,27 +166,29 @@ fn a_restored_member_promises_only_to_a_proposer_that_knows_of_its_restart() {
 
 #[test]
 fn a_node_that_has_waited_for_long_still_waits_for_a_new_greeting() {
-    let topology = topology_of(5, &[1, 2, 3], copies(1, &[2], &[], 4));
-    let (mut coordinator, now) = (
-        member_of(topology.clone(), Minority::Refuse),
-        START.plus_ms(3_600_000),
-    );
-    coordinator.config.member.incarnation = Incarnation(2);
-    coordinator.handle_restored(START, RangeSet::EMPTY, true);
-    let mut bytes = Vec::new();
-    Envelope {
-        from_incarnation: Incarnation(2),
-        to_incarnation: Some(Incarnation(2)),
-        ..envelope(3, Message::Heartbeat(heartbeat((now, now), 2)))
-    }
-    .encode(&mut bytes);
-    coordinator.handle_datagram(now, &bytes);
-    assert!(!coordinator.may_propose(&topology));
+    for restored in [RangeSet::EMPTY, RangeSet::ALL] {
+        let topology = topology_of(5, &[1, 2, 3], copies(1, &[2], &[], 4));
+        let (mut coordinator, now) = (
+            member_of(topology.clone(), Minority::Refuse),
+            START.plus_ms(3_600_000),
+        );
+        coordinator.config.member.incarnation = Incarnation(2);
+        coordinator.handle_restored(START, restored, true);
+        let mut bytes = Vec::new();
+        Envelope {
+            from_incarnation: Incarnation(2),
+            to_incarnation: Some(Incarnation(2)),
+            ..envelope(3, Message::Heartbeat(heartbeat((now, now), 2)))
+        }
+        .encode(&mut bytes);
+        coordinator.handle_datagram(now, &bytes);
+        assert!(!coordinator.may_propose(&topology));
 
-    let mut restarted = member(3);
-    restarted.incarnation = Incarnation(2);
-    coordinator.receive_hello((NodeId(3), Epoch(5)), restarted, (RangeSet::ALL, true));
-    assert!(coordinator.may_propose(&topology));
+        let mut restarted = member(3);
+        restarted.incarnation = Incarnation(2);
+        coordinator.receive_hello((NodeId(3), Epoch(5)), restarted, (RangeSet::ALL, true));
+        assert!(coordinator.may_propose(&topology));
+    }
 }
 
 #[test]
