@@ -8,6 +8,7 @@
 //! a cluster that has restarted as a whole.
 
 use super::codec::{decode_history, encode_history};
+use super::copy::RangeCopy;
 use super::{History, Replication};
 use crate::message::Field;
 use crate::{Range, Seq};
@@ -43,7 +44,16 @@ impl SavedCopy {
 impl Replication {
     /// Appends how far its whole copies are.
     pub fn encode_copies(&self, out: &mut Vec<u8>) {
-        for copy in self.copies.iter().filter(|copy| copy.is_restorable()) {
+        // A replica that is behind for lack of memory must not stand in for a primary that returns a little later.
+        let lacks_room = self.lacks_room();
+        let is_behind = |copy: &RangeCopy| {
+            !self.is_primary(copy.range) && copy.seq < copy.announced.max(copy.head)
+        };
+        for copy in self
+            .copies
+            .iter()
+            .filter(|copy| copy.is_restorable() && !(lacks_room && is_behind(copy)))
+        {
             copy.range.write(out);
             copy.seq.write(out);
             copy.head.write(out);
