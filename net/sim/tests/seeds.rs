@@ -48,18 +48,18 @@ fn the_same_seed_gives_the_same_trace_and_another_does_not() {
 fn a_bug_is_found_and_its_plan_shrinks() {
     let with_bug = |seed| {
         let mut plan = Plan::new(seed);
-        plan.bug = Some(Bug::ForwardsDigestOnly);
+        plan.bug = Some(Bug::TrimsByCountOnly);
         // Shrinking takes many runs, which are quick in small clusters.
         let text = plan.to_string();
         let is_small = text.contains("cores: [1, 1],") || text.contains("cores: [2, 1],");
-        (is_small && !text.contains("Heavy")).then_some(())?;
+        (is_small && text.contains("Batches")).then_some(())?;
         Some((run(&plan).finding?, plan))
     };
     let (finding, plan) = (1..5_000)
         .find_map(with_bug)
-        .expect("a transaction gets NOSCRIPT");
+        .expect("a stream outgrows its cap");
     let long = plan.to_string();
     let (short, finding) = shrink(plan, finding);
-    assert!(finding.text.contains("NOSCRIPT"), "{finding}");
+    assert!(finding.text.contains("capped"), "{finding}");
     assert!(short.to_string().len() < long.len(), "{long}\n{short}");
 }
