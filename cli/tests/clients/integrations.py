@@ -110,6 +110,8 @@ def rate_limits(storages):
         here, there = map(kind, clients)
         hits = [limiter.hit(three, kind.__name__) for limiter in (here, there, here, there, here)]
         equal(hits, [True] * 3 + [False] * 2, kind.__name__)
+        # Within the millisecond of its first hit, a sliding window says that it resets at once.
+        time.sleep(0.005)
         left = here.get_window_stats(three, kind.__name__)
         require(left.remaining == 0 and 0 < left.reset_time - time.time() <= 2.1, f"{kind.__name__}: {left}")
         equal(there.hit(three, kind.__name__, "another"), True, "another client")
