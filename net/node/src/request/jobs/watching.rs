@@ -27,6 +27,8 @@ use crate::wire::pending::Pending;
 /// If the checks take longer, they are made again, which also renews the reservations.
 const CHECKS_MS_MAX: u64 = 500;
 
+const LATE_CHECK: &[u8] = b"-TRYAGAIN a node did not check the watched keys in time\r\n";
+
 /// What follows when a gather has its reply.
 pub(crate) enum Sequel {
     /// That has the versions of the watched keys with these places.
@@ -98,6 +100,12 @@ impl Sequel {
             Self::Checking(checks) => Ok(match failure_in(&reply) {
                 None => checks.next(context),
                 Some(failure) => {
+                    // Whatever has become of a check, the transaction was not executed.
+                    let failure = if failure.starts_with(b"-ERR outcome is unknown") {
+                        LATE_CHECK
+                    } else {
+                        failure
+                    };
                     checks
                         .guards
                         .release(failure.to_vec(), checks.queue.deadline(), context)
