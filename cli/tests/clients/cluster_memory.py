@@ -85,6 +85,8 @@ def one_tag_has_the_memory_of_all_shards(context):
             keys = [b"{%s}:%d" % (tag, i) for i in range(count)]
             for start in range(0, count, 7000):
                 pipeline(link, [("SET", key, value) for key in keys[start:start + 7000]])
+                # Memory that is in use moves ten times a second, which a fast machine would outrun.
+                time.sleep(0.1 if tag == b"shop" else 0)
             found = sum(pipeline(link, [("EXISTS", *keys[start:start + 700]) for start in range(0, count, 700)]))
             context.note(f"{found} of the newest {count} are there")
             require(found >= share * count, f"{found} of {count} keys of the tag {tag} are there")
