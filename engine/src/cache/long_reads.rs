@@ -211,7 +211,7 @@ impl LongReads {
         }
         for rank in ranks.rev() {
             let element = collection.at(rank);
-            self.make_room(element.name.len() + element.value.len());
+            self.make_room(element.bytes_count());
             let edited = self.all.iter_mut().filter(|one| one.is_edited);
             edited.for_each(|one| one.note_removed(rank, element));
         }

@@ -45,7 +45,7 @@ impl LongRead {
         let (key, mut bytes) = (key.in_database(self.key.0), 0);
         (shard.cache).long_read_step((&key, self.long_read), now.time, &mut |element| {
             (self.write)(element, reply);
-            bytes += ELEMENT_COST_BYTES + element.name.len() + element.value.len();
+            bytes += ELEMENT_COST_BYTES + element.bytes_count();
             bytes < STEP_BYTES
         })
     }

@@ -189,7 +189,7 @@ impl<'s> Keyspace<'s> {
             self.peek_again(key, |all| {
                 all.visit(ranks.clone(), direction, |element| {
                     count += 1;
-                    bytes += WORK_BYTES + element.name.len() + element.value.len();
+                    bytes += WORK_BYTES + element.bytes_count();
                     goes_on = visit(element);
                     goes_on && bytes < bytes_max
                 });

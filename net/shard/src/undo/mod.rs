@@ -282,7 +282,7 @@ impl UndoLog {
         self.add_piece(ranks.len(), |bytes| {
             let len_max = bytes.len() + room;
             collection.visit(ranks, Direction::Forward, |one| {
-                let fits = bytes.len() + one.name.len() + one.value.len() <= len_max;
+                let fits = bytes.len() + one.bytes_count() <= len_max;
                 if fits {
                     ChangesEncoder(bytes).element(ElementChange::adding(
                         collection.kind(),

@@ -84,7 +84,7 @@ pub(super) fn scan(call: &mut Call<'_>, kind: CollectionType) -> Replied {
             let cursor = Cursor::decode(if all.is_packed() { 0 } else { cursor }, order_id)?;
             let next = all.scan(cursor.place, &mut |element| {
                 if element.deadline > now && options.matches(&element.name.bytes()) {
-                    bytes += element.name.len() + element.value.len();
+                    bytes += element.bytes_count();
                     found.push(element);
                 }
                 left = left.saturating_sub(1);
