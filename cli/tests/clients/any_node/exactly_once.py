@@ -67,13 +67,13 @@ def through_kills(context):
 def a_client_asks_for_its_receipt(context):
     with context.serve() as server, Connection(server.port) as link, Connection(server.port) as other:
         pipeline(link, [("WRITEID", 7, 1), ("INCR", "n"), ("INCR", "n"), ("WRITEID", 8, 1), ("MSET", "a", 1, "b", 2, "c", 3)])
-        require(other.ok("RECEIPT", "n", 7, 1, 1000) == b":1\r\n", "the id is not that of the next command alone")
-        require(other.ok("RECEIPT", "c", 8, 1, 1000) == b"+OK\r\n", "a later key has no receipt")
-        require(other.ok("RECEIPT", "n", 7, 2, 1000) in ("CANCELLED", b"CANCELLED"), "a write that never came is not cancelled")
+        require(other.ok("RECEIPT", "n", 7, 1) == b":1\r\n", "the id is not that of the next command alone")
+        require(other.ok("RECEIPT", "c", 8, 1) == b"+OK\r\n", "a later key has no receipt")
+        require(other.ok("RECEIPT", "n", 7, 2) > 1000, "a write that never came is not cancelled")
         late = pipeline(link, [("WRITEID", 7, 2), ("INCR", "n"), ("GET", "n")])
         require(is_error(late[1]) and late[2] == b"2", f"a cancelled write was executed: {late}")
         pipeline(link, [("SET", "long", "x" * 20_000), ("WRITEID", 7, 3), ("GETDEL", "long")])
-        require("unknown" in other.call("RECEIPT", "long", 7, 3, 1000), "a long reply is not unknown")
+        require("unknown" in other.call("RECEIPT", "long", 7, 3), "a long reply is not unknown")
 
 
 @check(timeout=60, shards=(2,), dispatch=("borrow",), only="fulmar")
@@ -84,3 +84,19 @@ def watch_sees_a_key_that_came_and_went(context):
             link.ok("WATCH", key)
             pipeline(other, between)
             require(pipeline(link, [("MULTI",), ("DEL", key), ("EXEC",)])[-1] == wanted, f"EXEC is wrong after {between}")
+
+
+@check(timeout=60, shards=(1,), dispatch=("borrow",), only="fulmar")
+def one_of_two_watchers_wins_after_a_stall(context):
+    """The first must renew its reservation, for which the second is waiting on the same link."""
+    with Cluster(context, 3) as cluster, cluster.nodes[0].connect() as first, cluster.nodes[0].connect() as second, ThreadPoolExecutor() as pool:
+        keys = [cluster.key_of(node) for node in cluster.nodes[1:]]
+        for stalled in cluster.nodes[1:]:
+            for link in (first, second):
+                pipeline(link, [("WATCH", *keys), ("MULTI",), *(("INCR", key) for key in keys)])
+            stalled.pause()
+            calls = [pool.submit(link.call, "EXEC") for link in (first, second)]
+            time.sleep(0.55)
+            stalled.resume()
+            replies = [call.result() for call in calls]
+            require(None in replies and all(reply is None or isinstance(reply, list) for reply in replies), f"EXEC got {replies}")

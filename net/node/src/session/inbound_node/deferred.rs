@@ -8,8 +8,9 @@ use std::collections::VecDeque;
 
 use fulmar_cluster::{Range, RangeSet, Time};
 use fulmar_commands::Route;
+use fulmar_commands::is_guard;
 use fulmar_commands::server::parse_eval;
-use fulmar_commands::table::{CommandId, Merge, Scope, lookup};
+use fulmar_commands::table::{Merge, Scope, lookup};
 use fulmar_protocol::node::{AS_USER, AS_WAITER};
 
 use crate::dispatch::Dispatcher;
@@ -139,11 +140,11 @@ pub(super) fn ranges_of(args: &[&[u8]], dispatcher: &Dispatcher<'_>) -> RangeSet
     let mut ranges = RangeSet::EMPTY;
     match decode_transaction(args) {
         None => add_ranges(args, dispatcher, &mut ranges),
-        // The commands before it may be waiting for its reservations, and none of them is its client's.
+        // The commands before it may be waiting for the reservations that it renews or ends, and none of them is its client's.
         Some(queue)
-            if queue.first().is_some_and(|args| {
-                lookup(args).is_ok_and(|spec| spec.id == CommandId::CLUSTER_RELEASE)
-            }) => {}
+            if queue
+                .first()
+                .is_some_and(|args| lookup(args).is_ok_and(|spec| is_guard(spec.id))) => {}
         Some(queue) => {
             (queue.into_iter()).for_each(|args| add_ranges(args, dispatcher, &mut ranges));
         }
