@@ -21,8 +21,8 @@ use crate::host::Host;
 const CALL_MS: u64 = 500;
 /// The same at first, while names are being resolved.
 const FIRST_CALLS_MS: u64 = 20;
-/// How often this node's own name is resolved while nobody is missing.
-const OWN_NAME_MS: u64 = 30_000;
+/// How often names are resolved and unknown seeds are contacted while nobody is missing.
+const ROUTINE_MS: u64 = 30_000;
 
 /// A node's knowledge of addresses.
 pub(crate) struct Discovery {
@@ -36,7 +36,7 @@ pub(crate) struct Discovery {
     bound: SocketAddr,
     /// The announced name, if it has to stand in for an unspecified `bound`.
     own_name: Option<Endpoint>,
-    own_name_at: Time,
+    routine_at: Time,
     call_at: Time,
     call_ms: u64,
 }
@@ -63,7 +63,7 @@ impl Discovery {
             names: Names::new(Arc::clone(&host)),
             host,
             bound,
-            own_name_at: Time(0),
+            routine_at: Time(0),
             call_at: Time(0),
             call_ms: FIRST_CALLS_MS,
         }
@@ -125,13 +125,11 @@ impl Discovery {
         let missing: Vec<NodeId> = members.filter(is_missing).collect();
         let is_inside = topology.is_some_and(|one| one.is_life_of(shared.own, shared.incarnation));
         let is_searching = !is_inside || known.is_empty() || !missing.is_empty();
-        if is_searching || now >= self.own_name_at {
-            self.own_name_at = now.plus_ms(OWN_NAME_MS);
-            self.resolve_own_name(shared, now);
-        }
-        if !is_searching {
+        if !is_searching && now < self.routine_at {
             return None;
         }
+        self.routine_at = now.plus_ms(ROUTINE_MS);
+        self.resolve_own_name(shared, now);
         let seeds = self.resolve_seeds(shared, now);
         let mut addresses: BTreeSet<SocketAddr> = seeds.iter().map(|seed| seed.address).collect();
         let remembered = missing.iter().filter_map(|id| self.remembered.0.get(id));
@@ -141,12 +139,18 @@ impl Discovery {
                 .flat_map(|endpoint| self.resolve(endpoint, now)),
         );
         addresses.remove(&self.own_address());
+        if !is_searching {
+            // A node that was removed during a partition may know only addresses that have changed since.
+            for (node, _) in self.membership.known_nodes() {
+                addresses.remove(&node.cluster_address);
+            }
+        }
         if self.has_address() {
             addresses
                 .into_iter()
                 .for_each(|address| self.membership.join(address, now));
         }
-        Some(shared.seeds.update(seeds))
+        is_searching.then(|| shared.seeds.update(seeds))
     }
 
     /// The addresses of an endpoint that this node's socket can reach.
