@@ -14,6 +14,7 @@ pub(crate) const SLOW: Flags = Flags::NONE;
 pub(crate) const FAST: Flags = Flags::FAST;
 /// It may need memory.
 pub(crate) const STORES: Flags = Flags::DENY_OOM;
+pub(crate) const PUSHES: Flags = STORES.and(FAST).and(Flags::PUSH);
 pub(crate) const ALWAYS: Flags = Flags::LOADING.and(Flags::STALE);
 pub(crate) const ALWAYS_FAST: Flags = ALWAYS.and(FAST);
 pub(crate) const SESSION: Flags = ALWAYS.and(Flags::NO_SCRIPT);

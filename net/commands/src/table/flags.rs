@@ -39,6 +39,8 @@ impl Flags {
     pub const ASKING: Self = Self(1 << 14);
     /// It may wait for another client's write.
     pub const BLOCKING: Self = Self(1 << 15);
+    /// It may give a job to a worker. Redis has no such flag.
+    pub const PUSH: Self = Self(1 << 16);
 
     /// Each flag with Redis's name for it, in Redis's order.
     const NAMES: [(Self, &'static str); 16] = [

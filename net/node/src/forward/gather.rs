@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use fulmar_cluster::{Epoch, NodeId, Range, Time};
 use fulmar_commands::Combination;
+use fulmar_commands::table::Flags;
 use fulmar_commands::table::{CommandId, CommandSpec, Keys, Scope, lookup};
 use fulmar_protocol::resp::{Encoder, RespVersion, Token, next_token, next_value};
 use fulmar_protocol::{CommandError, ReplySink};
@@ -28,8 +29,6 @@ const LAST_TRY_MS: u64 = 200;
 
 /// A part that was held back has at least this much time.
 const HELD_BACK_MS: u64 = LAST_TRY_MS + 100;
-/// The commands that give a job to a worker.
-const PUSHES: [&str; 6] = ["lpush", "rpush", "lpushx", "rpushx", "zadd", "xadd"];
 
 /// Which share of which command a piece is.
 #[derive(Debug)]
@@ -258,35 +257,31 @@ impl Gather {
     }
 
     /// Lets the part with a queue's last push wait for earlier writes at other nodes. Otherwise a worker could pop a job's id before
-    /// the job is stored. A queue with reservations has no time for that.
+    /// the job is stored.
     fn hold_back_push(&mut self) {
-        if !self.is_queue || self.hidden_count > 0 {
+        if !self.is_queue {
             return;
         }
         let spec = |piece: &Piece| self.commands[piece.label.command].spec;
         let Some(push) = self
             .unsent
             .iter()
-            .rposition(|piece| PUSHES.contains(&spec(piece).name))
+            .rposition(|piece| spec(piece).flags.contains(Flags::PUSH))
         else {
             return;
         };
         let owner = self.unsent[push].label.owner;
         // Messages, and commands on the connection, must stay last.
-        let own_may_go = self
-            .unsent
-            .iter()
-            .all(|piece| piece.label.owner != Owner::Own || spec(piece).scope == Scope::Keys);
+        let waits = |piece: &Piece| {
+            piece.label.owner == owner
+                || !spec(piece).is_on_data() && spec(piece).id != CommandId::CLIENT_CACHING
+        };
         let goes_first = |piece: &Piece| {
-            spec(piece).is_write()
-                && piece.label.owner != owner
-                && (own_may_go || piece.label.owner != Owner::Own)
+            spec(piece).is_write() && piece.label.command >= self.hidden_count && !waits(piece)
         };
         if owner != Owner::Own && self.unsent[..push].iter().any(goes_first) {
-            self.held_back.extend(
-                self.unsent
-                    .extract_if(.., |piece| piece.label.owner == owner),
-            );
+            self.held_back
+                .extend(self.unsent.extract_if(.., |piece| waits(piece)));
         }
     }
 

@@ -14,16 +14,16 @@ use crate::data::steps::Pause;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    write(("lpush", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, true))
+    write(("lpush", -3), Group::List, PUSHES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, true))
         .syntax("key element...")
         .docs("1.0.0", "O(log N) for each element", "Add elements at a list's beginning"),
-    write(("rpush", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, true))
+    write(("rpush", -3), Group::List, PUSHES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, true))
         .syntax("key element...")
         .docs("1.0.0", "O(log N) for each element", "Add elements at a list's end"),
-    write(("lpushx", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, false))
+    write(("lpushx", -3), Group::List, PUSHES, Repeat::Never, INSERTED, |call| push(call, End::LEFT, false))
         .syntax("key element...")
         .docs("2.2.0", "O(log N) for each element", "Add elements at the beginning of a list that exists"),
-    write(("rpushx", -3), Group::List, FAST_STORES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, false))
+    write(("rpushx", -3), Group::List, PUSHES, Repeat::Never, INSERTED, |call| push(call, End::RIGHT, false))
         .syntax("key element...")
         .docs("2.2.0", "O(log N) for each element", "Add elements at the end of a list that exists"),
     write(("lpop", -2), Group::List, FAST, Repeat::Never, POPPED, |call| pop(call, End::LEFT))

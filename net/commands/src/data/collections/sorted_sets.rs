@@ -15,7 +15,7 @@ use crate::arguments::is;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    write(("zadd", -4), Group::SortedSet, FAST_STORES, Repeat::Never, UPDATED, |call| add(call, Adding::default()))
+    write(("zadd", -4), Group::SortedSet, PUSHES, Repeat::Never, UPDATED, |call| add(call, Adding::default()))
         .syntax("key [NX|XX] [GT|LT] [CH] [INCR] (score member)...")
         .docs("1.2.0", "O(log N) for each member", "Add members with their scores, or change these"),
     write(("zincrby", 4), Group::SortedSet, FAST_STORES, Repeat::Never, INCREMENTED,

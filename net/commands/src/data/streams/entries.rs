@@ -23,7 +23,7 @@ const REMOVED: Keys = Keys::first(&["RW", "delete"]);
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    write(("xadd", -5), Group::Stream, STORES.and(FAST), Repeat::Never, UPDATED, add)
+    write(("xadd", -5), Group::Stream, PUSHES, Repeat::Never, UPDATED, add)
         .syntax("key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [(MAXLEN [=|~] length|MINID [=|~] id) [LIMIT count]] (*|id) (field value)...")
         .tips(ANY_OUTPUT)
         .docs("5.0.0", "O(log N)", "Add an entry to a stream"),

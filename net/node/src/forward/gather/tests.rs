@@ -210,3 +210,22 @@ fn own_reservations_are_released_although_the_other_node_refuses() {
     gather.fill(1, bytes("-BUSY~script"));
     assert_eq!(run_own(&mut gather, "*1 +OK"), ["CLUSTER RELEASE foo 7 1"]);
 }
+
+#[test]
+fn a_push_follows_its_data_and_precedes_its_message_also_with_watched_keys() {
+    let mut gather = gather(
+        true,
+        &[
+            "CLUSTER RELEASE a 7 1",
+            "HSET foo f v",
+            "LPUSH a foo",
+            "PUBLISH c m",
+        ],
+    );
+    gather.hidden_count = 1;
+    assert_eq!(run_own(&mut gather, "*1 :1"), ["HSET foo f v"]);
+    send(&mut gather, 0);
+    gather.fill(1, bytes("*2 +OK :2"));
+    assert_eq!(run_own(&mut gather, "*1 :3"), ["PUBLISH c m"]);
+    assert_eq!(reply(&mut gather, 0), "*3 :1 :2 :3");
+}
