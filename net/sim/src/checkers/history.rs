@@ -188,7 +188,12 @@ impl History {
                 format!("{key} has {reply:?}, which nobody has written")
             })?;
             let write = write.expect("it was required");
-            require(write.outcome != Outcome::NotExecuted, || {
+            // A primary that was replaced may still show what its successor has cancelled.
+            let is_lost = || {
+                let case = read.case(now);
+                timeline.excuse(Excuse::Failover, &case, timeline.was_left_out(&case))
+            };
+            require(write.outcome != Outcome::NotExecuted || is_lost(), || {
                 format!("{key} has write {number}, which was reported as not executed")
             })?;
             // A read whose link broke is sent again, after the writes behind it.
@@ -206,7 +211,9 @@ impl History {
             require(!is_later || may_be_repeated(), || {
                 format!("write {number} of {key} has overtaken a read of its connection")
             })?;
-            write.known_at.get_or_insert(now);
+            if write.outcome != Outcome::NotExecuted {
+                write.known_at.get_or_insert(now);
+            }
         }
         self.check_age(read, reply, timeline, now)
     }

@@ -24,7 +24,7 @@ impl Timeline {
         let first = self
             .topologies
             .iter()
-            .rposition(|(at, _)| *at < start)
+            .rposition(|(at, one)| *at < start && one.branch().is_none())
             .unwrap_or(0);
         self.topologies[first..]
             .iter()
@@ -169,7 +169,7 @@ impl Timeline {
             .filter(move |period| period.failed_over.contains(range))
     }
 
-    fn any_failover(&self, case: &Case, is_so: fn(&Period) -> bool) -> bool {
+    fn any_failover(&self, case: &Case, is_so: impl Fn(&Period) -> bool) -> bool {
         let mut periods = case
             .ranges()
             .into_iter()
@@ -179,6 +179,11 @@ impl Timeline {
 
     pub(crate) fn has_failed_over(&self, case: &Case) -> bool {
         self.any_failover(case, |_| true)
+    }
+
+    /// Whether its keys have failed over without its client's node.
+    pub(crate) fn was_left_out(&self, case: &Case) -> bool {
+        self.any_failover(case, |period| period.outsiders & case.machines != 0)
     }
 
     /// Whether all complete copies of one of its keys may have been lost.
