@@ -23,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::Instant;
 
 use crate::backoff::backoff;
 use crate::command::{Kind, Request};
@@ -122,10 +121,9 @@ impl Attempts {
         &mut self,
         request: &Request,
         slots: Option<&Slots>,
-        deadline: Instant,
     ) -> (Option<Bytes>, Bytes) {
         if let (Some(_), Some(id), Some(key)) = (&self.unanswered, &self.write_id, &request.key) {
-            return (None, id.inquiry(key, deadline));
+            return (None, id.inquiry(key));
         }
         self.write_id = slots
             .filter(|_| request.can_have_receipt())
@@ -162,7 +160,14 @@ impl Attempts {
                 return self.follow_command(Outcome::Answered(reply), asked, options);
             }
             // It stays doubtful: a primary on the other side of a partition may have executed it.
-            Outcome::Answered(Value::Status(_)) => return Decision::Redirect(asked.into()),
+            Outcome::Answered(Value::Integer(known_ms))
+                if self
+                    .write_id
+                    .as_ref()
+                    .is_some_and(|id| id.is_younger_than(known_ms)) =>
+            {
+                return Decision::Redirect(asked.into());
+            }
             Outcome::Answered(Value::Error(error)) => match error.moved_to(asked) {
                 Some(address) => self.redirect(address, asked, unanswered.0.clone(), options),
                 None if error.is_temporary() && !error.is_outcome_unknown() => {

@@ -210,7 +210,7 @@ impl Router {
                 let place = self.begin(&call.request, target, &connection);
                 let sent = send(
                     &connection,
-                    call.attempts.frames(&call.request, slots, deadline),
+                    call.attempts.frames(&call.request, slots),
                     deadline,
                 )
                 .await;
@@ -248,11 +248,7 @@ impl Router {
             Err(outcome) => return outcome,
         };
         let place = self.begin(request, target, &connection);
-        let frames = attempts.frames(
-            request,
-            connection.has_receipts.then_some(&self.slots),
-            deadline,
-        );
+        let frames = attempts.frames(request, connection.has_receipts.then_some(&self.slots));
         match send(&connection, frames, deadline).await {
             Ok(pending) => {
                 let outcome = wait(&connection, pending, deadline).await;

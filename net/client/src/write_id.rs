@@ -48,13 +48,15 @@ impl WriteId {
             .frame
     }
 
-    /// The command that asks what has become of the write, if its answer is awaited until `deadline`.
-    pub(crate) fn inquiry(&self, key: &[u8], deadline: Instant) -> Bytes {
-        let age_ms = i64::try_from((deadline - self.made_at).as_millis()).unwrap_or(i64::MAX);
+    /// The command that asks what has become of the write.
+    pub(crate) fn inquiry(&self, key: &[u8]) -> Bytes {
         self.append_to(Command::read("RECEIPT").arg(key))
-            .integer(age_ms)
             .into_request()
             .frame
+    }
+
+    pub(crate) fn is_younger_than(&self, ms: i64) -> bool {
+        self.made_at.elapsed().as_millis() < ms.unsigned_abs().into()
     }
 
     fn append_to(&self, command: Command) -> Command {

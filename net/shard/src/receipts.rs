@@ -33,16 +33,22 @@ impl Shard {
         self.charge_receipts();
     }
 
-    pub(crate) fn settle_write(
-        &mut self,
-        id: WriteId,
-        range: Range,
-        age_ms: u64,
-        now: Now,
-    ) -> Fate<'_> {
+    pub(crate) fn settle_write(&mut self, id: WriteId, range: Range, now: Now) -> Fate<'_> {
         match self.gets_receipts() {
-            true => self.receipts.settle(id, range, age_ms, now.cluster_time()),
+            true => self.receipts.settle(id, range, now.cluster_time()),
             false => Fate::Unknown,
+        }
+    }
+
+    /// Lets the copies from its snapshot become primaries. Their writes have no receipts.
+    pub fn trust_restored(&mut self, now: Now) {
+        self.replicate(now, |replication, _| replication.trust_restored());
+        self.note_missing_receipts(now);
+    }
+
+    pub(crate) fn note_missing_receipts(&mut self, now: Now) {
+        if !self.cache.is_empty() {
+            self.receipts.forget_until(now.cluster_time());
         }
     }
 

@@ -46,8 +46,8 @@ pub struct Receipt<'a> {
 pub enum Fate<'a> {
     /// It was executed, and had this reply.
     Executed(&'a [u8]),
-    /// It was not executed, and never will be.
-    Cancelled,
+    /// It will never be executed. Nor was it, if it was sent less than so many milliseconds ago.
+    Cancelled(u64),
     /// It may have been executed.
     Unknown,
 }
@@ -132,15 +132,12 @@ impl Receipts {
         self.put(receipt, Some(write), now);
     }
 
-    /// What has become of a write to `range` that was sent `age_ms` ago. If nothing has, it is cancelled.
-    pub fn settle(&mut self, id: WriteId, range: Range, age_ms: u64, now: Time) -> Fate<'_> {
+    /// What has become of a write to `range`. Without a receipt it is cancelled.
+    pub fn settle(&mut self, id: WriteId, range: Range, now: Time) -> Fate<'_> {
+        let known_ms = self
+            .forgotten
+            .map_or(u32::MAX.into(), |one| now.ms_since(one.at));
         if !self.is_settled(id) {
-            if self
-                .forgotten
-                .is_some_and(|one| now.ms_since(one.at) <= age_ms)
-            {
-                return Fate::Unknown;
-            }
             self.put(
                 Receipt {
                     id,
@@ -156,7 +153,7 @@ impl Receipts {
             .get(&id.slot)
             .filter(|filed| filed.sequence == id.sequence)
         {
-            Some(filed) if !filed.has(range) => Fate::Cancelled,
+            Some(filed) if !filed.has(range) => Fate::Cancelled(known_ms),
             Some(filed) if !filed.reply.is_empty() => Fate::Executed(&filed.reply),
             _ => Fate::Unknown,
         }
@@ -320,8 +317,15 @@ mod tests {
         );
     }
 
+    const CANCELLED: Fate<'_> = Fate::Cancelled(0);
+
+    /// What its sender concludes.
     fn ask(receipts: &mut Receipts, id: WriteId, sent_ms: u64) -> Fate<'_> {
-        receipts.settle(id, Range::of(b"a"), 100_000 - sent_ms, Time(100_000))
+        match receipts.settle(id, Range::of(b"a"), Time(1_000)) {
+            Fate::Cancelled(known_ms) if known_ms <= 1_000 - sent_ms => Fate::Unknown,
+            Fate::Cancelled(_) => CANCELLED,
+            fate => fate,
+        }
     }
 
     #[test]
@@ -333,10 +337,10 @@ mod tests {
             Fate::Executed(b":1\r\n")
         );
         assert!(!receipts.is_settled(id(1, 0)));
-        assert_eq!(ask(&mut receipts, id(1, 0), 6), Fate::Cancelled);
+        assert_eq!(ask(&mut receipts, id(1, 0), 6), CANCELLED);
         assert!(receipts.is_settled(id(1, 0)));
         file(&mut receipts, id(1, u32::MAX), b":1\r\n", 7);
-        assert_eq!(ask(&mut receipts, id(1, 0), 6), Fate::Cancelled);
+        assert_eq!(ask(&mut receipts, id(1, 0), 6), CANCELLED);
     }
 
     #[test]
@@ -358,7 +362,7 @@ mod tests {
         receipts.expire(Time(100 + RECEIPT_MS_MAX));
         assert_eq!(receipts.heap_bytes(), 0);
         assert_eq!(ask(&mut receipts, id(100, 1), 100), Fate::Unknown);
-        assert_eq!(ask(&mut receipts, id(101, 1), 101), Fate::Cancelled);
+        assert_eq!(ask(&mut receipts, id(101, 1), 101), CANCELLED);
     }
 
     #[test]
@@ -373,6 +377,6 @@ mod tests {
         file(&mut receipts, id(2, 1), b":1\r\n", 2);
         receipts.withdraw(|(_, seq), _| seq > Seq(1));
         assert_eq!(ask(&mut receipts, id(1, 1), 0), Fate::Unknown);
-        assert_eq!(ask(&mut receipts, id(2, 1), 0), Fate::Cancelled);
+        assert_eq!(ask(&mut receipts, id(2, 1), 0), CANCELLED);
     }
 }

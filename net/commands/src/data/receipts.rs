@@ -14,8 +14,8 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
         .syntax("slot sequence")
         .ruled_like("ping")
         .docs("7.4.0", "O(1)", "Name the next command, so that RECEIPT can tell what has become of it"),
-    read(("receipt", 5), Group::Generic, FAST.and(Flags::NO_SCRIPT).and(Flags::NO_MULTI), Keys::first(&["RO", "access"]), receipt)
-        .syntax("key slot sequence age")
+    read(("receipt", 4), Group::Generic, FAST.and(Flags::NO_SCRIPT).and(Flags::NO_MULTI), Keys::first(&["RO", "access"]), receipt)
+        .syntax("key slot sequence")
         .ruled_like("exists")
         .docs("7.4.0", "O(1)", "Get the reply to a named write, or cancel the write if it was not executed"),
 ];
@@ -24,10 +24,10 @@ fn receipt(call: &mut Call<'_>) -> Replied {
     match call
         .keys
         .entry(call.args[1])
-        .settle_write(write_id(&call.args[2..])?, number(call.args[4])?)
+        .settle_write(write_id(&call.args[2..])?)
     {
         Fate::Executed(reply) => call.reply.bulk(reply),
-        Fate::Cancelled => call.reply.status("CANCELLED"),
+        Fate::Cancelled(known_ms) => call.reply.integer(known_ms.cast_signed()),
         Fate::Unknown => return Err(CommandError::OutcomeUnknown),
     }
     Ok(())

@@ -127,9 +127,7 @@ impl Work {
                 shard.pause_writes(ranges.iter().map(|hand_over| hand_over.range), now);
             }
             Self::ResumeWrites => shard.resume_writes(),
-            Self::TrustRestored => {
-                _ = shard.replicate(now, |replication, _| replication.trust_restored());
-            }
+            Self::TrustRestored => shard.trust_restored(now),
         }
         outcome
     }

@@ -305,8 +305,8 @@ impl Shard {
                 .replication()
                 .map_or(Role::None, |one| one.role(range))
         };
-        if !self.gets_receipts() && !self.cache.is_empty() {
-            self.receipts.forget_until(now.cluster_time());
+        if !self.gets_receipts() && Range::all().any(|range| role(self, range) != Role::None) {
+            self.note_missing_receipts(now);
         }
         self.depose_locks(topology, now);
         let roles: Vec<Role> = Range::all().map(|range| role(self, range)).collect();

@@ -153,13 +153,13 @@ impl<'s, 'k> Entry<'s, 'k> {
         self.shard.cache.key(&[]).hash()
     }
 
-    /// What has become of a write to it that was sent `age_ms` ago. If nothing has, the write is cancelled.
-    pub fn settle_write(&mut self, id: WriteId, age_ms: u64) -> Fate<'_> {
+    /// What has become of a write to it. Without a receipt the write is cancelled.
+    pub fn settle_write(&mut self, id: WriteId) -> Fate<'_> {
         let range = fulmar_cluster::Range::from_index(
             self.key.in_database(fulmar_engine::Database::FIRST).range(),
         );
         range.map_or(Fate::Unknown, |range| {
-            self.shard.settle_write(id, range, age_ms, self.now)
+            self.shard.settle_write(id, range, self.now)
         })
     }
 

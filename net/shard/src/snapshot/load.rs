@@ -230,8 +230,9 @@ impl Shard {
 
     /// Ends the loading of the snapshot with this summary. `None`: it is damaged, so nothing of it stays.
     pub fn end_loading(&mut self, summary: Option<&Summary>, now: Now) -> Loaded {
-        if !self.cache.is_empty() {
-            self.receipts.forget_until(now.cluster_time());
+        // A follower gets them from its primary.
+        if self.replica.is_none() {
+            self.note_missing_receipts(now);
         }
         self.free_unfinished(|_| true);
         let mut fit = std::mem::take(&mut self.fit);

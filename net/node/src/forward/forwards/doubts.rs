@@ -192,7 +192,11 @@ impl Forwards {
             _ => None,
         };
         match answer {
-            Some(Token::Status(_)) => return self.ask_next(doubt, now),
+            Some(Token::Integer(known_ms))
+                if now.ms_since(doubt.write.sent_at) < known_ms.unsigned_abs() =>
+            {
+                return self.ask_next(doubt, now);
+            }
             Some(Token::Bulk(_)) if Bug::IgnoresReceipts.is_on() => {
                 return self.ask_next(doubt, now);
             }
@@ -210,16 +214,13 @@ impl Forwards {
                 false => self.retry_later(doubt.write, now),
             };
         };
-        // The inquiry may be answered as late as its deadline.
         let deadline = write.deadline.max(write.busy_until);
-        let age_ms = deadline.max(now).ms_since(write.sent_at);
-        let numbers = [slot.get(), sequence.into(), age_ms].map(|number| number.to_string());
+        let numbers = [slot.get(), sequence.into()].map(|number| number.to_string());
         let args = Pending::of(&[
             b"RECEIPT",
             &key,
             numbers[0].as_bytes(),
             numbers[1].as_bytes(),
-            numbers[2].as_bytes(),
         ]);
         let destination = Destination {
             form: ReplyForm::Part(RespVersion::Resp2),
