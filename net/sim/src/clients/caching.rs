@@ -8,6 +8,7 @@ use super::keys::{begin_read, end_read};
 use super::{Client, Reply, command, in_transaction};
 use crate::checkers::history::Read;
 use crate::checkers::tracking;
+use crate::kernel::MS;
 use crate::plan::pick;
 
 pub(super) async fn read_and_keep(client: &mut Client) -> Option<()> {
@@ -59,6 +60,10 @@ pub(super) async fn read_and_keep(client: &mut Client) -> Option<()> {
         let last = connection.replies(commands.len()).await?.pop()?;
         let value = last.items().last().unwrap_or(&last);
         end_read(client, &read, value);
+        if client.scene.kernel.now() > read.sender.at + 500 * MS {
+            // Invalidations have queued up behind that reply.
+            connection.pipeline(&[command!["PING"]]).await?;
+        }
         if value.failure().is_none() && !last.items().iter().any(|one| one.failure().is_some()) {
             kept.insert(key, (read, value.clone()));
         }
