@@ -1,5 +1,6 @@
 //! The kernel's clocks.
 
+use std::cell::Cell;
 use std::time::{Duration, SystemTime};
 
 use fulmar_node::host::Clocks;
@@ -7,14 +8,28 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::system::System;
 
+/// About a microsecond.
+const CYCLES_PER_READING: u64 = 3_000;
+
 impl Clocks for System {
     fn boot_ms(&self) -> u64 {
         boot_ms()
     }
 
     fn clock_us(&self) -> u64 {
+        thread_local! {
+        /// The last reading, and the cycles then.
+        static LAST: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+        }
+        // Short commands are timed several times in a microsecond, and counting cycles takes a third as long as reading the clock.
+        let (cycles, (us, read_at)) = (cycles(), LAST.get());
+        if cycles.is_some_and(|now| now.wrapping_sub(read_at) < CYCLES_PER_READING) {
+            return us;
+        }
         let time = clock_gettime(ClockId::Monotonic);
-        time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000
+        let us = time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000;
+        LAST.set((us, cycles.unwrap_or(0)));
+        us
     }
 
     fn unix_time(&self) -> Duration {
@@ -48,6 +63,15 @@ impl Clocks for System {
 pub(crate) fn boot_ms() -> u64 {
     let time = clock_gettime(ClockId::Boottime);
     time.tv_sec.unsigned_abs() * 1_000 + time.tv_nsec.unsigned_abs() / 1_000_000
+}
+
+/// The processor's count of cycles, where that is cheap to read.
+fn cycles() -> Option<u64> {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: every x86-64 processor has the instruction, and it touches no memory.
+    return Some(unsafe { std::arch::x86_64::_rdtsc() });
+    #[cfg(not(target_arch = "x86_64"))]
+    None
 }
 
 fn nanoseconds(clock: ClockId) -> i128 {

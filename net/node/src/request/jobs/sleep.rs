@@ -20,7 +20,11 @@ impl Job for Sleep {
         form: ReplyForm,
         context: &mut Context<'_, '_>,
     ) -> Attempt {
-        let slept_us = context.dispatcher.host().clock_us() - self.since_us;
+        let slept_us = context
+            .dispatcher
+            .host()
+            .clock_us()
+            .saturating_sub(self.since_us);
         if slept_us < self.us {
             return Err(Event::Tick.into());
         }
