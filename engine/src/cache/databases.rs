@@ -10,8 +10,7 @@ impl Cache {
         self.config.databases_count
     }
 
-    /// Number of items of one database, as [`len`](Self::len) counts them. O(1) if no other was used, else
-    /// O(ranges).
+    /// Number of items of one database, as [`len`](Self::len) counts them. O(databases).
     pub fn database_len(&self, database: Database) -> usize {
         self.index.database_len(database)
     }

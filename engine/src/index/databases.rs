@@ -20,7 +20,14 @@ pub(super) struct Databases {
 struct Other {
     database: Database,
     ranges: Box<[RangeIndex]>,
-    deadlines_count: usize,
+    counts: Counts,
+}
+
+/// The number of entries, and of those with a deadline.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    pub(super) entries: usize,
+    pub(super) deadlines: usize,
 }
 
 impl Databases {
@@ -80,7 +87,7 @@ impl Databases {
             self.others.push(Other {
                 database,
                 ranges,
-                deadlines_count: 0,
+                counts: Counts::default(),
             });
             self.others.len() - 1
         })
@@ -96,11 +103,6 @@ impl Databases {
                 .find(|other| other.database == database)
                 .map_or(&[], |other| &other.ranges),
         }
-    }
-
-    /// The databases other than the first that have had entries.
-    pub(super) fn others(&self) -> impl Iterator<Item = Database> {
-        self.others.iter().map(|other| other.database)
     }
 
     /// Every range with its number.
@@ -126,31 +128,45 @@ impl Databases {
         found.database.range(range)
     }
 
-    /// Counts an item with a deadline that came to a range, or left it.
+    /// The counts of a range's database. The first has none of its own.
     #[inline]
-    pub(super) fn count_deadline(&mut self, number: u16, has_come: bool) {
-        if usize::from(number) >= self.first.len() {
-            let (database, _) = Database::of_range(number);
-            let mut others = self.others.iter_mut();
-            if let Some(other) = others.find(|other| other.database == database) {
-                let change = if has_come { 1 } else { -1 };
-                other.deadlines_count = other.deadlines_count.wrapping_add_signed(change);
+    pub(super) fn counts_mut(&mut self, number: u16) -> Option<&mut Counts> {
+        let (database, _) = Database::of_range(number);
+        Some(
+            &mut self
+                .others
+                .iter_mut()
+                .find(|other| other.database == database)?
+                .counts,
+        )
+    }
+
+    /// One count of a database, given the total of all databases.
+    pub(super) fn count(
+        &self,
+        database: Database,
+        of_all: usize,
+        which: fn(Counts) -> usize,
+    ) -> usize {
+        match database {
+            Database::FIRST => {
+                of_all
+                    - self
+                        .others
+                        .iter()
+                        .map(|other| which(other.counts))
+                        .sum::<usize>()
             }
+            _ => self
+                .others
+                .iter()
+                .find(|other| other.database == database)
+                .map_or(0, |other| which(other.counts)),
         }
     }
 
-    /// Number of items with a deadline in a database, given the total of all databases.
-    pub(super) fn deadlines_count(&self, database: Database, of_all: usize) -> usize {
-        let others = self.others.iter();
-        if database == Database::FIRST {
-            return of_all - others.map(|other| other.deadlines_count).sum::<usize>();
-        }
-        let counts = others.filter(|other| other.database == database);
-        counts.map(|other| other.deadlines_count).sum()
-    }
-
-    /// Swaps two databases. `deadlines_count` is the total of all databases.
-    pub(super) fn swap(&mut self, one: Database, two: Database, deadlines_count: usize) {
+    /// Swaps two databases, given the totals of all.
+    pub(super) fn swap(&mut self, one: Database, two: Database, of_all: Counts) {
         if one == two {
             return;
         }
@@ -164,12 +180,15 @@ impl Databases {
             }
             return;
         }
-        let in_first = self.deadlines_count(Database::FIRST, deadlines_count);
+        let in_first = Counts {
+            entries: self.count(Database::FIRST, of_all.entries, |counts| counts.entries),
+            deadlines: self.count(Database::FIRST, of_all.deadlines, |counts| counts.deadlines),
+        };
         let named = if one == Database::FIRST { two } else { one };
         let place = self.place_of(named);
         let other = &mut self.others[place];
         std::mem::swap(&mut self.first, &mut other.ranges);
-        other.deadlines_count = in_first;
+        other.counts = in_first;
     }
 
     /// Removes an empty database, unless it is the first.

@@ -19,6 +19,7 @@ mod pool;
 mod range;
 mod table;
 
+use self::databases::Counts;
 use cursor::Cursor;
 pub use cursor::{cursor_of_range, range_of_cursor};
 use databases::Databases;
@@ -84,16 +85,10 @@ impl Index {
         self.databases.range(range).len()
     }
 
-    /// Number of entries of one database. O(1) if it is the only one, else O(ranges).
+    /// Number of entries of one database. O(databases).
     pub(crate) fn database_len(&self, database: Database) -> usize {
-        let len_of = |database| -> usize {
-            let ranges = self.databases.ranges_of(database).iter();
-            ranges.map(RangeIndex::len).sum()
-        };
-        match database {
-            Database::FIRST => self.len() - self.databases.others().map(len_of).sum::<usize>(),
-            other => len_of(other),
-        }
+        self.databases
+            .count(database, self.len(), |counts| counts.entries)
     }
 
     /// Bytes outside its pages. Lists that grow are counted twice, since the allocator may keep their old
@@ -157,6 +152,10 @@ impl Index {
                 return Err(Full);
             }
         }
+        self.databases
+            .counts_mut(range)
+            .into_iter()
+            .for_each(|counts| counts.entries += 1);
         let range = self.databases.range_mut(range);
         range.table_mut(number).put(slab, hash, handle);
         range.count_added();
@@ -180,6 +179,10 @@ impl Index {
         handle: Handle,
         items: &impl Items,
     ) {
+        self.databases
+            .counts_mut(range)
+            .into_iter()
+            .for_each(|counts| counts.entries -= 1);
         let index = self.databases.range_mut(range);
         let number = index.number_of(hash);
         let table = index.table_mut(number);
@@ -264,7 +267,14 @@ impl Index {
 
     /// Gives each of two databases what the other had; `deadlines_count` is of all. O(databases).
     pub(crate) fn swap(&mut self, one: Database, two: Database, deadlines_count: usize) {
-        self.databases.swap(one, two, deadlines_count);
+        self.databases.swap(
+            one,
+            two,
+            Counts {
+                entries: self.len(),
+                deadlines: deadlines_count,
+            },
+        );
     }
 
     /// Forgets a database that has no entry any more.
@@ -278,12 +288,17 @@ impl Index {
     /// Counts an item with a deadline that came to a range, or left it.
     #[inline]
     pub(crate) fn count_deadline(&mut self, range: u16, has_come: bool) {
-        self.databases.count_deadline(range, has_come);
+        if let Some(counts) = self.databases.counts_mut(range) {
+            counts.deadlines = counts
+                .deadlines
+                .wrapping_add_signed(if has_come { 1 } else { -1 });
+        }
     }
 
     /// Number of items with a deadline in a database, given the total of all databases.
     pub(crate) fn deadlines_count(&self, database: Database, of_all: usize) -> usize {
-        self.databases.deadlines_count(database, of_all)
+        self.databases
+            .count(database, of_all, |counts| counts.deadlines)
     }
 
     /// Visits buckets of some ranges (clamped to the existing ones) until at least `count` entries were seen, and returns where to go on.
@@ -302,7 +317,7 @@ impl Index {
     ) -> u64 {
         let ranges = self.databases.ranges_of(database);
         let part = (cursor, part.start..part.end.min(ranges.len()));
-        visit_ranges(ranges, slab, part, count, |_| true, items, visit)
+        visit_ranges(ranges, slab, part, count, false, items, visit)
     }
 
     /// Like `scan`, but a call continues to the end of a table, so no entry
@@ -318,8 +333,7 @@ impl Index {
     ) -> u64 {
         let ranges = self.databases.ranges_of(database);
         let part = (cursor, part.start..part.end.min(ranges.len()));
-        let may_stop = Cursor::is_at_table;
-        visit_ranges(ranges, slab, part, count, may_stop, items, visit)
+        visit_ranges(ranges, slab, part, count, true, items, visit)
     }
 
     /// An entry of some ranges chosen by `random` for which `is_wanted` holds. Its work is bounded, so it may
@@ -376,13 +390,13 @@ impl Index {
     }
 }
 
-/// Visits the buckets of a part of `ranges`, from a cursor on until there were enough and it may stop.
+/// Visits the buckets of a part of `ranges`, from a cursor on until there were enough. `by_tables`: it stops only at a table's start.
 fn visit_ranges(
     ranges: &[RangeIndex],
     slab: &Slab,
     (cursor, part): (u64, Range<usize>),
     count: usize,
-    may_stop: impl Fn(Cursor) -> bool,
+    by_tables: bool,
     items: &impl Items,
     visit: &mut dyn FnMut(Handle),
 ) -> u64 {
@@ -393,11 +407,16 @@ fn visit_ranges(
     let (mut seen, mut buckets) = (0, 0);
     while part.contains(&usize::from(cursor.range)) {
         let is_enough = seen >= count.max(1) || buckets >= SCAN_BUCKETS_MAX + count;
-        if is_enough && may_stop(cursor) {
+        if is_enough && (!by_tables || cursor.is_at_table()) {
             return cursor.encode();
         }
         let range = &ranges[usize::from(cursor.range)];
-        let next = range.visit(slab, cursor, items, &mut |handle| {
+        let whole_max = if by_tables {
+            usize::MAX
+        } else {
+            count.saturating_sub(seen)
+        };
+        let next = range.visit(slab, (cursor, whole_max), items, |handle| {
             seen += 1;
             visit(handle);
         });

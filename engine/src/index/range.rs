@@ -164,19 +164,29 @@ impl RangeIndex {
     }
 
     /// Visits the bucket under the cursor, and returns the cursor of the next one; `None` behind
-    /// the range's last.
+    /// the range's last. From its start, a table of up to `whole_max` entries is visited whole, which needs no hashes.
+    #[inline]
     pub(super) fn visit(
         &self,
         slab: &Slab,
-        cursor: Cursor,
+        (cursor, whole_max): (Cursor, usize),
         items: &impl Items,
-        visit: &mut dyn FnMut(Handle),
+        mut visit: impl FnMut(Handle),
     ) -> Option<Cursor> {
+        if self.entries_count == 0 {
+            return None;
+        }
         let count = self.tables_count();
         let number = number_of_bits(cursor.piece.reverse_bits() >> 12, count);
         let table = self.table(number);
-        let place = table.visit(slab, usize::from(cursor.place), items, visit);
-        if let Ok(place) = u16::try_from(place) {
+        if cursor.is_at_table() && table.len() <= whole_max {
+            table
+                .iter(slab)
+                .for_each(|handle| items.prefetch(slab, handle));
+            table.iter(slab).for_each(visit);
+        } else if let Ok(place) =
+            u16::try_from(table.visit(slab, usize::from(cursor.place), items, &mut visit))
+        {
             return Some(Cursor { place, ..cursor });
         }
         let run = PIECES_COUNT >> depth_of(number, count);

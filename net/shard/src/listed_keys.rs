@@ -21,7 +21,7 @@ impl Shard {
     }
 
     /// Number of items of a database in such ranges, including expired ones that aren't reclaimed yet. O(1),
-    /// or O(ranges) with replication or several databases. With replication there is one database.
+    /// or O(ranges) with replication. With replication there is one database.
     pub fn len_as(&self, role: Role, database: Database) -> usize {
         match self.replication() {
             None => self.cache.database_len(database),
