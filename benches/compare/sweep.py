@@ -45,6 +45,7 @@ def contents(size: int) -> Iterator[Any]:
         yield from (["HSET", "h", f"f{number}", "value"], ["SADD", "s", name], ["SADD", "t", other], ["RPUSH", "l", number],
                     ["ZADD", "z", number, name], ["ZADD", "y", number, other], ["ZADD", "w", 0, name], ["PFADD", "p", name],
                     ["PFADD", "q", other], ["GEOADD", "g", str(10 + chance.random()), str(50 + chance.random()), name])
+    yield from (["ZADD", "u", f"{1_800_000_000 + number}.123", f"m{number}"] for number in range(size))
     yield from (["XADD", "x", number + 1, "f", "value"] for number in range(size))
     yield from (["XGROUP", "CREATE", "x", "g", 0], ["XREADGROUP", "GROUP", "g", "c", "COUNT", 10, "STREAMS", "x", ">"])
 

@@ -5,6 +5,7 @@
     h  f0.. -> value      s, t  m0.., half in common      z, y  the same with scores 0..      w  all scores 0
     l  0..                x  entries 1.. with the group g, and c has ten pending              g  places m0..
     b, c  B bytes         o  B zeros      p, q  HyperLogLogs of N elements      k0..  strings      e0..  strings with a TTL
+    u  m0.. with times as scores, added in their order
 """
 
 
@@ -71,7 +72,8 @@ SIZED = {
     "applications": [
         "RPUSH l job; BLPOP l 1",  # a queue
         "RPUSH l job; BLMOVE l d LEFT RIGHT 1; LPOP d",  # a reliable one
-        "ZADD z -1 new; ZPOPMIN z",  # a priority queue
+        "ZADD u -1 new; ZPOPMIN u",  # a priority queue
+        "ZRANGEBYSCORE u -inf +inf WITHSCORES LIMIT 0 10",  # a schedule
         "MULTI; INCR d; EXPIRE d 60; EXEC",  # rate limiters
         "MULTI; ZREMRANGEBYSCORE z -inf 0; ZADD z 0 m0; ZCARD z; EXPIRE z 9999; EXEC",
         "ZINCRBY z 7 m#; ZREVRANK z m#; ZREVRANGE z 0 9 WITHSCORES",  # a leaderboard

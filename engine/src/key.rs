@@ -90,19 +90,10 @@ impl<'a> Key<'a> {
         self.bytes
     }
 
-    /// Whether it has these bytes. Usual lengths need no call of `memcmp`.
+    /// Whether it has these bytes.
     #[inline(always)]
     pub(crate) fn is(&self, bytes: &[u8]) -> bool {
-        fn have_same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
-            one.first_chunk::<N>() == other.first_chunk()
-                && one.last_chunk::<N>() == other.last_chunk()
-        }
-        self.bytes.len() == bytes.len()
-            && match bytes.len() {
-                8..=16 => have_same_ends::<8>(self.bytes, bytes),
-                17..=32 => have_same_ends::<16>(self.bytes, bytes),
-                _ => self.bytes == bytes,
-            }
+        crate::short::equal(self.bytes, bytes)
     }
 
     /// The same key in another database.

@@ -53,6 +53,7 @@ mod order;
 mod prefetch;
 #[doc(hidden)]
 pub mod probe;
+pub mod short;
 mod slab;
 mod stats;
 mod time;
@@ -61,8 +62,8 @@ mod wheel;
 
 pub use attributes::{Attributes, Freshness, Version};
 pub use cache::{
-    Cache, Chain, Draft, Editor, End, Idleness, Lease, LongReadId, Need, Progress, Put, Rooms,
-    SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply,
+    Cache, Chain, Draft, Editor, End, Idleness, Lease, LongReadId, Need, PackedCopy, Progress, Put,
+    Rooms, SAMPLED_STRING_BYTES_MAX, SWEEP_MEMORY_DIVISOR, Supply,
 };
 pub use collection::{Collection, CollectionType, Direction, Element, FieldDeadline, Text};
 pub use config::{ARENA_BYTES_MAX, Config, ConfigError};

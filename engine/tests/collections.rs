@@ -177,15 +177,6 @@ impl Model {
                 let up_to = found.partition_point(|one| score(&one.1) <= score(value));
                 assert_eq!(collection.count_below(score(value), false), below);
                 assert_eq!(collection.count_below(score(value), true), up_to);
-                for direction in [Direction::Forward, Direction::Backward] {
-                    for ranks in [0..collection.len(), below / 2..up_to] {
-                        assert_eq!(
-                            collection.partition_point(ranks, direction, |one| one.score()
-                                < score(value)),
-                            below
-                        );
-                    }
-                }
                 let ranks = below.saturating_sub(200)..below;
                 assert_eq!(
                     collection.bytes_of(ranks.clone()),
@@ -194,7 +185,7 @@ impl Model {
                         .sum::<usize>()
                 );
                 assert_eq!(
-                    collection.count_while(&|one| one.score() < score(value)),
+                    collection.count_while(|one| one.score() < score(value)),
                     below
                 );
             }

@@ -19,6 +19,20 @@ const SLACK_DIVISOR: usize = 8;
 /// A packed collection must fit one chunk whichever of these it gets later.
 const LONGEST_EXTENSIONS: u32 = Meta::TTL_FAR | Meta::VERSION;
 
+/// A packed collection outside of its cache.
+#[derive(Debug)]
+pub struct PackedCopy(PackedBuffer);
+
+impl PackedCopy {
+    /// `None` for a tree.
+    #[must_use]
+    pub fn of(collection: &Collection<'_>) -> Option<Self> {
+        let mut buffer = PackedBuffer::default();
+        buffer.load(collection.packed()?);
+        Some(Self(buffer))
+    }
+}
+
 /// A collection under construction. No key has it yet, and it is not evicted; a flush spoils it.
 ///
 /// Hand it to `Cache::set_draft` or `Cache::draft_free`: dropping it loses its memory for good.
@@ -274,6 +288,16 @@ impl Cache {
         Draft {
             content: Content::Packed(buffer),
             kind,
+            flushes_count: self.flushes_count,
+        }
+    }
+
+    /// A draft that is a copy of a packed collection, of this cache or of another in its process.
+    pub fn draft_of(&mut self, mut copy: PackedCopy) -> Draft {
+        copy.0.clear_stamp();
+        Draft {
+            kind: copy.0.view().kind(),
+            content: Content::Packed(copy.0),
             flushes_count: self.flushes_count,
         }
     }

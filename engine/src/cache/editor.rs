@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use crate::cache::Cache;
 use crate::cache::chain::{Chain, Source};
+use crate::collection::tree::Place;
 use crate::collection::tree::{Format, NewEntry, NodesNeeded, Tree, TreeMut};
 use crate::collection::{Collection, CollectionType, FieldDeadline, Found, PackedBuffer, score_of};
 use crate::error::StoreError;
@@ -122,20 +123,32 @@ impl<'c> Editor<'c> {
 
     /// Changes the deadline of a hash's field, if there is one with this name. A long value is not copied. O(log n).
     pub fn set_deadline(&mut self, name: &[u8], deadline: FieldDeadline) -> Result<(), StoreError> {
-        let Some(rank) = self.view().rank_of(name) else {
+        let Content::Tree(item) = *self.content else {
+            let value = self
+                .view()
+                .get(name)
+                .map(|old| old.value.bytes().into_owned());
+            return value.map_or(Ok(()), |value| {
+                self.put_until(name, &value, deadline).map(drop)
+            });
+        };
+        let Some(old) = self.cache.tree_mut(item).read().find(name) else {
             return Ok(());
         };
-        if let Content::Tree(item) = *self.content {
+        if self.cache.long_reads.are_edited {
+            let rank = self.cache.tree_mut(item).read().rank_of(old);
             self.save(rank..rank + 1);
             self.note_added(rank);
-            let mut tree = self.cache.tree_mut(item);
-            if tree.set_stub_deadline(tree.read().place_of(rank), deadline) {
-                (self.has_changed, self.earliest) = (true, self.earliest.min(deadline));
-                return Ok(());
-            }
         }
-        let value = self.view().at(rank).value.bytes().into_owned();
-        self.put_until(name, &value, deadline).map(drop)
+        let mut tree = self.cache.tree_mut(item);
+        if !tree.overwrite_deadline(old, deadline) {
+            let value = tree.read().element_at(old).value.bytes().into_owned();
+            let mut entry = self.new_entry(name, &value);
+            entry.deadline = deadline;
+            self.replace_named(item, old, &entry)?;
+        }
+        (self.has_changed, self.earliest) = (true, self.earliest.min(deadline));
+        Ok(())
     }
 
     /// Removes at most `count_max` of a hash's fields that have expired by `now`, and returns their names. Its work is
@@ -172,22 +185,36 @@ impl<'c> Editor<'c> {
             })?;
             return Ok(Put::Added);
         }
-        let Some(old) = tree.find(&entry) else {
-            self.check_count()?;
-            self.change(item, entry, |tree, entry| tree.add(entry))?;
-            return Ok(Put::Added);
-        };
-        let found = tree.read().element_at(old);
-        if found.deadline == deadline && found.value.is(value) {
-            return Ok(Put::Unchanged);
+        match tree.read().locate(&entry) {
+            Ok((_, true)) => Ok(Put::Unchanged),
+            Ok((old, false)) => self
+                .replace_named(item, old, &entry)
+                .map(|()| Put::Replaced),
+            Err(gap) => {
+                self.check_count()?;
+                let mut known = entry.long_parts().is_none().then_some(gap);
+                self.change(item, entry, |tree, entry| {
+                    let gap = known.take().or_else(|| tree.read().locate(entry).err());
+                    tree.add(gap.expect("its name is still new"), entry)
+                })?;
+                Ok(Put::Added)
+            }
         }
+    }
+
+    #[inline]
+    fn replace_named(
+        &mut self,
+        item: Handle,
+        old: Place,
+        entry: &NewEntry<'_>,
+    ) -> Result<(), StoreError> {
         // The place is valid until something is allocated.
         let mut known = entry.long_parts().is_none().then_some(old);
-        self.change(item, entry, |tree, entry| {
+        self.change(item, *entry, |tree, entry| {
             let old = known.take().or_else(|| tree.find(entry));
             tree.replace(old.expect("it is still there"), entry)
-        })?;
-        Ok(Put::Replaced)
+        })
     }
 
     /// Removes the element with this name, from anything but a list; false if there is none. O(log n).
@@ -253,9 +280,9 @@ impl<'c> Editor<'c> {
         Ok(())
     }
 
-    /// Removes a list's elements with these ranks. O(log n), however many they are.
+    /// Removes the elements with these ranks. O(log n) for each, or in a list for all.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
-        assert!(self.kind.is_list() && ranks.end <= self.view().len());
+        assert!(ranks.end <= self.view().len());
         self.has_changed |= !ranks.is_empty();
         self.save(ranks.clone());
         match self.content {
@@ -263,6 +290,13 @@ impl<'c> Editor<'c> {
             Content::Packed(buffer) => {
                 let bytes = buffer.offset_of(ranks.start)..buffer.offset_of(ranks.end);
                 buffer.remove(bytes, ranks.len());
+            }
+            Content::Tree(item) if !self.kind.is_list() => {
+                let mut tree = self.cache.tree_mut(*item);
+                for rank in ranks.rev() {
+                    probe::count(|work| work.elements += 1);
+                    tree.remove(tree.read().place_of(rank));
+                }
             }
             Content::Tree(item) => {
                 self.cache.tree_mut(*item).remove_range(ranks);

@@ -57,7 +57,7 @@ mod write;
 
 pub use budget::{Need, Supply};
 pub use chain::{Chain, Rooms};
-pub use collections::Draft;
+pub use collections::{Draft, PackedCopy};
 pub use editor::{Editor, Put};
 pub use idle::Idleness;
 pub use lease::Lease;

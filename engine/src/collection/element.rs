@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 
 use super::FieldDeadline;
 use crate::item::{Parts, SEGMENT_HEADER_BYTES};
+use crate::short;
 use crate::slab::{Handle, Slab};
 
 /// Bytes of a sorted set's value.
@@ -45,7 +46,7 @@ impl<'a> Element<'a> {
     }
 
     /// Whether it comes before this member in a sorted set.
-    #[inline]
+    #[inline(always)]
     pub fn is_before(&self, score: f64, name: &[u8]) -> bool {
         self.score() < score || self.score() == score && self.name.compare(name).is_lt()
     }
@@ -120,12 +121,17 @@ impl<'a> Text<'a> {
     }
 
     /// All of it, copied if it lies in several pieces.
-    #[inline]
+    #[inline(always)]
     pub fn bytes(&self) -> Cow<'a, [u8]> {
         match self.as_slice() {
             Some(bytes) => Cow::Borrowed(bytes),
-            None => Cow::Owned(self.parts().collect::<Vec<_>>().concat()),
+            None => Cow::Owned(self.joined()),
         }
+    }
+
+    #[cold]
+    fn joined(self) -> Vec<u8> {
+        self.parts().collect::<Vec<_>>().concat()
     }
 
     /// Its pieces, in order.
@@ -142,22 +148,25 @@ impl<'a> Text<'a> {
     }
 
     /// Whether it has these bytes.
-    #[inline]
+    #[inline(always)]
     pub fn is(&self, bytes: &[u8]) -> bool {
-        self.len == bytes.len() && self.compare(bytes).is_eq()
+        match self.as_slice() {
+            Some(own) => short::equal(own, bytes),
+            None => self.len == bytes.len() && self.compare_parts(bytes).is_eq(),
+        }
     }
 
     /// Its place beside `bytes` in lexicographic order.
-    #[inline]
+    #[inline(always)]
     pub fn compare(&self, bytes: &[u8]) -> Ordering {
         match self.as_slice() {
-            Some(own) => own.cmp(bytes),
+            Some(own) => short::compare(own, bytes),
             None => self.compare_parts(bytes),
         }
     }
 
     #[cold]
-    fn compare_parts(&self, mut bytes: &[u8]) -> Ordering {
+    fn compare_parts(self, mut bytes: &[u8]) -> Ordering {
         for part in self.parts() {
             let (same, rest) = bytes.split_at(part.len().min(bytes.len()));
             match part.cmp(same) {

@@ -12,15 +12,19 @@
 
 use std::ops::Range;
 
+use super::Text;
 use super::element::SCORE_BYTES;
 use super::{CollectionType, DEADLINE_BYTES, Element, FieldDeadline};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX};
+use crate::short;
 
 const TYPE_MASK: u8 = 7;
 const STAMPED: u8 = 1 << 3;
 const PADDED: u8 = 1 << 4;
 /// A field has, or had, a deadline.
 const TIMED: u8 = 1 << 5;
+/// A new buffer has this much room, so that it rarely grows.
+const USUAL_BYTES: usize = 512;
 const COUNT_AT: usize = 1;
 const STAMP: Range<usize> = 2..18;
 const LONG_LENGTH: u8 = 0x80;
@@ -135,11 +139,34 @@ impl<'a> Packed<'a> {
 
     #[inline]
     pub(crate) fn find(self, name: &[u8]) -> Option<Found<'a>> {
-        // Names of one length mostly differ at their ends, which saves a call.
-        (self.iter()).find(|found| found.name.last() == name.last() && found.name == name)
+        let mut start = self.start();
+        for _ in 0..self.len() {
+            let found = self.at(start);
+            // Names of one length mostly differ at their ends.
+            if found.name.last() == name.last() && short::equal(found.name, name) {
+                return Some(found);
+            }
+            start = found.bytes.end;
+        }
+        None
+    }
+
+    /// See [`Collection::search`](super::Collection::search).
+    #[inline(always)]
+    pub(crate) fn search(self, holds: impl Fn(Text<'_>) -> bool) -> (usize, Option<Text<'a>>) {
+        let mut start = self.start();
+        for rank in 0..self.len() {
+            let name;
+            (name, start) = self.text_at(start);
+            if !holds(name.into()) {
+                return (rank, Some(name.into()));
+            }
+        }
+        (self.len(), None)
     }
 
     /// Where the element with this rank begins, or the last one ends.
+    #[inline]
     pub(crate) fn offset_of(self, rank: usize) -> usize {
         match self.kind().is_list() {
             true => (0..rank).fold(self.start(), |start, _| self.text_at(start).1),
@@ -156,6 +183,7 @@ impl PackedBuffer {
     /// Makes it an empty collection.
     pub(crate) fn begin(&mut self, kind: CollectionType, is_stamped: bool) {
         self.0.clear();
+        self.0.reserve(USUAL_BYTES);
         self.0
             .push(kind as u8 | if is_stamped { STAMPED } else { 0 });
         self.0.resize(self.view().start(), 0);
@@ -185,6 +213,13 @@ impl PackedBuffer {
             true => self.0.len(),
             false => self.view().offset_of(rank),
         }
+    }
+
+    pub(crate) fn clear_stamp(&mut self) {
+        self.view()
+            .stamp_place()
+            .into_iter()
+            .for_each(|place| self.0[place].fill(0));
     }
 
     /// Lengthens it to `len` with unused bytes. It can't be changed after that.
@@ -225,9 +260,12 @@ impl PackedBuffer {
         }
         self.0.extend_from_slice(value);
         if offset < end {
-            // The elements behind it are appended, and then the gap that they leave is closed.
-            self.0.extend_from_within(offset..end);
-            self.0.drain(offset..end);
+            // The new element moves from the end to its place, by way of a copy behind the end.
+            let len = self.0.len();
+            self.0.extend_from_within(end..);
+            self.0.copy_within(offset..end, offset + len - end);
+            self.0.copy_within(len.., offset);
+            self.0.truncate(len);
         }
         self.0[COUNT_AT] += 1;
     }

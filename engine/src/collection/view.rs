@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use super::Text;
+use super::tree::LastLeaf;
 use super::tree::Tree;
 use super::{CollectionType, Element, FieldDeadline, Packed};
 use crate::limits::PACKED_ELEMENTS_MAX;
@@ -76,19 +78,39 @@ impl<'a> Collection<'a> {
         matches!(self.0, Form::Packed(_))
     }
 
+    pub(crate) fn packed(&self) -> Option<Packed<'a>> {
+        match self.0 {
+            Form::Packed(packed) => Some(packed),
+            Form::Tree(_) => None,
+        }
+    }
+
     /// The element with this name, in anything but a list. O(log n).
     #[inline]
     pub fn get(&self, name: &[u8]) -> Option<Element<'a>> {
         match self.0 {
             Form::Packed(packed) => packed.find(name).map(|found| found.element()),
-            Form::Tree(tree) => tree.find(name).map(|place| tree.element_at(place)),
+            Form::Tree(tree) => tree.get(name),
+        }
+    }
+
+    /// The same for many names. It is faster if they come in the order of a large hash or set.
+    #[inline]
+    pub fn getter(self) -> impl FnMut(&[u8]) -> Option<Element<'a>> {
+        let mut last = LastLeaf::NONE;
+        #[inline(always)]
+        move |name| match self.0 {
+            Form::Tree(tree) => tree.get_near(name, &mut last),
+            Form::Packed(_) => self.get(name),
         }
     }
 
     /// The rank of that element. O(log n).
     pub fn rank_of(&self, name: &[u8]) -> Option<usize> {
         match self.0 {
-            Form::Packed(packed) => packed.iter().position(|found| found.name == name),
+            Form::Packed(packed) => packed
+                .iter()
+                .position(|found| crate::short::equal(found.name, name)),
             Form::Tree(tree) => tree.find(name).map(|place| tree.rank_of(place)),
         }
     }
@@ -111,16 +133,25 @@ impl<'a> Collection<'a> {
         mut visit: impl FnMut(Element<'a>) -> bool,
     ) {
         assert!(ranks.end <= self.len());
-        let mut visit = |element| {
-            probe::count(|work| work.elements += 1);
-            visit(element)
-        };
+        let mut visit = inlined(
+            #[inline(always)]
+            |element| {
+                probe::count(|work| work.elements += 1);
+                visit(element)
+            },
+        );
         match (self.0, direction) {
             _ if ranks.is_empty() => {}
-            (Form::Tree(tree), _) => tree.visit(ranks, direction, &mut visit),
+            (Form::Tree(tree), _) => tree.visit(ranks, direction, visit),
             (Form::Packed(packed), Direction::Forward) => {
-                let mut wanted = packed.iter().take(ranks.end).skip(ranks.start);
-                wanted.all(|found| visit(found.element()));
+                let mut start = packed.offset_of(ranks.start);
+                for _ in ranks {
+                    let found = packed.at(start);
+                    if !visit(found.element()) {
+                        break;
+                    }
+                    start = found.bytes.end;
+                }
             }
             (Form::Packed(packed), Direction::Backward) => {
                 let mut starts = [0; PACKED_ELEMENTS_MAX];
@@ -172,13 +203,13 @@ impl<'a> Collection<'a> {
         match self.0 {
             Form::Tree(tree) => tree.rank_of(tree.seek_score(score, with_equal)),
             Form::Packed(_) => {
-                self.count_while(&|one| one.score() < score || with_equal && one.score() == score)
+                self.count_while(|one| one.score() < score || with_equal && one.score() == score)
             }
         }
     }
 
     /// The number of a sorted set's first members for which `holds`, which must be false for all others. O(log² n).
-    pub fn count_while(&self, holds: &dyn Fn(Element<'_>) -> bool) -> usize {
+    pub fn count_while(&self, holds: impl Fn(Element<'_>) -> bool) -> usize {
         match self.0 {
             Form::Tree(tree) => tree.rank_of(tree.seek(None, holds)),
             Form::Packed(packed) => (packed.iter())
@@ -211,29 +242,18 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// The first of these ranks for which `holds` is false, as it must be for all behind it. It is found sooner if it comes early
-    /// in `direction`.
-    #[inline]
-    pub fn partition_point(
+    /// The first element of a list for which `holds` is false, as it must be for all behind it, and its rank. It is found sooner if
+    /// it comes early in `direction`. O(log² n).
+    #[inline(always)]
+    pub fn search(
         &self,
-        ranks: Range<usize>,
         direction: Direction,
-        holds: impl Fn(Element<'_>) -> bool,
-    ) -> usize {
-        assert!(ranks.end <= self.len());
+        holds: impl Fn(Text<'_>) -> bool,
+    ) -> (usize, Option<Text<'a>>) {
+        debug_assert!(self.kind().is_list());
         match self.0 {
-            Form::Tree(tree) => tree.partition_point(ranks, direction, holds),
-            Form::Packed(packed) => {
-                let (mut rank, mut offset) =
-                    (ranks.start, packed.offset_of(ranks.start.min(ranks.end)));
-                while rank < ranks.end
-                    && let found = packed.at(offset)
-                    && holds(found.element())
-                {
-                    (rank, offset) = (rank + 1, found.bytes.end);
-                }
-                rank
-            }
+            Form::Tree(tree) => tree.search_list(direction, holds),
+            Form::Packed(packed) => packed.search(holds),
         }
     }
 
@@ -265,4 +285,9 @@ impl<'a> Collection<'a> {
             }
         }
     }
+}
+
+/// A closure can have an attribute only as an argument.
+fn inlined<'a, F: FnMut(Element<'a>) -> bool>(visit: F) -> F {
+    visit
 }

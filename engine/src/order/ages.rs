@@ -226,7 +226,12 @@ impl Ages {
         self.made.copy_within(forgotten + 1.., forgotten);
         self.made_at.copy_within(forgotten + 1.., forgotten);
         self.made_in_all.copy_within(forgotten + 1.., forgotten);
-        for marks in &mut self.marks {
+        // A list that lacks the newest mark has none.
+        for marks in self
+            .marks
+            .iter_mut()
+            .filter(|marks| !marks[MARKS_MAX - 1].is_none())
+        {
             marks.copy_within(forgotten + 1.., forgotten);
         }
         self.count -= 1;

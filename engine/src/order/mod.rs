@@ -201,6 +201,8 @@ impl Lists {
         }
         let meta = slab.meta(handle);
         let segments_bytes = match meta.has(Meta::CHAIN) {
+            // Using the newest item again makes no other one older.
+            true if self.lists[list.index()].head() == handle => 0,
             true => ItemValue::new(slab, handle, meta).len(),
             false => 0,
         };

@@ -11,6 +11,7 @@ use crate::Pace;
 use crate::change::{Consumer, Consumers};
 use crate::delayed_flush::DelayedFlush;
 use crate::hot_keys::{HotKeys, Use};
+use crate::keyspace::memo::Memo;
 use crate::memory::Charge;
 use crate::receipts::RECEIPTS_BYTES_MAX;
 use crate::replica::Replica;
@@ -52,6 +53,7 @@ pub struct Shard {
     paused_reads: RangeSet,
     /// Ranges whose writes wait for a transaction.
     pub reservations: Reservations,
+    pub(crate) memo: Memo,
     /// The last `flush_all` of memcached.
     pub delayed_flush: DelayedFlush,
     pub(crate) memcached_counts: MemcachedCounts,
@@ -119,6 +121,7 @@ impl Shard {
             paused_writes: RangeSet::EMPTY,
             paused_reads: RangeSet::EMPTY,
             reservations: Reservations::default(),
+            memo: Memo::default(),
             delayed_flush: DelayedFlush::default(),
             memcached_counts: MemcachedCounts::default(),
             expired_fields: 0,

@@ -66,7 +66,8 @@ impl Tree<'_> {
 impl TreeMut<'_> {
     /// Lowers the bounds above a node.
     pub(super) fn note_deadline(&mut self, mut node: Handle, deadline: FieldDeadline) {
-        while let Some((parent, _)) = self.read().parent(node)
+        while let parent = self.slab.previous(node)
+            && parent != self.item
             && self.inner(parent).earliest() > deadline
         {
             self.inner(parent).set_earliest(deadline);
@@ -74,15 +75,15 @@ impl TreeMut<'_> {
         }
     }
 
-    /// Changes the deadline of a field with a blob, which stays. False if it has none.
-    pub(crate) fn set_stub_deadline(&mut self, place: Place, deadline: FieldDeadline) -> bool {
-        let is_stub = self.leaf(place.leaf).entry(place.index).is_stub;
-        if is_stub {
-            let bytes = deadline.to_bytes();
-            self.leaf(place.leaf).entry_mut(place.index)[..bytes.len()].copy_from_slice(&bytes);
-            self.note_deadline(place.leaf, deadline);
-        }
-        is_stub
+    /// Changes the deadline of a field; false if that would change its length.
+    pub(crate) fn overwrite_deadline(&mut self, place: Place, deadline: FieldDeadline) -> bool {
+        let Some(at) = self.leaf(place.leaf).entry(place.index).place_for(deadline) else {
+            return false;
+        };
+        let bytes = deadline.to_bytes();
+        self.leaf(place.leaf).entry_mut(place.index)[at..][..bytes.len()].copy_from_slice(&bytes);
+        self.note_deadline(place.leaf, deadline);
+        true
     }
 
     /// Raises some bounds, and returns the names of at most `names_max` expired fields. These must be removed next.

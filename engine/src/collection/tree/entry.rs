@@ -16,6 +16,7 @@
 use crate::collection::element::{SCORE_BYTES, score_of};
 use crate::collection::{CollectionType, DEADLINE_BYTES, Element, FieldDeadline, Text};
 use crate::key::KeyHasher;
+use crate::short;
 use crate::slab::{Handle, Slab};
 
 /// The longest entry that is not a stub.
@@ -51,17 +52,20 @@ pub(crate) enum Format {
 
 impl Format {
     /// Those of collections are in the order of [`CollectionType::ALL`].
-    pub(super) const ALL: [Self; 6] = [
-        Self::Fields,
-        Self::Members,
-        Self::Scores,
-        Self::Positions,
-        Self::Records,
-        Self::Index,
-    ];
+    #[inline(always)]
+    pub(super) fn numbered(number: u8) -> Self {
+        match number {
+            0 => Self::Fields,
+            1 => Self::Members,
+            2 => Self::Scores,
+            3 => Self::Positions,
+            4 => Self::Records,
+            _ => Self::Index,
+        }
+    }
 
     pub(crate) fn of(kind: CollectionType) -> Self {
-        Self::ALL[kind as usize]
+        Self::numbered(kind as u8)
     }
 
     /// Whether a leaf has a byte of each name's hash, by which names are searched.
@@ -71,7 +75,7 @@ impl Format {
     }
 
     /// The key of an element whose name has this hash.
-    #[inline]
+    #[inline(always)]
     pub(super) fn key(self, hash: u64, value: &[u8]) -> u64 {
         match self {
             Self::Fields | Self::Members => hash >> 12,
@@ -127,6 +131,24 @@ impl<'a> Entry<'a> {
         }
     }
 
+    #[inline(always)]
+    pub(super) fn name(self, slab: &'a Slab) -> Text<'a> {
+        if self.is_stub {
+            self.long_element(slab).name
+        } else {
+            self.split().0.into()
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn is_named(self, name: &[u8], slab: &Slab) -> bool {
+        if self.is_stub {
+            self.long_element(slab).name.is(name)
+        } else {
+            short::equal(self.split().0, name)
+        }
+    }
+
     /// The name and the value of one that is no stub.
     #[inline(always)]
     fn split(self) -> (&'a [u8], &'a [u8]) {
@@ -153,8 +175,17 @@ impl<'a> Entry<'a> {
         }
     }
 
+    /// Where a field can get this deadline without changing its length.
+    pub(super) fn place_for(self, deadline: FieldDeadline) -> Option<usize> {
+        if self.is_stub {
+            Some(0)
+        } else {
+            (deadline.is_set() && self.deadline().is_set()).then_some(1)
+        }
+    }
+
     /// The hash of its name.
-    #[inline]
+    #[inline(always)]
     pub(super) fn hash(self, hasher: &KeyHasher) -> u64 {
         match self.is_stub {
             true => u64::from(self.word(HASH_AT)) | u64::from(self.word(HASH_AT + 4)) << 32,
@@ -262,11 +293,11 @@ impl<'a> NewEntry<'a> {
                 (&mut out[start..], self.name, self.value)
             }
             (None, Format::Scores) => (out, self.value, self.name),
-            (None, _) => return out.copy_from_slice(self.name),
+            (None, _) => return short::copy(out, self.name),
         };
         let (for_first, for_second) = out.split_at_mut(first.len());
-        for_first.copy_from_slice(first);
-        for_second.copy_from_slice(second);
+        short::copy(for_first, first);
+        short::copy(for_second, second);
     }
 
     #[cold]

@@ -126,7 +126,21 @@ impl TreeMut<'_> {
         }
         let (format, count) = (self.leaf(left).format(), self.leaf(left).count());
         let right = self.new_leaf(format, Handle::NONE);
-        self.move_entries(left, middle..count, right, 0);
+        if middle == 0 && place.index == 0 {
+            // The empty leaf takes the full one's place, since moving members would change the index.
+            self.add_sibling(left, right, self.first_key(left).unwrap_or(key));
+            let (parent, slot) = self.read().parent(left).expect("it has a sibling");
+            self.inner(parent).set_child(slot, right);
+            self.inner(parent).set_child(slot + 1, left);
+            self.recount(parent, slot..slot + 2);
+            return Ok(Place {
+                leaf: right,
+                index: 0,
+            });
+        }
+        if middle < count {
+            self.move_entries(left, middle..count, right, 0);
+        }
         self.add_sibling(left, right, self.first_key(right).unwrap_or(key));
         Ok(self.place_between(left, right, place.index))
     }
@@ -172,6 +186,9 @@ impl TreeMut<'_> {
 
     /// Counts the entries of these children anew.
     pub(super) fn recount(&mut self, parent: Handle, slots: Range<usize>) {
+        if Format::numbered(self.slab.meta(parent).node_format()) == Format::Index {
+            return;
+        }
         for slot in slots {
             let child = self.inner(parent).child(slot);
             let count = match self.read().inner(child) {

@@ -16,7 +16,7 @@ pub(super) struct Inner {
     parent: u32,
     count: u16,
     earliest: [u8; DEADLINE_BYTES],
-    /// The first is not used: that bound is in an ancestor.
+    /// The first is not used: that bound is in an ancestor. Those behind the last child are the highest number.
     keys: [u64; CHILDREN_MAX],
     children: [u32; CHILDREN_MAX],
     counts: [u32; CHILDREN_MAX],
@@ -31,6 +31,7 @@ impl Inner {
     pub(super) fn begin(&mut self, meta: Meta, parent: Handle) {
         (self.meta, self.parent, self.count) = (meta.0, parent.0, 0);
         self.set_earliest(FieldDeadline::NEVER);
+        self.keys.fill(u64::MAX);
     }
 
     /// No field under it expires before this.
@@ -102,7 +103,11 @@ impl Inner {
     /// The first child that can have `key`.
     #[inline]
     pub(super) fn slot_for(&self, key: u64) -> usize {
-        self.keys[1..self.count()].partition_point(|&bound| bound < key)
+        // The comparisons of a round don't wait for each other, unlike those of a binary search.
+        let is_below = |slot: usize| usize::from(self.keys[slot] < key);
+        let start =
+            (8 * (1..8).map(|group| is_below(8 * group)).sum::<usize>()).min(CHILDREN_MAX - 8);
+        start + (1..8).map(|offset| is_below(start + offset)).sum::<usize>()
     }
 
     /// The child that has a rank, and the rank within it. Its `total` entries are counted from the nearer end.
@@ -135,6 +140,7 @@ impl Inner {
 
     pub(super) fn remove(&mut self, slots: Range<usize>) {
         self.shift(slots.end, slots.start);
+        self.keys[self.count.into()..][..slots.len()].fill(u64::MAX);
     }
 
     /// Moves the children from a slot on.

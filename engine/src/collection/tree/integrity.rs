@@ -34,6 +34,10 @@ impl Tree<'_> {
             return self.check_leaf(node, keys);
         };
         let (lowest, highest) = (*keys.start(), *keys.end());
+        let (is_index, mut sum) = (
+            Format::numbered(self.slab.meta(node).node_format()) == Format::Index,
+            0,
+        );
         for slot in 0..inner.count() {
             let low = inner.key(slot).filter(|_| slot > 0);
             let within = low.unwrap_or(lowest)..=inner.key(slot + 1).unwrap_or(highest);
@@ -41,9 +45,13 @@ impl Tree<'_> {
             let count = self.check_order(inner.child(slot), within);
             assert!(count > 0, "an empty node");
             assert!(inner.earliest() <= self.earliest_under(inner.child(slot)));
-            assert_eq!(count, inner.entries_count(slot..slot + 1), "a count");
+            assert!(
+                is_index || count == inner.entries_count(slot..slot + 1),
+                "a count"
+            );
+            sum += count;
         }
-        inner.entries_count(0..inner.count())
+        sum
     }
 
     fn check_leaf(self, leaf: Handle, keys: RangeInclusive<u64>) -> usize {
@@ -85,7 +93,7 @@ fn collect(slab: &Slab, node: Handle, parent: Handle, owned: &mut Vec<Handle>) -
     }
     let leaf: &Leaf = slab.node(node);
     assert!(leaf.used_bytes() <= BODY_BYTES);
-    assert!(leaf.format() == Format::Index || leaf.bytes_of(0..leaf.count()) == leaf.used_bytes());
+    assert!(leaf.bytes_of(0..leaf.count()) == leaf.used_bytes());
     let mut blob_bytes = 0;
     for (_, first) in leaf.blobs(0..leaf.count()) {
         let mut before = node;

@@ -5,7 +5,7 @@
 //!      --index-> inner --> leaf of (hash, leaf)                  sorted sets only
 //! ```
 //! One tree serves all types; a [`Format`] says what its entries are, and which *key* orders them. An inner node has
-//! for each child a lower bound of its keys and the number of its entries. The numbers give ranks.
+//! for each child a lower bound of its keys and the number of its entries. The numbers give ranks, so an index does not keep them.
 //!
 //! # Invariants
 //! 1. The entries are in the order of their keys; in a sorted set, those with equal keys in the order of their names.
@@ -18,6 +18,7 @@
 mod dead;
 mod deadlines;
 mod entry;
+mod find;
 mod grow;
 mod inner;
 mod integrity;
@@ -25,11 +26,13 @@ mod leaf;
 mod links;
 mod read;
 mod shrink;
+mod window;
 mod write;
 
 pub(crate) use dead::Trees;
 pub(crate) use entry::{Format, NewEntry};
+pub(crate) use find::LastLeaf;
 pub(crate) use grow::NodesNeeded;
 pub(crate) use links::{give_roots, relink_blob, relink_node};
-pub(crate) use read::Tree;
+pub(crate) use read::{Place, Tree};
 pub(crate) use write::TreeMut;

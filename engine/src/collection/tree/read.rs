@@ -1,10 +1,11 @@
-//! Finds and visits the entries of a tree.
+//! Finds the entries of a tree by key or rank, and visits them.
 
 use std::ops::Range;
 
 use super::entry::{Entry, Format, NewEntry, key_of_score};
 use super::inner::Inner;
 use super::leaf::Leaf;
+use crate::collection::Text;
 use crate::collection::{CollectionType, Direction, Element};
 use crate::item::{Extensions, Segments};
 use crate::key::KeyHasher;
@@ -50,13 +51,13 @@ impl<'a> Tree<'a> {
         self.len
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn leaf(self, leaf: Handle) -> &'a Leaf {
         self.slab.node(leaf)
     }
 
     /// `None` for a leaf.
-    #[inline]
+    #[inline(always)]
     pub(super) fn inner(self, node: Handle) -> Option<&'a Inner> {
         (self.slab.meta(node).node_height() > 0).then(|| self.slab.node(node))
     }
@@ -74,93 +75,6 @@ impl<'a> Tree<'a> {
         self.leaf(place.leaf).entry(place.index).element(self.slab)
     }
 
-    // --- by name ---
-
-    /// The element with this name.
-    #[inline]
-    pub(crate) fn find(self, name: &[u8]) -> Option<Place> {
-        self.find_hashed(name, self.hasher.hash(name))
-    }
-
-    pub(super) fn find_hashed(self, name: &[u8], hash: u64) -> Option<Place> {
-        if self.index.is_none() {
-            let key = Format::Members.key(hash, &[]);
-            return self.search(self.root, key, |leaf| self.find_in(leaf, name, hash));
-        }
-        self.search_index(hash, |_, leaf| self.find_in(leaf, name, hash))
-    }
-
-    #[inline]
-    fn find_in(self, leaf: Handle, name: &[u8], hash: u64) -> Option<Place> {
-        let mut places = self
-            .leaf(leaf)
-            .tagged(hash)
-            .map(|index| Place { leaf, index });
-        places.find(|&place| self.element_at(place).name.is(name))
-    }
-
-    /// Calls `look` with each entry of the index that has this hash, and the leaf that it names, until it finds something.
-    #[inline]
-    pub(super) fn search_index<T>(
-        self,
-        hash: u64,
-        mut look: impl FnMut(Place, Handle) -> Option<T>,
-    ) -> Option<T> {
-        let key = Format::Index.key(hash, &[]);
-        self.search(self.index, key, |leaf| {
-            let (start, entries) = (self.place_in(leaf, key).index, self.leaf(leaf));
-            (start..entries.count())
-                .map(|index| (index, entries.entry(index)))
-                .take_while(|(_, entry)| entry.key(self.hasher) == key)
-                .find_map(|(index, entry)| {
-                    self.slab.prefetch_node(entry.indexed_leaf());
-                    look(Place { leaf, index }, entry.indexed_leaf())
-                })
-        })
-    }
-
-    /// Starts to load the leaf of the index that has this hash.
-    pub(super) fn prefetch_index(self, hash: u64) {
-        let (key, mut node) = (Format::Index.key(hash, &[]), self.index);
-        for _ in 0..self.slab.meta(node).node_height() {
-            let inner: &Inner = self.slab.node(node);
-            node = inner.child(inner.slot_for(key));
-        }
-        self.slab.prefetch_node(node);
-    }
-
-    /// Calls `look` with each leaf that can have `key`, until it finds something. That is nearly always one.
-    #[inline]
-    fn search<T>(
-        self,
-        root: Handle,
-        key: u64,
-        mut look: impl FnMut(Handle) -> Option<T>,
-    ) -> Option<T> {
-        let (mut leaf, mut goes_on) = self.descend(root, key);
-        loop {
-            let found = look(leaf);
-            if found.is_some() || !goes_on {
-                return found;
-            }
-            leaf = self.neighbour(leaf, Direction::Forward)?;
-            let entries = self.leaf(leaf);
-            goes_on = entries.entry(entries.count() - 1).key(self.hasher) == key;
-        }
-    }
-
-    /// The first leaf that can have `key`, and whether the next one can have it too.
-    #[inline]
-    fn descend(self, root: Handle, key: u64) -> (Handle, bool) {
-        let (mut node, mut bound) = (root, None);
-        while let Some(inner) = self.inner(node) {
-            let slot = inner.slot_for(key);
-            (node, bound) = (inner.child(slot), inner.key(slot + 1).or(bound));
-            self.slab.prefetch_node(node);
-        }
-        (node, bound == Some(key))
-    }
-
     // --- by key ---
 
     /// The place before all entries with this key or a greater one. It may be a leaf's end.
@@ -169,7 +83,7 @@ impl<'a> Tree<'a> {
     }
 
     #[inline]
-    fn place_in(self, leaf: Handle, key: u64) -> Place {
+    pub(super) fn place_in(self, leaf: Handle, key: u64) -> Place {
         let index = match self.leaf(leaf) {
             index if index.format() == Format::Index => index.count_indexed_below(key),
             scores if scores.format() == Format::Scores => scores.count_scored_below(key),
@@ -200,7 +114,7 @@ impl<'a> Tree<'a> {
 
     /// The place behind the first members for which `holds`. If it depends on names only where the score has the
     /// given key, most nodes are searched by their bounds.
-    pub(crate) fn seek(self, key: Option<u64>, holds: &dyn Fn(Element<'_>) -> bool) -> Place {
+    pub(crate) fn seek(self, key: Option<u64>, holds: impl Fn(Element<'_>) -> bool) -> Place {
         let mut node = self.root;
         while let Some(inner) = self.inner(node) {
             let mut low = key.map_or(0, |key| inner.slot_for(key));
@@ -212,7 +126,7 @@ impl<'a> Tree<'a> {
             while low < high {
                 let middle = (low + high).div_ceil(2);
                 let leaf = self.end_leaf(inner.child(middle), Direction::Backward);
-                match holds(self.element_at(Place { leaf, index: 0 })) {
+                match holds(self.leaf(leaf).entry(0).element(self.slab)) {
                     true => low = middle,
                     false => high = middle - 1,
                 }
@@ -221,14 +135,17 @@ impl<'a> Tree<'a> {
             self.slab.prefetch_node(node);
         }
         let leaf = self.leaf(node);
-        let tied = key.map_or_else(
-            || 0..leaf.count(),
-            |key| leaf.count_scored_below(key)..leaf.count_scored_below(key + 1),
-        );
-        let index = if tied.is_empty() {
-            tied.start
+        let start = key.map_or(0, |key| leaf.count_scored_below(key));
+        let is_tied =
+            start < leaf.count() && key.is_none_or(|key| leaf.entry(start).key(self.hasher) == key);
+        let index = if is_tied {
+            leaf.partition_point(
+                start..leaf.count(),
+                #[inline(always)]
+                |entry| holds(entry.element(self.slab)),
+            )
         } else {
-            leaf.partition_point(tied, |entry| holds(entry.element(self.slab)))
+            start
         };
         Place { leaf: node, index }
     }
@@ -256,42 +173,50 @@ impl<'a> Tree<'a> {
         Place { leaf, index }
     }
 
-    /// See [`Collection::partition_point`](crate::Collection::partition_point). Each step rules out a whole leaf.
-    #[inline]
-    pub(crate) fn partition_point(
+    /// See [`Collection::search`](crate::Collection::search).
+    #[inline(always)]
+    pub(crate) fn search_list(
         self,
-        ranks: Range<usize>,
         direction: Direction,
-        holds: impl Fn(Element<'_>) -> bool,
-    ) -> usize {
-        const GROWTH: usize = 4;
-        let (Range { mut start, mut end }, holds) = (ranks.clone(), |entry: Entry<'_>| {
-            holds(entry.element(self.slab))
-        });
-        while start < end {
-            let rank = match direction {
-                Direction::Forward => start
-                    .midpoint(end)
-                    .min(ranks.start + GROWTH * (start - ranks.start)),
-                Direction::Backward => start
-                    .midpoint(end)
-                    .max((ranks.end - 1).saturating_sub(GROWTH * (ranks.end - end))),
-            };
-            let place = self.place_of(rank);
-            let (leaf, base) = (self.leaf(place.leaf), rank - place.index);
-            let (first, last) = (
-                start.saturating_sub(base),
-                (end - base).min(leaf.count()) - 1,
-            );
-            if holds(leaf.entry(last)) {
-                start = base + last + 1;
-            } else if start < base && !holds(leaf.entry(0)) {
-                end = base;
+        holds: impl Fn(Text<'_>) -> bool,
+    ) -> (usize, Option<Text<'a>>) {
+        let first_under = |node| {
+            self.leaf(self.end_leaf(node, Direction::Backward))
+                .entry(0)
+                .name(self.slab)
+        };
+        let (mut node, mut ranks, mut next) = (self.root, 0..self.len, None);
+        while let Some(inner) = self.inner(node) {
+            let (mut low, mut high) = (0, inner.count() - 1);
+            let mut middle = if direction == Direction::Forward {
+                1
             } else {
-                return base + leaf.partition_point(first..last, holds);
+                high
+            };
+            while low < high {
+                match holds(first_under(inner.child(middle))) {
+                    true => low = middle,
+                    false => (high, next) = (middle - 1, Some(inner.child(middle))),
+                }
+                middle = (low + high).div_ceil(2);
             }
+            let start = match direction {
+                Direction::Forward => ranks.start + inner.entries_count(0..low),
+                Direction::Backward => ranks.end - inner.entries_count(low..inner.count()),
+            };
+            (node, ranks) = (
+                inner.child(low),
+                start..start + inner.entries_count(low..low + 1),
+            );
         }
-        start
+        match self.leaf(node).search(
+            direction,
+            #[inline(always)]
+            |entry| holds(entry.name(self.slab)),
+        ) {
+            Some((index, entry)) => (ranks.start + index, Some(entry.name(self.slab))),
+            None => (ranks.end, next.map(first_under)),
+        }
     }
 
     /// The bytes of the names and values with these ranks. Deadlines may count too.
@@ -328,6 +253,7 @@ impl<'a> Tree<'a> {
     // --- from leaf to leaf ---
 
     /// The last leaf under a node in this direction.
+    #[inline(always)]
     fn end_leaf(self, mut node: Handle, direction: Direction) -> Handle {
         while let Some(inner) = self.inner(node) {
             node = inner.child(match direction {
@@ -361,21 +287,47 @@ impl<'a> Tree<'a> {
         self,
         ranks: Range<usize>,
         direction: Direction,
-        visit: &mut impl FnMut(Element<'a>) -> bool,
+        mut visit: impl FnMut(Element<'a>) -> bool,
     ) {
-        let mut left = ranks.len();
-        let mut take = |entry: Entry<'a>| {
-            left -= 1;
-            visit(entry.element(self.slab)) && left > 0
-        };
-        if direction == Direction::Forward {
-            return self.walk(self.place_of(ranks.start), take);
-        }
-        let last = self.place_of(ranks.end - 1);
-        let (mut leaf, mut end) = (last.leaf, last.index + 1);
-        while self.leaf(leaf).entries_back(0..end).all(&mut take) {
+        let (mut left, is_forward) = (ranks.len(), direction == Direction::Forward);
+        let Place {
+            mut leaf,
+            mut index,
+        } = self.place_of(if is_forward {
+            ranks.start
+        } else {
+            ranks.end - 1
+        });
+        loop {
+            let entries = self.leaf(leaf);
+            let count = left.min(if is_forward {
+                entries.count() - index
+            } else {
+                index + 1
+            });
+            if is_forward {
+                for entry in entries.entries(index..index + count) {
+                    if !visit(entry.element(self.slab)) {
+                        return;
+                    }
+                }
+            } else {
+                for entry in entries.entries_back(index + 1 - count..index + 1) {
+                    if !visit(entry.element(self.slab)) {
+                        return;
+                    }
+                }
+            }
+            left -= count;
+            if left == 0 {
+                return;
+            }
             leaf = self.neighbour(leaf, direction).expect("it has the ranks");
-            end = self.leaf(leaf).count();
+            index = if is_forward {
+                0
+            } else {
+                self.leaf(leaf).count() - 1
+            };
         }
     }
 

@@ -65,7 +65,7 @@ impl TreeMut<'_> {
     /// The element that has the name of `entry`.
     #[inline]
     pub(crate) fn find(&self, entry: &NewEntry<'_>) -> Option<Place> {
-        self.read().find_hashed(entry.name, entry.hash)
+        self.read().find(entry.name)
     }
 
     /// Adds an element to a list.
@@ -75,25 +75,21 @@ impl TreeMut<'_> {
         Ok(())
     }
 
-    /// Adds an element whose name is new.
-    pub(crate) fn add(&mut self, entry: &NewEntry<'_>) -> Result<(), NodesNeeded> {
-        let Tree { root, index, .. } = self.read();
-        if index.is_none() {
-            let place = self.read().place_for(root, entry.key());
-            let place = self.make_room(place, entry.len(), entry.key())?;
+    /// Adds an element whose name is new, at the place that [`Tree::locate`] has given.
+    #[inline]
+    pub(crate) fn add(&mut self, gap: Place, entry: &NewEntry<'_>) -> Result<(), NodesNeeded> {
+        if entry.format != Format::Scores {
+            let place = self.make_room(gap, entry.len(), entry.key())?;
             self.insert_at(place, entry);
             return Ok(());
         }
         // Both trees have room before either gets its entry.
         let key = Format::Index.key(entry.hash, &[]);
-        let indexed = self.make_room(self.read().place_for(index, key), INDEX_ENTRY_BYTES, key)?;
-        let place = self.room_for_member(entry)?;
+        let indexed = self.make_room(gap, INDEX_ENTRY_BYTES, key)?;
+        let place = self.make_room(self.place_of_member(entry), entry.len(), entry.key())?;
         self.insert_at(place, entry);
-        let bytes = (key | u64::from(place.leaf.0) << 32).to_le_bytes();
-        self.insert_at(
-            indexed,
-            &NewEntry::new(Format::Index, &bytes, &[], self.hasher),
-        );
+        self.leaf(indexed.leaf)
+            .insert_indexed(indexed.index, key, place.leaf);
         Ok(())
     }
 
@@ -110,20 +106,22 @@ impl TreeMut<'_> {
         Ok(())
     }
 
-    fn room_for_member(&mut self, entry: &NewEntry<'_>) -> Result<Place, NodesNeeded> {
-        let score = score_of(entry.value);
+    fn place_of_member(&self, entry: &NewEntry<'_>) -> Place {
+        let (tree, score) = (self.read(), score_of(entry.value));
         // Times as scores, and copies, come in their order.
-        let tree = self.read();
-        let place = tree.end_for(entry.key()).unwrap_or_else(|| {
-            tree.seek(Some(entry.key()), &|one| one.is_before(score, entry.name))
-        });
-        self.make_room(place, entry.len(), entry.key())
+        tree.end_for(entry.key()).unwrap_or_else(|| {
+            tree.seek(
+                Some(entry.key()),
+                #[inline(always)]
+                |one| one.is_before(score, entry.name),
+            )
+        })
     }
 
     /// Replaces an element of a list, or one with the same name.
     pub(crate) fn replace(&mut self, old: Place, entry: &NewEntry<'_>) -> Result<(), NodesNeeded> {
         if entry.format == Format::Scores {
-            return self.move_member(entry);
+            return self.move_member(old, entry);
         }
         let was = self.leaf(old.leaf).entry(old.index);
         let (was_stub, old_bytes) = (was.is_stub, was.bytes.len());
@@ -155,9 +153,12 @@ impl TreeMut<'_> {
     }
 
     /// Gives a sorted set's member another score.
-    fn move_member(&mut self, entry: &NewEntry<'_>) -> Result<(), NodesNeeded> {
-        let mut new = self.room_for_member(entry)?;
-        let old = self.find(entry).expect("it is a member");
+    fn move_member(&mut self, mut old: Place, entry: &NewEntry<'_>) -> Result<(), NodesNeeded> {
+        let mut new = self.place_of_member(entry);
+        if new.leaf != old.leaf && !self.leaf(new.leaf).has_room(entry.len()) {
+            new = self.make_room(new, entry.len(), entry.key())?;
+            old = self.find(entry).expect("it is a member");
+        }
         self.remove_at(old);
         new.index -= usize::from(old.leaf == new.leaf && old.index < new.index);
         self.insert_at(new, entry);
@@ -174,7 +175,8 @@ impl TreeMut<'_> {
         if !tree.index.is_none() {
             let hash = tree.leaf(place.leaf).entry(place.index).hash(self.hasher);
             let indexed = self.indexed(hash, place.leaf);
-            self.remove_at(indexed);
+            self.leaf(indexed.leaf)
+                .remove(indexed.index..indexed.index + 1);
             self.merge_if_small(indexed.leaf);
         }
         self.remove_at(place);
@@ -218,15 +220,13 @@ impl TreeMut<'_> {
     pub(super) fn count_entries(&mut self, mut node: Handle, count: i32) {
         let meta = self.slab.meta(self.item);
         let mut roots = Extensions::chain(self.slab, self.item, meta);
-        while node != roots.first && node != roots.last {
+        while node != roots.first {
             let parent = self.slab.previous(node);
             let inner = self.inner(parent);
             inner.add_entries(inner.slot_of(node), count);
             node = parent;
         }
-        if node == roots.first {
-            roots.len = roots.len.wrapping_add_signed(count as isize);
-            Extensions::set_chain(self.slab, self.item, meta, roots);
-        }
+        roots.len = roots.len.wrapping_add_signed(count as isize);
+        Extensions::set_chain(self.slab, self.item, meta, roots);
     }
 }

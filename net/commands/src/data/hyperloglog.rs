@@ -342,23 +342,36 @@ fn merge(call: &mut Call<'_>) -> Replied {
 }
 
 fn count(call: &mut Call<'_>) -> Replied {
-    let (mut entry, mut histogram) = (call.keys.entry(call.args[1]), Histogram::EMPTY);
-    if call.args.len() == 2
-        && !entry
-            .peek_string()?
-            .map_or(Ok(false), |value| is_dense(&value))?
-    {
-        entry
-            .read_string(|value| decode_sparse(&body(value), |one| histogram.note(one)))?
-            .transpose()?;
-        return call.reply_integer(estimate(histogram.sum()));
+    if let [_, key] = call.args {
+        let count = call.keys.entry(key).read_count(count_one)?;
+        return call.reply_integer(count.unwrap_or(0));
     }
+    count_united(call)
+}
+
+#[inline(never)]
+fn count_united(call: &mut Call<'_>) -> Replied {
     let mut registers = Registers::EMPTY;
     unite(call, &mut registers)?;
-    call.reply_integer(estimate(registers.sum().unwrap_or_else(|| {
+    call.reply_integer(count_registers(&registers))
+}
+
+fn count_one(value: &StringValue<'_>) -> Parsed<i64> {
+    if is_dense(value)? {
+        let mut registers = Registers::EMPTY;
+        registers.raise_by_dense(&body(value));
+        return Ok(count_registers(&registers));
+    }
+    let mut histogram = Histogram::EMPTY;
+    decode_sparse(&body(value), |one| histogram.note(one)).map(|()| estimate(histogram.sum()))
+}
+
+fn count_registers(registers: &Registers) -> i64 {
+    estimate(registers.sum().unwrap_or_else(|| {
+        let mut histogram = Histogram::EMPTY;
         registers.for_each(|one| histogram.note(one));
         histogram.sum()
-    })))
+    }))
 }
 
 /// The number of registers with each value but 0.

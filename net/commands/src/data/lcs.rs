@@ -146,10 +146,13 @@ fn lcs(call: &mut Call<'_>) -> Replied {
 struct Table<'a> {
     one: &'a [u8],
     other: &'a [u8],
-    /// For each possible byte, the positions in `other` that have it, as bits.
-    places: [Vec<u64>; 256],
+    /// The length of a row, which is at least 1.
+    words_count: usize,
+    /// For each byte that `one` has, a row with the positions in `other` that have it; and where that row starts.
+    places: Vec<u64>,
+    starts: [u32; 256],
     /// The row before each block of `block_rows` rows.
-    kept: Vec<Vec<u64>>,
+    kept: Vec<u64>,
     block_rows: usize,
     /// The length of the subsequence.
     common: usize,
@@ -157,20 +160,25 @@ struct Table<'a> {
 
 impl<'a> Table<'a> {
     fn new(one: &'a [u8], other: &'a [u8]) -> Self {
-        let words_count = other.len().div_ceil(64);
-        let mut places = [const { Vec::new() }; 256];
+        // The first row takes the bytes that `one` lacks.
+        let words_count = other.len().div_ceil(64).max(1);
+        let (mut starts, mut end) = ([0; 256], words_count);
         for &byte in one {
-            places[usize::from(byte)].resize(words_count, 0);
-        }
-        for (at, &byte) in other.iter().enumerate() {
-            if let Some(word) = places[usize::from(byte)].get_mut(at / 64) {
-                *word |= 1 << (at % 64);
+            if starts[usize::from(byte)] == 0 {
+                starts[usize::from(byte)] = u32::try_from(end).expect("the values are short");
+                end += words_count;
             }
+        }
+        let mut places = vec![0; end];
+        for (at, &byte) in other.iter().enumerate() {
+            places[starts[usize::from(byte)] as usize + at / 64] |= 1 << (at % 64);
         }
         let mut table = Self {
             one,
             other,
+            words_count,
             places,
+            starts,
             kept: Vec::new(),
             // Keeps as many rows as a block has.
             block_rows: one.len().isqrt().max(1),
@@ -178,7 +186,7 @@ impl<'a> Table<'a> {
         };
         let mut row = vec![u64::MAX; words_count];
         for block in one.chunks(table.block_rows) {
-            table.kept.push(row.clone());
+            table.kept.extend_from_slice(&row);
             block.iter().for_each(|&byte| table.step(&mut row, byte));
         }
         table.common = row.iter().map(|word| word.count_zeros() as usize).sum();
@@ -188,7 +196,10 @@ impl<'a> Table<'a> {
     /// Turns a row into the one below it.
     fn step(&self, row: &mut [u64], byte: u8) {
         let mut carry = false;
-        for (word, places) in row.iter_mut().zip(&self.places[usize::from(byte)]) {
+        for (word, places) in row
+            .iter_mut()
+            .zip(&self.places[self.starts[usize::from(byte)] as usize..])
+        {
             let (sum, is_over) = word.overflowing_add(*word & places);
             let (sum, is_carried_over) = sum.overflowing_add(carry.into());
             carry = is_over | is_carried_over;
@@ -201,17 +212,20 @@ impl<'a> Table<'a> {
     fn matches(&self) -> Vec<Match> {
         let mut matches: Vec<Match> = Vec::new();
         let [mut i, mut j] = [self.one.len(), self.other.len()];
-        for (number, kept) in self.kept.iter().enumerate().rev() {
+        let mut rows = Vec::with_capacity((self.block_rows + 1) * self.words_count);
+        for (number, kept) in self.kept.chunks(self.words_count).enumerate().rev() {
             let start = number * self.block_rows;
-            let mut rows = vec![kept.clone()];
+            kept.clone_into(&mut rows);
             for &byte in &self.one[start..i] {
-                let mut row = rows[rows.len() - 1].clone();
-                self.step(&mut row, byte);
-                rows.push(row);
+                let end = rows.len();
+                rows.extend_from_within(end - self.words_count..);
+                self.step(&mut rows[end..], byte);
             }
             while i > start && j > 0 {
                 if self.one[i - 1] != self.other[j - 1] {
-                    let grows = rows[i - start][(j - 1) / 64] & 1 << ((j - 1) % 64) == 0;
+                    let grows = rows[(i - start) * self.words_count + (j - 1) / 64]
+                        & 1 << ((j - 1) % 64)
+                        == 0;
                     *(if grows { &mut i } else { &mut j }) -= 1;
                     continue;
                 }

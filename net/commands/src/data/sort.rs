@@ -116,12 +116,18 @@ impl<'a> Sort<'a> {
 }
 
 impl Item {
+    #[inline(always)]
     fn order(&self, other: &Self, texts: &Texts) -> Ordering {
-        let text = |item: &Self| item.text.map(|id| texts.get(id));
-        let by_value = (self.number + 0.0)
-            .total_cmp(&(other.number + 0.0))
-            .then_with(|| text(self).cmp(&text(other)));
-        by_value.then_with(|| texts.get(self.name).cmp(texts.get(other.name)))
+        let by_text = || match (self.text, other.text) {
+            (Some(one), Some(other)) => texts.compare(one, other),
+            (one, other) => one.is_some().cmp(&other.is_some()),
+        };
+        match self.number.partial_cmp(&other.number) {
+            Some(Ordering::Equal) | None => {
+                by_text().then_with(|| texts.compare(self.name, other.name))
+            }
+            Some(order) => order,
+        }
     }
 }
 

@@ -126,6 +126,10 @@ impl Texts {
     }
 
     #[inline]
+    pub(super) fn compare(&self, one: TextId, other: TextId) -> Ordering {
+        fulmar_engine::short::compare(self.get(one), self.get(other))
+    }
+
     pub(super) fn get(&self, id: TextId) -> &[u8] {
         &self.0[id.start..id.end]
     }

@@ -10,8 +10,18 @@ pub fn with_text(double: f64, take: impl FnOnce(&str)) {
     let whole = double as i64;
     match (whole as f64).to_bits() == double.to_bits() && double.abs() <= WHOLE_MAX {
         true => take(itoa::Buffer::new().format(whole)),
-        false => take(&text_of(double)),
+        false => match zmij::Buffer::new().format(double) {
+            text if has_usual_layout(double, text) => take(text),
+            _ => take(&text_of(double)),
+        },
     }
+}
+
+/// Whether it is a fraction that both the library and Redis write without an exponent.
+fn has_usual_layout(double: f64, text: &str) -> bool {
+    (1e-3..1e4).contains(&double.abs())
+        || (1e4..1e15).contains(&double.abs())
+            && text.bytes().rev().take(7).any(|byte| byte == b'.')
 }
 
 fn text_of(double: f64) -> String {

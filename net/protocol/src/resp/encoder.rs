@@ -45,6 +45,36 @@ pub struct Encoder<'a> {
     version: RespVersion,
 }
 
+impl Encoder<'_> {
+    /// For `N` to `2 * N` bytes. Copies of fixed lengths need no call.
+    #[inline(always)]
+    fn short_bulk<const N: usize>(&mut self, bytes: &[u8]) {
+        const ROOM: usize = 48;
+        let (start, len) = (self.out.len(), bytes.len());
+        if self.out.capacity() - start < ROOM {
+            return self.long_bulk(bytes);
+        }
+        self.out.extend_from_slice(&[0; ROOM]);
+        let (room, at) = (&mut self.out[start..][..ROOM], 4 + usize::from(len >= 10));
+        room[..8].copy_from_slice(&(SHORT_HEADERS[len] | u64::from(b'$')).to_le_bytes());
+        room[at..][..N].copy_from_slice(&bytes[..N]);
+        room[at + len - N..][..N].copy_from_slice(&bytes[len - N..]);
+        room[at + len..][..2].copy_from_slice(b"\r\n");
+        self.out.truncate(start + at + len + 2);
+    }
+
+    #[inline(never)]
+    fn long_bulk(&mut self, bytes: &[u8]) {
+        if bytes.len() >= SHORT_HEADERS.len() {
+            // Otherwise the end of its line could double the buffer.
+            self.out.reserve(bytes.len() + FRAMING_BYTES_MAX);
+        }
+        self.header(b'$', bytes.len());
+        self.out.extend_from_slice(bytes);
+        self.out.extend_from_slice(b"\r\n");
+    }
+}
+
 impl<'a> Encoder<'a> {
     /// Appends to `out`.
     #[inline]
@@ -140,21 +170,22 @@ impl ReplySink for Encoder<'_> {
 
     #[inline]
     fn integer(&mut self, value: i64) {
-        let mut buffer = itoa::Buffer::new();
-        self.out.push(b':');
-        self.out.extend_from_slice(buffer.format(value).as_bytes());
-        self.out.extend_from_slice(b"\r\n");
+        match usize::try_from(value) {
+            Ok(count) => self.header(b':', count),
+            Err(_) => self.line(b':', itoa::Buffer::new().format(value)),
+        }
     }
 
     #[inline(always)]
     fn bulk(&mut self, bytes: &[u8]) {
-        if bytes.len() >= SHORT_HEADERS.len() {
-            // Otherwise the end of its line could double the buffer.
-            self.out.reserve(bytes.len() + FRAMING_BYTES_MAX);
+        match bytes.len() {
+            1 => self.short_bulk::<1>(bytes),
+            2..4 => self.short_bulk::<2>(bytes),
+            4..8 => self.short_bulk::<4>(bytes),
+            8..16 => self.short_bulk::<8>(bytes),
+            16..=32 => self.short_bulk::<16>(bytes),
+            _ => self.long_bulk(bytes),
         }
-        self.header(b'$', bytes.len());
-        self.out.extend_from_slice(bytes);
-        self.out.extend_from_slice(b"\r\n");
     }
 
     fn bulk_parts(&mut self, bytes_count: usize, parts: &mut dyn Iterator<Item = &[u8]>) {

@@ -124,10 +124,19 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         Ok(())
     }
 
-    /// Removes the elements with these ranks: in a list all at once, else one by one.
+    /// Removes the elements with these ranks: in a list all at once, else one by one. Only lists have the same ranks in their copies.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
         let (rank, count) = (ranks.start, ranks.len());
-        if !self.view().kind().is_list() {
+        if self.changes.is_none() && self.undo_log.is_none() {
+            self.work_bytes += WORK_BYTES
+                * if self.view().kind().is_list() {
+                    1
+                } else {
+                    count
+                };
+            self.has_changed |= count > 0;
+            self.editor.remove_range(ranks);
+        } else if !self.view().kind().is_list() {
             let mut name = Vec::new();
             for _ in ranks {
                 name.clear();

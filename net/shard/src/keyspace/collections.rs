@@ -5,6 +5,7 @@
 )]
 
 use fulmar_engine::Draft;
+use fulmar_engine::PackedCopy;
 use fulmar_engine::{Collection, CollectionType, Database, Expiry, Item};
 use fulmar_protocol::CommandError;
 
@@ -147,18 +148,27 @@ impl Keyspace<'_> {
         {
             return Ok(Some(true));
         }
+        let item = self.shards.at(from.0.index()).cache.peek(&from.1, now.time);
+        if let Some(copy) = item.and_then(|item| PackedCopy::of(&item.collection()?)) {
+            let shard = self.shards.at(target.index());
+            let draft = shard.cache.draft_of(copy);
+            return shard
+                .store_draft(&to, (draft, expiry), None, now)
+                .map(|()| Some(false));
+        }
         let (source, keys) = (self.shards.at(from.0.index()), (&from, &(target, to)));
         // A copy of this would evict much of the cache.
-        let is_huge = (source
-            .budget
-            .as_ref()
-            .zip(source.cache.footprint(&from.1, now.time)))
-        .is_some_and(|(budget, bytes)| {
-            bytes > budget.limit() / 8
-                && bytes.cast_signed() > budget.available()
-                && !source.consumers.copy_sources.contains(&from.1)
-        });
-        let copied = match moves && is_huge {
+        let is_huge = moves
+            && (source
+                .budget
+                .as_ref()
+                .zip(source.cache.footprint(&from.1, now.time)))
+            .is_some_and(|(budget, bytes)| {
+                bytes > budget.limit() / 8
+                    && bytes.cast_signed() > budget.available()
+                    && !source.consumers.copy_sources.contains(&from.1)
+            });
+        let copied = match is_huge {
             true => Copied::NoRoom,
             false => copy(self.shards, keys, may_pause, now.time)?,
         };

@@ -8,6 +8,7 @@ use std::iter::once;
 use std::ops::Range;
 
 use fulmar_cluster::replication::{Fate, WriteId};
+use fulmar_engine::Version;
 use fulmar_engine::{Attributes, Collection, CollectionType, Expiry, Item, ItemValue, Key, Lease};
 use fulmar_protocol::CommandError;
 
@@ -135,16 +136,27 @@ impl<'s, 'k> Entry<'s, 'k> {
             let mark = if has_expired_field { "-" } else { "" };
             return Ok(format!("{:x}{mark}", item.stamp().map_or(0, u128::from)));
         }
-        // The replicas need not learn of it, so this works at any format level.
-        let (old, cache) = (item.attributes(), &mut self.shard.cache);
-        let version = old.version.unwrap_or_else(|| cache.new_version());
+        Ok(format!(
+            "{:x}-{deadline:x}",
+            self.give_version(item.attributes())?.0
+        ))
+    }
+
+    /// The version of its string, which has these attributes. The replicas need not learn of it, so this works at any format level.
+    pub(super) fn give_version(&mut self, old: Attributes) -> Result<Version, CommandError> {
+        if let Some(version) = old.version {
+            return Ok(version);
+        }
+        let version = self.shard.cache.new_version();
         let attributes = Attributes {
             version: Some(version),
             ..old
         };
-        (cache.set_attributes(&self.key, Expiry::Keep, attributes, self.now.time))
-            .map_err(failure::store)?;
-        Ok(format!("{:x}-{deadline:x}", version.0))
+        self.shard
+            .cache
+            .set_attributes(&self.key, Expiry::Keep, attributes, self.now.time)
+            .map(|_| version)
+            .map_err(failure::store)
     }
 
     /// A number that differs between nodes whose large collections have different orders. It is the same for all keys, since the

@@ -8,6 +8,7 @@ mod entry;
 pub(crate) mod failure;
 mod items;
 mod long_read;
+pub(crate) mod memo;
 mod range_scan;
 mod steps;
 mod walk;

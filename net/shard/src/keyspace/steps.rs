@@ -187,12 +187,17 @@ impl<'s> Keyspace<'s> {
         while goes_on && !ranks.is_empty() {
             let (mut count, mut bytes) = (0, 0);
             self.peek_again(key, |all| {
-                all.visit(ranks.clone(), direction, |element| {
-                    count += 1;
-                    bytes += WORK_BYTES + element.bytes_count();
-                    goes_on = visit(element);
-                    goes_on && bytes < bytes_max
-                });
+                all.visit(
+                    ranks.clone(),
+                    direction,
+                    #[inline(always)]
+                    |element| {
+                        count += 1;
+                        bytes += WORK_BYTES + element.bytes_count();
+                        goes_on = visit(element);
+                        goes_on && bytes < bytes_max
+                    },
+                );
             })?;
             match direction {
                 Direction::Forward => ranks.start += count,

@@ -244,15 +244,15 @@ fn copy_piece(
         .cache
         .peek(&from.1, now)?
         .collection()?;
-    let (len, mut piece) = (collection.len(), Vec::new());
-    let count = target
+    let (len, mut piece) = (collection.len(), Vec::with_capacity(PIECE_BYTES));
+    let has_more = target
         .cursor
-        .append_elements(&collection, PIECE_BYTES, &mut piece);
+        .append_piece(&collection, PIECE_BYTES, &mut piece);
     let cache = &mut shards.at(target.names[1].0.index()).cache;
     target
         .assembler
         .push(&piece, cache)
-        .then(|| count == 0 || target.assembler.elements_count(cache) == Some(len))
+        .then(|| !has_more || target.assembler.elements_count(cache) == Some(len))
 }
 
 #[cfg(test)]

@@ -9,10 +9,6 @@ use crate::change::effect::{ChangesEncoder, ElementChange, ElementChanges};
 const END: u64 = u64::MAX;
 /// A string is copied this many times faster than elements are encoded.
 const STRING_FACTOR: usize = 4;
-/// A sorted set that fits a piece is not divided if it has at most this many members, whose size is then known exactly.
-const SORTED_ELEMENTS_MAX: usize = 1_024;
-/// What a change adds to a member and its score.
-const CHANGE_BYTES_MAX: usize = 16;
 
 /// Where the next piece of a value begins.
 #[derive(Default)]
@@ -67,12 +63,21 @@ impl ValueCursor {
         } else {
             bytes_max
         };
-        let has_more = if collection.kind() == CollectionType::SortedSet {
-            self.append_by_score(&collection, bytes_max, buffer)
-        } else {
-            (1..collection.len()).contains(&self.append_elements(&collection, bytes_max, buffer))
-        };
+        let has_more = self.append_piece(&collection, bytes_max, buffer);
         (buffer, has_more)
+    }
+
+    /// Appends a collection's next piece, in the order in which a copy is built fastest. Returns whether another follows.
+    pub(super) fn append_piece(
+        &mut self,
+        collection: &Collection<'_>,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        match collection.kind() {
+            CollectionType::SortedSet => self.append_by_score(collection, bytes_max, out),
+            _ => (1..collection.len()).contains(&self.append_elements(collection, bytes_max, out)),
+        }
     }
 
     /// Appends a piece in an order that needs only `position`. Returns the number of elements, which is 0 at the end.
@@ -88,19 +93,6 @@ impl ValueCursor {
         let (mut changes, kind) = (ChangesEncoder(out), collection.kind());
         let (first, mut count) = (usize::try_from(self.position).expect("64 bits"), 0);
         changes.collection(kind);
-        // A sorted set is built much faster in the order of its scores, but a cursor can't keep a place in that.
-        if first == 0
-            && kind == CollectionType::SortedSet
-            && collection.len() <= SORTED_ELEMENTS_MAX
-            && changes.0.len()
-                + collection.bytes_of(0..collection.len())
-                + collection.len() * CHANGE_BYTES_MAX
-                < bytes_max
-        {
-            collection.for_each(|element| changes.element(ElementChange::adding(kind, 0, element)));
-            self.position = END;
-            return collection.len();
-        }
         let next = collection.scan(self.position, &mut |element| {
             changes.element(ElementChange::adding(kind, first + count, element));
             count += 1;
@@ -123,7 +115,7 @@ impl ValueCursor {
         out: &mut Vec<u8>,
     ) -> bool {
         let start = self.member.take().map_or(0, |(score, name)| {
-            collection.count_while(&|one| one.is_before(score, &name))
+            collection.count_while(|one| one.is_before(score, &name))
         });
         let mut changes = ChangesEncoder(out);
         changes.collection(collection.kind());

@@ -394,23 +394,20 @@ impl Operands for Stored<'_, '_> {
                 *score = update(*score, None);
             });
         }
-        self.keyspace.peek_each(
-            self.keys[index],
-            members.scores_mut(),
-            |set, (name, score)| {
-                *score = update(
-                    *score,
-                    set.get(name).map(|one| {
-                        if one.value.is_empty() {
-                            SCORE_IN_SET
-                        } else {
-                            one.score()
-                        }
-                    }),
-                );
-                true
-            },
-        )
+        let (count, mut all) = (self.step_work(), members.scores_mut().peekable());
+        while all.peek().is_some() {
+            self.keyspace.peek_again(self.keys[index], |set| {
+                let (mut get, is_set) = (set.getter(), set.kind() == Set);
+                for (name, score) in all.by_ref().take(count) {
+                    *score = update(
+                        *score,
+                        get(name).map(|one| if is_set { SCORE_IN_SET } else { one.score() }),
+                    );
+                }
+            })?;
+            self.pause()?;
+        }
+        Ok(())
     }
 }
 

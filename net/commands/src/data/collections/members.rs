@@ -52,13 +52,18 @@ impl Members {
         )?;
         self.members.reserve(ranks.len());
         self.names.0.reserve(bytes);
-        keys.visit(key, (ranks, Direction::Forward), |one| {
-            self.push(
-                &one.name.bytes(),
-                zero_if_nan(weight * if is_set { SCORE_IN_SET } else { one.score() }),
-            );
-            true
-        })
+        keys.visit(
+            key,
+            (ranks, Direction::Forward),
+            #[inline(always)]
+            |one| {
+                self.push(
+                    &one.name.bytes(),
+                    zero_if_nan(weight * if is_set { SCORE_IN_SET } else { one.score() }),
+                );
+                true
+            },
+        )
     }
 
     pub(super) fn push(&mut self, name: &[u8], score: f64) {
@@ -118,11 +123,11 @@ impl Members {
         steps.sort(members, |one, other| {
             one.hash
                 .cmp(&other.hash)
-                .then_with(|| names.get(one.name).cmp(names.get(other.name)))
+                .then_with(|| names.compare(one.name, other.name))
         })?;
         steps.for_each(1..members.len(), |index| {
             let (kept, next) = (members[last], members[index]);
-            if kept.hash == next.hash && names.get(kept.name) == names.get(next.name) {
+            if kept.hash == next.hash && names.compare(kept.name, next.name).is_eq() {
                 members[last].score = combine(kept.score, next.score);
             } else {
                 last += 1;
@@ -145,7 +150,7 @@ impl Members {
     pub(super) fn sort_by_score(&mut self, steps: &mut impl Pause) -> Replied {
         steps.sort(&mut self.members, |one, other| {
             let by_score = (one.score + 0.0).total_cmp(&(other.score + 0.0));
-            by_score.then_with(|| self.names.get(one.name).cmp(self.names.get(other.name)))
+            by_score.then_with(|| self.names.compare(one.name, other.name))
         })
     }
 

@@ -111,8 +111,8 @@ impl<'a> Cut<'a> {
             Self::First | Self::Score(f64::NEG_INFINITY, false) => 0,
             Self::Last | Self::Score(f64::INFINITY, true) => set.len(),
             Self::Score(score, is_behind) => set.count_below(score, is_behind),
-            Self::Name(name, true) => set.count_while(&|one| one.name.compare(name).is_le()),
-            Self::Name(name, false) => set.count_while(&|one| one.name.compare(name).is_lt()),
+            Self::Name(name, true) => set.count_while(|one| one.name.compare(name).is_le()),
+            Self::Name(name, false) => set.count_while(|one| one.name.compare(name).is_lt()),
         }
     }
 }

@@ -125,7 +125,7 @@ pub(super) fn reply_from(
     })
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn reply_text(text: Text<'_>, reply: &mut dyn ValueSink) {
     match text.as_slice() {
         Some(bytes) => reply.bulk(bytes),
@@ -177,10 +177,15 @@ impl Shown {
         reply: &mut dyn ValueSink,
     ) {
         let writer = self.begin(ranks.len(), reply);
-        collection.visit(ranks, direction, |element| {
-            writer.write(element, reply);
-            true
-        });
+        collection.visit(
+            ranks,
+            direction,
+            #[inline(always)]
+            |element| {
+                writer.write(element, reply);
+                true
+            },
+        );
     }
 
     /// Replies with the elements of the first key that `choose` names. Of a hash these are all, but not the expired ones.
@@ -204,12 +209,17 @@ impl Shown {
                 return Ok(());
             }
             let writer = self.begin(count, reply);
-            collection.visit(ranks, direction, |element| {
-                if element.deadline > now {
-                    writer.write(element, reply);
-                }
-                true
-            });
+            collection.visit(
+                ranks,
+                direction,
+                #[inline(always)]
+                |element| {
+                    if element.deadline > now {
+                        writer.write(element, reply);
+                    }
+                    true
+                },
+            );
             Ok(())
         })?;
         let Some((count, chosen, size)) = later else {
@@ -228,12 +238,17 @@ impl Shown {
         }
         reserve_reply(call, call.args[1], size)?;
         let writer = self.begin(count, call.reply);
-        call.keys.visit(call.args[1], chosen, |element| {
-            if element.deadline > now {
-                writer.write(element, call.reply);
-            }
-            true
-        })
+        call.keys.visit(
+            call.args[1],
+            chosen,
+            #[inline(always)]
+            |element| {
+                if element.deadline > now {
+                    writer.write(element, call.reply);
+                }
+                true
+            },
+        )
     }
 
     /// Replies with all elements of the first key.
@@ -250,7 +265,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    #[inline]
+    #[inline(always)]
     pub(super) fn write(self, element: Element<'_>, reply: &mut dyn ValueSink) {
         if self.is_paired {
             reply.array(2);
@@ -269,7 +284,7 @@ impl Writer {
 }
 
 /// Replies with one text, once there is room for it, or with null. False if there is no room yet.
-#[inline]
+#[inline(always)]
 pub(super) fn reply_one(
     text: Option<Text<'_>>,
     room: &mut Room,

@@ -23,12 +23,27 @@ pub(super) enum Shape {
     Box { width: f64, height: f64 },
 }
 
+/// Runs of 1, 2, 4... set bits, with as many clear ones between.
+const RUNS: [u64; 6] = [
+    u64::MAX / 3,
+    u64::MAX / 5,
+    u64::MAX / 0x11,
+    u64::MAX / 0x101,
+    u64::MAX / 0x1_0001,
+    u32::MAX as u64,
+];
+
+/// Moves the lower 32 bits to the even places.
 fn spread(bits: u64) -> u64 {
-    (0..32).fold(0, |all, at| all | (bits >> at & 1) << (2 * at))
+    (0..5).rfold(bits & RUNS[5], |bits, step| {
+        (bits | bits << (1 << step)) & RUNS[step]
+    })
 }
 
 fn gather(bits: u64) -> u64 {
-    (0..32).fold(0, |all, at| all | (bits >> (2 * at) & 1) << at)
+    (0..5).fold(bits & RUNS[0], |bits, step| {
+        (bits | bits >> (1 << step)) & RUNS[step + 1]
+    })
 }
 
 /// The number of the cell that has a coordinate, among `2^bits` between `-max` and `max`.
@@ -123,8 +138,7 @@ impl Shape {
         is_inside.then_some(distance)
     }
 
-    /// The scores of a few cells that cover it, in rising order.
-    pub(super) fn cells(self, centre: Point) -> Vec<Range<f64>> {
+    pub(super) fn bounds(self, centre: Point) -> Bounds {
         let (east, north) = match self {
             Self::Circle(radius) => (radius, radius),
             Self::Box { width, height } => (width / 2.0, height / 2.0),
@@ -140,6 +154,37 @@ impl Shape {
             .sin()
             / narrowest;
         let east = (2.0 * sine.min(1.0).asin()).to_degrees() + 1e-5;
+        Bounds {
+            centre,
+            east,
+            north,
+        }
+    }
+}
+
+/// How far a shape reaches from its centre at most, in degrees.
+#[derive(Clone, Copy)]
+pub(super) struct Bounds {
+    pub(super) centre: Point,
+    east: f64,
+    north: f64,
+}
+
+impl Bounds {
+    /// This needs no trigonometry.
+    pub(super) fn contains(self, point: Point) -> bool {
+        let east = (point.longitude - self.centre.longitude).abs();
+        ((point.latitude - self.centre.latitude).abs() <= self.north)
+            & (east.min(2.0 * LONGITUDE_MAX - east) <= self.east)
+    }
+
+    /// The scores of a few cells that cover it, in rising order.
+    pub(super) fn cells(self) -> Vec<Range<f64>> {
+        let Self {
+            centre,
+            east,
+            north,
+        } = self;
         let share = (east / LONGITUDE_MAX).max(north / LATITUDE_MAX);
         let bits = (1..=BITS)
             .rfind(|&bits| share * f64::from(1 << bits) <= 3.0)
@@ -149,7 +194,7 @@ impl Shape {
             cell_of(middle - reach, max, bits)..=cell_of(middle + reach, max, bits)
         };
         // The highest valid coordinates lie in one more cell.
-        let (count, mut all) = (1 << bits, Vec::new());
+        let (count, mut all) = (1 << bits, Vec::with_capacity(32));
         for row in
             cells(centre.latitude, north, LATITUDE_MAX).filter(|row| (0..=count).contains(row))
         {
@@ -163,8 +208,8 @@ impl Shape {
         all.sort_unstable();
         all.dedup();
         let score = |cell: u64| (cell << (2 * (BITS - bits))) as f64;
-        all.into_iter()
-            .map(|cell| score(cell)..score(cell + 1))
+        all.chunk_by(|cell, next| cell + 1 == *next)
+            .map(|run| score(run[0])..score(run[0] + run.len() as u64))
             .collect()
     }
 }

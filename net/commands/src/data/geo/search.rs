@@ -1,8 +1,11 @@
 //! Finds the places in a circle or a box.
 
+use std::ops::Range;
+
 use fulmar_shard::{Collection, Direction, Expiry, Purpose};
 use fulmar_shard::{Keyspace, Target};
 
+use super::point::Bounds;
 use super::point::Shape;
 use super::*;
 use crate::arguments::integer;
@@ -11,6 +14,8 @@ use crate::data::steps::{Pause, TextId, Texts};
 
 /// About what a place takes in a list of them and in the reply, beside its name.
 const PLACE_BYTES: usize = 200;
+/// Looking at so many members is faster than searching for a gap between them.
+const UNDIVIDED_MAX: usize = 24;
 
 const SOURCE: KeySpec = KeySpec::at(1, &["RO", "access"]);
 const TARGET: &[&str] = &["OW", "update"];
@@ -237,24 +242,14 @@ impl<'a> Search<'a> {
         Ok(1)
     }
 
-    /// The ranks of the members that may be inside.
-    fn candidates(&self, set: &Collection<'_>) -> Vec<std::ops::Range<usize>> {
-        let cells =
-            (self.shape.zip(self.centre)).map(|((shape, _), (centre, _))| shape.cells(centre));
-        let ranks = |scores: &std::ops::Range<f64>| {
-            set.count_below(scores.start, false)..set.count_below(scores.end, false)
-        };
-        cells.iter().flatten().map(ranks).collect()
-    }
-
     fn find(
         &self,
         keys: &mut Keyspace<'_>,
         key: &[u8],
-        candidates: Vec<std::ops::Range<usize>>,
+        (bounds, candidates): (Bounds, Vec<Range<usize>>),
         names: &mut Texts,
     ) -> Parsed<Vec<Found>> {
-        let (Some((shape, unit)), Some((centre, _))) = (self.shape, self.centre) else {
+        let Some((shape, unit)) = self.shape else {
             return Ok(Vec::new());
         };
         let (mut all, enough) = (
@@ -263,10 +258,11 @@ impl<'a> Search<'a> {
         );
         for ranks in candidates {
             keys.visit(key, (ranks, Direction::Forward), |member| {
-                let score = member.score();
-                if let Some(metres) = shape
-                    .distance_within(centre, Point::of(score))
-                    .filter(|_| all.len() < enough)
+                let (score, point) = (member.score(), Point::of(member.score()));
+                if bounds.contains(point)
+                    && let Some(metres) = shape
+                        .distance_within(bounds.centre, point)
+                        .filter(|_| all.len() < enough)
                 {
                     all.push(Found {
                         name: names.push(&member.name.bytes()),
@@ -315,6 +311,51 @@ impl<'a> Search<'a> {
     }
 }
 
+/// The ranks of the members that may be inside.
+fn candidates(set: &Collection<'_>, bounds: Bounds) -> Vec<Range<usize>> {
+    let mut all = Vec::new();
+    if set.len() <= 4 * UNDIVIDED_MAX {
+        all.push(0..set.len());
+    } else if let cells = bounds.cells()
+        && let Some((first, last)) = cells.first().zip(cells.last())
+    {
+        narrow(
+            set,
+            &cells,
+            set.count_below(first.start, false)..set.count_below(last.end, false),
+            &mut all,
+        );
+    }
+    all
+}
+
+/// Adds the ranks from the first of some cells to the last, without the widest gaps between them.
+fn narrow(
+    set: &Collection<'_>,
+    cells: &[Range<f64>],
+    ranks: Range<usize>,
+    all: &mut Vec<Range<usize>>,
+) {
+    match (1..cells.len()).max_by_key(|&at| (cells[at].start - cells[at - 1].end).to_bits()) {
+        Some(at) if ranks.len() > UNDIVIDED_MAX => {
+            narrow(
+                set,
+                &cells[..at],
+                ranks.start..set.count_below(cells[at - 1].end, false),
+                all,
+            );
+            narrow(
+                set,
+                &cells[at..],
+                set.count_below(cells[at].start, false)..ranks.end,
+                all,
+            );
+        }
+        _ if ranks.is_empty() => {}
+        _ => all.push(ranks),
+    }
+}
+
 fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
     let source = call.args[if form == Form::Search && may_store {
         2
@@ -324,10 +365,15 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
     let entry = call.keys.entry(source);
     let set = entry.peek_collection(SortedSet)?;
     let search = Search::parse(call.args, (form, may_store), set.as_ref())?;
-    let bytes_of = |set: &Collection<'_>, ranks: std::ops::Range<usize>| {
+    let bytes_of = |set: &Collection<'_>, ranks: Range<usize>| {
         ranks.len() * PLACE_BYTES + 2 * set.bytes_of(ranks)
     };
-    let candidates = set.map_or_else(Vec::new, |set| search.candidates(&set));
+    let ((shape, _), (centre, _)) = search
+        .shape
+        .zip(search.centre)
+        .ok_or(CommandError::Syntax)?;
+    let bounds = shape.bounds(centre);
+    let candidates = set.map_or_else(Vec::new, |set| candidates(&set, bounds));
     let bytes = set.map_or(0, |set| {
         candidates
             .iter()
@@ -343,7 +389,7 @@ fn execute(call: &mut Call<'_>, form: Form, may_store: bool) -> Replied {
         .reserve_for(source, bytes, Purpose::work_if(search.target.is_some()))?;
     call.keys.entry(source).read_collection(SortedSet, |_| ())?;
     let mut names = Texts::default();
-    let all = search.find(&mut call.keys, source, candidates, &mut names)?;
+    let all = search.find(&mut call.keys, source, (bounds, candidates), &mut names)?;
     let Some(target) = search.target else {
         call.require_reader_room(all.len() * PLACE_BYTES)?;
         call.reply.array(all.len());

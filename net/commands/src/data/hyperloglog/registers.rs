@@ -83,17 +83,28 @@ impl Registers {
         vectorized(
             #[inline(always)]
             || {
-                let (mut highest, mut zeros_count, mut sum) = (0, 0_u16, 0);
-                for &value in self.0.as_flattened() {
-                    (highest, zeros_count) =
-                        (value.max(highest), zeros_count + u16::from(value == 0));
+                let (mut highest, mut used_count, mut sum) = (0, 0, 0);
+                for block in self.0.as_flattened().as_chunks::<128>().0 {
+                    let (mut block_highest, mut zeros_count) = (0, 0_u8);
+                    for &value in block {
+                        block_highest = value.max(block_highest);
+                    }
+                    if block_highest == 0 {
+                        continue;
+                    }
+                    for &value in block {
+                        zeros_count += u8::from(value == 0);
+                    }
+                    for &value in block {
+                        sum += ONE.wrapping_shr(value.into());
+                    }
+                    sum -= u64::from(zeros_count) * ONE;
+                    (highest, used_count) = (
+                        block_highest.max(highest),
+                        used_count + u32::from(128 - zeros_count),
+                    );
                 }
-                for &value in self.0.as_flattened() {
-                    sum += ONE.wrapping_shr(value.into());
-                }
-                let sum = (sum - u64::from(zeros_count) * ONE) as f64 / ONE as f64;
-                (highest <= SUMMED_VALUE_MAX)
-                    .then_some(((1 << super::INDEX_BITS) - u32::from(zeros_count), sum))
+                (highest <= SUMMED_VALUE_MAX).then_some((used_count, sum as f64 / ONE as f64))
             },
         )
     }

@@ -13,8 +13,7 @@
 use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 
-use fulmar_shard::Direction;
-
+use super::entry::Record;
 use super::entry::{read_text, write_text};
 use super::stream::{take, take_id};
 use super::*;
@@ -58,19 +57,23 @@ pub(crate) struct Pending {
 pub(crate) type Owner = (u32, Option<u32>);
 
 /// The key of a record, or the beginning of many.
-struct Key(Vec<u8>);
+struct Key(Record);
 
 impl Key {
+    #[inline(always)]
     fn of_section(section: u8) -> Self {
-        let mut key = Vec::with_capacity(64);
-        key.push(section);
-        Self(key)
+        Self(Record::from_slice(&[section]))
     }
 
+    #[inline(always)]
     fn new(group: u32, kind: u8) -> Self {
-        let mut key = Self::of_section(BOOKS).number(group);
-        key.0.push(kind);
-        key
+        Self::of_section(BOOKS).number(group).and(&[kind])
+    }
+
+    #[inline(always)]
+    fn and(mut self, bytes: &[u8]) -> Self {
+        self.0.extend_from_slice(bytes);
+        self
     }
 
     fn of_pending((group, consumer): Owner) -> Self {
@@ -80,9 +83,9 @@ impl Key {
         )
     }
 
-    fn number(mut self, number: u32) -> Self {
-        self.0.extend(number.to_be_bytes());
-        self
+    #[inline(always)]
+    fn number(self, number: u32) -> Self {
+        self.and(&number.to_be_bytes())
     }
 
     fn text(mut self, text: &[u8]) -> Self {
@@ -90,9 +93,9 @@ impl Key {
         self
     }
 
-    fn id(mut self, id: Id) -> Self {
-        self.0.extend(id.0.to_be_bytes());
-        self
+    #[inline(always)]
+    fn id(self, id: Id) -> Self {
+        self.and(&id.0.to_be_bytes())
     }
 
     /// A number above all that follow this key in records.
@@ -111,9 +114,8 @@ impl Key {
 
     /// Visits the name that follows this key in each record, and the value.
     fn visit_named(&self, stream: &Stream<'_>, mut visit: impl FnMut(Vec<u8>, &[u8])) {
-        stream.visit(stream.records(&self.0), Direction::Forward, |record| {
-            let input = &mut record.get(self.0.len()..).unwrap_or_default();
-            visit(read_text(input).unwrap_or_default().to_vec(), input);
+        stream.visit_records(&self.0, |mut input| {
+            visit(read_text(&mut input).unwrap_or_default().to_vec(), input);
         });
     }
 
@@ -121,15 +123,27 @@ impl Key {
         Some(stream.find_record(&self.0).ok()?.1)
     }
 
+    /// Its decoded value, and its place for [`put_at`](Self::put_at).
+    #[inline]
+    fn find<T>(
+        &self,
+        edit: Edit<'_, '_, '_>,
+        decode: impl FnOnce(&[u8]) -> T,
+    ) -> (Option<T>, Result<usize, usize>) {
+        match Stream::new(edit.view()).find_record(&self.0) {
+            Ok((rank, value)) => (Some(decode(&value)), Ok(rank)),
+            Err(rank) => (None, Err(rank)),
+        }
+    }
+
     /// True if it is new.
     fn put(self, value: &[&[u8]], edit: Edit<'_, '_, '_>) -> Parsed<bool> {
-        let found = Stream::new(edit.view())
-            .find_record(&self.0)
-            .map(|(rank, _)| rank);
+        let (_, found) = self.find(edit, |_| ());
         self.put_at(found, value, edit)
     }
 
     /// The same where it was found, or where it belongs.
+    #[inline]
     fn put_at(
         mut self,
         found: Result<usize, usize>,
@@ -143,9 +157,9 @@ impl Key {
         }
     }
 
-    fn remove(&self, edit: Edit<'_, '_, '_>) -> Option<Vec<u8>> {
+    fn remove(&self, edit: Edit<'_, '_, '_>) -> Option<Record> {
         let (rank, value) = Stream::new(edit.view()).find_record(&self.0).ok()?;
-        let value = value.into_owned();
+        let value = Record::from_slice(&value);
         edit.remove_range(rank..rank + 1);
         Some(value)
     }
@@ -182,7 +196,9 @@ pub(crate) fn put_group(
     name: &[u8],
     (last_id, read_count): (Id, Option<u64>),
 ) -> Parsed<u32> {
-    let number = match group(&Stream::new(edit.view()), name) {
+    let key = Key::of_section(GROUPS).text(name);
+    let (old, place) = key.find(edit, Group::decode);
+    let number = match old {
         Some(group) => group.number,
         None => {
             let number = Key::of_section(BOOKS).next_number(&Stream::new(edit.view()))?;
@@ -194,10 +210,7 @@ pub(crate) fn put_group(
         &last_id.0.to_be_bytes(),
         &read_count.unwrap_or(u64::MAX).to_be_bytes(),
     ];
-    Key::of_section(GROUPS)
-        .text(name)
-        .put(&value, edit)
-        .map(|_| number)
+    key.put_at(place, &value, edit).map(|_| number)
 }
 
 /// False if there is none.
@@ -213,16 +226,15 @@ pub(super) fn remove_group(edit: Edit<'_, '_, '_>, name: &[u8]) -> bool {
 /// About the size of a reply that shows a group's consumers, and up to `count` of its pending entries.
 pub(super) fn reply_bytes(stream: &Stream<'_>, group: u32, count: usize) -> usize {
     let (mut all, mut longest) = (0, 0);
-    stream.visit(
-        stream.records(&Key::new(group, NAME).0),
-        Direction::Forward,
-        |record| {
-            (all, longest) = (
-                all + 2 * (record.len() + PENDING_BYTES),
-                record.len().max(longest),
-            );
-        },
-    );
+    stream.visit_records(&Key::new(group, NAME).0, |record| {
+        (all, longest) = (
+            all + 2 * (record.len() + PENDING_BYTES),
+            record.len().max(longest),
+        );
+    });
+    if count == 0 {
+        return all;
+    }
     all + count.min(all_pending(stream, (group, None)).len()) * (longest + 2 * PENDING_BYTES)
 }
 
@@ -343,7 +355,14 @@ pub(crate) fn put_consumer(
     seen_ms: u64,
     active_ms: Option<u64>,
 ) -> Parsed<(u32, bool)> {
-    let old = consumer(&Stream::new(edit.view()), group, name);
+    let key = Key::new(group, CONSUMER).text(name);
+    let (old, place) = key.find(edit, |value| Consumer::decode(Vec::new(), value));
+    if let Some(old) = &old
+        && old.seen_ms == seen_ms
+        && active_ms.or(old.active_ms) == old.active_ms
+    {
+        return Ok((old.number, false));
+    }
     let active_ms = active_ms
         .or_else(|| old.as_ref()?.active_ms)
         .unwrap_or(u64::MAX);
@@ -357,7 +376,8 @@ pub(crate) fn put_consumer(
                 .map(|_| number)?
         }
     };
-    let is_new = Key::new(group, CONSUMER).text(name).put(
+    let is_new = key.put_at(
+        place,
         &[
             &number.to_be_bytes(),
             &seen_ms.to_be_bytes(),
@@ -397,12 +417,10 @@ pub(super) fn pending_ranks(
     owner: Owner,
     ids: RangeInclusive<Id>,
 ) -> Range<usize> {
-    let start = stream.rank_of_record(&Key::of_pending(owner).id(*ids.start()).0);
-    start
-        ..stream
-            .records(&Key::of_pending(owner).id(*ids.end()).0)
-            .end
-            .max(start)
+    stream.records_between(
+        &Key::of_pending(owner).id(*ids.start()).0,
+        &Key::of_pending(owner).id(*ids.end()).0,
+    )
 }
 
 /// The pending entry in one of the records that [`all_pending`] names for a whole group.
@@ -454,15 +472,34 @@ impl Pending {
 
     /// Adds it, or takes it from the consumer that had it. On error nothing has changed.
     pub(crate) fn store(&self, edit: Edit<'_, '_, '_>, group: u32) -> Replied {
+        Self::update(edit, (group, self.id), |_| Some(*self)).map(drop)
+    }
+
+    /// The same for what `change` makes of an entry, which may not be pending. False if that is nothing.
+    #[inline]
+    pub(super) fn update(
+        edit: Edit<'_, '_, '_>,
+        (group, id): (u32, Id),
+        change: impl FnOnce(Option<Self>) -> Option<Self>,
+    ) -> Parsed<bool> {
+        let key = Key::new(group, PENDING).id(id);
+        let (old, found) = key.find(edit, |value| Self::decode(id, value));
+        let Some(new) = change(old) else {
+            return Ok(false);
+        };
+        new.store_at(edit, group, (key, found), old.map(|old| old.consumer))
+            .map(|()| true)
+    }
+
+    /// The records of owners come later, so its place stays valid.
+    fn store_at(
+        &self,
+        edit: Edit<'_, '_, '_>,
+        group: u32,
+        (key, found): (Key, Result<usize, usize>),
+        before: Option<u32>,
+    ) -> Replied {
         let owned_by = |consumer| Key::of_pending((group, Some(consumer))).id(self.id);
-        let key = Key::new(group, PENDING).id(self.id);
-        let found = Stream::new(edit.view()).find_record(&key.0);
-        let before = found
-            .as_ref()
-            .ok()
-            .map(|(_, value)| Self::decode(self.id, value).consumer);
-        // The records of owners come later, so this rank stays.
-        let found = found.map(|(rank, _)| rank);
         let is_moved = before != Some(self.consumer);
         if is_moved {
             owned_by(self.consumer).put(&[], edit)?;

@@ -115,38 +115,35 @@ fn destroy(call: &mut Call<'_>) -> Replied {
     call.reply_integer(is_removed)
 }
 
-/// The number of the group that the arguments name, and whether it has the consumer.
-fn find_consumer(call: &mut Call<'_>) -> Parsed<(u32, bool)> {
+/// The number of the group that the arguments name, and that of its consumer.
+fn find_consumer(call: &mut Call<'_>) -> Parsed<(u32, Option<u32>)> {
     let (key, group, name) = (call.args[2], call.args[3], call.args[4]);
     let found = peek(call, key, |stream| {
         let group = books::group(stream, group)?.number;
-        Some((group, books::consumer_number(stream, group, name).is_some()))
+        Some((group, books::consumer_number(stream, group, name)))
     })?;
     found.ok_or(NO_KEY)?.ok_or_else(|| no_group(key, group))
 }
 
 fn create_consumer(call: &mut Call<'_>) -> Replied {
-    let ((group, exists), name, now_ms) = (find_consumer(call)?, call.args[4], now_ms(call));
-    if !exists {
+    let ((group, old), name, now_ms) = (find_consumer(call)?, call.args[4], now_ms(call));
+    if old.is_none() {
         edit(call, call.args[2], KeyEvent::XGroupCreateConsumer, |edit| {
             books::put_consumer(edit, (group, name), now_ms, None)
         })?;
     }
-    call.reply_integer(!exists)
+    call.reply_integer(old.is_none())
 }
 
 fn delete_consumer(call: &mut Call<'_>) -> Replied {
-    let reader = (find_consumer(call)?.0, call.args[4]);
-    let found = peek(call, call.args[2], |stream| {
-        let number = books::consumer_number(stream, reader.0, reader.1)?;
-        Some((
-            number,
-            books::all_pending(stream, (reader.0, Some(number))).len(),
-        ))
-    })?;
-    let Some((number, count)) = found.flatten() else {
+    let (group, Some(number)) = find_consumer(call)? else {
         return call.reply_count(0);
     };
+    let reader = (group, call.args[4]);
+    let count = peek(call, call.args[2], |stream| {
+        books::all_pending(stream, (group, Some(number))).len()
+    })?
+    .unwrap_or(0);
     call.keys.expect_work(count * LOOKUP_WORK)?;
     call.keys
         .in_place(call.args[2], KIND, KeyEvent::XGroupDelConsumer)

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use arrayvec::ArrayString;
+
 use super::*;
 
 const INVALID: CommandError =
@@ -73,13 +75,17 @@ impl Id {
     }
 
     pub(super) fn reply(self, reply: &mut dyn ValueSink) {
-        let (mut ms, mut sequence) = (itoa::Buffer::new(), itoa::Buffer::new());
-        let parts =
-            [ms.format(self.ms()), "-", sequence.format(self.sequence())].map(str::as_bytes);
-        reply.bulk_parts(
-            parts.iter().map(|part| part.len()).sum(),
-            &mut parts.into_iter(),
-        );
+        let (mut text, mut digits) = (ArrayString::<41>::new(), itoa::Buffer::new());
+        text.push_str(digits.format(self.ms()));
+        text.push('-');
+        match u32::try_from(self.sequence())
+            .ok()
+            .and_then(|low| char::from_digit(low, 10))
+        {
+            Some(digit) => text.push(digit),
+            None => text.push_str(digits.format(self.sequence())),
+        }
+        reply.bulk(text.as_bytes());
     }
 }
 

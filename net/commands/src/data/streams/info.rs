@@ -64,15 +64,18 @@ fn describe_stream(call: &mut Call<'_>) -> Replied {
     };
     let count = shown.clone().unwrap_or_default();
     let bytes = |stream: &Stream<'_>| match shown? {
-        Some(count) => Ok(stream.reply_bytes(stream.entries().take(count))
+        Some(count) => Ok(stream.reply_bytes(stream.ranks_behind(Id::ZERO, count))
             + books::groups(stream)
                 .iter()
                 .map(|(name, group)| {
                     name.len() + books::reply_bytes(stream, group.number, usize::MAX)
                 })
                 .sum::<usize>()),
-        None => Ok(stream.reply_bytes(stream.entries().take(1))
-            + stream.reply_bytes(stream.entries().rev().take(1))),
+        None => Ok([stream.entries().next(), stream.entries().next_back()]
+            .into_iter()
+            .flatten()
+            .map(|rank| stream.reply_bytes(rank..rank + 1))
+            .sum()),
     };
     if let Some(count) = count {
         let records_count = peek(call, call.args[2], |stream| stream.entries().end)?;

@@ -6,6 +6,7 @@ use fulmar_shard::Target;
 use super::KIND;
 use super::books::Pending;
 use super::steps::{self, LOOKUP_WORK};
+use super::stream::Located;
 use super::*;
 use crate::data::steps::Pause;
 
@@ -92,7 +93,7 @@ fn list(call: &mut Call<'_>) -> Replied {
                 ranks.len().min(count)
             },
     )?;
-    let mut chosen = Vec::new();
+    let (mut chosen, mut owner) = (Vec::with_capacity(count.min(16)), (0, Vec::new()));
     steps::for_each(call, key, ranks, |stream, rank, _| {
         chosen.extend(
             books::pending_at(stream, group, rank).filter(|one| one.is_idle(idle_ms, now_ms)),
@@ -103,7 +104,13 @@ fn list(call: &mut Call<'_>) -> Replied {
     steps::for_each(call, key, &chosen, |stream, one, reply| {
         reply.array(4);
         one.id.reply(reply);
-        reply.bulk(&books::consumer_name(stream, group, one.consumer));
+        if owner.0 != one.consumer {
+            owner = (
+                one.consumer,
+                books::consumer_name(stream, group, one.consumer),
+            );
+        }
+        reply.bulk(&owner.1);
         reply_number(now_ms.saturating_sub(one.delivered_ms), reply);
         reply_number(one.deliveries_count, reply);
         true
@@ -167,15 +174,6 @@ struct Claim<'a> {
     has_only_ids: bool,
 }
 
-/// What a claim finds.
-#[derive(PartialEq, Eq)]
-enum Found {
-    Due,
-    /// The stream no longer has it, so it is no longer pending either.
-    Deleted,
-    NotDue,
-}
-
 fn integer_or(text: &[u8], error: &'static str) -> Parsed<i64> {
     parse_i64(text).ok_or(CommandError::Other(error))
 }
@@ -194,50 +192,44 @@ impl<'a> Claim<'a> {
         })
     }
 
-    fn find(&self, stream: &Stream<'_>, id: Id) -> Found {
-        match books::pending(stream, self.reader.0, id) {
-            _ if stream.rank_of(id).is_none() => Found::Deleted,
-            Some(pending) if pending.is_idle(self.idle_ms, self.now_ms) => Found::Due,
-            None if self.is_forced => Found::Due,
-            _ => Found::NotDue,
-        }
-    }
-
-    /// Makes room for a reply with these entries, and claims them. Returns those that were due.
-    fn apply(&self, call: &mut Call<'_>, ids: &[Id]) -> Parsed<Vec<Id>> {
+    /// Makes room for a reply with these entries, and claims them. Returns those that were due. A deleted one is no longer pending.
+    fn apply(
+        &self,
+        call: &mut Call<'_>,
+        (entries, bytes): (&[Located], usize),
+    ) -> Parsed<Vec<Located>> {
         let (key, group) = (self.key, self.reader.0);
-        let bytes = peek(call, key, |stream| {
-            stream.reply_bytes_of_named(ids.iter().copied())
-        })?;
-        call.reserve_reply(key, bytes.unwrap_or(0))?;
-        let (mut claimed, mut consumer, mut is_new) = (Vec::new(), 0, false);
+        call.reserve_reply(key, bytes)?;
+        let (mut claimed, mut consumer, mut is_new) = (Vec::with_capacity(entries.len()), 0, false);
+        let is_due = |old: Option<Pending>| {
+            old.map_or(self.is_forced, |old| old.is_idle(self.idle_ms, self.now_ms))
+        };
         call.keys
             .in_place(key, KIND, None)
-            .for_each(ids.iter(), |edit, &id| {
-                match self.find(&Stream::new(edit.view()), id) {
-                    Found::Due if claimed.is_empty() => {
-                        (consumer, is_new) =
-                            books::put_consumer(edit, self.reader, self.now_ms, Some(self.now_ms))?;
-                    }
-                    Found::Due => {}
-                    found => {
-                        _ = found == Found::Deleted && books::acknowledge(edit, group, id);
-                        return Ok(());
-                    }
+            .for_each(entries.iter(), |edit, &entry| {
+                let id = entry.id;
+                if !entry.exists() {
+                    books::acknowledge(edit, group, id);
+                    return Ok(());
                 }
-                let before = books::pending(&Stream::new(edit.view()), group, id)
-                    .map_or(1, |one| one.deliveries_count);
-                let deliveries_count = self
-                    .deliveries_count
-                    .unwrap_or_else(|| before.saturating_add((!self.has_only_ids).into()));
-                Pending {
-                    id,
-                    delivered_ms: self.delivered_ms,
-                    deliveries_count,
-                    consumer,
+                if claimed.is_empty()
+                    && is_due(books::pending(&Stream::new(edit.view()), group, id))
+                {
+                    (consumer, is_new) =
+                        books::put_consumer(edit, self.reader, self.now_ms, Some(self.now_ms))?;
                 }
-                .store(edit, group)?;
-                claimed.push(id);
+                let is_claimed = Pending::update(edit, (group, id), |old| {
+                    let counted = old
+                        .map_or(1, |old| old.deliveries_count)
+                        .saturating_add((!self.has_only_ids).into());
+                    is_due(old).then_some(Pending {
+                        id,
+                        delivered_ms: self.delivered_ms,
+                        deliveries_count: self.deliveries_count.unwrap_or(counted),
+                        consumer,
+                    })
+                })?;
+                claimed.extend(is_claimed.then_some(entry));
                 Ok(())
             })?;
         if is_new {
@@ -248,17 +240,18 @@ impl<'a> Claim<'a> {
         Ok(claimed)
     }
 
-    fn reply(&self, call: &mut Call<'_>, ids: &[Id]) -> Replied {
-        if self.has_only_ids || !steps::reply_named(call, self.key, ids)? {
-            reply_ids(call, ids)?;
+    fn reply(&self, call: &mut Call<'_>, entries: &[Located]) -> Replied {
+        if self.has_only_ids || !steps::reply_named(call, self.key, entries)? {
+            reply_ids(call, entries)?;
         }
         Ok(())
     }
 }
 
-fn reply_ids(call: &mut Call<'_>, ids: &[Id]) -> Replied {
-    call.reply.array(ids.len());
-    call.keys.for_each(ids, |id| id.reply(call.reply))
+fn reply_ids(call: &mut Call<'_>, entries: &[Located]) -> Replied {
+    call.reply.array(entries.len());
+    call.keys
+        .for_each(entries, |entry| entry.id.reply(call.reply))
 }
 
 fn claim_named(call: &mut Call<'_>) -> Replied {
@@ -310,7 +303,8 @@ fn claim_named(call: &mut Call<'_>) -> Replied {
             books::put_group(edit, name, (last_id, group.read_count))
         })?;
     }
-    let claimed = claim.apply(call, &ids)?;
+    let (entries, bytes) = steps::locate(call, claim.key, ids.into_iter(), |_, id| id)?;
+    let claimed = claim.apply(call, (&entries, bytes))?;
     claim.reply(call, &claimed)
 }
 
@@ -336,7 +330,8 @@ fn claim_idle(call: &mut Call<'_>) -> Replied {
         }
     }
     claim.reader.0 = require_group(call, claim.key, call.args[2], "")?.number;
-    let (mut chosen, mut deleted) = (Vec::new(), Vec::new());
+    let (mut chosen, mut deleted) = (Vec::with_capacity(count.min(CLAIMED_COUNT)), Vec::new());
+    let (mut bytes, mut last, mut templates) = (0, None, None);
     let ranks = peek(call, claim.key, |stream| {
         books::pending_ranks(stream, (claim.reader.0, None), start..=Id::MAX)
     })?
@@ -348,18 +343,28 @@ fn claim_idle(call: &mut Call<'_>) -> Replied {
         claim.key,
         ranks.enumerate(),
         |stream, (attempt, rank), _| {
-            let id = books::pending_id(stream, rank);
+            let Some(one) = books::pending_at(stream, claim.reader.0, rank) else {
+                return true;
+            };
             if chosen.len() == count || attempt == attempts_max {
-                next = id;
+                next = one.id;
                 return false;
             }
-            let found = claim.find(stream, id);
-            deleted.extend((found == Found::Deleted).then_some(id));
-            chosen.extend((found != Found::NotDue).then_some(id));
+            let (entry, entry_bytes) = stream.locate(
+                one.id,
+                last.as_ref(),
+                templates.get_or_insert_with(|| stream.templates()),
+            );
+            if !entry.exists() || one.is_idle(claim.idle_ms, claim.now_ms) {
+                chosen.push(entry);
+                bytes += entry_bytes;
+            }
+            deleted.extend((!entry.exists()).then_some(entry));
+            last = Some(entry);
             true
         },
     )?;
-    let claimed = claim.apply(call, &chosen)?;
+    let claimed = claim.apply(call, (&chosen, bytes))?;
     call.reply.array(3);
     next.reply(call.reply);
     claim.reply(call, &claimed)?;

@@ -8,6 +8,7 @@ use fulmar_shard::Time;
 use super::books::Pending;
 use super::entry::Entry;
 use super::steps::{self, LOOKUP_WORK};
+use super::stream::Located;
 use super::*;
 use crate::data::steps::Pause;
 use crate::table::{Blocking, Division};
@@ -55,7 +56,7 @@ enum Part {
     /// Up to this many entries behind an id, after those that were claimed.
     New(Id, usize, Vec<Pending>),
     /// A consumer's pending entries.
-    Again(Vec<Id>),
+    Again(Vec<Located>),
 }
 
 impl<'a> Read<'a> {
@@ -144,13 +145,14 @@ impl<'a> Read<'a> {
         if self.reader.is_none() && !call.keys.is_turn(key, KIND) {
             return Id::parse(text).map(Some);
         }
-        let ends = peek(call, key, |stream| {
-            (stream.header().last_id, stream.top_id())
-        })?
-        .unwrap_or_default();
-        if let Some((group, _)) = self.reader {
-            require_group(call, key, group, IN_XREADGROUP)?;
+        let ends = match self.reader {
+            Some((group, _)) => require_group(call, key, group, IN_XREADGROUP).map(|_| None)?,
+            None => peek(call, key, |stream| {
+                matches!(text, b"$" | b"+").then(|| (stream.header().last_id, stream.top_id()))
+            })?
+            .flatten(),
         }
+        .unwrap_or_default();
         match (text, self.reader) {
             (b">", Some(_)) => Ok(None),
             (b"$", None) => Ok(Some(ends.0)),
@@ -217,20 +219,14 @@ impl<'a> Read<'a> {
             );
             Some(books::pending_ranks(stream, owner, start.next()?..=Id::MAX))
         })?;
-        let mut ids = Vec::new();
-        steps::for_each(
+        let Some(ranks) = ranks else { return Ok(None) };
+        let (entries, bytes) = steps::locate(
             call,
             key,
-            ranks.flatten().unwrap_or_default().take(self.count),
-            |stream, rank, _| {
-                ids.push(books::pending_id(stream, rank));
-                true
-            },
+            ranks.unwrap_or_default().take(self.count),
+            books::pending_id,
         )?;
-        let bytes = peek(call, key, |stream| {
-            stream.reply_bytes_of_named(ids.iter().copied())
-        })?;
-        Ok(bytes.map(|bytes| (Part::Again(ids), bytes)))
+        Ok(Some((Part::Again(entries), bytes)))
     }
 
     /// To be called before the first write.
@@ -515,17 +511,20 @@ pub(super) fn mark_seen(call: &mut Call<'_>, key: &[u8], group: &[u8], name: &[u
     Ok(())
 }
 
-fn deliver_again(edit: Edit<'_, '_, '_>, group: u32, ids: &[Id], now_ms: u64) -> Replied {
-    for &id in ids {
-        let stream = Stream::new(edit.view());
-        if let Some(mut pending) = stream
-            .rank_of(id)
-            .and_then(|_| books::pending(&stream, group, id))
-        {
-            (pending.delivered_ms, pending.deliveries_count) =
-                (now_ms, pending.deliveries_count.saturating_add(1));
-            pending.store(edit, group)?;
-        }
+fn deliver_again(
+    edit: Edit<'_, '_, '_>,
+    group: u32,
+    entries: &[Located],
+    delivered_ms: u64,
+) -> Replied {
+    for entry in entries.iter().filter(|entry| entry.exists()) {
+        Pending::update(edit, (group, entry.id), |old| {
+            old.map(|old| Pending {
+                delivered_ms,
+                deliveries_count: old.deliveries_count.saturating_add(1),
+                ..old
+            })
+        })?;
     }
     Ok(())
 }

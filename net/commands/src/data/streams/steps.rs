@@ -7,8 +7,10 @@ use fulmar_shard::ValueSink;
 
 use super::entry::Entry;
 use super::id::Id;
+use super::stream::Located;
 use super::stream::Stream;
 use super::{KIND, reply_from};
+use crate::arguments::Parsed;
 use crate::call::{Call, Replied};
 
 /// Finding a record by its id takes this much work.
@@ -65,12 +67,29 @@ pub(super) fn reply_entries(
     })
 }
 
-/// Replies with the entries that have these ids; one that is gone has no fields. False if the stream was evicted.
-pub(super) fn reply_named(
+/// Finds the entry whose id `id_of` gives for each item. Also returns about their size in a reply.
+pub(super) fn locate<T>(
     call: &mut Call<'_>,
     key: &[u8],
-    ids: &[Id],
-) -> crate::arguments::Parsed<bool> {
+    items: impl ExactSizeIterator<Item = T>,
+    id_of: impl Fn(&Stream<'_>, T) -> Id,
+) -> Parsed<(Vec<Located>, usize)> {
+    let (mut all, mut bytes, mut templates) = (Vec::with_capacity(items.len()), 0, None);
+    for_each(call, key, items, |stream, item, _| {
+        let found = stream.locate(
+            id_of(stream, item),
+            all.last(),
+            templates.get_or_insert_with(|| stream.templates()),
+        );
+        all.push(found.0);
+        bytes += found.1;
+        true
+    })?;
+    Ok((all, bytes))
+}
+
+/// Replies with such entries; one that is gone has no fields. False if the stream was evicted.
+pub(super) fn reply_named(call: &mut Call<'_>, key: &[u8], entries: &[Located]) -> Parsed<bool> {
     let Some(templates) = call
         .keys
         .entry(key)
@@ -78,13 +97,13 @@ pub(super) fn reply_named(
     else {
         return Ok(false);
     };
-    call.reply.array(ids.len());
-    for_each(call, key, ids, |stream, &id, reply| {
-        match stream.rank_of(id) {
+    call.reply.array(entries.len());
+    for_each(call, key, entries, |stream, entry, reply| {
+        match stream.rank_of_located(entry) {
             Some(rank) => Entry::decode(&stream.record_at(rank)).reply(&templates, reply),
             None => {
                 reply.array(2);
-                id.reply(reply);
+                entry.id.reply(reply);
                 reply.null_array();
             }
         }

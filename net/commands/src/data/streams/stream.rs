@@ -6,16 +6,19 @@
 //! Adding an entry changes nothing else: the last id counts only if no entry is behind it.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::cmp::Ordering;
 use std::ops::{Range, RangeInclusive};
 
+use fulmar_engine::short;
 use fulmar_shard::Text;
 use fulmar_shard::{Collection, Direction};
 
+use super::entry::TEMPLATES_MAX;
 use super::entry::{self, ENTRY, Entry, TEMPLATE, Templates};
 use super::*;
 
-/// Beyond these limits entries have their own names.
-const TEMPLATES_MAX: usize = 16;
+/// Beyond this, entries have their own names.
 const TEMPLATE_BYTES_MAX: usize = 254;
 /// The size of more entries than this is estimated.
 const MEASURED_MAX: usize = 256;
@@ -38,9 +41,12 @@ pub(super) fn take_id(input: &mut &[u8]) -> Id {
 }
 
 impl Header {
-    fn encode(&self) -> Vec<u8> {
-        let [last, deleted] = [self.last_id, self.max_deleted_id].map(|id| id.0.to_be_bytes());
-        [&[0][..], &last, &deleted, &self.removed_count.to_be_bytes()].concat()
+    fn encode(&self) -> [u8; 41] {
+        let mut record = [0; 41];
+        record[1..17].copy_from_slice(&self.last_id.0.to_be_bytes());
+        record[17..33].copy_from_slice(&self.max_deleted_id.0.to_be_bytes());
+        record[33..].copy_from_slice(&self.removed_count.to_be_bytes());
+        record
     }
 
     /// Its length never changes, so this needs no memory.
@@ -50,25 +56,20 @@ impl Header {
 }
 
 /// A stream as it is read. It has at least its header.
-#[derive(Clone, Copy)]
 pub(crate) struct Stream<'a> {
     all: Collection<'a>,
-    /// The rank of the first entry.
-    first: usize,
+    /// The rank of the first entry, which many commands don't need.
+    first: OnceCell<usize>,
+    header: OnceCell<Header>,
 }
 
 impl<'a> Stream<'a> {
+    #[inline]
     pub(crate) fn new(all: Collection<'a>) -> Self {
-        let first = all.partition_point(0..all.len(), Direction::Forward, |record| {
-            record
-                .name
-                .head()
-                .first()
-                .is_none_or(|&first| first < ENTRY)
-        });
         Self {
             all,
-            first: first.max(1).min(all.len()),
+            first: OnceCell::new(),
+            header: OnceCell::new(),
         }
     }
 
@@ -81,34 +82,64 @@ impl<'a> Stream<'a> {
         self.all.at(rank).name.bytes()
     }
 
-    /// The rank of the first record before the entries that is not less than `prefix`.
-    pub(super) fn rank_of_record(&self, prefix: &[u8]) -> usize {
-        self.all.partition_point(
-            self.first.min(1)..self.first,
+    /// The first record that is not less than `prefix`, and its rank. With `skips_prefixed` it does not begin with that either.
+    fn seek(&self, prefix: &[u8], skips_prefixed: bool) -> (usize, Option<Text<'a>>) {
+        let (head, head_mask) = (
+            head_of(prefix),
+            u64::MAX << (8 * 8_usize.saturating_sub(prefix.len())),
+        );
+        self.all.search(
             Direction::Forward,
-            |record| is_less(record.name, prefix),
+            #[inline(always)]
+            |record| {
+                // Most records differ in their first bytes.
+                let order = match (head_of(record.head()) & head_mask).cmp(&head) {
+                    Ordering::Equal => match record.head().get(..prefix.len()) {
+                        Some(begin) => short::compare(begin, prefix),
+                        None => compare_begin(record, prefix),
+                    },
+                    order => order,
+                };
+                order.is_lt() || order.is_eq() && skips_prefixed
+            },
         )
     }
 
-    /// The ranks of the records before the entries that begin with `prefix`.
+    /// The ranks of the records from those that begin with one prefix to those that begin with another.
+    pub(super) fn records_between(&self, first: &[u8], last: &[u8]) -> Range<usize> {
+        let start = self.seek(first, false).0;
+        start..self.seek(last, true).0.max(start)
+    }
+
+    /// The ranks of the records that begin with `prefix`.
     pub(super) fn records(&self, prefix: &[u8]) -> Range<usize> {
-        let start = self.rank_of_record(prefix);
-        start
-            ..self
-                .all
-                .partition_point(start..self.first, Direction::Forward, |record| {
-                    record.name.bytes().starts_with(prefix)
-                })
+        self.records_between(prefix, prefix)
+    }
+
+    /// Visits the rest of each of them.
+    pub(super) fn visit_records(&self, prefix: &[u8], mut visit: impl FnMut(&[u8])) {
+        self.all.visit(
+            self.seek(prefix, false).0..self.all.len(),
+            Direction::Forward,
+            |record| {
+                record.name.head().first() == prefix.first()
+                    && behind(&record.name.bytes(), prefix)
+                        .map(&mut visit)
+                        .is_some()
+            },
+        );
     }
 
     /// The rank and the rest of the only such record, or else the rank that it would have.
+    #[inline]
     pub(super) fn find_record(&self, prefix: &[u8]) -> Result<(usize, Cow<'a, [u8]>), usize> {
-        let rank = self.rank_of_record(prefix);
-        let rest = match (rank < self.first)
-            .then(|| self.record_at(rank))
+        let (rank, record) = self.seek(prefix, false);
+        let rest = match record
+            .filter(|record| !is_entry(record.head()))
             .ok_or(rank)?
+            .bytes()
         {
-            Cow::Borrowed(record) => record.strip_prefix(prefix).map(Cow::Borrowed),
+            Cow::Borrowed(record) => behind(record, prefix).map(Cow::Borrowed),
             Cow::Owned(record) => record.strip_prefix(prefix).map(|rest| rest.to_vec().into()),
         };
         Ok((rank, rest.ok_or(rank)?))
@@ -128,6 +159,10 @@ impl<'a> Stream<'a> {
 
     /// With the true last id.
     pub(crate) fn header(&self) -> Header {
+        *self.header.get_or_init(|| self.read_header())
+    }
+
+    fn read_header(&self) -> Header {
         let input = &mut self.head_at(0).get(1..).unwrap_or_default();
         Header {
             last_id: take_id(input).max(self.top_id().unwrap_or_default()),
@@ -137,20 +172,28 @@ impl<'a> Stream<'a> {
     }
 
     pub(crate) fn templates(&self) -> Templates {
-        let mut records = Vec::new();
-        self.all.visit(1..self.first, Direction::Forward, |record| {
-            let record =
-                Some(record.name.bytes()).filter(|record| record.first() == Some(&TEMPLATE));
-            record
-                .map(|record| records.push(record.into_owned()))
-                .is_some()
-        });
-        Templates(records)
+        let mut templates = Templates::default();
+        self.all.visit(
+            1..self.all.len(),
+            Direction::Forward,
+            #[inline(always)]
+            |record| {
+                record.name.head().first() == Some(&TEMPLATE) && templates.add(&record.name.bytes())
+            },
+        );
+        templates
     }
 
     /// The ranks of all entries.
     pub(crate) fn entries(&self) -> Range<usize> {
-        self.first..self.all.len()
+        let find = || {
+            self.all
+                .search(Direction::Forward, |record| !is_entry(record.head()))
+                .0
+                .max(1)
+                .min(self.all.len())
+        };
+        *self.first.get_or_init(find)..self.all.len()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -175,24 +218,65 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn top_id(&self) -> Option<Id> {
-        self.entries().next_back().map(|rank| self.id_at(rank))
+        Some(self.head_at(self.all.len() - 1))
+            .filter(|record| is_entry(record))
+            .map(|record| Entry::decode(record).id)
     }
 
-    /// The rank of the first entry whose id is at least this. The newest ones are found fastest.
+    /// The first entry whose id is at least this, and its rank. The newest ones are found fastest.
+    fn seek_entry(&self, id: Id) -> (usize, Option<Text<'a>>) {
+        self.all.search(
+            Direction::Backward,
+            #[inline(always)]
+            |record| !is_entry(record.head()) || Entry::decode(record.head()).id < id,
+        )
+    }
+
     pub(super) fn rank_from(&self, id: Id) -> usize {
-        self.all
-            .partition_point(self.entries(), Direction::Backward, |record| {
-                Entry::decode(record.name.head()).id < id
-            })
+        self.seek_entry(id).0
     }
 
     pub(super) fn rank_of(&self, id: Id) -> Option<usize> {
-        Some(self.rank_from(id)).filter(|&rank| rank < self.all.len() && self.id_at(rank) == id)
+        let (rank, record) = self.seek_entry(id);
+        (Entry::decode(record?.head()).id == id).then_some(rank)
+    }
+
+    /// Finds an entry, at once if it follows the one before. Also returns about its size in a reply.
+    pub(super) fn locate(
+        &self,
+        id: Id,
+        before: Option<&Located>,
+        templates: &Templates,
+    ) -> (Located, usize) {
+        let has_id = |record: &Text<'_>| Entry::decode(record.head()).id == id;
+        let next = before
+            .and_then(|before| self.rank_of_located(before))
+            .map(|rank| rank + 1)
+            .filter(|&rank| rank < self.all.len());
+        let found = next
+            .map(|rank| (rank, self.all.at(rank).name))
+            .filter(|found| has_id(&found.1))
+            .or_else(|| {
+                let (rank, record) = self.seek_entry(id);
+                Some((rank, record.filter(has_id)?))
+            });
+        let bytes = found.map_or(0, |(_, record)| templates.reply_bytes(record));
+        (
+            Located {
+                id,
+                from_end: found.map(|(rank, _)| self.all.len() - rank),
+            },
+            bytes + PENDING_BYTES,
+        )
+    }
+
+    pub(super) fn rank_of_located(&self, entry: &Located) -> Option<usize> {
+        self.all.len().checked_sub(entry.from_end?)
     }
 
     pub(super) fn ranks_in(&self, ids: RangeInclusive<Id>) -> Range<usize> {
         let start = if *ids.start() == Id::ZERO {
-            self.first
+            self.entries().start
         } else {
             self.rank_from(*ids.start())
         };
@@ -224,13 +308,20 @@ impl<'a> Stream<'a> {
     }
 
     /// About the size of a reply with these entries.
-    pub(super) fn reply_bytes(&self, ranks: impl ExactSizeIterator<Item = usize>) -> usize {
-        let (count, templates) = (ranks.len(), self.templates());
-        let step = count.div_ceil(MEASURED_MAX).max(1);
-        let measured = ranks
-            .step_by(step)
-            .map(|rank| Entry::decode(&self.record_at(rank)).reply_bytes(&templates));
-        measured.sum::<usize>().saturating_mul(step)
+    pub(super) fn reply_bytes(&self, ranks: Range<usize>) -> usize {
+        let (step, templates, mut sum) = (ranks.len().div_ceil(MEASURED_MAX), self.templates(), 0);
+        if step > 1 {
+            return ranks
+                .step_by(step)
+                .map(|rank| templates.reply_bytes(self.all.at(rank).name))
+                .sum::<usize>()
+                .saturating_mul(step);
+        }
+        self.all.visit(ranks, Direction::Forward, |record| {
+            sum += templates.reply_bytes(record.name);
+            true
+        });
+        sum
     }
 
     pub(super) fn reply_entries(
@@ -247,24 +338,55 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn reply_bytes_of_named(&self, ids: impl ExactSizeIterator<Item = Id>) -> usize {
-        let (count, step) = (ids.len(), ids.len().div_ceil(MEASURED_MAX).max(1));
-        let ranks: Vec<_> = ids
+        let (step, templates) = (ids.len().div_ceil(MEASURED_MAX).max(1), self.templates());
+        step * ids
             .step_by(step)
-            .filter_map(|id| self.rank_of(id))
-            .collect();
-        self.reply_bytes(ranks.into_iter()) * step + count * PENDING_BYTES
+            .map(|id| self.locate(id, None, &templates).1)
+            .sum::<usize>()
     }
 }
 
-/// Most records differ in their first bytes, which saves a call.
-#[inline(always)]
-fn is_less(record: Text<'_>, prefix: &[u8]) -> bool {
-    match (record.head().first_chunk(), prefix.first_chunk()) {
-        (Some(&one), Some(&other)) if one != other => {
-            u64::from_be_bytes(one) < u64::from_be_bytes(other)
-        }
-        _ => record.compare(prefix).is_lt(),
+/// An entry that a command has looked for.
+#[derive(Clone, Copy)]
+pub(super) struct Located {
+    pub(super) id: Id,
+    /// Unlike its rank, this stays when groups change. `None` if it was deleted.
+    from_end: Option<usize>,
+}
+
+impl Located {
+    pub(super) fn exists(&self) -> bool {
+        self.from_end.is_some()
     }
+}
+
+#[inline(always)]
+fn is_entry(record: &[u8]) -> bool {
+    record.first() >= Some(&ENTRY)
+}
+
+/// The first eight bytes as a number, filled up with zeros.
+#[inline(always)]
+fn head_of(bytes: &[u8]) -> u64 {
+    match bytes.first_chunk() {
+        Some(&head) => u64::from_be_bytes(head),
+        None => bytes
+            .iter()
+            .rfold(0, |head, &byte| head >> 8 | u64::from(byte) << 56),
+    }
+}
+
+#[cold]
+fn compare_begin(record: Text<'_>, prefix: &[u8]) -> Ordering {
+    record.parts().flatten().take(prefix.len()).cmp(prefix)
+}
+
+#[inline(always)]
+fn behind<'a>(record: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    record
+        .split_at_checked(prefix.len())
+        .filter(|(begin, _)| short::equal(begin, prefix))
+        .map(|(_, rest)| rest)
 }
 
 /// Makes a missing key an empty stream.
