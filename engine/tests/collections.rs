@@ -165,6 +165,17 @@ impl Model {
         };
         let expired: Vec<_> = (0..found.len()).filter(is_expired).collect();
         assert_eq!(collection.expired_ranks(now), expired);
+        if collection.kind() != CollectionType::List {
+            let mut get = collection.getter();
+            for (name, value) in found
+                .iter()
+                .filter(|_| maker.below(3) > 0)
+                .chain(found.iter().rev().take(3))
+            {
+                assert!(get(name).is_some_and(|one| one.value.is(value)));
+            }
+            assert!(get(b"nobody has this name").is_none());
+        }
         for rank in [0, found.len() - 1, maker.below(found.len())] {
             let (name, value) = &found[rank];
             assert!(collection.at(rank).name.is(name));
@@ -494,4 +505,61 @@ fn a_long_read_has_the_elements_of_its_beginning() {
             );
         });
     }
+}
+
+#[test]
+fn a_sorted_list_is_searched_from_either_end() {
+    let mut cache = Cache::new(Config::new(8 << 20, HASHER)).expect("enough memory");
+    let element = |rank: usize| format!("{rank:05}{}", "x".repeat(rank * rank % 300));
+    let grow = |editor: &mut Editor<'_>| {
+        for len in 1..=1_200 {
+            editor
+                .insert(len - 1, element(len - 1).as_bytes())
+                .expect("room");
+            for (rank, direction) in (0..=len)
+                .filter(|_| len < 40 || len % 100 == 0)
+                .flat_map(|rank| [(rank, Direction::Forward), (rank, Direction::Backward)])
+            {
+                let wanted = element(rank).into_bytes();
+                let (found, text) = editor
+                    .view()
+                    .search(direction, |one| one.compare(&wanted).is_lt());
+                assert_eq!(
+                    (found, text.map(|text| text.is(&wanted))),
+                    (rank, (rank < len).then_some(true))
+                );
+            }
+        }
+    };
+    with_key(0, |key| {
+        cache.edit_collection(key, CollectionType::List, Time(0), grow)
+    })
+    .expect("room");
+}
+
+#[test]
+fn the_slots_of_empty_elements_fill_whole_leaves() {
+    let mut cache = Cache::new(Config::new(8 << 20, HASHER)).expect("enough memory");
+    let fill = |editor: &mut Editor<'_>| {
+        let length_at = |rank: usize| if rank % 975 == 974 { 300 } else { 0 };
+        (0..4_000).for_each(|rank| {
+            editor
+                .insert(rank, &vec![1; length_at(rank)])
+                .expect("room");
+        });
+        for rank in 0..4_000 {
+            assert_eq!(
+                [
+                    editor.view().at(rank).name.len(),
+                    editor.view().bytes_of(rank..rank + 1)
+                ],
+                [length_at(rank); 2]
+            );
+        }
+    };
+    with_key(0, |key| {
+        cache.edit_collection(key, CollectionType::List, Time(0), fill)
+    })
+    .expect("room");
+    cache.check_integrity();
 }

@@ -94,6 +94,7 @@ impl Cache {
         Ok(result)
     }
 
+    #[inline(always)]
     fn open_collection(
         &mut self,
         old: Option<Handle>,

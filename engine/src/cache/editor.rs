@@ -33,6 +33,8 @@ pub struct Editor<'c> {
     pub(super) has_changed: bool,
     /// Elements are likely to come in the tree's order, as they do from a copy or a snapshot.
     pub(super) expects_order: bool,
+    /// Then: no element of a hash or a set has a higher key in the tree.
+    pub(super) highest_key: Option<u64>,
     /// The earliest deadline that it has given to a field.
     pub(super) earliest: FieldDeadline,
 }
@@ -62,12 +64,13 @@ impl<'c> Editor<'c> {
             kind,
             has_changed: false,
             expects_order: false,
+            highest_key: None,
             earliest: FieldDeadline::NEVER,
         }
     }
 
     /// The collection as it is by now.
-    #[inline]
+    #[inline(always)]
     pub fn view(&self) -> Collection<'_> {
         self.cache.view(self.content)
     }
@@ -119,6 +122,21 @@ impl<'c> Editor<'c> {
         self.has_changed |= put != Put::Unchanged;
         self.earliest = self.earliest.min(deadline);
         Ok(put)
+    }
+
+    /// The same as [`put`](Self::put) for a name that is new, and that comes last if this is a sorted set.
+    #[inline]
+    pub fn append(&mut self, name: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        debug_assert!(self.view().get(name).is_none());
+        self.check_lengths(name, value)?;
+        match self.content {
+            Content::Packed(buffer) if buffer.has_room(name, value) => {
+                buffer.insert(buffer.view().0.len(), (name, value), FieldDeadline::NEVER);
+            }
+            _ => _ = self.put(name, value)?,
+        }
+        self.has_changed = true;
+        Ok(())
     }
 
     /// Changes the deadline of a hash's field, if there is one with this name. A long value is not copied. O(log n).
@@ -174,15 +192,9 @@ impl<'c> Editor<'c> {
         let (item, mut entry) = (self.tree()?, self.new_entry(name, value));
         entry.deadline = deadline;
         let tree = self.cache.tree_mut(item);
-        if self.expects_order
-            && let Some(end) = tree.read().end_before(&entry)
-        {
+        if self.expects_order && tree.read().is_last(&entry, &mut self.highest_key) {
             self.check_count()?;
-            let mut known = entry.long_parts().is_none().then_some(end);
-            self.change(item, entry, |tree, entry| {
-                let end = known.take().or_else(|| tree.read().end_before(entry));
-                tree.append(end.expect("it still belongs there"), entry)
-            })?;
+            self.change(item, entry, |tree, entry| tree.append(entry))?;
             return Ok(Put::Added);
         }
         match tree.read().locate(&entry) {
@@ -346,14 +358,14 @@ impl<'c> Editor<'c> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn new_entry<'e>(&self, name: &'e [u8], value: &'e [u8]) -> NewEntry<'e> {
         let hasher = &self.cache.config.hasher;
         NewEntry::new(Format::of(self.kind), name, value, hasher)
     }
 
     /// The item of its tree. A packed collection becomes one.
-    #[inline]
+    #[inline(always)]
     pub(super) fn tree(&mut self) -> Result<Handle, StoreError> {
         let item = match self.content {
             Content::Tree(item) => return Ok(*item),

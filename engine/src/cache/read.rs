@@ -28,14 +28,20 @@ impl Cache {
     }
 
     /// The live item of a key; changes nothing. O(1).
+    #[inline(always)]
     pub fn peek(&self, key: &Key<'_>, now: Time) -> Option<Item<'_>> {
-        let handle = self.find(key).filter(|&handle| self.is_live(handle, now))?;
-        Some(self.item(handle))
+        Some(self.item(self.peek_handle(key, now)?))
+    }
+
+    /// A handle is returned in a register, but an item would go through memory.
+    #[inline(never)]
+    fn peek_handle(&self, key: &Key<'_>, now: Time) -> Option<Handle> {
+        self.find(key).filter(|&handle| self.is_live(handle, now))
     }
 
     /// Bytes of the chunks that hold a key's live item, estimated for a tree; changes nothing. O(length of a string).
     pub fn footprint(&self, key: &Key<'_>, now: Time) -> Option<usize> {
-        let handle = self.find(key).filter(|&handle| self.is_live(handle, now))?;
+        let handle = self.peek_handle(key, now)?;
         let chunk_bytes = |handle| self.slab.class_of(handle).chunk_bytes();
         let segments = self.segments(handle, self.slab.meta(handle));
         let tree_bytes =
@@ -313,6 +319,7 @@ impl Cache {
         Item::new(&self.slab, (handle, meta), wheel_ms, hasher)
     }
 
+    #[inline(always)]
     pub(super) fn is_live(&self, handle: Handle, now: Time) -> bool {
         self.is_live_at(handle, now.max(self.latest))
     }

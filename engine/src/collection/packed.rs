@@ -258,7 +258,9 @@ impl PackedBuffer {
         } else if self.view().kind() == CollectionType::Hash {
             self.push_length(value);
         }
-        self.0.extend_from_slice(value);
+        if !value.is_empty() {
+            self.0.extend_from_slice(value);
+        }
         if offset < end {
             // The new element moves from the end to its place, by way of a copy behind the end.
             let len = self.0.len();

@@ -17,6 +17,8 @@ use crate::slab::{Handle, LineId, Slab};
 
 /// The allocator's overhead per allocation.
 const ALLOCATION_OVERHEAD_BYTES: usize = 16;
+/// The processor overlaps the loads of so many items by itself.
+const UNPREFETCHED_MAX: usize = 8;
 /// Tables that stand in the range itself.
 const INLINE_COUNT: usize = 4;
 /// A cursor can distinguish this many tables of a range.
@@ -180,9 +182,11 @@ impl RangeIndex {
         let number = number_of_bits(cursor.piece.reverse_bits() >> 12, count);
         let table = self.table(number);
         if cursor.is_at_table() && table.len() <= whole_max {
-            table
-                .iter(slab)
-                .for_each(|handle| items.prefetch(slab, handle));
+            if table.len() > UNPREFETCHED_MAX {
+                table
+                    .iter(slab)
+                    .for_each(|handle| items.prefetch(slab, handle));
+            }
             table.iter(slab).for_each(visit);
         } else if let Ok(place) =
             u16::try_from(table.visit(slab, usize::from(cursor.place), items, &mut visit))

@@ -68,7 +68,7 @@ impl<'a> Item<'a> {
     }
 
     /// Its value, if that is a collection.
-    #[inline]
+    #[inline(always)]
     pub fn collection(&self) -> Option<Collection<'a>> {
         match self.meta.is_tree() {
             true => Some(Tree::new(self.slab, self.hasher, self.handle).into()),
@@ -76,7 +76,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn packed(&self) -> Option<Packed<'a>> {
         let value = self.meta.has(Meta::COLLECTION).then(|| self.value())?;
         value.as_slice().map(Packed)

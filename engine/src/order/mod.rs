@@ -202,7 +202,7 @@ impl Lists {
         let meta = slab.meta(handle);
         let segments_bytes = match meta.has(Meta::CHAIN) {
             // Using the newest item again makes no other one older.
-            true if self.lists[list.index()].head() == handle => 0,
+            true if self.lists[list.index()].head() == handle => return self.ages.advance(1),
             true => ItemValue::new(slab, handle, meta).len(),
             false => 0,
         };

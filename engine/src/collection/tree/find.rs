@@ -4,15 +4,24 @@ use std::ops::Range;
 
 use super::entry::{Entry, Format, NewEntry};
 use super::inner::Inner;
+use super::leaf::Position;
 use super::read::{Place, Tree};
 use crate::collection::{Direction, Element};
 use crate::slab::Handle;
 
-/// The leaf of the last search, and the keys that no other leaf can have.
-pub(crate) struct LastLeaf(Handle, Range<u64>);
+/// Where the last search ended, and the keys that can only be in the rest of that leaf.
+pub(crate) struct LastLeaf {
+    leaf: Handle,
+    from: Position,
+    keys: Range<u64>,
+}
 
 impl LastLeaf {
-    pub(crate) const NONE: Self = Self(Handle::NONE, 0..0);
+    pub(crate) const NONE: Self = Self {
+        leaf: Handle::NONE,
+        from: Position::FIRST,
+        keys: 0..0,
+    };
 }
 
 impl<'a> Tree<'a> {
@@ -20,7 +29,7 @@ impl<'a> Tree<'a> {
         Some(self.find_hashed(name, self.hasher.hash(name)).ok()?.0)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(self, name: &[u8]) -> Option<Element<'a>> {
         Some(
             self.find_hashed(name, self.hasher.hash(name))
@@ -34,20 +43,29 @@ impl<'a> Tree<'a> {
     pub(crate) fn get_near(self, name: &[u8], last: &mut LastLeaf) -> Option<Element<'a>> {
         let hash = self.hasher.hash(name);
         let key = Format::Members.key(hash, &[]);
-        if self.index.is_none() && !last.1.contains(&key) {
+        if self.index.is_none() && !last.keys.contains(&key) {
             let (leaf, bound) = self.descend(self.root, key);
-            *last = LastLeaf(leaf, key..bound);
+            *last = LastLeaf {
+                leaf,
+                from: Position::FIRST,
+                keys: key..bound,
+            };
         }
-        let (_, entry) = if last.1.contains(&key) {
-            self.find_in(last.0, name, hash)?
-        } else {
-            self.find_hashed(name, hash).ok()?
-        };
+        if !last.keys.contains(&key) {
+            return Some(self.find_hashed(name, hash).ok()?.1.element(self.slab));
+        }
+        last.keys.start = key + 1;
+        let entry = self.leaf(last.leaf).find_from(
+            &mut last.from,
+            hash,
+            #[inline(always)]
+            |entry| entry.is_named(name, self.slab),
+        )?;
         Some(entry.element(self.slab))
     }
 
     /// The element that has the name of `new`, and whether it equals that. Otherwise where the name belongs; for a sorted set, in the index.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn locate(self, new: &NewEntry<'_>) -> Result<(Place, bool), Place> {
         match self.find_hashed(new.name, new.hash) {
             Ok((place, old)) => Ok((
@@ -123,7 +141,8 @@ impl<'a> Tree<'a> {
                     None => place.index += 1,
                 },
                 None if bound == key => {
-                    ((place.leaf, bound), place.index) = (self.next_leaf(place.leaf).ok_or(gap)?, 0)
+                    ((place.leaf, bound), place.index) =
+                        (self.next_leaf(place.leaf).ok_or(gap)?, 0);
                 }
                 _ => return Err(gap),
             }

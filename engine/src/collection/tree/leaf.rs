@@ -53,6 +53,19 @@ pub(super) fn length_in(slot: u8) -> usize {
     }
 }
 
+/// The index of an entry, and where in the body it ends.
+pub(super) struct Position {
+    index: usize,
+    end: usize,
+}
+
+impl Position {
+    pub(super) const FIRST: Self = Self {
+        index: 0,
+        end: BODY_BYTES,
+    };
+}
+
 impl Leaf {
     pub(super) fn begin(&mut self, format: Format, parent: Handle) {
         (self.meta, self.parent) = (Meta::node(format as u8, 0).0, parent.0);
@@ -237,6 +250,28 @@ impl Leaf {
     pub(super) fn tagged(&self, hash: u64) -> impl Iterator<Item = usize> {
         debug_assert!(self.format().has_tags());
         self.slots_with(0..self.count(), tag_of(hash), !LENGTH_BITS)
+    }
+
+    /// The first such entry from a position on that `is_it`. The position moves behind it.
+    #[inline(always)]
+    pub(super) fn find_from(
+        &self,
+        from: &mut Position,
+        hash: u64,
+        is_it: impl Fn(Entry<'_>) -> bool,
+    ) -> Option<Entry<'_>> {
+        for index in self.slots_with(from.index..self.count(), tag_of(hash), !LENGTH_BITS) {
+            let end = from.end - self.sum_lengths(from.index..index);
+            let entry = self.entry_before(end, self.slot(index));
+            if is_it(entry) {
+                *from = Position {
+                    index: index + 1,
+                    end: end - entry.bytes.len(),
+                };
+                return Some(entry);
+            }
+        }
+        None
     }
 
     /// Those of these indexes whose slots have a byte, at one of the places that `places` has a bit for.

@@ -29,7 +29,7 @@ pub(crate) struct Place {
 }
 
 impl<'a> Tree<'a> {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(slab: &'a Slab, hasher: &'a KeyHasher, item: Handle) -> Self {
         let Segments { first, last, len } = Extensions::chain(slab, item, slab.meta(item));
         Self {
@@ -63,14 +63,14 @@ impl<'a> Tree<'a> {
     }
 
     /// The parent of a node, and the node's slot there; `None` for a root.
-    #[inline]
+    #[inline(always)]
     pub(super) fn parent(self, node: Handle) -> Option<(Handle, usize)> {
         let parent = self.slab.previous(node);
         let is_inner = node != self.root && node != self.index;
         is_inner.then(|| (parent, self.slab.node::<Inner>(parent).slot_of(node)))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn element_at(self, place: Place) -> Element<'a> {
         self.leaf(place.leaf).entry(place.index).element(self.slab)
     }
@@ -78,11 +78,12 @@ impl<'a> Tree<'a> {
     // --- by key ---
 
     /// The place before all entries with this key or a greater one. It may be a leaf's end.
+    #[inline(always)]
     pub(super) fn place_for(self, root: Handle, key: u64) -> Place {
         self.place_in(self.descend(root, key).0, key)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn place_in(self, leaf: Handle, key: u64) -> Place {
         let index = match self.leaf(leaf) {
             index if index.format() == Format::Index => index.count_indexed_below(key),
@@ -92,22 +93,37 @@ impl<'a> Tree<'a> {
         Place { leaf, index }
     }
 
-    /// The end of a hash or a set, if `entry` belongs behind all its elements. Its name is new then.
-    #[inline]
-    pub(crate) fn end_before(self, entry: &NewEntry<'_>) -> Option<Place> {
-        self.index.is_none().then(|| self.end_for(entry.key()))?
+    /// Whether `entry` belongs behind all elements of a hash or a set. Its name is new then. `highest` saves hashing the last one again.
+    #[inline(always)]
+    pub(crate) fn is_last(self, entry: &NewEntry<'_>, highest: &mut Option<u64>) -> bool {
+        self.index.is_none() && {
+            let before = highest.or_else(|| self.key_before(self.end()));
+            *highest = before.max(Some(entry.key()));
+            before < *highest
+        }
     }
 
-    /// The end, if all elements have a lower key.
-    #[inline]
-    pub(super) fn end_for(self, key: u64) -> Option<Place> {
+    #[inline(always)]
+    pub(super) fn end(self) -> Place {
         let leaf = self.end_leaf(self.root, Direction::Forward);
-        let index = self.leaf(leaf).count();
-        let last = self.leaf(leaf).entry(index.checked_sub(1)?);
-        (last.key(self.hasher) < key).then_some(Place { leaf, index })
+        Place {
+            leaf,
+            index: self.leaf(leaf).count(),
+        }
+    }
+
+    /// `None` at a leaf's beginning.
+    #[inline(always)]
+    pub(super) fn key_before(self, place: Place) -> Option<u64> {
+        Some(
+            self.leaf(place.leaf)
+                .entry(place.index.checked_sub(1)?)
+                .key(self.hasher),
+        )
     }
 
     /// The place behind the members with a lower score, or also with this one.
+    #[inline(always)]
     pub(crate) fn seek_score(self, score: f64, with_equal: bool) -> Place {
         self.place_for(self.root, key_of_score(score) + u64::from(with_equal))
     }
@@ -152,6 +168,7 @@ impl<'a> Tree<'a> {
 
     // --- by rank ---
 
+    #[inline(always)]
     pub(crate) fn rank_of(self, place: Place) -> usize {
         let (mut node, mut rank) = (place.leaf, place.index);
         while let Some((parent, slot)) = self.parent(node) {
@@ -162,7 +179,7 @@ impl<'a> Tree<'a> {
     }
 
     /// The entry with this rank, or the end.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn place_of(self, rank: usize) -> Place {
         let (mut leaf, mut index, mut total) = (self.root, rank, self.len);
         while let Some(inner) = self.inner(leaf) {
@@ -186,6 +203,14 @@ impl<'a> Tree<'a> {
                 .name(self.slab)
         };
         let (mut node, mut ranks, mut next) = (self.root, 0..self.len, None);
+        if direction == Direction::Forward
+            && let leaf = self.end_leaf(node, Direction::Backward)
+            && leaf != node
+            && let count = self.leaf(leaf).count()
+            && !holds(self.leaf(leaf).entry(count - 1).name(self.slab))
+        {
+            (node, ranks) = (leaf, 0..count);
+        }
         while let Some(inner) = self.inner(node) {
             let (mut low, mut high) = (0, inner.count() - 1);
             let mut middle = if direction == Direction::Forward {

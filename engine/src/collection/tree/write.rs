@@ -47,7 +47,7 @@ impl TreeMut<'_> {
         leaf
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(&self) -> Tree<'_> {
         Tree::new(self.slab, self.hasher, self.item)
     }
@@ -93,12 +93,9 @@ impl TreeMut<'_> {
         Ok(())
     }
 
-    /// Adds an element to a hash or a set at the place that [`Tree::end_before`] has given. That fills leaves completely.
-    pub(crate) fn append(
-        &mut self,
-        mut end: Place,
-        entry: &NewEntry<'_>,
-    ) -> Result<(), NodesNeeded> {
+    /// Adds an element to a hash or a set that [is last](Tree::is_last). That fills leaves completely.
+    pub(crate) fn append(&mut self, entry: &NewEntry<'_>) -> Result<(), NodesNeeded> {
+        let mut end = self.read().end();
         if !self.leaf(end.leaf).has_room(entry.len()) {
             end = self.split(end, end.index, entry.key())?;
         }
@@ -109,13 +106,15 @@ impl TreeMut<'_> {
     fn place_of_member(&self, entry: &NewEntry<'_>) -> Place {
         let (tree, score) = (self.read(), score_of(entry.value));
         // Times as scores, and copies, come in their order.
-        tree.end_for(entry.key()).unwrap_or_else(|| {
-            tree.seek(
-                Some(entry.key()),
-                #[inline(always)]
-                |one| one.is_before(score, entry.name),
-            )
-        })
+        Some(tree.end())
+            .filter(|&end| tree.key_before(end) < Some(entry.key()))
+            .unwrap_or_else(|| {
+                tree.seek(
+                    Some(entry.key()),
+                    #[inline(always)]
+                    |one| one.is_before(score, entry.name),
+                )
+            })
     }
 
     /// Replaces an element of a list, or one with the same name.

@@ -178,7 +178,16 @@ fn bit_op(call: &mut Call<'_>) -> Replied {
             operation => operation,
         };
         let bytes_count = call.keys.entry(key).read_string(|value| {
-            if number == 0 && operation != BitOperation::Not {
+            if operation == BitOperation::Not {
+                result.reserve_exact(value.len());
+                value.parts().for_each(|part| {
+                    vectorized(
+                        #[inline(always)]
+                        || result.extend(part.iter().map(|byte| !byte)),
+                    )
+                });
+                return value.len();
+            } else if number == 0 {
                 value.copy_to(&mut result);
                 return value.len();
             }
@@ -296,17 +305,7 @@ fn count_ones(value: &StringValue<'_>, bits: &Range<usize>) -> usize {
     let ones = parts.map(|part| {
         vectorized(
             #[inline(always)]
-            || {
-                let ((words, rest), mut count) = (part.as_chunks(), 0);
-                for &word in words {
-                    count += u64::from_le_bytes(word).count_ones() as usize;
-                }
-                count
-                    + rest
-                        .iter()
-                        .map(|byte| byte.count_ones() as usize)
-                        .sum::<usize>()
-            },
+            || ones_in(part),
         )
     });
     // The bits of the first and the last byte that are outside the range.
@@ -366,6 +365,46 @@ fn equal_bytes<const N: usize>(bytes: &[u8], wanted: u8) -> usize {
         count += N;
     }
     count
+}
+
+/// Adds eight words bit by bit before it counts one: Muła, Kurz and Lemire, "Faster Population Counts Using AVX2 Instructions".
+#[inline(always)]
+fn ones_in(bytes: &[u8]) -> usize {
+    const LANES: usize = 16;
+    let add = |sum: &mut u64, one: u64, other: u64| {
+        let (carry, odd) = (one & other, one ^ other);
+        carry | std::mem::replace(sum, *sum ^ odd) & odd
+    };
+    let (words, tail) = bytes.as_chunks::<8>();
+    let (blocks, rest) = words.as_chunks::<{ 8 * LANES }>();
+    let [mut ones, mut twos, mut fours, mut eights_count] = [[0_u64; LANES]; 4];
+    for block in blocks {
+        for lane in 0..LANES {
+            let word = |row: usize| u64::from_le_bytes(block[row * LANES + lane]);
+            let mut pair = |row| add(&mut ones[lane], word(row), word(row + 1));
+            let (low, high) = (
+                add(&mut twos[lane], pair(0), pair(2)),
+                add(&mut twos[lane], pair(4), pair(6)),
+            );
+            eights_count[lane] += u64::from(add(&mut fours[lane], low, high).count_ones());
+        }
+    }
+    let mut count = 0;
+    for lane in (0..LANES).filter(|_| !blocks.is_empty()) {
+        count += 8 * eights_count[lane]
+            + u64::from(
+                4 * fours[lane].count_ones()
+                    + 2 * twos[lane].count_ones()
+                    + ones[lane].count_ones(),
+            );
+    }
+    for &word in rest {
+        count += u64::from(u64::from_le_bytes(word).count_ones());
+    }
+    for byte in tail {
+        count += u64::from(byte.count_ones());
+    }
+    usize::try_from(count).expect("64 bits")
 }
 
 fn merge(operation: BitOperation, into: &mut [u8], from: &[u8]) {

@@ -144,6 +144,15 @@ fn decode_sparse(body: &[u8], mut visit: impl FnMut(Register)) -> Replied {
 fn find_run(body: &[u8], index: usize) -> Option<(Range<usize>, Range<usize>, u8)> {
     let (mut at, mut start) = (0, 0);
     loop {
+        while let Some(count) = body
+            .get(at..)?
+            .first_chunk()
+            .copied()
+            .and_then(registers_in)
+            && start + count <= index
+        {
+            (at, start) = (at + 8, start + count);
+        }
         let first = *body.get(at)?;
         let (bytes_count, count) = match first {
             0x40..0x80 => (
@@ -165,6 +174,18 @@ fn find_run(body: &[u8], index: usize) -> Option<(Range<usize>, Range<usize>, u8
         }
         (at, start) = (at + bytes_count, start + count + 1);
     }
+}
+
+/// The number of registers in eight runs of one byte; `None` if a run has two.
+#[inline]
+fn registers_in(runs: [u8; 8]) -> Option<usize> {
+    const EACH: u64 = u64::MAX / 0xff;
+    const EACH_PAIR: u64 = u64::MAX / 0xffff;
+    let word = u64::from_le_bytes(runs);
+    let of_zeros = !word >> 7 & EACH;
+    let counts = word & ((of_zeros * 0x3f) | (EACH * 3));
+    let pairs = (counts + (counts >> 8)) & (EACH_PAIR * 0xff);
+    (of_zeros & word >> 6 == 0).then_some(8 + (pairs.wrapping_mul(EACH_PAIR) >> 48) as usize)
 }
 
 fn write_zeros(count: usize, out: &mut Vec<u8>) {

@@ -32,7 +32,7 @@ pub(crate) struct Memory<'n> {
     /// The items may have to make room.
     is_short: bool,
     /// A write fails unless its shard can get memory from the others, so their tokens must not be held.
-    pub(super) is_full: bool,
+    pub(crate) is_full: bool,
     /// Clients may have to be disconnected.
     pub(crate) must_shed: bool,
 }

@@ -332,8 +332,14 @@ impl<'n> Dispatcher<'n> {
     /// The same for a connection's next command. If an earlier one went to another core, this one must follow
     /// it, so that commands for the same shard keep their order.
     #[inline]
-    pub(crate) fn runs_in_place(&self, shard: ShardIndex, output: &Output) -> bool {
-        shard == self.own || output.pending_count() == 0 && self.may_use(shard)
+    pub(crate) fn runs_in_place(
+        &self,
+        shard: ShardIndex,
+        tokens: &Tokens<'_>,
+        output: &Output,
+    ) -> bool {
+        shard == self.own
+            || output.pending_count() == 0 && (tokens.holds(shard) || self.may_use(shard))
     }
 
     /// Executes a command on one shard, or sends it to the shard's core. `key` is its first.
@@ -349,7 +355,7 @@ impl<'n> Dispatcher<'n> {
         if self.memory.is_full {
             tokens.release_all();
         }
-        let (is_own, in_place) = (shard == self.own, self.runs_in_place(shard, output));
+        let (is_own, in_place) = (shard == self.own, self.runs_in_place(shard, tokens, output));
         if in_place && tokens.try_take(shard) {
             if !is_own {
                 self.counters().borrows.add(1);

@@ -79,7 +79,8 @@ pub enum Operation {
 
 impl Operation {
     const fn from_bits(bits: u64) -> Self {
-        match bits {
+        // With the bound, this compiles to no branch.
+        match if bits < 14 { bits } else { 14 } {
             0 => Self::Accept,
             1 => Self::Receive,
             2 => Self::Send,

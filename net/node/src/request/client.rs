@@ -296,10 +296,17 @@ impl Client {
     // --- its connection ---
 
     /// Appends messages for it to the replies, unless one of these is incomplete.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_pushes(&self, output: &mut Output) {
+        if self.registration.mailbox.has_some() {
+            self.empty_mailbox(output);
+        }
+    }
+
+    #[inline(never)]
+    fn empty_mailbox(&self, output: &mut Output) {
         let mailbox = &self.registration.mailbox;
-        if mailbox.has_some() && self.stage() != Some(Stage::Replying) {
+        if self.stage() != Some(Stage::Replying) {
             output.push(|out| mailbox.empty(out, self.state.version()));
         }
     }

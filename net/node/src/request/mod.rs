@@ -10,6 +10,8 @@
 //!
 //! A session decodes a command and gives it to its [`Client`]. There it is done, or it halts: it is refused, or
 //! waits for one [`Event`](crate::dispatch::halt::Event). Until it is done, that client's later commands are not looked at.
+//!
+//! Most commands skip to the last step. A new step must therefore be named in [`Client::needs_no_checks`].
 
 mod acknowledgements;
 mod admit;

@@ -1,6 +1,8 @@
 //! Takes a client's commands one after the other, and runs the job of one that is not done at once.
 
+use fulmar_cluster::ShardIndex;
 use fulmar_commands::table::{CommandId, CommandSpec};
+use fulmar_engine::{Database, Key};
 use fulmar_protocol::CommandError;
 use fulmar_protocol::command::Argv;
 use fulmar_shard::StagedChain;
@@ -9,9 +11,11 @@ use super::jobs::retry::Retry;
 use super::{Client, Context, Job, Request, Stage};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::halt::{Attempt, Event, Halt};
+use crate::dispatch::{Call, Sender};
 use crate::forward::forwards::Reply;
 use crate::wire::form::ReplyForm;
 use crate::wire::pending::Pending;
+use fulmar_commands::server::Replying;
 
 /// A job that has begun. A client has at most one, and another node's link has many.
 pub(crate) struct RunningJob {
@@ -117,6 +121,49 @@ impl Client {
             return Ok(());
         }
         self.settle(attempt, request, context)
+    }
+
+    /// Whether its requests pass all steps before their execution untouched. Commands on data don't change that.
+    #[inline(always)]
+    pub(crate) fn needs_no_checks(&self, dispatcher: &Dispatcher<'_>) -> bool {
+        let state = &self.state;
+        dispatcher.nodes().is_none()
+            && !(self.checks.is_restricted
+                || self.transaction.is_open()
+                || state.tracking.is_on()
+                || state.is_no_touch)
+            && state.write_id.is_none()
+            && state.database == Database::FIRST
+            && state.replying == Replying::On
+    }
+
+    /// Executes a command on one key for such a client. False if nothing has happened, and it must be [submitted](Self::submit).
+    #[inline(always)]
+    pub(crate) fn try_unchecked(
+        &mut self,
+        (spec, args): (&'static CommandSpec, &[&[u8]]),
+        (shard, key): &(ShardIndex, Key<'_>),
+        context: &mut Context<'_, '_>,
+    ) -> bool {
+        debug_assert!(spec.has_one_key && self.needs_no_checks(context.dispatcher));
+        self.state.last_command = Some(spec.id);
+        let call = Call {
+            spec,
+            argv: &Argv { args, staged: &[] },
+            form: &ReplyForm::Resp(self.state.version()),
+            sender: Sender::Client(&self.state),
+        };
+        !spec.may_take_steps
+            && context
+                .dispatcher
+                .run_on_one(
+                    call,
+                    (*shard, key),
+                    context.id,
+                    context.tokens,
+                    context.output,
+                )
+                .is_ok()
     }
 
     /// Handles all ends of a first attempt but the usual one.

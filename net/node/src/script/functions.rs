@@ -59,7 +59,9 @@ impl CoreScripts<'_> {
                     RestorePolicy::Append
                 };
                 let library = self.examine(text)?;
-                self.add(&[Arc::clone(&library)], policy, author)?;
+                if author.asks_each_node || !self.try_put(&library, replaces, author.stamp) {
+                    self.add(&[Arc::clone(&library)], policy, author)?;
+                }
                 reply.bulk(library.name.as_bytes());
             }
             FunctionCommand::Restore { payload, policy } => {
@@ -157,11 +159,18 @@ impl CoreScripts<'_> {
                 Some(name) => Err(CommandError::script(format!(
                     "ERR Function {name} already exists"
                 ))),
-                None => (all.texts_bytes() <= TEXTS_BYTES_MAX)
+                None => (all.texts_bytes <= TEXTS_BYTES_MAX)
                     .then_some(())
                     .ok_or(TOO_LONG),
             }
         })
+    }
+
+    /// The libraries are copied only if a core has used them since their last change.
+    fn try_put(&self, library: &Arc<Library>, replaces: bool, stamp: Stamp) -> bool {
+        let mut shared = lock(&self.shared.libraries);
+        self.shared.library_changes.fetch_add(1, Ordering::Release);
+        Arc::make_mut(&mut shared).try_put(library, replaces, stamp)
     }
 
     fn delete(&self, name: &str, author: Author) -> Result<(), CommandError> {

@@ -27,12 +27,31 @@ pub(crate) struct Library {
     pub(super) functions: Vec<Function>,
 }
 
+impl Library {
+    fn counted_bytes(&self) -> usize {
+        self.text.len().max(TEXT_BYTES_MIN)
+    }
+
+    /// What it adds to the map of all functions.
+    fn entries(self: &Arc<Self>) -> impl Iterator<Item = (Vec<u8>, (Arc<Self>, usize))> {
+        self.functions.iter().zip(0..).map(|(one, place)| {
+            (
+                one.name.to_ascii_lowercase().into(),
+                (Arc::clone(self), place),
+            )
+        })
+    }
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Libraries {
     /// `None`: deleted.
     records: BTreeMap<String, (Stamp, Option<Arc<Library>>)>,
     /// Each function's library and place there, by its name in small letters.
     functions: BTreeMap<Vec<u8>, (Arc<Library>, usize)>,
+    /// Two libraries have a function of the same name, since two nodes have loaded them at once.
+    has_conflict: bool,
+    pub(super) texts_bytes: usize,
 }
 
 impl Libraries {
@@ -59,10 +78,35 @@ impl Libraries {
             .find(|library| library.functions.iter().any(|one| one.digest == digest))
     }
 
-    pub(super) fn texts_bytes(&self) -> usize {
-        self.iter()
-            .map(|library| library.text.len().max(TEXT_BYTES_MIN))
-            .sum()
+    /// Adds or replaces a library without looking at the others. False, and nothing has changed, if they may be affected.
+    pub(super) fn try_put(&mut self, library: &Arc<Library>, replaces: bool, stamp: Stamp) -> bool {
+        let old = self
+            .records
+            .get(&library.name)
+            .and_then(|(_, old)| old.clone());
+        let texts_bytes = self.texts_bytes + library.counted_bytes()
+            - old.as_ref().map_or(0, |old| old.counted_bytes());
+        let added: BTreeMap<_, _> = library.entries().collect();
+        let is_taken = |name| {
+            self.functions
+                .get::<Vec<u8>>(name)
+                .is_some_and(|(owner, _)| owner.name != library.name)
+        };
+        if self.has_conflict
+            || old.is_some() && !replaces
+            || texts_bytes > TEXTS_BYTES_MAX
+            || added.len() < library.functions.len()
+            || added.keys().any(is_taken)
+        {
+            return false;
+        }
+        old.iter()
+            .flat_map(Library::entries)
+            .for_each(|(name, _)| _ = self.functions.remove(&name));
+        self.functions.extend(added);
+        self.texts_bytes = texts_bytes;
+        self.change(&library.name, Some(Arc::clone(library)), stamp);
+        true
     }
 
     /// Records a change of this node. It is later than the one that it replaces, even if the clocks disagree.
@@ -108,17 +152,16 @@ impl Libraries {
                 }
                 continue;
             };
-            for (place, Function { name, .. }) in library.functions.iter().enumerate() {
-                let entry = (Arc::clone(&library), place);
-                if self
-                    .functions
-                    .insert(name.to_ascii_lowercase().into(), entry)
-                    .is_some()
-                {
-                    twice = Some(name.clone());
+            for (function, (name, entry)) in library.functions.iter().zip(library.entries()) {
+                if self.functions.insert(name, entry).is_some() {
+                    twice = Some(function.name.clone());
                 }
             }
         }
+        (self.has_conflict, self.texts_bytes) = (
+            twice.is_some(),
+            self.iter().map(|one| one.counted_bytes()).sum(),
+        );
         twice
     }
 

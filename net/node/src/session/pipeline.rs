@@ -126,7 +126,10 @@ impl<'i> Pipeline<'i> {
 #[inline(never)]
 pub(super) fn prefetch(keys: &PrefetchBatch<'_>, context: &mut Context<'_, '_>) {
     keys.for_each_shard(|shard| {
-        if context.dispatcher.runs_in_place(shard, context.output) && context.tokens.try_take(shard)
+        if context
+            .dispatcher
+            .runs_in_place(shard, context.tokens, context.output)
+            && context.tokens.try_take(shard)
         {
             context.tokens.shard(shard).cache().prefetch(keys.of(shard));
         }

@@ -109,26 +109,38 @@ impl RespSession {
                     context.dispatcher.note_affinity(context.id, shard);
                 }
             }
-            let chains = &mut Vec::new();
+            let mut needs_no_checks = self.client.needs_no_checks(context.dispatcher);
             for command in pipeline.commands() {
                 if context.output.is_full() {
                     return Stop::Wait;
                 }
                 *consumed = input.len() - command.bytes_left;
+                let (args, first) = (pipeline.args(command), pipeline.first_key(command));
+                if needs_no_checks
+                    && command.spec.has_one_key
+                    && let Some(first) = first
+                    && self
+                        .client
+                        .try_unchecked((command.spec, args), first, context)
+                {
+                    if context.dispatcher.is_slice_over() {
+                        return Stop::Again;
+                    }
+                    continue;
+                }
                 let request = &mut Request {
                     spec: command.spec,
-                    argv: Argv {
-                        args: pipeline.args(command),
-                        staged: &[],
-                    },
-                    chains,
-                    first: pipeline.first_key(command),
+                    argv: Argv { args, staged: &[] },
+                    chains: &mut Vec::new(),
+                    first,
                     form: self.next_form(),
                 };
-                let submitted = self.client.submit(request, context);
-                if let Some(stop) = stop_after(submitted, &self.client, context) {
+                if let Some(stop) =
+                    stop_after(self.client.submit(request, context), &self.client, context)
+                {
                     return stop;
                 }
+                needs_no_checks = self.client.needs_no_checks(context.dispatcher);
             }
             if pipeline.commands().is_empty()
                 && let Some(stop) = self.decode_step(input, consumed, context)

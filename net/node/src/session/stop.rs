@@ -70,7 +70,9 @@ pub(super) fn begin_serving(client: &mut Client, context: &mut Context<'_, '_>) 
 /// Does what comes behind it.
 #[inline(always)]
 pub(super) fn end_serving(client: &mut Client, context: &mut Context<'_, '_>) {
-    client.invalidate_foreign_keys(context);
+    if client.has_pending() {
+        client.invalidate_foreign_keys(context);
+    }
     client.publish_activity(context.dispatcher.now());
     let is_busy = context.output.pending_count() > 0 || client.has_pending();
     client.registration.set_busy(is_busy);

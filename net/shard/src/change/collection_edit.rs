@@ -155,6 +155,14 @@ impl<'a, 'c> CollectionEdit<'a, 'c> {
         self.has_changed = true;
     }
 
+    /// See [`Editor::append`]. It is for a collection that no key has yet.
+    #[inline]
+    pub fn append(&mut self, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
+        debug_assert!(self.changes.is_none() && self.undo_log.is_none());
+        self.work_bytes += WORK_BYTES + name.len();
+        self.editor.append(name, value).map_err(failure::store)
+    }
+
     /// See [`Editor::reserve`].
     pub fn reserve(&mut self, count: usize) -> Result<(), CommandError> {
         self.editor.reserve(count).map_err(failure::store)

@@ -13,7 +13,7 @@ use super::{Entry, Keyspace};
 use crate::transfer::{Copied, copy, move_in_pieces};
 use crate::{CollectionEdit, KeyEvent, Random, Steps};
 
-#[inline]
+#[inline(always)]
 fn collection_of<'a>(
     item: Option<Item<'a>>,
     kind: CollectionType,
@@ -26,7 +26,7 @@ fn collection_of<'a>(
 
 impl Entry<'_, '_> {
     /// Peeks at its collection.
-    #[inline]
+    #[inline(always)]
     pub fn peek_collection(
         &self,
         kind: CollectionType,

@@ -78,8 +78,13 @@ impl<'s> Keyspace<'s> {
     /// A key, which may not exist. Its shard must be held.
     #[inline]
     pub fn entry<'k>(&mut self, key: &'k [u8]) -> Entry<'_, 'k> {
-        let (shard, key) = self.shards.locate(key);
-        Entry::new(shard, key, self.now)
+        let (shard, placed) = self.shards.locate(key);
+        // Copying the key whole would stall: a wide load has to wait for narrow stores.
+        Entry::new(
+            shard,
+            Key::new(key, placed.range(), placed.hash()),
+            self.now,
+        )
     }
 
     /// Visits keys in their order. Their waits for memory overlap.

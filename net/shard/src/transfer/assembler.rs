@@ -1,5 +1,6 @@
 //! Puts a value together from pieces and edits, where no client sees it.
 
+use fulmar_engine::limits::PACKED_BYTES_MAX;
 use fulmar_engine::{Cache, Chain, CollectionType, Draft, Editor};
 
 use crate::change::effect::{ElementChanges, overwrite_chain};
@@ -36,7 +37,15 @@ impl Assembler {
         match (self, ElementChanges::new(piece)) {
             (Self::String(chain), _) => cache.chain_push(chain, piece).is_ok(),
             (Self::Collection(draft), Some(all)) => {
-                editor(draft, all.kind, cache).is_some_and(|mut editor| all.apply(&mut editor))
+                // So long a piece would go through the packed form in vain.
+                let count = if piece.len() > 2 * PACKED_BYTES_MAX {
+                    usize::MAX
+                } else {
+                    0
+                };
+                editor(draft, all.kind, cache).is_some_and(|mut editor| {
+                    editor.reserve(count).is_ok() && all.apply(&mut editor)
+                })
             }
             (Self::Collection(_), None) => piece.is_empty(),
         }

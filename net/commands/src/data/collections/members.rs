@@ -167,7 +167,7 @@ impl Members {
         self.free(steps)
     }
 
-    /// Makes them the value of the first key, and replies with their number.
+    /// Makes them the value of the first key, and replies with their number. They must differ, and be sorted for a sorted set.
     pub(super) fn store(
         self,
         call: &mut Call<'_>,
@@ -186,8 +186,7 @@ impl Members {
             |new| {
                 new.edit(|edit| edit.reserve(self.len()))?;
                 new.for_each(self.iter(), |edit, (name, score)| {
-                    edit.put(name, &score.to_le_bytes()[..score_bytes])
-                        .map(drop)
+                    edit.append(name, &score.to_le_bytes()[..score_bytes])
                 })?;
                 self.free(new.keys)
             },

@@ -143,14 +143,15 @@ fn begin(collection: &Collection<'_>) -> (Vec<u8>, impl Fn(Element<'_>, &mut Vec
 }
 
 fn head_of(collection: &Collection<'_>, earliest: FieldDeadline) -> Vec<u8> {
-    let mut out = vec![match collection.kind() {
+    let mut out = Vec::with_capacity(512);
+    out.push(match collection.kind() {
         CollectionType::Hash if earliest.is_set() => TIMED_HASH,
         CollectionType::Hash => HASH,
         CollectionType::Set => SET,
         CollectionType::SortedSet => SORTED_SET,
         CollectionType::List => LIST,
         CollectionType::Stream => STREAMS[1],
-    }];
+    });
     out.extend(earliest.unix_ms().into_iter().flat_map(i64::to_le_bytes));
     write_length(collection.len(), &mut out);
     out
@@ -164,7 +165,10 @@ fn write_element(
 ) {
     let write = |text: Text<'_>, out: &mut Vec<u8>| {
         write_length(text.len(), out);
-        text.parts().for_each(|part| out.extend_from_slice(part));
+        match text.as_slice() {
+            Some(bytes) => out.extend_from_slice(bytes),
+            None => text.parts().for_each(|part| out.extend_from_slice(part)),
+        }
     };
     if let Some(earliest_ms) = earliest.unix_ms() {
         let after = (element.deadline.unix_ms()).map_or(0, |ms| ms - earliest_ms + 1);
@@ -210,28 +214,31 @@ pub(super) fn decode(
         form,
         LIST..=SORTED_SET | LIST_OF_ZIPLISTS | LIST_OF_LISTPACKS
     );
-    target.for_each(
-        0..if is_sequence { read_length(input)? } else { 1 },
-        |edit, _| {
-            let mut filler = Filler { edit, name: None };
-            let is_plain = form <= SORTED_SET
-                || form == LIST_OF_LISTPACKS && read_length(input)? == PLAIN_PART;
-            let text = read_string(input, allow)?;
-            match form {
-                _ if is_plain => filler.take(&text)?,
-                SET_OF_INTEGERS => read_integers(&text, &mut filler)?,
-                ..=LIST_OF_ZIPLISTS => read_packed(&text, 10, next_in_ziplist, &mut filler)?,
-                _ => read_packed(&text, 6, next_in_listpack, &mut filler)?,
+    let count = if is_sequence { read_length(input)? } else { 1 };
+    target.for_each(0..count, |edit, index| {
+        if index == 0 && edit.view().is_empty() {
+            edit.reserve(count)?;
+        }
+        let mut filler = Filler { edit, name: None };
+        let is_plain =
+            form <= SORTED_SET || form == LIST_OF_LISTPACKS && read_length(input)? == PLAIN_PART;
+        let text = read_string(input, allow)?;
+        match form {
+            HASH => filler.add(&text, &read_string(input, allow)?)?,
+            SORTED_SET => {
+                filler.add_scored(&text, f64::from_le_bytes(array(input).ok_or(WRONG)?))?
             }
-            match form {
-                HASH => filler.take(&read_string(input, allow)?)?,
-                SORTED_SET => filler.take_score(f64::from_le_bytes(array(input).ok_or(WRONG)?))?,
-                SORTED_SET_OF_TEXTS => filler.take(score_text(input).ok_or(WRONG)?)?,
-                _ => {}
+            SORTED_SET_OF_TEXTS => {
+                filler.add_scored(&text, score_text(input).and_then(parse_float).ok_or(WRONG)?)?
             }
-            filler.name.is_none().then_some(()).ok_or(WRONG)
-        },
-    )?;
+            _ if is_plain => filler.take(&text)?,
+            SET_OF_INTEGERS => read_integers(&text, &mut filler)?,
+            ..=LIST_OF_ZIPLISTS => read_packed(&text, 10, next_in_ziplist, &mut filler)?,
+            _ => read_packed(&text, 6, next_in_listpack, &mut filler)?,
+        }
+
+        filler.name.is_none().then_some(()).ok_or(WRONG)
+    })?;
     require_elements(target)
 }
 
@@ -303,7 +310,7 @@ struct Filler<'f, 'a, 'c> {
 
 impl Filler<'_, '_, '_> {
     fn take(&mut self, text: &[u8]) -> Parsed<()> {
-        match (self.edit.view().kind(), &self.name) {
+        match (self.edit.view().kind(), self.name.take()) {
             (CollectionType::List | CollectionType::Stream, _) => {
                 self.edit.insert(self.edit.view().len(), text)
             }
@@ -312,23 +319,18 @@ impl Filler<'_, '_, '_> {
                 self.name = Some(text.to_vec());
                 Ok(())
             }
-            (CollectionType::Hash, Some(_)) => self.take_value(text),
-            (CollectionType::SortedSet, Some(_)) => {
-                self.take_score(parse_float(text).ok_or(WRONG)?)
+            (CollectionType::Hash, Some(name)) => self.add(&name, text),
+            (CollectionType::SortedSet, Some(name)) => {
+                self.add_scored(&name, parse_float(text).ok_or(WRONG)?)
             }
         }
     }
 
-    fn take_score(&mut self, score: f64) -> Parsed<()> {
+    fn add_scored(&mut self, name: &[u8], score: f64) -> Parsed<()> {
         match score.is_nan() {
             true => Err(WRONG),
-            false => self.take_value(&score.to_le_bytes()),
+            false => self.add(name, &score.to_le_bytes()),
         }
-    }
-
-    fn take_value(&mut self, value: &[u8]) -> Parsed<()> {
-        let name = self.name.take().ok_or(WRONG)?;
-        self.add(&name, value)
     }
 
     fn add(&mut self, name: &[u8], value: &[u8]) -> Parsed<()> {

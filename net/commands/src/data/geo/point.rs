@@ -171,11 +171,25 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    /// This needs no trigonometry.
-    pub(super) fn contains(self, point: Point) -> bool {
-        let east = (point.longitude - self.centre.longitude).abs();
-        ((point.latitude - self.centre.latitude).abs() <= self.north)
-            & (east.min(2.0 * LONGITUDE_MAX - east) <= self.east)
+    /// Tells whether a score may be inside. The bits of a coordinate keep their order when they are spread, so it decodes nothing.
+    #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
+    pub(super) fn filter(self) -> impl Fn(f64) -> bool {
+        let ends = |middle: f64, reach: f64, max: f64| {
+            [middle - reach, middle + reach]
+                .map(|end| spread(cell_of(end.clamp(-max, max), max, BITS).cast_unsigned()))
+        };
+        let wraps = self.centre.longitude.abs() + self.east >= LONGITUDE_MAX;
+        let [west, east] = ends(
+            self.centre.longitude,
+            if wraps { f64::INFINITY } else { self.east },
+            LONGITUDE_MAX,
+        );
+        let [south, north] = ends(self.centre.latitude, self.north, LATITUDE_MAX);
+        move |score| {
+            let bits = (score as i64).cast_unsigned();
+            (west..=east).contains(&(bits >> 1 & RUNS[0]))
+                && (south..=north).contains(&(bits & RUNS[0]))
+        }
     }
 
     /// The scores of a few cells that cover it, in rising order.

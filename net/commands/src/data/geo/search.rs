@@ -256,22 +256,28 @@ impl<'a> Search<'a> {
             Vec::new(),
             self.count.filter(|_| self.takes_any).unwrap_or(usize::MAX),
         );
+        let may_be_inside = bounds.filter();
         for ranks in candidates {
-            keys.visit(key, (ranks, Direction::Forward), |member| {
-                let (score, point) = (member.score(), Point::of(member.score()));
-                if bounds.contains(point)
-                    && let Some(metres) = shape
-                        .distance_within(bounds.centre, point)
-                        .filter(|_| all.len() < enough)
-                {
-                    all.push(Found {
-                        name: names.push(&member.name.bytes()),
-                        score,
-                        distance: metres / unit,
-                    });
-                }
-                all.len() < enough
-            })?;
+            keys.visit(
+                key,
+                (ranks, Direction::Forward),
+                #[inline(always)]
+                |member| {
+                    let score = member.score();
+                    if may_be_inside(score)
+                        && let Some(metres) = shape
+                            .distance_within(bounds.centre, Point::of(score))
+                            .filter(|_| all.len() < enough)
+                    {
+                        all.push(Found {
+                            name: names.push(&member.name.bytes()),
+                            score,
+                            distance: metres / unit,
+                        });
+                    }
+                    all.len() < enough
+                },
+            )?;
         }
         match self
             .order

@@ -13,8 +13,8 @@
 use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 
-use super::entry::Record;
 use super::entry::{read_text, write_text};
+use super::record::Record;
 use super::stream::{take, take_id};
 use super::*;
 
@@ -76,6 +76,7 @@ impl Key {
         self
     }
 
+    #[inline(always)]
     fn of_pending((group, consumer): Owner) -> Self {
         consumer.map_or_else(
             || Self::new(group, PENDING),
@@ -88,6 +89,7 @@ impl Key {
         self.and(&number.to_be_bytes())
     }
 
+    #[inline(always)]
     fn text(mut self, text: &[u8]) -> Self {
         write_text(text, &mut self.0);
         self
@@ -100,10 +102,7 @@ impl Key {
 
     /// A number above all that follow this key in records.
     fn next_number(&self, stream: &Stream<'_>) -> Parsed<u32> {
-        let last = stream
-            .records(&self.0)
-            .next_back()
-            .map(|rank| stream.record_at(rank));
+        let last = stream.last_record(&self.0);
         let highest = last.map_or(0, |record| {
             take_u32(&mut record.get(self.0.len()..).unwrap_or_default())
         });
@@ -119,12 +118,13 @@ impl Key {
         });
     }
 
+    #[inline(always)]
     fn get<'a>(&self, stream: &Stream<'a>) -> Option<Cow<'a, [u8]>> {
         Some(stream.find_record(&self.0).ok()?.1)
     }
 
     /// Its decoded value, and its place for [`put_at`](Self::put_at).
-    #[inline]
+    #[inline(always)]
     fn find<T>(
         &self,
         edit: Edit<'_, '_, '_>,
@@ -143,7 +143,7 @@ impl Key {
     }
 
     /// The same where it was found, or where it belongs.
-    #[inline]
+    #[inline(always)]
     fn put_at(
         mut self,
         found: Result<usize, usize>,
@@ -157,6 +157,7 @@ impl Key {
         }
     }
 
+    #[inline(always)]
     fn remove(&self, edit: Edit<'_, '_, '_>) -> Option<Record> {
         let (rank, value) = Stream::new(edit.view()).find_record(&self.0).ok()?;
         let value = Record::from_slice(&value);

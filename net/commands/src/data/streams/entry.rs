@@ -10,8 +10,8 @@
 
 use arrayvec::ArrayVec;
 use fulmar_engine::Text;
-use smallvec::SmallVec;
 
+use super::record::Record;
 use super::*;
 
 pub(super) const TEMPLATE: u8 = 1;
@@ -24,9 +24,7 @@ const ENTRY_FRAMING_BYTES: usize = 64;
 /// With this many templates, further entries have their own names.
 pub(super) const TEMPLATES_MAX: usize = 16;
 
-/// A record that is being put together.
-pub(super) type Record = SmallVec<[u8; 64]>;
-
+#[inline(always)]
 fn write_number(mut number: u64, out: &mut Record) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
@@ -48,6 +46,7 @@ fn read_number(input: &mut &[u8]) -> u64 {
     number
 }
 
+#[inline(always)]
 pub(super) fn write_text(text: &[u8], out: &mut Record) {
     write_number(text.len() as u64, out);
     out.extend_from_slice(text);

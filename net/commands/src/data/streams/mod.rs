@@ -16,6 +16,7 @@ pub(super) mod id;
 pub(crate) mod info;
 pub(crate) mod pending;
 pub(crate) mod read;
+mod record;
 pub(crate) mod references;
 mod steps;
 pub(super) mod stream;

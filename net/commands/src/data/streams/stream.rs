@@ -107,13 +107,23 @@ impl<'a> Stream<'a> {
 
     /// The ranks of the records from those that begin with one prefix to those that begin with another.
     pub(super) fn records_between(&self, first: &[u8], last: &[u8]) -> Range<usize> {
-        let start = self.seek(first, false).0;
-        start..self.seek(last, true).0.max(start)
+        match self.seek(first, false) {
+            (start, Some(record)) if !is_entry(record.head()) => {
+                start..self.seek(last, true).0.max(start)
+            }
+            (start, _) => start..start,
+        }
     }
 
     /// The ranks of the records that begin with `prefix`.
     pub(super) fn records(&self, prefix: &[u8]) -> Range<usize> {
         self.records_between(prefix, prefix)
+    }
+
+    /// The last of them.
+    pub(super) fn last_record(&self, prefix: &[u8]) -> Option<Cow<'a, [u8]>> {
+        Some(self.record_at(self.seek(prefix, true).0.checked_sub(1)?))
+            .filter(|record| behind(record, prefix).is_some())
     }
 
     /// Visits the rest of each of them.

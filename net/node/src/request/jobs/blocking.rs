@@ -100,7 +100,7 @@ impl Client {
     pub(crate) fn begin_blocking(
         &mut self,
         request: &Request<'_, '_>,
-        context: &Context<'_, '_>,
+        context: &mut Context<'_, '_>,
     ) -> Attempt<bool> {
         let (spec, args) = (request.spec, request.argv.args);
         let blocks = spec.blocks.filter(|_| self.origin.can_wait());
@@ -108,6 +108,11 @@ impl Client {
             return Ok(false);
         };
         context.require_no_pending()?;
+        if blocking.division != Division::None
+            && self.can_pop_now(args[blocking.keys.start], context)
+        {
+            return Ok(false);
+        }
         // The clock is rounded down, and a timeout must not come early.
         let deadline = (blocking.timeout_ms).map_or(u64::MAX, |ms| context.now().0 + ms + 1);
         let blocked = Blocked {
@@ -124,6 +129,22 @@ impl Client {
         };
         self.begin(Box::new(blocked), request.form);
         Ok(true)
+    }
+
+    /// Whether a key has an element that nobody else can take first. Its shard stays held then, unless memory is full.
+    fn can_pop_now(&self, key: &[u8], context: &mut Context<'_, '_>) -> bool {
+        let (dispatcher, tokens) = (&*context.dispatcher, &mut *context.tokens);
+        if dispatcher.nodes().is_some() || dispatcher.memory.is_full {
+            return false;
+        }
+        let (shard, key) = dispatcher.placement().place(key);
+        tokens.try_take(shard)
+            && !tokens.shard(shard).has_consumers()
+            && tokens
+                .shard(shard)
+                .cache()
+                .peek(&key.in_database(self.state.database), dispatcher.now().time)
+                .is_some()
     }
 }
 
