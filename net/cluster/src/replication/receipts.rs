@@ -20,6 +20,8 @@ const RECEIPT_BYTES: usize = 256;
 
 /// The queue is compacted when it has this many entries more than twice the receipts.
 const STALE_ENTRIES_MAX: usize = 256;
+/// Longer than any sender waits.
+const ALWAYS_MS: u64 = 1 << 40;
 
 /// Names one attempt at a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,9 +136,7 @@ impl Receipts {
 
     /// What has become of a write to `range`. Without a receipt it is cancelled.
     pub fn settle(&mut self, id: WriteId, range: Range, now: Time) -> Fate<'_> {
-        let known_ms = self
-            .forgotten
-            .map_or(u32::MAX.into(), |one| now.ms_since(one.at));
+        let known_ms = self.forgotten.map_or(ALWAYS_MS, |one| now.ms_since(one.at));
         if !self.is_settled(id) {
             self.put(
                 Receipt {

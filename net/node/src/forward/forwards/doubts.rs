@@ -35,7 +35,7 @@ pub(super) struct Doubts {
 struct Doubt {
     write: Box<Forward>,
     id: WriteId,
-    /// One key of each range that is yet to be asked.
+    /// One key of each range that has yet to answer.
     unasked: Vec<Vec<u8>>,
     /// A later write of its client to one of its keys was executed.
     is_overtaken: bool,
@@ -186,7 +186,7 @@ impl Forwards {
         );
     }
 
-    fn resolve(&mut self, doubt: Doubt, reply: &Reply, now: Time) {
+    fn resolve(&mut self, mut doubt: Doubt, reply: &Reply, now: Time) {
         let answer = match reply {
             Reply::Bytes(bytes) => next_token(&mut &bytes[..]),
             _ => None,
@@ -195,9 +195,17 @@ impl Forwards {
             Some(Token::Integer(known_ms))
                 if now.ms_since(doubt.write.sent_at) < known_ms.unsigned_abs() =>
             {
+                doubt.unasked.pop();
                 return self.ask_next(doubt, now);
             }
             Some(Token::Bulk(_)) if Bug::IgnoresReceipts.is_on() => {
+                doubt.unasked.pop();
+                return self.ask_next(doubt, now);
+            }
+            // A long script has the shard.
+            Some(Token::Error(text))
+                if text.starts_with(b"BUSY") && now < doubt.write.deadline() =>
+            {
                 return self.ask_next(doubt, now);
             }
             Some(Token::Bulk(reply)) => self.leave(&doubt.write, Reply::Bytes(reply.to_vec())),
@@ -206,9 +214,9 @@ impl Forwards {
         self.fail_overtaken_by(&doubt.write);
     }
 
-    fn ask_next(&mut self, mut doubt: Doubt, now: Time) {
+    fn ask_next(&mut self, doubt: Doubt, now: Time) {
         let (write, WriteId { slot, sequence }) = (&doubt.write, doubt.id);
-        let Some(key) = doubt.unasked.pop() else {
+        let Some(key) = doubt.unasked.last() else {
             return match doubt.is_overtaken {
                 true => self.fail(write, Failure::NotExecuted),
                 false => self.retry_later(doubt.write, now),
@@ -218,7 +226,7 @@ impl Forwards {
         let numbers = [slot.get(), sequence.into()].map(|number| number.to_string());
         let args = Pending::of(&[
             b"RECEIPT",
-            &key,
+            key,
             numbers[0].as_bytes(),
             numbers[1].as_bytes(),
         ]);
@@ -232,7 +240,7 @@ impl Forwards {
             args,
             true,
             write.node,
-            Some(Range::of(&key)),
+            Some(Range::of(key)),
             now,
         );
         self.enter(&inquiry);

@@ -473,3 +473,32 @@ fn at_the_deadline_clients_are_told_what_is_known() {
     ];
     assert_eq!(failed, expected);
 }
+
+#[test]
+fn an_inquiry_outlasts_a_busy_script_and_proves_only_what_its_node_remembers() {
+    for (known_ms, is_sent_again) in [(101, true), (100, false)] {
+        let (mut forwards, mut write) = (Forwards::new(1 << 20, 7), forward(0, false));
+        (write.id, write.args) = (
+            Some(CommandId::named("incr")),
+            Pending::of(&[b"INCR", b"key"]),
+        );
+        forwards.enter(&write);
+        let id = forwards.reserve();
+        forwards.name_write(id, &mut write, Time(0));
+        forwards.put(id, write, Epoch(5));
+        forwards.give_up(true, Time(50), |_| true);
+        for answer in ["-BUSY script\r\n".to_owned(), format!(":{known_ms}\r\n")] {
+            let inquiry = forwards.take_waiting().pop_front().expect("an inquiry");
+            forwards.leave(&inquiry, Reply::Bytes(answer.into()));
+            forwards.resolve_doubts(Time(100));
+        }
+        assert_eq!(
+            forwards.take_waiting().iter().any(|one| one.may_write()),
+            is_sent_again
+        );
+        assert_eq!(
+            filled(&mut forwards) == [(0, Err(Failure::Unknown))],
+            !is_sent_again
+        );
+    }
+}
