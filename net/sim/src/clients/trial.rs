@@ -41,7 +41,14 @@ pub(super) fn accepts(spec: &CommandSpec, args: &[&[u8]]) -> bool {
             let shards = &mut Single::new(shard, None, &placement);
             let mut reply = Vec::new();
             let sink = &mut Encoder::new(&mut reply, RespVersion::Resp2);
-            execute(spec, Argv { args, staged: &[] }, &mut [], shards, NOW, sink);
+            execute(
+                spec,
+                &Argv { args, staged: &[] },
+                &mut [],
+                shards,
+                NOW,
+                sink,
+            );
             for key in spec.keys_in(args) {
                 Keyspace::new(shards, NOW).entry(key).delete();
             }
