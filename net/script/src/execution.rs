@@ -48,6 +48,12 @@ pub(crate) fn prepare(stack: &mut Stack<'_>, script: &Script<'_>, number: c_int)
             recording.array(texts.len());
             texts.iter().for_each(|text| recording.bulk(text));
         }
+    } else if script.is_function {
+        for ((at, _), texts) in [(KEYS, script.keys), (ARGV, script.args)] {
+            stack.push_table_for(texts.len(), 0);
+            stack.replace(at);
+            fill(stack, at, texts);
+        }
     } else {
         let may_reuse = !stack.state.run.get().is_multiple_of(RUNS_PER_TABLE);
         set_input(stack, KEYS, script.keys, may_reuse);
@@ -63,7 +69,8 @@ pub(crate) fn execute(stack: &mut Stack<'_>, digest: Digest) -> Result<(), Comma
     stack.set_top(ARGV.0);
     if stack.state.function.take().is_some() {
         // It may have kept the tables.
-        clear_input(stack);
+        stack.set_top(KEYS.0 - 1);
+        stack.set_top(ARGV.0);
     }
     tidy(stack);
     result
@@ -114,21 +121,22 @@ pub(crate) fn tidy(stack: &mut Stack<'_>) {
 
 /// The table of the last script is used again, unless other values are left in it.
 fn set_input(stack: &mut Stack<'_>, input: (c_int, &str), texts: &[&[u8]], may_reuse: bool) {
-    let fill = |stack: &mut Stack<'_>| {
-        for (number, text) in (1..).zip(texts) {
-            stack.push_text(text);
-            stack.set_element(input.0, number);
-        }
-    };
-    if may_reuse && texts.len() <= FEW_TEXTS {
-        fill(stack);
+    if may_reuse && texts.len() <= FEW_TEXTS && stack.is_true(input.0) {
+        fill(stack, input.0, texts);
         if has_only(stack, input.0, texts.len()) {
             return;
         }
     }
-    stack.push_table();
+    stack.push_table_for(texts.len(), 0);
     replace_input(stack, input);
-    fill(stack);
+    fill(stack, input.0, texts);
+}
+
+fn fill(stack: &mut Stack<'_>, table: c_int, texts: &[&[u8]]) {
+    for (number, text) in (1..).zip(texts) {
+        stack.push_text(text);
+        stack.set_element(table, number);
+    }
 }
 
 fn clear_input(stack: &mut Stack<'_>) {

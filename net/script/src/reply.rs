@@ -32,7 +32,7 @@ pub(crate) fn push_reply<'r>(
         (Part::Array(count), _) | (Part::Set(count), false) => push_array(stack, count, parts)?,
         (Part::Map(count), false) => push_array(stack, 2 * count, parts)?,
         (Part::Set(count) | Part::Map(count), true) => {
-            let (table, is_set) = (push_table(stack)?, matches!(part, Part::Set(_)));
+            let (table, is_set) = (push_table(stack, 0)?, matches!(part, Part::Set(_)));
             for _ in 0..count {
                 push_reply(stack, parts)?;
                 match is_set {
@@ -52,7 +52,8 @@ fn push_array<'r>(
     count: usize,
     parts: &mut impl Iterator<Item = (Part, &'r [u8])>,
 ) -> Result<(), Raised> {
-    let table = push_table(stack)?;
+    // In RESP3 it may have holes, and then its length would depend on its room.
+    let table = push_table(stack, if stack.state.is_resp3.get() { 0 } else { count })?;
     for number in (1..).take(count) {
         stack.spend(stack.scan_work())?;
         push_reply(stack, parts)?;
@@ -61,9 +62,9 @@ fn push_array<'r>(
     Ok(())
 }
 
-fn push_table(stack: &mut Stack<'_>) -> Result<i32, Raised> {
+fn push_table(stack: &mut Stack<'_>, count: usize) -> Result<i32, Raised> {
     match stack.has_room() {
-        true => Ok(stack.push_table()),
+        true => Ok(stack.push_table_for(count, 0)),
         false => Err("reached lua stack limit".into()),
     }
 }
@@ -77,7 +78,7 @@ pub(crate) fn push_tagged(stack: &mut Stack<'_>, name: &str, text: impl AsRef<[u
 /// Replaces the value on top by a table that has it in a field.
 fn tag(stack: &mut Stack<'_>, name: &str) {
     let value = stack.top();
-    stack.push_table();
+    stack.push_table_for(0, 1);
     stack.insert(value);
     stack.set_field(value, name);
 }

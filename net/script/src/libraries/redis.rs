@@ -144,11 +144,7 @@ fn with_args<'l, R>(
     });
     let mut bytes = 0;
     for (at, arg) in (1..).zip(&mut *args) {
-        if let Item::Number(number) = stack.item(at) {
-            stack.push_text(format_argument(number));
-            stack.replace(at);
-        }
-        let Some(text) = stack.lend_text(at) else {
+        let Some(text) = stack.lend_formatted(at, format_argument) else {
             return use_them(Err(NOT_TEXT));
         };
         *arg = text;

@@ -100,7 +100,23 @@ impl<'l> Stack<'l> {
     /// The same for as long as the function runs. The value can't be removed any more (4).
     pub(crate) fn lend_text(&mut self, at: c_int) -> Option<&'l [u8]> {
         assert!(at > 0);
-        self.as_text(at)?;
+        matches!(self.kind(at), ffi::LUA_TSTRING | ffi::LUA_TNUMBER).then_some(())?;
+        self.lent = self.lent.max(at);
+        Some(self.bytes(at))
+    }
+
+    /// The same, but `format` makes the text of a number.
+    #[inline]
+    pub(crate) fn lend_formatted(
+        &mut self,
+        at: c_int,
+        format: fn(f64) -> String,
+    ) -> Option<&'l [u8]> {
+        assert!(at > 0);
+        if self.kind(at) != ffi::LUA_TSTRING {
+            self.push_text(format(self.as_number(at)?));
+            self.replace(at);
+        }
         self.lent = self.lent.max(at);
         Some(self.bytes(at))
     }
@@ -257,9 +273,18 @@ impl<'l> Stack<'l> {
 
     /// Pushes a new table, and returns its index.
     pub(crate) fn push_table(&mut self) -> c_int {
+        self.push_table_for(0, 0)
+    }
+
+    /// The same with the room that it would grow to for a few elements and fields.
+    pub(crate) fn push_table_for(&mut self, elements_count: usize, fields_count: c_int) -> c_int {
+        let elements_count = match u8::try_from(elements_count) {
+            Ok(count @ 1..=64) => count.next_power_of_two(),
+            _ => 0,
+        };
         self.require_room();
         // SAFETY: there is room (3), and this raises no error (1).
-        unsafe { ffi::lua_createtable(self.lua(), 0, 0) };
+        unsafe { ffi::lua_createtable(self.lua(), elements_count.into(), fields_count) };
         self.top()
     }
 
