@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import itertools
+import socket
 
 from checks import check
 from harness import require, wait_until
@@ -82,6 +83,8 @@ def the_stuck_subscriber_goes(context):
     with (context.serve(max_memory="64MiB", pubsub_output_buffer_limit="0 0 0") as server,
           contextlib.ExitStack() as stack):
         stuck, healthy, publisher = (stack.enter_context(Connection(server.port)) for _ in range(3))
+        # Otherwise the kernel may take half of the messages.
+        stuck.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
         for link in (stuck, healthy):
             link.call("SUBSCRIBE", "channel")
         for _ in range(60):
