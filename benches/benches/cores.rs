@@ -148,7 +148,7 @@ fn main() {
     // Run as a test, it only shows that it works.
     let is_bench = std::env::args().any(|arg| arg == "--bench");
     let (rounds, seconds, keys) = match is_bench {
-        true => (ROUNDS, 1.0, KEYS),
+        true => (ROUNDS, 0.3, KEYS),
         false => (1, 0.1, 1_000),
     };
     let duration = Duration::from_secs_f64(seconds);

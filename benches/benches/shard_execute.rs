@@ -75,7 +75,7 @@ impl Core {
             };
             let mut shards = Single::new(&mut self.shard, Some(&key), &placement);
             let mut reply = Encoder::new(&mut self.output, RespVersion::Resp2);
-            execute(spec, argv, &mut [], &mut shards, self.now, &mut reply);
+            execute(spec, &argv, &mut [], &mut shards, self.now, &mut reply);
         }
         assert_eq!(at, input.len(), "all commands are complete");
         self.output.len()

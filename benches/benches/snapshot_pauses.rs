@@ -33,7 +33,7 @@ fn write(number: u64, shard: &mut Shard, placement: &Placement<'_>) {
     };
     execute(
         lookup(args).expect("a command"),
-        Argv { args, staged: &[] },
+        &Argv { args, staged: &[] },
         &mut [],
         &mut Single::new(shard, None, placement),
         NOW,

@@ -77,3 +77,5 @@ pub use slab::{Populate, Span};
 pub use stats::Stats;
 pub use time::{Expiry, Time};
 pub use vector::vectorized;
+
+pub use prefetch::Intent;

@@ -28,7 +28,7 @@ pub struct Call<'c> {
 
 /// The arguments that may be long.
 pub(crate) struct Values<'c> {
-    pub(crate) argv: Argv<'c>,
+    pub(crate) argv: &'c Argv<'c>,
     staged: &'c mut [Option<StagedChain>],
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Values<'c> {
 #[inline(always)]
 pub fn execute(
     spec: &CommandSpec,
-    argv: Argv<'_>,
+    argv: &Argv<'_>,
     staged: &mut [Option<StagedChain>],
     shards: &mut dyn ShardSet,
     now: Now,

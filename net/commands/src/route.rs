@@ -46,7 +46,7 @@ impl Route<'_> {
 ///
 /// The number of arguments must have been checked. Only the first key is hashed. Of the others only the
 /// ranges are computed, and not even these if there is one shard.
-#[inline]
+#[inline(always)]
 pub fn route<'a>(spec: &CommandSpec, args: &[&'a [u8]], placement: &Placement<'_>) -> Route<'a> {
     match spec.scope {
         Scope::Connection => Route::Connection,

@@ -82,7 +82,7 @@ impl Scratch {
             Database(number.ok_or_else(|| format!("Fulmar has no database {database}"))?);
         let (mut reply, now) = (Vec::new(), self.now);
         let sink = &mut Encoder::new(&mut reply, RespVersion::Resp2);
-        match execute(spec, Argv { args, staged: &[] }, &mut [], self, now, sink) {
+        match execute(spec, &Argv { args, staged: &[] }, &mut [], self, now, sink) {
             Outcome::Done => Ok(()),
             Outcome::TakesLong => unreachable!("it executes all commands at once"),
             Outcome::Failed => Err(String::from_utf8_lossy(reply[1..].trim_ascii_end()).into()),

@@ -149,7 +149,7 @@ impl SlicedCommand {
         let (args, mut part) = (&self.next_args(), PartSink::new(reply));
         execute(
             self.spec,
-            Argv { args, staged: &[] },
+            &Argv { args, staged: &[] },
             &mut [],
             shards,
             now,

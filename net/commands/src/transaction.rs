@@ -636,7 +636,7 @@ impl Transaction {
                     Err(error) => fail(&error, reply),
                 },
                 (Ok(()), _) => {
-                    let mut outcome = execute(queued.spec, argv, chains, shards, now, reply);
+                    let mut outcome = execute(queued.spec, &argv, chains, shards, now, reply);
                     if outcome == Outcome::TakesLong {
                         let may = self.queue.commands[self.executed_count..]
                             .iter()

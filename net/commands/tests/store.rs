@@ -52,7 +52,7 @@ impl Store {
         let shards = &mut Single::new(&mut self.shard, None, &placement);
         execute(
             spec,
-            argv,
+            &argv,
             &mut [],
             shards,
             self.now,

@@ -34,6 +34,7 @@ impl Arrivals {
 
     #[inline]
     pub(super) fn take(&self, core: usize) -> Option<Arrival> {
-        self.0[core].1.try_recv().ok()
+        let queue = &self.0[core].1;
+        (!queue.is_empty()).then(|| queue.try_recv().ok())?
     }
 }

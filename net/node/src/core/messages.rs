@@ -46,7 +46,9 @@ impl<B: Backend> Core<'_, B> {
     }
 
     pub(super) fn handle_messages(&mut self) {
-        while let Some(message) = self.handle.receive() {
+        while let Some(mut message) = self.handle.receive() {
+            let (Message::Requests(batch) | Message::Replies(batch)) = &mut message;
+            batch.prefetch();
             match message {
                 Message::Requests(batch) => self.backlog.push_back(batch),
                 Message::Replies(batch) => self.handle_replies(batch),

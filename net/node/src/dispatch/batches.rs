@@ -64,6 +64,12 @@ impl Outboxes {
         }
     }
 
+    /// Whether commands for this shard wait for the end of the turn.
+    #[inline]
+    pub(super) fn is_collecting(&self, shard: ShardIndex) -> bool {
+        self.by_core[shard.index()].batch.is_some()
+    }
+
     pub(super) fn close(&mut self, home: usize) {
         self.by_core[home].is_closed = true;
     }
@@ -182,8 +188,9 @@ impl<'n> Dispatcher<'n> {
             form: *call.form,
             access: call.access(),
             write_id: call.write_id(),
-            key: (key.range(), key.hash()),
-            args_count: call.argv.args.len(),
+            range: key.range(),
+            hash: key.hash(),
+            args_count: u32::try_from(call.argv.args.len()).expect("at most a million"),
         };
         batch.push(request, call.argv.args);
         self.outboxes.batched += 1;
@@ -255,7 +262,9 @@ impl<'n> Dispatcher<'n> {
         }
         // The batch may have been sent after this turn began. With the older time a relative TTL would end
         // early.
-        self.clock.read();
+        if batch.remaining().len() == batch.len() {
+            self.clock.read();
+        }
         self.memory.is_full = self.process.budget.is_full();
         let home = ShardIndex(u16::try_from(batch.home).expect("at most 1,024 shards"));
         let next = batch.remaining().iter().take(PREFETCH_KEYS_MAX);

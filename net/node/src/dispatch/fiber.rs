@@ -143,7 +143,7 @@ impl<'n> Fiber<'n> {
             };
             let outcome = args.with_argv(|&argv| {
                 with_sink(form, &mut reply, |sink| {
-                    execute(spec, argv, &mut chains, &mut shards, now, sink)
+                    execute(spec, &argv, &mut chains, &mut shards, now, sink)
                 })
             });
             End {

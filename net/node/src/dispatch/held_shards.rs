@@ -71,7 +71,7 @@ impl HeldShards<'_, '_> {
         reply: &mut dyn ValueSink,
     ) -> Outcome {
         self.is_at_once = true;
-        let outcome = fulmar_commands::execute(spec, argv, chains, self, now, reply);
+        let outcome = fulmar_commands::execute(spec, &argv, chains, self, now, reply);
         self.is_at_once = false;
         outcome
     }

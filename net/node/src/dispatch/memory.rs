@@ -12,8 +12,10 @@ use fulmar_shard::{Account, Charge, OVERDRAFT_BYTES_MAX, Shortage};
 use crate::process::Process;
 use crate::process::core_handle::CoreHandle;
 
-/// The budget is told when the memory of a core's connections has changed by this much.
+/// The budget is told when the memory of a core's connections has grown by this much.
 const CHARGED_STEP_BYTES: usize = 128 * 1_024;
+/// Or has shrunk by this much, which is more than the buffers that come and go in a usual turn.
+const RETURNED_STEP_BYTES: usize = 512 * 1_024;
 /// The most pages that are emptied in a turn for buffers that are filled already.
 const PAGES_PER_TURN: usize = 2;
 
@@ -59,7 +61,9 @@ impl<'n> Memory<'n> {
     #[inline]
     pub(crate) fn account(&mut self, before: usize, after: usize) {
         self.connection_bytes = self.connection_bytes + after - before;
-        if self.connection_bytes.abs_diff(self.told_bytes) >= CHARGED_STEP_BYTES {
+        if self.connection_bytes >= self.told_bytes + CHARGED_STEP_BYTES
+            || self.connection_bytes + RETURNED_STEP_BYTES <= self.told_bytes
+        {
             self.tell_budget();
         }
     }

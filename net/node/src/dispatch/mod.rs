@@ -322,10 +322,14 @@ impl<'n> Dispatcher<'n> {
     // --- single shards ---
 
     /// Whether this core may execute a command for `shard` itself, if its token is free: not while the
-    /// shard's own core is busy.
+    /// shard's own core is busy. Nor for the rest of that turn, since asking again would fetch a line from that core.
     #[inline]
     pub(crate) fn may_use(&self, shard: ShardIndex) -> bool {
-        let is_free = || self.is_only_one || self.process.cores[shard.index()].is_in_kernel();
+        let is_free = || {
+            self.is_only_one
+                || !self.outboxes.is_collecting(shard)
+                    && self.process.cores[shard.index()].is_in_kernel()
+        };
         shard == self.own || self.process.config.dispatch == Dispatch::Borrow && is_free()
     }
 
@@ -480,7 +484,7 @@ impl<'n> Dispatcher<'n> {
             _ if self.memory.is_full => self.execute_when_full(call, chains, shards, out),
             ReplyForm::Resp(version) => execute(
                 call.spec,
-                *call.argv,
+                call.argv,
                 chains,
                 shards,
                 self.now(),
@@ -537,7 +541,7 @@ impl<'n> Dispatcher<'n> {
         out: &mut Replies,
     ) -> Outcome {
         with_sink(*call.form, out, |sink| {
-            execute(call.spec, *call.argv, chains, shards, self.now(), sink)
+            execute(call.spec, call.argv, chains, shards, self.now(), sink)
         })
     }
 

@@ -17,7 +17,7 @@ use crate::stats::counters::Counters;
 /// A core as the others see it: its inbox, whether it sleeps, and its counters.
 pub(crate) struct CoreHandle {
     inbox: Receiver<Message>,
-    sender: Sender<Message>,
+    sender: Line<Sender<Message>>,
     asleep: Line<AtomicBool>,
     in_kernel: Line<AtomicBool>,
     /// There is work for the core outside of its inbox.
@@ -37,7 +37,7 @@ pub(crate) struct CoreHandle {
     pub(crate) findings: Mutex<Findings>,
 }
 
-/// A value with cache lines of its own, because other cores write it.
+/// A value with cache lines of its own, because other cores use it.
 #[repr(align(128))]
 struct Line<T>(T);
 
@@ -48,7 +48,7 @@ impl CoreHandle {
         let (sender, inbox) = bounded(batches_max);
         Self {
             inbox,
-            sender,
+            sender: Line(sender),
             asleep: Line(AtomicBool::new(false)),
             in_kernel: Line(AtomicBool::new(true)),
             is_notified: AtomicBool::new(false),
@@ -77,7 +77,7 @@ impl CoreHandle {
 
     /// Sends a message; true if the core sleeps and this caller must wake it.
     pub(crate) fn send(&self, message: Message) -> bool {
-        let sent = self.sender.try_send(message);
+        let sent = self.sender.0.try_send(message);
         assert!(sent.is_ok(), "an inbox has room for every batch in flight");
         self.must_be_rung()
     }
@@ -181,6 +181,7 @@ impl CoreHandle {
     }
 
     pub(crate) fn receive(&self) -> Option<Message> {
-        self.inbox.try_recv().ok()
+        // A vain attempt has a fence.
+        self.has_messages().then(|| self.inbox.try_recv().ok())?
     }
 }

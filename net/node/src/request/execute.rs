@@ -494,6 +494,7 @@ impl Client {
 }
 
 /// The shards that a request needs.
+#[inline(always)]
 fn route_of<'a>(request: &Request<'a, '_>, dispatcher: &Dispatcher<'_>) -> Route<'a> {
     let (spec, args, placement) = (request.spec, request.argv.args, dispatcher.placement());
     match spec.scope {

@@ -8,6 +8,7 @@ use fulmar_cluster::ShardIndex;
 use fulmar_cluster::replication::LogOffset;
 use fulmar_cluster::replication::WriteId;
 use fulmar_commands::table::CommandId;
+use fulmar_engine::Intent;
 use fulmar_engine::Key;
 use fulmar_shard::Access;
 
@@ -22,6 +23,8 @@ use crate::wire::segment::Segment;
 pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 8;
 /// A batch with this many bytes of commands takes no more.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1_024;
+
+const NOT_EXECUTED: usize = usize::MAX;
 
 /// A message in an inbox.
 pub(crate) enum Message {
@@ -39,16 +42,17 @@ pub(crate) struct Request {
     pub(crate) form: ReplyForm,
     pub(crate) access: Access,
     pub(crate) write_id: Option<WriteId>,
-    /// The range and hash of the first key.
-    pub(crate) key: (u16, u64),
-    pub(crate) args_count: usize,
+    /// Of the first key.
+    pub(crate) range: u16,
+    pub(crate) hash: u64,
+    pub(crate) args_count: u32,
 }
 
 impl Request {
     /// The first key, whose bytes are passed again. To prefetch its item they are not needed.
     #[inline]
     pub(crate) fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
-        Key::new(bytes, self.key.0, self.key.1)
+        Key::new(bytes, self.range, self.hash)
     }
 }
 
@@ -74,8 +78,8 @@ pub(crate) struct Batch {
     /// The bytes of commands that have been executed.
     bytes_read: usize,
     replies: Replies,
-    /// The end of each reply in the bytes of `replies`; `None`: the command was not executed.
-    reply_ends: Vec<Option<usize>>,
+    /// The end of each reply in the bytes of `replies`, or [`NOT_EXECUTED`].
+    reply_ends: Vec<usize>,
 }
 
 /// The result of trying to execute a command on its shard's core.
@@ -124,9 +128,15 @@ impl Batch {
     /// Adds a command with its arguments.
     #[inline]
     pub(crate) fn push(&mut self, request: Request, args: &[&[u8]]) {
-        debug_assert_eq!(request.args_count, args.len());
+        debug_assert_eq!(request.args_count as usize, args.len());
+        Intent::Write.follow(self.requests.as_ptr_range().end);
+        Intent::Write.follow(self.bytes.as_ptr_range().end);
         for arg in args {
-            self.bytes.extend_from_slice(&arg.len().to_le_bytes());
+            self.bytes.extend_from_slice(
+                &u32::try_from(arg.len())
+                    .expect("at most 512 MiB")
+                    .to_le_bytes(),
+            );
             self.bytes.extend_from_slice(arg);
         }
         self.requests.push(request);
@@ -146,6 +156,19 @@ impl Batch {
         &self.requests[self.reply_ends.len()..]
     }
 
+    /// To be called by a core that has received it. Each of its lines is in the other core's cache.
+    pub(crate) fn prefetch(&self) {
+        let intent = if self.reply_ends.is_empty() {
+            Intent::Write
+        } else {
+            Intent::Read
+        };
+        Intent::Read.begin(self.requests.as_ptr());
+        Intent::Read.begin(self.bytes.as_ptr());
+        intent.begin(self.reply_ends.as_ptr());
+        intent.begin(self.replies.bytes.as_ptr());
+    }
+
     /// Executes the next `count` commands: `execute` is called with each command and its arguments, and
     /// appends the reply. Returns false if a command has to wait; those after it then wait, too.
     pub(crate) fn execute(
@@ -157,10 +180,14 @@ impl Batch {
         let mut rest = &self.bytes[self.bytes_read..];
         let mut args = Vec::new();
         for request in self.requests[self.reply_ends.len()..].iter().take(count) {
-            split_args(&mut rest, request.args_count, &mut args);
+            split_args(&mut rest, request.args_count as usize, &mut args);
+            Intent::Read.follow(std::ptr::from_ref(request).wrapping_add(count));
+            Intent::Read.follow(rest.as_ptr());
+            Intent::Write.follow(self.reply_ends.as_ptr_range().end);
+            Intent::Write.follow(self.replies.bytes.as_ptr_range().end);
             let end = match execute(request, &args, &mut self.replies) {
-                Attempt::Done => Some(self.replies.bytes.len()),
-                Attempt::NotOwned => None,
+                Attempt::Done => self.replies.bytes.len(),
+                Attempt::NotOwned => NOT_EXECUTED,
                 Attempt::Paused => return false,
                 Attempt::WaitsForLock | Attempt::TakesLong => {
                     self.is_returned = true;
@@ -181,7 +208,7 @@ impl Batch {
     pub(crate) fn copy_remaining(&self) -> impl Iterator<Item = (Request, Pending)> {
         let (mut rest, mut args) = (&self.bytes[self.bytes_read..], Vec::new());
         self.remaining().iter().map(move |request| {
-            split_args(&mut rest, request.args_count, &mut args);
+            split_args(&mut rest, request.args_count as usize, &mut args);
             (*request, Pending::of(&args))
         })
     }
@@ -194,23 +221,28 @@ impl Batch {
         // The arguments in front of `rest` that were not needed.
         let mut passed = 0;
         for (request, &end) in self.requests.iter().zip(&self.reply_ends) {
-            let Some(end) = end else {
+            if end == NOT_EXECUTED {
                 split_args(&mut rest, std::mem::take(&mut passed), &mut args);
-                split_args(&mut rest, request.args_count, &mut args);
+                split_args(&mut rest, request.args_count as usize, &mut args);
                 take(request, Answer::NotExecuted(&args));
                 continue;
-            };
+            }
+            Intent::Read.follow(self.replies.bytes[start..].as_ptr());
+            Intent::Read.follow(request);
             let values = self.replies.take_values(&(start..end));
             take(
                 request,
                 Answer::Reply(&self.replies.bytes[start..end], values),
             );
             start = end;
-            passed += request.args_count;
+            passed += request.args_count as usize;
         }
         (self.is_slow, self.is_returned) = (false, false);
+
         self.requests.clear();
         self.bytes.clear();
+        Intent::Write.begin(self.requests.as_ptr());
+        Intent::Write.begin(self.bytes.as_ptr());
         self.bytes_read = 0;
         self.replies.bytes.clear();
         self.reply_ends.clear();
@@ -227,7 +259,7 @@ fn split_args<'b>(rest: &mut &'b [u8], count: usize, args: &mut Vec<&'b [u8]>) {
         let (length, behind) = rest
             .split_first_chunk()
             .expect("each argument was pushed behind its length");
-        let (arg, behind) = behind.split_at(usize::from_le_bytes(*length));
+        let (arg, behind) = behind.split_at(u32::from_le_bytes(*length) as usize);
         args.push(arg);
         *rest = behind;
     }
@@ -266,8 +298,9 @@ mod tests {
                     reply_id: output.reserve(),
                     form: ReplyForm::Resp(RespVersion::Resp2),
                     access: Access::Write,
-                    key: (0, 0),
-                    args_count: args.len(),
+                    range: 0,
+                    hash: 0,
+                    args_count: u32::try_from(args.len()).expect("a few"),
                 };
                 batch.push(request, args);
             }

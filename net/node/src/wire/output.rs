@@ -166,7 +166,11 @@ impl Output {
             self.pieces[place] = Piece::Bytes(start..self.blocked_covered);
             return Ok(());
         }
-        self.pieces.remove(place);
+        if place == 0 {
+            self.pieces.pop_front();
+        } else {
+            self.pieces.remove(place);
+        }
         self.ready.append(reply, values);
         while let Some(Piece::Bytes(range)) = self.pieces.front() {
             self.ready.append_part(&mut self.blocked, range.clone());

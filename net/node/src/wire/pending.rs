@@ -30,15 +30,21 @@ impl Pending {
     }
 
     /// Copies arguments of which none is staged.
+    #[inline]
     pub(crate) fn of(args: &[&[u8]]) -> Self {
-        let mut pending = Self::default();
-        pending
-            .bytes
-            .reserve_exact(args.iter().map(|arg| arg.len()).sum());
-        pending.ends.reserve_exact(args.len());
-        for arg in args {
-            pending.bytes.extend_from_slice(arg);
-            pending.ends.push(pending.bytes.len());
+        let bytes_count = args.iter().map(|arg| arg.len()).sum();
+        let mut pending = match bytes_count <= INLINE_BYTES_MAX && args.len() <= INLINE_ARGS_MAX {
+            true => Self {
+                bytes: SmallVec::from_buf_and_len([0; INLINE_BYTES_MAX], bytes_count),
+                ends: SmallVec::from_buf_and_len([0; INLINE_ARGS_MAX], args.len()),
+                ..Self::default()
+            },
+            false => Self::joined(vec![0; bytes_count], vec![0; args.len()]),
+        };
+        let (bytes, mut start) = (&mut pending.bytes[..], 0);
+        for (arg, end) in args.iter().zip(&mut pending.ends) {
+            *end = start + arg.len();
+            bytes[std::mem::replace(&mut start, *end)..*end].copy_from_slice(arg);
         }
         pending
     }

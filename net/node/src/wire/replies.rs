@@ -152,10 +152,17 @@ impl Replies {
     }
 
     /// Removes the values in a range of the bytes. Their positions become relative to its start.
+    #[inline(always)]
     pub(crate) fn take_values(&mut self, range: &Range<usize>) -> Vec<Segment> {
         if self.segments.is_empty() {
-            return Vec::new();
+            Vec::new()
+        } else {
+            self.split_off_values(range)
         }
+    }
+
+    #[inline(never)]
+    fn split_off_values(&mut self, range: &Range<usize>) -> Vec<Segment> {
         let all = std::mem::take(&mut self.segments);
         let (mut taken, kept): (Vec<_>, _) = all
             .into_iter()
@@ -172,9 +179,17 @@ impl Replies {
         self.append(&other.bytes, other.segments);
     }
 
+    #[inline(always)]
     pub(crate) fn append(&mut self, reply: &[u8], values: Vec<Segment>) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(reply);
+        if !values.is_empty() {
+            self.add_values(start, values);
+        }
+    }
+
+    #[inline(never)]
+    fn add_values(&mut self, start: usize, values: Vec<Segment>) {
         for segment in values {
             self.values_bytes += segment.body.len();
             self.segments.push(Segment {
@@ -185,6 +200,7 @@ impl Replies {
     }
 
     /// Appends a range of other replies. Their bytes are copied and their values moved.
+    #[inline(always)]
     pub(crate) fn append_part(&mut self, from: &mut Self, range: Range<usize>) {
         let values = from.take_values(&range);
         self.append(&from.bytes[range], values);

@@ -567,7 +567,7 @@ impl World {
         let mut shards = Held::new(&mut held, placement);
         let mut out = Vec::new();
         let mut reply = Encoder::new(&mut out, RespVersion::Resp2);
-        execute(spec, argv, &mut [], &mut shards, now, &mut reply);
+        execute(spec, &argv, &mut [], &mut shards, now, &mut reply);
         out
     }
 

@@ -285,7 +285,7 @@ impl Caller<'_, '_, '_> {
             None => self.shards,
         };
         let argv = Argv { args, staged: &[] };
-        if execute(spec, argv, &mut [], shards, self.now, reply) == Outcome::TakesLong {
+        if execute(spec, &argv, &mut [], shards, self.now, reply) == Outcome::TakesLong {
             // Most of the time of these goes into making Lua's values, and a pop must know that the script has room for them.
             let only_copies =
                 spec.returns_data(args) && (spec.may_take_steps || spec.only_drains());
